@@ -1,4 +1,4 @@
-//! Describes a server certificate, so that people can compare it.
+//! Summarises a server certificate, so that an operator can verify it by hand.
 
 use rustls::pki_types::CertificateDer;
 use time::OffsetDateTime;
@@ -9,18 +9,18 @@ use crate::pin::sha256;
 /// Maximum length of a name in a description, in characters.
 const NAME_LIMIT: usize = 120;
 
-/// What people compare when they decide whether a certificate is the right one.
+/// The fingerprint, names and dates of a certificate, for manual verification.
 ///
-/// Parts that cannot be parsed are missing or `unreadable`.
+/// A field that cannot be parsed is `None` or the string `unreadable`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateSummary {
     /// The SHA-256 fingerprint of the whole certificate.
     pub sha256: [u8; 32],
     /// The SHA-256 digest of its public key (`SubjectPublicKeyInfo`). Always known after a TLS handshake.
     pub key_sha256: Option<[u8; 32]>,
-    /// The subject, on one line of limited length.
+    /// The subject, truncated to one line.
     pub subject: String,
-    /// The issuer, on one line of limited length.
+    /// The issuer, truncated to one line.
     pub issuer: String,
     /// The start of the validity period.
     pub not_before: Option<OffsetDateTime>,
@@ -32,7 +32,7 @@ impl CertificateSummary {
     /// Describes a certificate in DER form.
     #[must_use]
     pub fn of(der: &[u8]) -> Self {
-        // The parser that also verifies the handshake, so that it fails for no certificate that was accepted.
+        // webpki also verifies the handshake, so it can parse every certificate that was accepted there.
         let key = webpki::EndEntityCert::try_from(&CertificateDer::from(der))
             .ok()
             .map(|certificate| sha256(&certificate.subject_public_key_info()));
@@ -71,7 +71,7 @@ impl std::fmt::Display for CertificateSummary {
     }
 }
 
-/// Makes a name of an untrusted certificate safe to print.
+/// Sanitises a subject or issuer name from an untrusted certificate for printing.
 fn name(text: &str) -> String {
     if text.is_empty() {
         return "empty".to_owned();
@@ -79,7 +79,7 @@ fn name(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).take(NAME_LIMIT).collect()
 }
 
-/// The peer shows another certificate than the pinned ones.
+/// The peer's certificate matches none of the pinned fingerprints.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("it is {presented}, and not {}", pins(.pinned))]
 pub struct PinMismatch {

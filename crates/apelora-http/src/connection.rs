@@ -25,15 +25,15 @@ use crate::{
     Trust,
 };
 
-/// The smallest head limit that the HTTP parser supports, in bytes.
-const SMALLEST_HEAD: usize = 8 * 1024;
+/// The lowest limit on the size of a response head that the HTTP parser supports, in bytes.
+const MIN_HEAD_LIMIT: usize = 8 * 1024;
 
 /// Timeout and size limits of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Maximum time to connect: reading the trust file, name resolution, TCP and TLS.
     ///
-    /// The caller's deadline may end it earlier.
+    /// An earlier deadline from the caller takes precedence.
     pub connect: Duration,
     /// Maximum size of an answer's head in bytes, at least 8 KiB.
     pub head: usize,
@@ -43,7 +43,7 @@ pub struct Limits {
 
 /// Identifies a connection within this process. Answers with the same id used the same connection.
 ///
-/// The default is the id of no connection, for answers that a test makes.
+/// The default value matches no connection. Tests use it for answers that they construct by hand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct ConnectionId(u64);
 
@@ -64,7 +64,7 @@ pub struct Connection {
     driver: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
     ended: bool,
     /// The TLS alert with which the peer ended the connection between two requests.
-    farewell: Option<TlsRefusal>,
+    closing_alert: Option<TlsRefusal>,
     abandoned: bool,
     host: HeaderValue,
     meter: Arc<Meter>,
@@ -76,7 +76,7 @@ pub struct Connection {
 /// A peer and the settings for connections to it.
 #[derive(Clone)]
 pub struct Peer {
-    /// Opens the streams.
+    /// Opens the underlying byte streams.
     pub dial: Arc<dyn Dial>,
     /// The address.
     pub endpoint: Endpoint,
@@ -91,30 +91,31 @@ pub struct Peer {
 impl Peer {
     /// Opens a connection without sending a request.
     ///
-    /// It reads the trusted certificates, connects, and completes the TLS handshake, all by `by` and within
+    /// It reads the trusted certificates, connects, and completes the TLS handshake, all by the deadline `by`
+    /// and within
     /// `limits.connect`. Unix sockets and plain HTTP have no TLS and ignore `trust`.
     ///
-    /// The client certificate is sent only on request, and only after the peer's own certificate was accepted. With
-    /// TLS 1.3, a peer checks it after its own side of the handshake is complete. If it refuses the certificate, the
-    /// first request fails with [`Cause::Tls`].
+    /// The client certificate is sent only on request, and only after the peer's own certificate was
+    /// accepted. With TLS 1.3, the peer checks the client certificate too late for this call to see a
+    /// rejection. The first request then fails with [`Cause::Tls`].
     ///
     /// # Errors
-    /// [`HttpError::Tls`] if the peer is refused, [`HttpError::NotSent`] if it cannot be reached,
-    /// [`HttpError::Deadline`].
+    /// [`HttpError::Tls`] if TLS verification fails, [`HttpError::NotSent`] if the peer cannot be reached,
+    /// [`HttpError::Deadline`] on timeout.
     pub async fn connect(&self, by: Instant) -> Result<Connection, HttpError> {
         let by = by.min(Instant::now() + self.limits.connect);
-        let Opened { io, peer, leaf } = self.open(by).await?;
+        let OpenStream { io, peer, leaf } = self.open(by).await?;
         Connection::over(io, &self.endpoint, &self.limits, peer, leaf).await
     }
 
     /// Opens a stream by the deadline `by`, with TLS if the endpoint has it.
-    pub(crate) async fn open(&self, by: Instant) -> Result<Opened, HttpError> {
+    pub(crate) async fn open(&self, by: Instant) -> Result<OpenStream, HttpError> {
         let Self { dial, endpoint: to, trust, identity, .. } = self;
         let late = |during| move |_| HttpError::Deadline { during, sent: false, status: None };
         let Endpoint::Https(https) = to else {
             let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(Step::Connecting))?;
             let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
-            return Ok(Opened { io, peer, leaf: None });
+            return Ok(OpenStream { io, peer, leaf: None });
         };
 
         let (trust, identity) = (trust.clone(), identity.clone());
@@ -135,12 +136,12 @@ impl Peer {
             .map_err(|why| handshake_error(&why))?;
         let leaf =
             tls.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(|leaf| leaf.to_vec());
-        Ok(Opened { io: Box::new(tls), peer, leaf })
+        Ok(OpenStream { io: Box::new(tls), peer, leaf })
     }
 }
 
-/// An open stream to a peer, after TLS.
-pub(crate) struct Opened {
+/// An open stream to a peer. The TLS handshake, if any, is complete.
+pub(crate) struct OpenStream {
     pub(crate) io: BoxIo,
     peer: Option<SocketAddr>,
     /// The peer's own certificate in DER form.
@@ -166,7 +167,7 @@ impl Connection {
         peer: Option<SocketAddr>,
         leaf: Option<Vec<u8>>,
     ) -> Result<Self, HttpError> {
-        let limits = Limits { head: limits.head.max(SMALLEST_HEAD), ..*limits };
+        let limits = Limits { head: limits.head.max(MIN_HEAD_LIMIT), ..*limits };
         let unusable = |why: String| HttpError::NotSent(Cause::Request(why));
         let host = HeaderValue::from_str(&to.host_header()).map_err(|why| unusable(why.to_string()))?;
         let meter = Arc::new(Meter::default());
@@ -180,7 +181,7 @@ impl Connection {
             sender,
             driver: Box::pin(driver),
             ended: false,
-            farewell: None,
+            closing_alert: None,
             abandoned: false,
             host,
             meter,
@@ -208,13 +209,13 @@ impl Connection {
         self.leaf.as_deref()
     }
 
-    /// The number of bytes received after TLS, including heads and framing.
+    /// The number of plaintext bytes received, including HTTP headers and framing.
     #[must_use]
     pub fn received(&self) -> u64 {
         self.meter.received()
     }
 
-    /// Whether a request can be sent now. Also `false` if `by` passes.
+    /// Waits until a request can be sent. Returns `false` if the connection is unusable or `by` passes.
     ///
     /// It checks the sockets first, to detect a peer that has already closed the connection.
     pub async fn ready(&mut self, by: Instant) -> bool {
@@ -223,12 +224,12 @@ impl Connection {
         }
         // Lets the runtime process pending socket events.
         tokio::task::yield_now().await;
-        let Self { sender, driver, ended, farewell, .. } = self;
+        let Self { sender, driver, ended, closing_alert, .. } = self;
         let ready = poll_fn(|cx| {
             if !*ended && let Poll::Ready(end) = driver.as_mut().poll(cx) {
                 *ended = true;
                 if let Some(Cause::Tls(refused)) = end.err().map(|why| cause(&why)) {
-                    *farewell = Some(refused);
+                    *closing_alert = Some(refused);
                 }
             }
             match sender.poll_ready(cx) {
@@ -247,13 +248,13 @@ impl Connection {
     ///
     /// # Errors
     /// See [`HttpError`]. Its [`may_have_been_sent`](HttpError::may_have_been_sent) says whether the peer may
-    /// have the request.
+    /// have received the request.
     pub async fn send(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
         if self.abandoned {
             return Err(HttpError::NotSent(Cause::Abandoned));
         }
         if !self.ready(by).await {
-            return Err(match self.farewell.clone() {
+            return Err(match self.closing_alert.clone() {
                 Some(refused) => HttpError::NotSent(Cause::Tls(refused)),
                 None if Instant::now() >= by => too_late(),
                 None => HttpError::NotSent(Cause::Closed),
@@ -264,8 +265,8 @@ impl Connection {
 
     /// Like [`send`](Self::send), but writes at the first poll, without waiting for the connection.
     ///
-    /// It is for callers who waited for [`ready`](Self::ready) and must not be delayed between a last check
-    /// and the first byte.
+    /// Use it after [`ready`](Self::ready) when there must be no delay between the caller's final check and
+    /// the first byte of the request.
     ///
     /// # Errors
     /// Like [`send`](Self::send). [`HttpError::NotSent`] if the connection is not ready.
@@ -277,7 +278,7 @@ impl Connection {
             return Err(too_late());
         }
         let body_limit = request.body_limit.map_or(self.limits.body, |own| own.min(self.limits.body));
-        let request = self.on_the_wire(request)?;
+        let request = self.to_hyper_request(request)?;
         self.meter.allow(self.limits.head.saturating_add(body_limit));
         self.abandoned = true;
         let answer = self.exchange(request, body_limit, by).await;
@@ -285,10 +286,10 @@ impl Connection {
         answer
     }
 
-    /// Closes the connection cleanly, if the peer cooperates until `by`.
+    /// Closes the connection gracefully, waiting for the peer until `by` at the latest.
     pub async fn close(self, by: Instant) {
         let Self { sender, driver, ended, abandoned, .. } = self;
-        // Without a sender, the connection ends by itself: first TLS, then the socket.
+        // Dropping the sender makes hyper shut the connection down: first TLS, then the socket.
         drop(sender);
         if !ended && !abandoned {
             // If this fails, dropping the connection still closes the socket.
@@ -296,7 +297,7 @@ impl Connection {
         }
     }
 
-    fn on_the_wire(&self, request: Request) -> Result<hyper::Request<Full<Bytes>>, HttpError> {
+    fn to_hyper_request(&self, request: Request) -> Result<hyper::Request<Full<Bytes>>, HttpError> {
         let length = request.body.len();
         let mut wire = hyper::Request::builder()
             .method(hyper::Method::from(request.method))
@@ -362,7 +363,7 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// Runs `work` and drives the connection that it needs.
+/// Awaits `work` while polling the connection, which `work` needs to make progress.
 async fn drive<T>(
     driver: &mut Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
     ended: &mut bool,
@@ -406,7 +407,7 @@ pub(crate) fn cause(why: &hyper::Error) -> Cause {
     if let Some(io) = io {
         match (io.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()), io.kind()) {
             (Some(refused), kind) => TlsRefusal::of_client(refused).map_or(Cause::Io(kind), Cause::Tls),
-            // The HTTP parser reports a body's invalid framing with these kinds.
+            // The HTTP parser uses these error kinds for invalid body framing.
             (None, ErrorKind::InvalidData | ErrorKind::InvalidInput) => Cause::Protocol(why.to_string()),
             (None, kind) => Cause::Io(kind),
         }

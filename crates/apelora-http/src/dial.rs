@@ -1,4 +1,4 @@
-//! Opens the stream below TLS.
+//! Opens the transport stream (TCP or Unix socket) that TLS and HTTP run on.
 
 use std::future::Future;
 use std::io;
@@ -19,7 +19,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 /// A boxed byte stream.
 pub type BoxIo = Box<dyn Io>;
 
-/// An open stream to a peer, before TLS.
+/// An open stream to a peer, before any TLS handshake.
 pub struct Dialed {
     /// The stream.
     pub io: BoxIo,
@@ -32,8 +32,8 @@ pub type Dialing<'a> = Pin<Box<dyn Future<Output = Result<Dialed, Cause>> + Send
 
 /// Opens streams to peers.
 ///
-/// TLS, trust, limits and deadlines are added above it. So a simulation can provide streams without a
-/// network.
+/// TLS, certificate checks, limits and deadlines are layered on top of the stream, so a simulation can supply
+/// in-memory streams instead of sockets.
 pub trait Dial: Send + Sync {
     /// Opens a stream by the deadline `by`.
     fn dial<'a>(&'a self, to: &'a Endpoint, by: Instant) -> Dialing<'a>;
@@ -81,7 +81,7 @@ async fn tcp(to: &HostPort, by: Instant) -> Result<Dialed, Cause> {
     Err(last)
 }
 
-/// Returns the deadline for one address.
+/// Returns the deadline for connecting to one of a host's addresses.
 ///
 /// Each address gets an equal share of the remaining time, so that the next one is also tried.
 fn share(by: Instant, addresses_left: usize) -> Instant {

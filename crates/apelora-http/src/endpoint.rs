@@ -18,7 +18,7 @@ pub enum Endpoint {
     Https(HostPort),
     /// HTTP over TCP. Anybody on the network path can read and change it.
     ///
-    /// Code that creates one must say why that is acceptable.
+    /// Code that constructs this variant must explain why plain HTTP is acceptable there.
     Http(HostPort),
     /// HTTP over a Unix stream socket. The socket's file permissions protect it.
     Unix(PathBuf),
@@ -36,10 +36,10 @@ pub struct HostPort {
 /// Why an address is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EndpointError {
-    /// It has a scheme, path, query or user.
+    /// The address includes a scheme, path, query or user.
     #[error("`{0}` is not a bare address: write host or host:port, without scheme, path or user")]
     NotBare(String),
-    /// It has neither an IP address nor a host name.
+    /// The host is neither an IP address nor a valid host name.
     #[error("`{0}` names no host: write an IP address or a DNS name, IPv6 with a port as [2001:db8::1]:443")]
     Host(String),
     /// The port is not a number from 1 to 65535.
@@ -58,7 +58,7 @@ impl Endpoint {
 
     /// Parses the same forms as [`https`](Self::https), for a peer **without TLS**.
     ///
-    /// Use it only for this host, or if the operator has allowed it.
+    /// Use it only for the local host, or if the operator has allowed plain HTTP.
     ///
     /// # Errors
     /// Like [`https`](Self::https).
@@ -72,7 +72,7 @@ impl Endpoint {
         Self::Unix(path.to_owned())
     }
 
-    /// Returns the same endpoint with a fixed address. Its name is not resolved again.
+    /// Returns this endpoint pinned to `address`, so that its host name is not resolved again.
     ///
     /// The certificate is still checked against the name. A Unix socket is returned unchanged.
     #[must_use]

@@ -58,9 +58,10 @@ impl HttpError {
         }
     }
 
-    /// Whether a request can be sent again after it failed on a kept connection, which the peer may have closed.
+    /// Whether it is safe to retry a request that failed on a reused connection.
     ///
-    /// That is so if no byte of it was sent, or if it is repeatable and there was no answer at all.
+    /// The peer may have closed the idle connection. A retry is safe if no byte was sent, or if the request
+    /// is repeatable and no part of an answer arrived.
     #[must_use]
     pub fn allows_repeat(&self, request: &Request) -> bool {
         match self {
@@ -107,7 +108,7 @@ pub enum Cause {
     /// The connection broke.
     #[error("the connection broke: {0}")]
     Io(io::ErrorKind),
-    /// After the handshake, the peer ended TLS because of the client certificate.
+    /// The peer rejected the client certificate with a TLS alert after the handshake.
     #[error("{0}")]
     Tls(TlsRefusal),
     /// The peer violates HTTP/1.1.

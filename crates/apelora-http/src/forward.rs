@@ -1,4 +1,4 @@
-//! Passes requests on to a peer and streams the bodies, for a proxy.
+//! Forwards requests to a peer with streamed bodies, as a reverse proxy does.
 
 use std::error::Error;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,14 +17,15 @@ use crate::{Cause, HttpError, Peer, Step};
 /// Maximum number of connections that are kept for later requests.
 const MAX_IDLE: usize = 64;
 
-/// Sends requests with streamed bodies to one peer, over connections that it keeps for a while.
+/// Forwards requests with streamed bodies to one peer, over keep-alive connections.
 ///
 /// Unlike [`ConnectionPool`](crate::ConnectionPool), it has no size limit and never sends a request twice. It keeps the
 /// request's `Host` header.
 pub struct Forwarder<B> {
     peer: Peer,
     max_idle_time: Duration,
-    /// The connections, and when their last answer began. Some may still be receiving its body.
+    /// The keep-alive connections, each with the start time of its last answer. Some may still be receiving
+    /// the body of that answer.
     kept: Mutex<Vec<(SendRequest<B>, Instant)>>,
 }
 
@@ -47,14 +48,15 @@ where
         &self.peer
     }
 
-    /// Sends a request, and returns the answer when its head has arrived by `by`.
+    /// Sends a request and returns as soon as the response head arrives. `by` is the deadline for the head.
     ///
-    /// The URI must be a path. If the peer closed a kept connection before the request was written, another connection
+    /// The URI must be a path. If the peer closed an idle connection before the request was written, another
+    /// connection
     /// is used.
     ///
     /// # Errors
-    /// See [`HttpError`]. Its [`may_have_been_sent`](HttpError::may_have_been_sent) says whether the peer may have the
-    /// request.
+    /// See [`HttpError`]. Its [`may_have_been_sent`](HttpError::may_have_been_sent) says whether the peer may
+    /// have received the request.
     pub async fn send(
         &self,
         mut request: hyper::Request<B>,
@@ -75,7 +77,7 @@ where
             let answer = timeout_at(by, sender.try_send_request(request)).await;
             let mut failure = match answer {
                 Ok(Ok(answer)) => {
-                    // Some servers close the connection after an error, without saying so.
+                    // Some servers close the connection after an error status without announcing it.
                     if answer.status().as_u16() < 400 {
                         self.keep(sender);
                     }
@@ -97,19 +99,19 @@ where
     async fn connect(&self, by: Instant) -> Result<SendRequest<B>, HttpError> {
         let opened = self.peer.open(by.min(Instant::now() + self.peer.limits.connect)).await?;
         let (sender, driver) = http1::Builder::new()
-            // The proxy's client gets the names of headers as the peer spells them.
+            // Header names reach the proxy's client in the peer's original letter case.
             .preserve_header_case(true)
             .handshake(TokioIo::new(opened.io))
             .await
             .map_err(|why| HttpError::NotSent(Cause::Request(why.to_string())))?;
-        // It ends with the connection. Errors also reach the request that they concern.
+        // The task ends when the connection closes. Its errors are also reported to the affected request.
         tokio::spawn(driver);
         Ok(sender)
     }
 
     fn take_ready(&self) -> Option<SendRequest<B>> {
         let mut kept = self.kept();
-        // A connection that is still receiving a body completes it after its sender is dropped.
+        // Dropping a sender does not interrupt a body that its connection is still receiving.
         kept.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < self.max_idle_time);
         let ready = kept.iter().rposition(|(sender, _)| sender.is_ready())?;
         Some(kept.swap_remove(ready).0)

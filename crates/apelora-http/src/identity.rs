@@ -27,7 +27,7 @@ pub struct ClientIdentity(Arc<CertifiedKey>);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {problem}")]
 pub struct IdentityError {
-    /// The file's path, or which of the two texts.
+    /// The input at fault: the file's path, or a label for the certificate or key given as PEM text.
     pub place: String,
     /// The problem.
     pub problem: IdentityProblem,
@@ -40,19 +40,19 @@ pub enum IdentityProblem {
     /// The file cannot be read.
     #[error("it cannot be read: {0}")]
     Unreadable(String),
-    /// It is not valid PEM.
+    /// The input is not valid PEM.
     #[error("it is not valid PEM: {0}")]
     Pem(String),
-    /// It contains no certificate.
+    /// The input contains no certificate.
     #[error("it holds no certificate; the client certificate is needed in PEM form")]
     NoCertificate,
     /// The certificate cannot be used.
     #[error("the certificate in it cannot be used: {0}")]
     Certificate(String),
-    /// It contains no private key.
+    /// The input contains no private key.
     #[error("it holds no private key; the client certificate's key is needed in PEM form")]
     NoKey,
-    /// It contains several keys, and it is unclear which one to use.
+    /// The input contains several keys, and it is unclear which one to use.
     #[error("it holds several private keys; leave the one that belongs to the client certificate")]
     SeveralKeys,
     /// The key is encrypted with a password.
@@ -72,9 +72,9 @@ pub enum IdentityProblem {
 }
 
 impl ClientIdentity {
-    /// Reads two PEM files, which may be the same. Blocks the thread.
+    /// Loads the certificate and the key from PEM files. Blocks the thread.
     ///
-    /// Each may have at most 1 MiB.
+    /// Both paths may name the same file. The size limit is 1 MiB per file.
     ///
     /// # Errors
     /// [`IdentityError`] with the file's path.
@@ -89,7 +89,9 @@ impl ClientIdentity {
         Self::read(&certificate.display().to_string(), &chain, &key.display().to_string(), &secret)
     }
 
-    /// Reads two PEM texts, which may be the same. The caller must wipe its own copies.
+    /// Parses the certificate and the key from PEM data. The caller must wipe its own copies.
+    ///
+    /// Both arguments may be the same buffer.
     ///
     /// # Errors
     /// [`IdentityError`].
@@ -168,7 +170,7 @@ fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, IdentityProblem> {
     }
 }
 
-/// Converts a PEM error. Its message is dropped, because it may repeat a line of the key.
+/// Converts a PEM error. Discards its message, which might quote a line of the key.
 fn of_pem(why: &pem::Error) -> IdentityProblem {
     IdentityProblem::Pem(
         match why {

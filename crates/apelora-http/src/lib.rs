@@ -1,20 +1,21 @@
 //! The HTTP client. No other crate opens HTTP connections as a client.
 //!
-//! [`Peer::connect`] returns **one connection that the caller owns**, over TLS, a Unix socket, or plain TCP if
-//! explicitly requested. [`ConnectionPool`] keeps such connections and reuses them. [`Answer::connection`] tells
-//! whether two requests used the same one. [`Forwarder`] streams bodies, for a proxy. The client does not support
-//! proxies, redirects, cookies, compression, `Expect` and HTTP/2. This is intended.
+//! [`Peer::connect`] returns **one connection that the caller owns**, over TLS, a Unix socket, or plain TCP
+//! if explicitly requested. [`ConnectionPool`] reuses such connections. [`Answer::connection`] identifies the
+//! connection that a request used. [`Forwarder`] streams bodies for a reverse proxy.
 //!
-//! * **Trust** ([`Trust`]): the system's roots, only the certificates of one file, or exactly these leaf
-//!   certificates. The verification cannot be turned off.
+//! By design, the client supports no outbound proxies, redirects, cookies, compression, `Expect` or HTTP/2.
+//!
+//! * **Trust** ([`Trust`]): the system's root certificates, the certificates in one CA file, or a list of
+//!   pinned leaf certificates. Verification cannot be turned off.
 //! * **Client certificate** ([`ClientIdentity`]): sent only to a trusted peer that asks for
 //!   it.
 //! * **Deadlines** are absolute [`tokio::time::Instant`]s from the caller. They include name resolution,
 //!   reading the trust file, the TLS handshake and every byte of the answer.
-//! * **Size limits** ([`Limits`]): the head and the body of an answer each have a limit. Their sum limits the
-//!   received bytes, whatever the framing.
-//! * **Retries**: a request is repeated only if a kept connection was closed, and if the repetition does no harm
-//!   ([`HttpError::allows_repeat`]).
+//! * **Size limits** ([`Limits`]): the head and the body of an answer each have a limit. The total number of
+//!   bytes received, framing included, may not exceed the sum of the two.
+//! * **Retries**: a request is retried only if a reused connection turns out to be closed and the retry is
+//!   safe ([`HttpError::allows_repeat`]).
 //! * **Errors** ([`HttpError`]) say what may have happened: [`HttpError::may_have_been_sent`] is `false` only
 //!   if no byte of the request can have been sent.
 

@@ -9,15 +9,15 @@ use crate::ConnectionId;
 /// The supported HTTP methods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
-    /// Read.
+    /// Reads a resource.
     Get,
-    /// Act or create.
+    /// Creates a resource or triggers an action.
     Post,
-    /// Replace.
+    /// Replaces a resource.
     Put,
-    /// Change.
+    /// Modifies a resource.
     Patch,
-    /// Remove.
+    /// Deletes a resource.
     Delete,
 }
 
@@ -62,7 +62,7 @@ impl Request {
         self
     }
 
-    /// Allows to send the request twice if it is unclear whether it arrived. A GET always allows it.
+    /// Marks the request as safe to resend when it is unclear whether it arrived. A GET always is.
     #[must_use]
     pub fn repeatable(mut self) -> Self {
         self.repeatable = true;
@@ -77,7 +77,7 @@ impl Request {
     }
 }
 
-/// Prints neither headers nor body, because they may contain secrets that are not marked.
+/// Prints neither headers nor body, which may contain secrets that are not marked as sensitive.
 impl std::fmt::Debug for Request {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Request")
@@ -111,7 +111,7 @@ pub struct Answer {
     pub connection: ConnectionId,
 }
 
-/// Prints neither headers nor body, because a peer may repeat secrets of the request.
+/// Prints neither headers nor body, because a peer may echo secrets from the request.
 impl std::fmt::Debug for Answer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Answer")

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The counters of one connection. They count plain bytes, after TLS.
+/// The byte counters of one connection. They count plaintext, after TLS decryption.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     received: AtomicU64,
@@ -18,7 +18,7 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Allows this many further bytes.
+    /// Sets the number of bytes that may be received from now on.
     pub(crate) fn allow(&self, bytes: usize) {
         let from = self.received();
         self.from.store(from, Ordering::Relaxed);
@@ -30,7 +30,7 @@ impl Meter {
         self.received() - self.from.load(Ordering::Relaxed)
     }
 
-    /// The number of all received bytes.
+    /// The total number of bytes received.
     pub(crate) fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }

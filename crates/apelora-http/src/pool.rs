@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::{Answer, Connection, HttpError, Peer, Request};
 
-/// Connections that were idle for longer are not reused, because most servers have closed them.
+/// Maximum idle time of a pooled connection. Most servers have closed a connection by then.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// Connections to one peer. Each serves one request at a time.
@@ -32,10 +32,10 @@ impl ConnectionPool {
         &self.peer
     }
 
-    /// Sends a request and reads the whole answer by `by`.
+    /// Sends a request and reads the whole answer by the deadline `by`.
     ///
-    /// The peer may close a kept connection just when it is reused. Then the request is sent once more on a new
-    /// connection, if [`HttpError::allows_repeat`] permits it. Nothing else is sent twice.
+    /// The peer may close an idle connection just as it is reused. The request is then retried once on a new
+    /// connection, if [`HttpError::allows_repeat`] permits it. There are no other retries.
     ///
     /// # Errors
     /// See [`HttpError`].

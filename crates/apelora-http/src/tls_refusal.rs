@@ -8,7 +8,7 @@ use time::{Date, OffsetDateTime};
 
 use crate::PinMismatch;
 
-/// Maximum number of a certificate's names in an error.
+/// Maximum number of subject alternative names listed in an error message.
 const NAMES_SHOWN: usize = 4;
 
 /// Why a peer was refused. Neither the request nor its credentials were sent.
@@ -34,7 +34,7 @@ pub enum TlsRefusal {
     /// A common name does not count (RFC 9525 section 2).
     #[error("the certificate has no subject alternative name: {}", self.remedy())]
     NoAlternativeName,
-    /// The certificate has the address as a DNS name, which never matches an address.
+    /// The certificate lists the IP address as a DNS name, and DNS names never match an IP address.
     ///
     /// Source: RFC 9525 section 6.5.
     #[error("the certificate has {wanted} as a DNS name, not as an IP address: {}", self.remedy())]
@@ -47,7 +47,7 @@ pub enum TlsRefusal {
     /// This includes self-signed certificates that are not trusted themselves.
     #[error("the certificate was not issued by a trusted authority: {}", self.remedy())]
     UnknownIssuer,
-    /// The server uses the certificate of a certificate authority. Many BMCs are delivered like that.
+    /// The server presents a CA certificate as its own. Many BMCs ship that way.
     #[error("the server uses a certificate authority's certificate as its own: {}", self.remedy())]
     AuthorityAsServer,
     /// The certificate is not valid for servers.
@@ -62,13 +62,13 @@ pub enum TlsRefusal {
     /// The certificate is not one of the pinned ones.
     #[error("the certificate is not the pinned one: {0}; {remedy}", remedy = self.remedy())]
     NotPinned(Box<PinMismatch>),
-    /// The private key of the certificate is public. Holds whose key it is.
+    /// The certificate's private key is publicly known. Holds a description of the key's origin.
     #[error("everybody can have the private key of this certificate ({key}): {remedy}", key = .0, remedy = self.remedy())]
     SharedKey(String),
     /// The certificate differs from the one that the same caller saw earlier.
     #[error("the server shows another certificate than before: {}", self.remedy())]
     Changed,
-    /// The peer requires a client certificate, or another one. Holds the alert's name.
+    /// The peer requires a client certificate, or rejects ours. Holds the name of the TLS alert.
     #[error("the server does not accept this client's certificate ({why}): {remedy}", why = .0, remedy = self.remedy())]
     ClientCertificate(String),
     /// There is no common protocol version, cipher suite or signature scheme.
@@ -88,13 +88,13 @@ pub enum TlsRefusal {
     /// This system has no trusted roots.
     #[error("this system has no trusted certificates: {}", self.remedy())]
     NoSystemRoots,
-    /// Another TLS error.
+    /// Any other TLS error.
     #[error("TLS was refused ({why}): {remedy}", why = .0, remedy = self.remedy())]
     Unusable(String),
 }
 
 impl TlsRefusal {
-    /// What the operator can do about it.
+    /// Returns advice for the operator on how to fix the problem.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
         match self {
@@ -146,7 +146,7 @@ impl TlsRefusal {
         }
     }
 
-    /// Converts the peer's alert about the client certificate, if it is one.
+    /// Converts `error` if it is an alert from the peer about the client certificate.
     ///
     /// Source: RFC 8446 section 6.2.
     pub(crate) fn of_client(error: &Error) -> Option<Self> {
@@ -224,7 +224,7 @@ impl TlsRefusal {
             return Self::NoAlternativeName;
         }
         let names: Vec<String> = presented.iter().take(NAMES_SHOWN).map(|name| shown(name)).collect();
-        // An equal iPAddress would have matched, so the equal text is a dNSName.
+        // The certificate lists the address, yet it did not match: the entry must be a dNSName.
         if matches!(expected, ServerName::IpAddress(_)) && names.contains(&wanted) {
             return Self::AddressAsDnsName { wanted };
         }

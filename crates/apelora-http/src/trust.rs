@@ -25,10 +25,10 @@ pub enum Trust {
     SystemRoots,
     /// Only the certificates of this PEM file. The certificate must match the endpoint's name or address.
     ///
-    /// The file is read for each connection, so a renewed authority needs no restart. A missing or empty file
-    /// refuses every peer.
+    /// The file is read for each connection, so renewing the CA needs no restart. If the file is missing or
+    /// empty, every peer is refused.
     OnlyFile(PathBuf),
-    /// Exactly the leaf certificates with these SHA-256 digests of their DER form.
+    /// Only the pinned leaf certificates, each given as the SHA-256 digest of its DER form.
     ///
     /// Name and dates of the certificate are ignored. The peer must prove that it has the certificate's key.
     PinnedLeaf(Vec<[u8; 32]>),
@@ -64,7 +64,7 @@ fn pins_of_pem(pem: &[u8]) -> Result<Vec<[u8; 32]>, String> {
     let mut pins = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem) {
         let certificate = certificate.map_err(|why| format!("not valid PEM: {why}"))?;
-        // No server could ever present an invalid certificate, so it is reported now.
+        // The pin of a malformed certificate could never match, so report the mistake right away.
         webpki::EndEntityCert::try_from(&certificate)
             .map_err(|why| format!("certificate number {} in it is none: {why}", pins.len() + 1))?;
         pins.push(sha256(&certificate));
@@ -117,12 +117,12 @@ fn file_roots(path: &Path) -> Result<RootCertStore, TlsRefusal> {
 }
 
 pub(crate) fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
-    // Opening a pipe would wait for its writer, on a thread that nobody can stop.
+    // Opening a FIFO would block until it has a writer, and this thread cannot be cancelled.
     if std::fs::metadata(path)?.file_type().is_fifo() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is a pipe"));
     }
     let file = File::open(path)?;
-    // The buffer never has to grow. Otherwise copies of a key would stay in freed memory.
+    // Allocate the full size up front. Reallocation would leave copies of a key in freed memory.
     let size = file.metadata().map_or(0, |about| about.len()).min(FILE_LIMIT) + 64;
     let mut pem = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
     file.take(FILE_LIMIT + 1).read_to_end(&mut pem)?;

@@ -10,31 +10,31 @@ use apelora_http::{
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::ask::{Ask, LARGEST};
 use crate::envelope::{self, Content, wrong};
 use crate::error::{IncusError, Problem, Refusal};
 use crate::instance::RawInstance;
 use crate::member::MemberState;
 use crate::operation::Operation;
+use crate::request::{ApiRequest, MAX_BODY};
 use crate::resources::Resources;
 use crate::server::RawServer;
 use crate::strict::Object;
 use crate::{Ended, Instance, Member, MemberResources, OperationId, Pool, Server, View};
 
-/// The limits of the connection. Each request has a smaller limit for its body.
-const LIMITS: Limits = Limits { connect: Duration::from_secs(5), head: 64 << 10, body: LARGEST };
+/// The connection's limits. Each request sets its own limit for the response body within these.
+const LIMITS: Limits = Limits { connect: Duration::from_secs(5), head: 64 << 10, body: MAX_BODY };
 
 /// Maximum time of a single wait for an operation (`tests/data/incus/README.md` section 6, rule 4).
-const SLICE: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// Extra time for the answer, after the wait itself has ended.
-const SLICE_MARGIN: Duration = Duration::from_secs(5);
+/// Extra time for the answer to arrive after the server-side timeout of a `/wait` request.
+const WAIT_MARGIN: Duration = Duration::from_secs(5);
 
-/// Minimum time between two waits for the same operation.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Minimum interval between two `/wait` requests for the same operation.
+const MIN_WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Answers larger than this, in bytes, are parsed on a blocking thread.
-const LARGE: usize = 256 << 10;
+const BLOCKING_PARSE_THRESHOLD: usize = 256 << 10;
 
 /// A client for one endpoint. All deadlines are absolute.
 ///
@@ -63,7 +63,8 @@ impl Client {
 
     /// Creates a client for the same endpoint with its own connection.
     ///
-    /// Use it for calls that could take the connection in the middle of this client's [`view`](Self::view).
+    /// Use it for concurrent calls, which could otherwise take the connection between the two requests of
+    /// this client's [`view`](Self::view).
     #[must_use]
     pub fn another(&self) -> Self {
         Self::of(self.0.peer().clone())
@@ -82,7 +83,8 @@ impl Client {
     /// The server's description of itself.
     ///
     /// # Errors
-    /// [`IncusError`]. [`Refusal::Untrusted`] also if the server only gives its public answer.
+    /// [`IncusError`]. If the server returns only its public information, the error is
+    /// [`Refusal::Untrusted`].
     pub async fn server(&self, by: Instant) -> Result<Server, IncusError> {
         Ok(self.server_over(by).await?.0)
     }
@@ -108,11 +110,11 @@ impl Client {
         if !server.clustered {
             let text = format!("{} is not part of a cluster", server.name);
             let refused = Problem::Refused { kind: Refusal::NotClustered, code: 500, text };
-            return Err(self.failed(Ask::Server, refused));
+            return Err(self.failed(ApiRequest::Server, refused));
         }
         let (members, second) = self.members_over(by).await?;
         if first != second {
-            return Err(self.failed(Ask::Members, Problem::ConnectionChanged));
+            return Err(self.failed(ApiRequest::Members, Problem::ConnectionChanged));
         }
         Ok(View { server, members })
     }
@@ -125,7 +127,7 @@ impl Client {
     /// # Errors
     /// [`IncusError`].
     pub async fn member_state(&self, name: &str, by: Instant) -> Result<MemberResources, IncusError> {
-        let state = self.object::<MemberState>(Ask::MemberState { member: name }, by).await?.0;
+        let state = self.object::<MemberState>(ApiRequest::MemberState { member: name }, by).await?.0;
         Ok(state.into())
     }
 
@@ -137,7 +139,7 @@ impl Client {
     /// # Errors
     /// [`IncusError`].
     pub async fn hardware_uuid(&self, member: &str, by: Instant) -> Result<Option<String>, IncusError> {
-        let resources = self.object::<Resources>(Ask::Resources { member }, by).await?.0;
+        let resources = self.object::<Resources>(ApiRequest::Resources { member }, by).await?.0;
         Ok(resources.uuid())
     }
 
@@ -166,7 +168,7 @@ impl Client {
     /// # Errors
     /// [`IncusError`]. [`Refusal::NotFound`] if it does not exist.
     pub async fn instance(&self, project: &str, name: &str, by: Instant) -> Result<Instance, IncusError> {
-        let ask = Ask::Instance { project, name };
+        let ask = ApiRequest::Instance { project, name };
         let instance = self.object::<RawInstance>(ask, by).await?.0;
         let instance = instance.read_one().map_err(|why| self.failed(ask, why))?;
         if (instance.project.as_str(), instance.name.as_str()) != (project, name) {
@@ -183,13 +185,13 @@ impl Client {
     /// # Errors
     /// [`IncusError`].
     pub async fn pools(&self, by: Instant) -> Result<Vec<Pool>, IncusError> {
-        Ok(self.objects(Ask::Pools, by).await?.0)
+        Ok(self.objects(ApiRequest::Pools, by).await?.0)
     }
 
-    /// Requests to move an instance to another member, in the database.
+    /// Asks Incus to reassign an instance to another member in the cluster's database.
     ///
-    /// The instance must be stopped, or its member must be Offline. The server does not check that the member
-    /// is really off, neither by locks nor by its power state.
+    /// The instance must be stopped, or its member must be Offline. Incus checks neither locks nor the power
+    /// state to verify that the member is really off.
     ///
     /// # Errors
     /// [`IncusError`]. See [`IncusError::may_have_been_sent`].
@@ -200,10 +202,10 @@ impl Client {
         target: &str,
         by: Instant,
     ) -> Result<OperationId, IncusError> {
-        self.accepted(Ask::Move { project, name, target }, by).await
+        self.accepted(ApiRequest::Move { project, name, target }, by).await
     }
 
-    /// Requests to start an instance on its current member.
+    /// Asks Incus to start an instance on its current member.
     ///
     /// # Errors
     /// [`IncusError`]. See [`IncusError::may_have_been_sent`].
@@ -213,75 +215,78 @@ impl Client {
         name: &str,
         by: Instant,
     ) -> Result<OperationId, IncusError> {
-        self.accepted(Ask::Start { project, name }, by).await
+        self.accepted(ApiRequest::Start { project, name }, by).await
     }
 
-    /// Requests to evacuate a member. Each instance moves or stops, as its `cluster.evacuate` says.
+    /// Asks Incus to evacuate a member. Each instance moves or stops according to its `cluster.evacuate`.
     ///
-    /// The member must be alive. Only for an operator's command; the worker never does this on its own.
+    /// The member must be running. Call this only at an operator's request; the worker never evacuates a
+    /// member on its own.
     ///
     /// # Errors
     /// [`IncusError`]. See [`IncusError::may_have_been_sent`].
     pub async fn evacuate(&self, member: &str, by: Instant) -> Result<OperationId, IncusError> {
-        self.accepted(Ask::Evacuate { member }, by).await
+        self.accepted(ApiRequest::Evacuate { member }, by).await
     }
 
-    /// Requests to end an evacuation. Moved instances return, and stopped ones start.
+    /// Asks Incus to restore an evacuated member. Moved instances return, and stopped ones start.
     ///
-    /// Only for an operator's command.
+    /// Call this only at an operator's request.
     ///
     /// # Errors
     /// [`IncusError`]. See [`IncusError::may_have_been_sent`].
     pub async fn restore(&self, member: &str, by: Instant) -> Result<OperationId, IncusError> {
-        self.accepted(Ask::Restore { member }, by).await
+        self.accepted(ApiRequest::Restore { member }, by).await
     }
 
     /// Waits until an operation ends, with requests of at most 30 s each.
     ///
     /// # Errors
-    /// [`Problem::StillRunning`] if it has not ended by `by`. Other errors mean that the server cannot tell.
-    /// Like [`Ended::Unknown`], no error means that the operation failed: read the instance again.
+    /// [`Problem::StillRunning`] if the operation has not ended by the deadline `by`. After any other error
+    /// the result is
+    /// unknown, as with [`Ended::Unknown`]. An error never implies that the operation failed: read the
+    /// instance again to find out.
     pub async fn wait(&self, operation: &OperationId, by: Instant) -> Result<Ended, IncusError> {
         loop {
             let asked = Instant::now();
             let left = by.saturating_duration_since(asked);
-            // The request takes whole seconds. One second is reserved for the answer.
-            let seconds = left.saturating_sub(Duration::from_secs(1)).min(SLICE).as_secs();
-            let ask = Ask::Wait { operation, seconds };
+            // The `timeout` parameter is in whole seconds. Leave one second for the answer to arrive.
+            let seconds = left.saturating_sub(Duration::from_secs(1)).min(MAX_WAIT).as_secs();
+            let ask = ApiRequest::Wait { operation, seconds };
             if seconds == 0 {
-                let ended = self.itself(operation, None, by).await?;
+                let ended = self.poll_operation(operation, None, by).await?;
                 return ended.ok_or_else(|| self.failed(ask, Problem::StillRunning));
             }
-            let end = by.min(asked + Duration::from_secs(seconds) + SLICE_MARGIN);
+            let end = by.min(asked + Duration::from_secs(seconds) + WAIT_MARGIN);
             let ended = match self.object::<Operation>(ask, end).await {
                 Ok((shown, _)) => self.end_of(ask, operation, &shown)?,
-                // The error can mean that the operation failed, that the wait timed out, or that the
-                // operation does not exist. Reading the operation tells which.
+                // The operation may have failed or may not exist, or the wait may have timed out. Read the
+                // operation to find out.
                 Err(why) => match (why.refusal(), why.code()) {
                     (Some(Refusal::Untrusted | Refusal::Restricted) | None, _) | (_, None) => {
                         return Err(why);
                     }
-                    (Some(_), code) => self.itself(operation, code, end).await?,
+                    (Some(_), code) => self.poll_operation(operation, code, end).await?,
                 },
             };
             if let Some(ended) = ended {
                 return Ok(ended);
             }
             // Limits the request rate if the server answers without waiting.
-            sleep_until(by.min(asked + PAUSE)).await;
+            sleep_until(by.min(asked + MIN_WAIT_INTERVAL)).await;
         }
     }
 
     /// Reads whether and how an operation ended, without waiting.
     ///
-    /// If it failed, the result contains the error code of the wait, which is more specific.
-    async fn itself(
+    /// For a failed operation, the result carries the more specific error code from the `/wait` request.
+    async fn poll_operation(
         &self,
         operation: &OperationId,
         code: Option<u64>,
         by: Instant,
     ) -> Result<Option<Ended>, IncusError> {
-        let ask = Ask::Operation(operation);
+        let ask = ApiRequest::Operation(operation);
         let ended = match self.object::<Operation>(ask, by).await {
             Ok((shown, _)) => self.end_of(ask, operation, &shown)?,
             Err(why) if why.refusal() == Some(Refusal::NotFound) => Some(Ended::Unknown),
@@ -295,7 +300,7 @@ impl Client {
 
     fn end_of(
         &self,
-        ask: Ask<'_>,
+        ask: ApiRequest<'_>,
         operation: &OperationId,
         shown: &Operation,
     ) -> Result<Option<Ended>, IncusError> {
@@ -306,29 +311,29 @@ impl Client {
     }
 
     async fn server_over(&self, by: Instant) -> Result<(Server, ConnectionId), IncusError> {
-        let (raw, id) = self.object::<RawServer>(Ask::Server, by).await?;
-        let server = Server::try_from(raw).map_err(|why| self.failed(Ask::Server, why))?;
+        let (raw, id) = self.object::<RawServer>(ApiRequest::Server, by).await?;
+        let server = Server::try_from(raw).map_err(|why| self.failed(ApiRequest::Server, why))?;
         Ok((server, id))
     }
 
     async fn members_over(&self, by: Instant) -> Result<(Vec<Member>, ConnectionId), IncusError> {
-        let (members, id) = self.objects::<Member>(Ask::Members, by).await?;
+        let (members, id) = self.objects::<Member>(ApiRequest::Members, by).await?;
         for (at, member) in members.iter().enumerate() {
             if member.name.is_empty() {
                 let field = format!("metadata[{at}].server_name");
-                return Err(self.failed(Ask::Members, wrong(&field, "it is empty")));
+                return Err(self.failed(ApiRequest::Members, wrong(&field, "it is empty")));
             }
         }
         Ok((members, id))
     }
 
     async fn all_instances(&self, full: bool, by: Instant) -> Result<Vec<Instance>, IncusError> {
-        let ask = Ask::Instances { full };
+        let ask = ApiRequest::Instances { full };
         let all = self.sync::<Vec<Object<RawInstance>>>(ask, by).await?.0;
         RawInstance::read_all(all, full).map_err(|why| self.failed(ask, why))
     }
 
-    async fn accepted(&self, ask: Ask<'_>, by: Instant) -> Result<OperationId, IncusError> {
+    async fn accepted(&self, ask: ApiRequest<'_>, by: Instant) -> Result<OperationId, IncusError> {
         match self.ask::<serde::de::IgnoredAny>(ask, by).await?.0 {
             Content::Async(operation) => Ok(operation),
             Content::Sync(_) => Err(self.failed(ask, wrong("type", "sync, where async was expected"))),
@@ -337,7 +342,7 @@ impl Client {
 
     async fn object<T: DeserializeOwned + Send + 'static>(
         &self,
-        ask: Ask<'_>,
+        ask: ApiRequest<'_>,
         by: Instant,
     ) -> Result<(T, ConnectionId), IncusError> {
         let (Object(answer), id) = self.sync(ask, by).await?;
@@ -346,7 +351,7 @@ impl Client {
 
     async fn objects<T: DeserializeOwned + Send + 'static>(
         &self,
-        ask: Ask<'_>,
+        ask: ApiRequest<'_>,
         by: Instant,
     ) -> Result<(Vec<T>, ConnectionId), IncusError> {
         let (answers, id) = self.sync::<Vec<Object<T>>>(ask, by).await?;
@@ -355,7 +360,7 @@ impl Client {
 
     async fn sync<T: DeserializeOwned + Send + 'static>(
         &self,
-        ask: Ask<'_>,
+        ask: ApiRequest<'_>,
         by: Instant,
     ) -> Result<(T, ConnectionId), IncusError> {
         match self.ask(ask, by).await? {
@@ -366,15 +371,15 @@ impl Client {
 
     async fn ask<T: DeserializeOwned + Send + 'static>(
         &self,
-        ask: Ask<'_>,
+        ask: ApiRequest<'_>,
         by: Instant,
     ) -> Result<(Content<T>, ConnectionId), IncusError> {
         let failed = |problem| self.failed(ask, problem);
         let request = ask.request().map_err(failed)?;
         let answer = self.0.send(request, by).await.map_err(|why| failed(Problem::Http(why)))?;
         let id = answer.connection;
-        let any_status = ask.status_says_nothing();
-        let content = if answer.body.len() <= LARGE {
+        let any_status = ask.ignores_http_status();
+        let content = if answer.body.len() <= BLOCKING_PARSE_THRESHOLD {
             envelope::read(&answer, any_status)
         } else {
             let reading = tokio::task::spawn_blocking(move || envelope::read(&answer, any_status));
@@ -389,7 +394,7 @@ impl Client {
         content.map(|content| (content, id)).map_err(failed)
     }
 
-    fn failed(&self, ask: Ask<'_>, problem: Problem) -> IncusError {
+    fn failed(&self, ask: ApiRequest<'_>, problem: Problem) -> IncusError {
         IncusError { endpoint: self.endpoint().to_string(), asked: ask.shown(), problem }
     }
 }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 pub struct Device {
     /// Its name in the instance.
     pub name: String,
-    /// Its type as received: `disk`, `nic`, `gpu`, `usb`, `pci` …
+    /// Its type as reported by Incus: `disk`, `nic`, `gpu`, `usb`, `pci` …
     pub kind: String,
     /// The storage pool, if the disk is a volume of one.
     pub pool: Option<String>,
@@ -22,32 +22,32 @@ pub struct Device {
 /// How tightly a device binds an instance to its server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tie {
-    /// It does not bind the instance. For a disk, check separately whether its pool is shared.
+    /// The device does not bind the instance. For a disk, check separately whether its pool is shared.
     Free,
-    /// It works on another server only if that has the same setup.
+    /// The device works on another server only if that server has the same setup.
     ///
-    /// The cluster does not know whether it has. Examples are an interface on a bridge that Incus does not
-    /// manage, a proxy, a TPM, and a Ceph image outside of pools. `cluster.evacuate=auto` does not move such
-    /// an instance. Only `migrate` allows it.
+    /// Incus cannot verify the setup, so it moves such an instance with `cluster.evacuate=migrate` but not
+    /// with `auto`. Examples: an interface on an unmanaged bridge, a proxy, a TPM, and a Ceph image outside
+    /// any pool.
     Loose,
-    /// It exists only on this server: a path, or a GPU, USB, PCI or character device.
+    /// The device exists only on this server: a host path, or a GPU, USB, PCI or character device.
     ///
-    /// Unknown device types count as this too.
+    /// Unknown device types are also classified this way.
     Server,
 }
 
-/// Disk sources whose content is generated at the start or belongs to the instance.
-const MADE: [&str; 2] = ["cloud-init:config", "agent:config"];
+/// Disk sources whose content belongs to the instance or is generated when the instance starts.
+const GENERATED_SOURCES: [&str; 2] = ["cloud-init:config", "agent:config"];
 
 impl Device {
-    /// How tightly it binds its instance to its server.
+    /// How tightly the device binds its instance to the current server.
     #[must_use]
     pub fn tie(&self) -> Tie {
         match self.kind.as_str() {
             "none" => Tie::Free,
             "disk" if self.pool.is_some() => Tie::Free,
             "disk" => match self.source.as_deref() {
-                Some(source) if MADE.contains(&source) => Tie::Free,
+                Some(source) if GENERATED_SOURCES.contains(&source) => Tie::Free,
                 Some(source) if source.starts_with("ceph:") || source.starts_with("cephfs:") => Tie::Loose,
                 _ => Tie::Server,
             },

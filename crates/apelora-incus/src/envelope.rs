@@ -29,7 +29,7 @@ pub(crate) enum Content<T> {
     Async(OperationId),
 }
 
-/// Parses an answer. `any_status` ignores the HTTP status.
+/// Parses an answer. If `any_status` is set, the HTTP status is ignored.
 pub(crate) fn read<T: DeserializeOwned>(answer: &Answer, any_status: bool) -> Result<Content<T>, Problem> {
     let status = answer.status;
     if (300..400).contains(&status) {
@@ -58,10 +58,10 @@ fn refused(envelope: Envelope<'_>) -> Problem {
     Problem::Refused { kind: Refusal::of(code, &error), code, text: shown(&error) }
 }
 
-/// Refuses answers that are not declared as JSON.
+/// Rejects an answer whose `Content-Type` is not JSON.
 ///
-/// Incus always declares it. Other answers come from something else, such as a proxy, even if they contain
-/// JSON.
+/// Incus always sets that content type. An answer without it comes from something else, such as a proxy, even
+/// if its body is JSON.
 fn is_json(answer: &Answer) -> Result<(), Problem> {
     let kind = answer.headers.get(CONTENT_TYPE).map(|value| String::from_utf8_lossy(value.as_bytes()));
     let essence = kind.as_deref().and_then(|kind| kind.split(';').next()).map(str::trim);
@@ -80,7 +80,7 @@ fn parse<'a, T: Deserialize<'a>>(json: &'a [u8], inside: &str) -> Result<T, Prob
     let mut from = serde_json::Deserializer::from_str(text);
     let value = serde_path_to_error::deserialize(&mut from).map_err(|why| {
         let path = why.path().to_string();
-        // The parser writes a question mark for a part of the path without a name.
+        // The parser prints an unnamed segment of the field path as `?`.
         let path = path.trim_end_matches('?').trim_end_matches('.');
         let field = match inside {
             _ if path.is_empty() => body(),
@@ -88,14 +88,14 @@ fn parse<'a, T: Deserialize<'a>>(json: &'a [u8], inside: &str) -> Result<T, Prob
             inside if path.starts_with('[') => format!("{inside}{path}"),
             inside => format!("{inside}.{path}"),
         };
-        wrong(&field, without_place(&why.into_inner()))
+        wrong(&field, without_position(&why.into_inner()))
     })?;
-    from.end().map_err(|why| wrong(&body(), without_place(&why)))?;
+    from.end().map_err(|why| wrong(&body(), without_position(&why)))?;
     Ok(value)
 }
 
-/// Removes line and column from the parser's message. They are useless without the text.
-fn without_place(why: &serde_json::Error) -> String {
+/// Strips line and column from the parser's message. They are useless without the response body.
+fn without_position(why: &serde_json::Error) -> String {
     let text = why.to_string();
     text.rsplit_once(" at line ").map_or(text.clone(), |(text, _)| text.to_owned())
 }

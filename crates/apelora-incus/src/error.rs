@@ -1,10 +1,10 @@
-//! Errors of calls, and the remedies for the operator.
+//! Errors of API calls, with advice for the operator.
 
 use std::io::ErrorKind;
 
 use apelora_http::{Cause, HttpError, TlsRefusal};
 
-/// Maximum number of characters that are kept of a peer's text.
+/// Maximum length of text quoted from a peer, in characters.
 const TEXT_LIMIT: usize = 2000;
 
 /// A failed call. It never means that a member is Offline or that an operation failed.
@@ -20,7 +20,7 @@ pub struct IncusError {
     pub problem: Problem,
 }
 
-/// The problem of a failed call.
+/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
     /// There is no complete answer: the server was not reached or not trusted, or a limit was exceeded.
@@ -29,11 +29,11 @@ pub enum Problem {
     /// The server answered with an error.
     #[error("the server refused with error {code}: {text}")]
     Refused {
-        /// The kind of error, as far as callers need it.
+        /// The category of the error.
         kind: Refusal,
         /// Its `error_code`.
         code: u64,
-        /// Its `error`, without control characters, cut at 2000 characters.
+        /// Its `error`, without control characters, truncated to 2000 characters.
         text: String,
     },
     /// The answer does not have the documented format.
@@ -48,12 +48,12 @@ pub enum Problem {
     /// The server answered with a redirect. Redirects are never followed.
     #[error("the server answers with a redirect ({0}), which is not followed")]
     Redirect(u16),
-    /// The name was not sent, because it could change the meaning of the request.
+    /// The request was not sent, because a name in it could make it address something else.
     #[error("the name `{name}` of the {what} is not used: {why}")]
     Name {
         /// The kind of object.
         what: &'static str,
-        /// The name, cut at 80 characters.
+        /// The name, truncated to 80 characters.
         name: String,
         /// The reason.
         why: NameProblem,
@@ -61,7 +61,8 @@ pub enum Problem {
     /// The operation had not ended by the deadline.
     #[error("the operation has not ended yet")]
     StillRunning,
-    /// The two requests of a [`View`](crate::View) used different connections, so possibly different members.
+    /// The two requests of a [`View`](crate::View) used different connections, so different members may have
+    /// answered them.
     #[error("the connection broke between the server's name and its member list")]
     ConnectionChanged,
 }
@@ -69,36 +70,36 @@ pub enum Problem {
 /// Why a name cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NameProblem {
-    /// It is empty, so the request would mean the whole collection.
+    /// The name is empty, so the request would address the whole collection.
     #[error("it is empty")]
     Empty,
-    /// It is `.` or `..`, so the request would have another path.
+    /// The name is `.` or `..`, which would change the request path.
     #[error("it is a step in a path")]
     Dots,
-    /// Longer than 255 bytes.
+    /// The name is longer than 255 bytes.
     #[error("it is longer than 255 bytes")]
     Long,
-    /// It begins with `@`, which means a group of members if it is a target.
+    /// The name begins with `@`. As a target, it would denote a group of members.
     #[error("with @ it means a group of members, not one")]
     Group,
 }
 
 /// The kinds of errors from the server.
 ///
-/// More specific errors have no kind of their own. Check the code and text, or read the state.
+/// For finer distinctions, check the error's code and text, or read the cluster's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Refusal {
     /// The server does not trust this client (`not authorized`, or `auth` is not `trusted`).
     Untrusted,
     /// The client is trusted but not allowed to do this. The code is 403 or 500.
     ///
-    /// It concerns another project or the whole cluster.
+    /// The request concerns another project or the whole cluster.
     Restricted,
     /// The server is not part of a cluster.
     NotClustered,
     /// Code 404: the server does not know the requested object.
     NotFound,
-    /// Any other code from 400 to 499: the state of the cluster does not allow it.
+    /// Any other code from 400 to 499: the state of the cluster does not allow the request.
     Conflict,
     /// Any other code: the server, its database or a required member does not work at present.
     Failed,
@@ -125,7 +126,7 @@ impl Refusal {
 }
 
 impl IncusError {
-    /// What the operator can do about it, if anything.
+    /// Returns advice for the operator on how to fix the problem, if there is any.
     #[must_use]
     pub fn remedy(&self) -> Option<&'static str> {
         match &self.problem {

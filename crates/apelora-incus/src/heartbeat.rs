@@ -7,14 +7,14 @@ use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 /// The last heartbeat of an Offline member, as reported by the answering member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LastHeartbeat {
-    /// When the cluster's leader stored it, in seconds since 1970 (UTC).
+    /// When the cluster's leader stored the heartbeat, in seconds since 1970 (UTC).
     ///
     /// It stays the same until the member is back.
     pub at: i64,
-    /// Its age by the clock of the answering member.
+    /// The heartbeat's age, according to the clock of the answering member.
     ///
-    /// The member may have been away for less time, because the age includes times when nobody could store
-    /// heartbeats.
+    /// This can overstate the member's downtime, because it includes periods in which the cluster could not
+    /// store any heartbeats.
     pub ago: Duration,
 }
 
@@ -26,20 +26,20 @@ impl LastHeartbeat {
     /// heartbeat.
     pub(crate) fn parse(message: &str) -> Option<Self> {
         let (ago, at) = message.trim().strip_prefix("No heartbeat for ")?.split_once('(')?;
-        let at = moment(at.strip_suffix(')')?).filter(|at| *at >= 0)?;
+        let at = timestamp(at.strip_suffix(')')?).filter(|at| *at >= 0)?;
         Some(Self { at, ago: duration(ago.trim())? })
     }
 }
 
 /// Parses a date, a time and an offset. Ignores the name of the time zone after them.
-fn moment(text: &str) -> Option<i64> {
+fn timestamp(text: &str) -> Option<i64> {
     let mut words = text.split_ascii_whitespace();
     let (date, clock, offset) = (words.next()?, words.next()?, words.next()?);
 
     let [year, month, day] = numbers(date, '-')?;
     let date = Date::from_calendar_date(year.into(), Month::try_from(small(month)?).ok()?, small(day)?);
 
-    // Fractions of a second are dropped, as in the newer form.
+    // Drop fractions of a second, as newer versions of Incus do.
     let [hour, minute, second] = numbers(clock.split('.').next()?, ':')?;
     let clock = Time::from_hms(small(hour)?, small(minute)?, small(second)?);
 
@@ -90,7 +90,7 @@ fn duration(text: &str) -> Option<Duration> {
         sum = sum.checked_add(part)?;
         rest = after;
     }
-    // The remaining text is not empty if a number has no unit.
+    // Leftover text means that a number had no unit.
     (rest.is_empty() && !text.is_empty()).then_some(sum)
 }
 
@@ -143,7 +143,7 @@ mod tests {
             "No heartbeat for 4.0.1s (2026-11-29 23:50:49 +0000)",
             "No heartbeat for 40d (2026-11-29 23:50:49 +0000)",
             "No heartbeat for 99999999999999999999h (2026-11-29 23:50:49 +0000)",
-            // A member without any heartbeat, and Go's longest duration.
+            // A member that never sent a heartbeat: Go's zero time and maximum duration.
             "No heartbeat for 2562047h47m16.854775807s (0001-01-01 00:00:00 +0000 UTC)",
         ] {
             assert_eq!(parsed(message), None, "{message}");
@@ -166,7 +166,7 @@ mod tests {
         fn every_heartbeat_is_read_back(at in 0_i64..253_402_300_800, seconds in 0_u64..1 << 33, offset in -14 * 60..=14 * 60_i32) {
             let local = OffsetDateTime::from_unix_timestamp(at).unwrap();
             let local = local.checked_to_offset(UtcOffset::from_whole_seconds(offset * 60).unwrap());
-            // There is no local time beyond the year 9999.
+            // Skip local times beyond the year 9999, which cannot be represented.
             prop_assume!(local.is_some());
             let local = local.unwrap();
             let (date, hour, minute, second) = (local.date(), local.hour(), local.minute(), local.second());

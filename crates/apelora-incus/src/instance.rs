@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use crate::device::RawDevice;
 use crate::envelope::wrong;
 use crate::error::Problem;
-use crate::strict::{Object, Picked, Unique, nullable};
+use crate::strict::{ConfigSubset, Object, UniqueMap, nullable};
 use crate::{Device, Tie};
 
 /// An instance, as one member reports it. Project and name identify it.
@@ -18,17 +18,17 @@ pub struct Instance {
     pub project: String,
     /// Its name.
     pub name: String,
-    /// The member that it belongs to in the database, even if that member is gone.
+    /// The member that the cluster's database assigns the instance to, even if that member is down.
     pub location: String,
-    /// Its status as received: `Running`, `Stopped`, `Frozen`, `Error` …
+    /// Its status as reported by Incus: `Running`, `Stopped`, `Frozen`, `Error` …
     ///
     /// All instances of an unreachable member have the status `Error`.
     pub status: String,
-    /// Its type as received: `container` or `virtual-machine`.
+    /// Its type as reported by Incus: `container` or `virtual-machine`.
     pub kind: String,
     /// Its configuration, which only its member knows. `None` if that member cannot be reached.
     ///
-    /// Then nothing is known except what was read earlier.
+    /// In that case the caller has to rely on a configuration that it read earlier.
     pub config: Option<InstanceConfig>,
     /// Whether it has backups. `None` if not requested or unknown.
     ///
@@ -43,21 +43,21 @@ pub struct InstanceConfig {
     pub architecture: String,
     /// Whether Incus deletes it when it stops.
     pub ephemeral: bool,
-    /// `boot.autostart`.
+    /// Whether the instance starts with its server (`boot.autostart`).
     pub autostart: Autostart,
     /// `boot.autostart.priority`. Higher ones start first. 0 if it is missing or not a number.
     pub autostart_priority: i64,
-    /// `cluster.evacuate` as received. `None` if it is not set.
+    /// `cluster.evacuate` as reported by Incus. `None` if it is not set.
     pub evacuate: Option<String>,
-    /// `volatile.last_state.power` as received. `RUNNING` if it was running.
+    /// `volatile.last_state.power` as reported by Incus. `RUNNING` if it was running.
     pub last_power: Option<String>,
-    /// `limits.memory` as received. See [`memory_bytes`](Self::memory_bytes).
+    /// `limits.memory` as reported by Incus. See [`memory_bytes`](Self::memory_bytes).
     pub memory: Option<String>,
     /// Its devices, ordered by name.
     pub devices: Vec<Device>,
 }
 
-/// `boot.autostart`.
+/// The value of `boot.autostart`: whether an instance starts with its server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Autostart {
     /// Not set. The last power state decides.
@@ -66,7 +66,7 @@ pub enum Autostart {
     Yes,
     /// The instance does not start.
     No,
-    /// Another value. Newer versions have `last-state`.
+    /// Any other value, such as `last-state` in newer versions of Incus.
     Other(String),
 }
 
@@ -112,13 +112,13 @@ impl InstanceConfig {
         }
     }
 
-    /// The pools of all its disks. It can only move if all of them are shared.
+    /// The pools of all the instance's disks. The instance can move only if all these pools are shared.
     #[must_use]
     pub fn pools(&self) -> BTreeSet<&str> {
         self.devices.iter().filter(|d| d.kind == "disk").filter_map(|d| d.pool.as_deref()).collect()
     }
 
-    /// The tightest binding of its devices.
+    /// How tightly the most restrictive device binds the instance to its server.
     #[must_use]
     pub fn tie(&self) -> Tie {
         self.devices.iter().map(Device::tie).max().unwrap_or(Tie::Free)
@@ -126,7 +126,7 @@ impl InstanceConfig {
 
     /// `limits.memory` in bytes.
     ///
-    /// `None` if it is not set, is a share of the server's memory, or cannot be parsed.
+    /// `None` if the limit is not set, is a percentage of the server's memory, or cannot be parsed.
     #[must_use]
     pub fn memory_bytes(&self) -> Option<u64> {
         let text = self.memory.as_deref()?;
@@ -162,13 +162,13 @@ pub(crate) struct RawInstance {
     kind: String,
     architecture: String,
     ephemeral: bool,
-    // Both are null if the member cannot be reached. The expanded ones are missing then.
+    // If the member is unreachable, `config` and `devices` are null and the `expanded_*` fields are missing.
     #[serde(deserialize_with = "nullable")]
-    config: Option<Picked>,
+    config: Option<ConfigSubset>,
     #[serde(deserialize_with = "nullable")]
     devices: Option<IgnoredAny>,
-    expanded_config: Option<Picked>,
-    expanded_devices: Option<Unique<Object<RawDevice>>>,
+    expanded_config: Option<ConfigSubset>,
+    expanded_devices: Option<UniqueMap<Object<RawDevice>>>,
     // Missing unless requested, and null if there are none.
     #[serde(default, deserialize_with = "present")]
     backups: Option<Option<Vec<IgnoredAny>>>,

@@ -21,38 +21,35 @@
 //! | [`Client::evacuate`], [`Client::restore`] | `POST /1.0/cluster/members/{name}/state` with `evacuate`, `restore` | 1 MiB |
 //! | [`Client::wait`] | `GET {operation}/wait?timeout={seconds}`, `GET {operation}` | 1 MiB |
 //!
-//! The client cannot send other requests: it never stops, deletes or configures anything. Evacuating and
-//! restoring a member is only for an operator's command. Clippy refuses these two calls everywhere else
-//! (`clippy.toml`).
+//! The client cannot send other requests: it never stops, deletes or configures anything. A member is
+//! evacuated or restored only at an operator's request; `clippy.toml` forbids these two calls elsewhere.
 //!
-//! A recorded instance takes about 2 KB in a list. So 64 MiB are enough for ten thousand instances of three
-//! times that size. A larger list is refused with an error that says so. Large answers are parsed on a
+//! In the recordings, an instance takes about 2 KB of a list. The limit of 64 MiB therefore fits ten thousand
+//! instances even at 6 KB each. A larger list fails with an explicit error. Large answers are parsed on a
 //! blocking thread.
 //!
 //! # Behaviour
 //!
-//! * **One connection per client.** It is kept, and reopened if the peer closed it. Each call waits for the
-//!   previous one, within its own deadline. Calls that must not wait for a slow list or a running operation
-//!   need their own client ([`Client::another`]).
-//! * **Trust.** The cluster's certificate is self-signed and names one host, whichever member answers. So it
-//!   is pinned ([`apelora_http::Trust::pinned_leaf_file`]), and the peer must prove that it has the key.
-//!   Incus uses TLS 1.3. The client certificate ([`apelora_http::ClientIdentity`]) is sent only to a trusted
-//!   peer that asks for it. All members share one certificate, so [`Server::name`] is only what the server
-//!   says about itself.
+//! * **Connections.** A client keeps one connection alive and reopens it if the peer closed it. Concurrent
+//!   calls open additional connections. [`Client::view`] needs the same connection for two requests, so calls
+//!   that may overlap with it need their own client ([`Client::another`]).
+//! * **Trust.** All members share one self-signed certificate that names a single host. It is therefore
+//!   pinned ([`apelora_http::Trust::pinned_leaf_file`]), and the peer must prove that it has the key. The
+//!   certificate does not identify a member, so [`Server::name`] is unverified. Incus uses TLS 1.3. The
+//!   client certificate ([`apelora_http::ClientIdentity`]) is sent only to a trusted peer that asks for it.
 //! * **Deadlines** are absolute. They include waiting for the connection, name resolution, TLS and every
 //!   byte.
-//! * **Retries.** A read is repeated once on a new connection if the kept one was closed. A move, a start, an
-//!   evacuation or a restore is repeated once only if no byte of it was sent. Nothing else is repeated.
+//! * **Retries.** If a reused connection turns out to be closed, a read is retried once on a new one. A move,
+//!   start, evacuation or restore is retried once, and only if no byte was sent. Nothing else is retried.
 //! * **Answers are interpreted by their `type`** (`tests/data/incus/README.md` section 1). The HTTP status
 //!   must agree with it, except for `/wait`, where it is always 200.
-//! * **Unknown values stay text**, for example the status of a member, the type of an instance or device, or
-//!   the driver of a pool. The caller decides what they allow. [`Pool::is_shared`] and [`Device::tie`] treat
-//!   unknown values as the worst case.
-//! * **Required fields** are those of section 1 of that document. `null` is accepted where it says so. An
-//!   instance whose member is gone has no configuration: [`Instance::config`] is then `None`, never empty. An
-//!   empty list may be `null`, as Go writes it. Repeated keys are refused if this crate reads them.
+//! * **Unknown values are passed on as strings**, for example the status of a member, the type of an instance
+//!   or device, or the driver of a pool. The caller decides how to handle them. [`Pool::is_shared`] and
+//!   [`Device::tie`] assume the worst case.
+//! * **Required and nullable fields** are listed in `tests/data/incus/README.md` section 1. If an instance's
+//!   member is down, [`Instance::config`] is `None`, never empty. An empty list may be `null`, as Go writes
+//!   it. A duplicate key is an error if this crate reads that key.
 
-mod ask;
 mod client;
 mod device;
 mod envelope;
@@ -62,6 +59,7 @@ mod instance;
 mod member;
 mod operation;
 mod pool;
+mod request;
 mod resources;
 mod server;
 mod strict;

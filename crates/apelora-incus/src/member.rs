@@ -13,7 +13,7 @@ pub struct Member {
     pub name: String,
     /// Its address in the cluster, `https://IP:8443`. See [`endpoint`](crate::endpoint).
     pub url: String,
-    /// Its status as received: `Online`, `Offline`, `Evacuated`, `Blocked`, or an unknown one.
+    /// Its status as reported by Incus: `Online`, `Offline`, `Evacuated`, `Blocked`, or an unknown one.
     pub status: String,
     /// Incus' reason for the status. For an Offline member it contains the [last
     /// heartbeat](Self::last_heartbeat).

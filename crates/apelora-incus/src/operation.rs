@@ -7,7 +7,7 @@ use crate::error::shown;
 /// The prefix of all operation paths.
 const PREFIX: &str = "/1.0/operations/";
 
-/// The lowest status code of an ended operation (`tests/data/incus/README.md` section 1).
+/// The lowest status code of a finished operation (`tests/data/incus/README.md` section 1).
 const FINAL: u16 = 200;
 
 /// An operation, identified by its path `/1.0/operations/UUID`.
@@ -54,19 +54,19 @@ fn is_uuid(text: &str) -> bool {
 /// How an operation ended, if the server still knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended {
-    /// It succeeded.
+    /// The operation succeeded.
     Success,
-    /// It failed or was cancelled.
+    /// The operation failed or was cancelled.
     Failed {
-        /// The `error_code` of the wait, or the operation's `status_code` if the wait gave none.
+        /// The `error_code` from the `/wait` request or, failing that, the operation's `status_code`.
         code: u64,
-        /// The error, without control characters, cut at 2000 characters.
+        /// The error, without control characters, truncated to 2000 characters.
         text: String,
     },
-    /// The server does not know the operation, or not any more.
+    /// The server has no record of the operation.
     ///
-    /// It ended more than 5 s ago, or the member that ran it died. It may have done everything or nothing, so
-    /// read the instance again.
+    /// The operation ended more than 5 s ago, or the member that ran it died. It may or may not have taken
+    /// effect, so read the instance again.
     Unknown,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
-    /// How it ended. `None` if it is still running.
+    /// The operation's result. `None` if it is still running.
     pub(crate) fn ended(&self) -> Option<Ended> {
         match self.status_code {
             FINAL => Some(Ended::Success),

@@ -7,9 +7,9 @@ use serde::Deserialize;
 pub struct Pool {
     /// Its name.
     pub name: String,
-    /// Its driver as received.
+    /// Its driver as reported by Incus.
     pub driver: String,
-    /// Its status as received. `Created` means usable.
+    /// Its status as reported by Incus. `Created` means usable.
     pub status: String,
 }
 

@@ -1,4 +1,4 @@
-//! The hardware of a member. Only the UUID of the large answer is kept.
+//! A member's hardware inventory. The answer is large, and only the system UUID is kept.
 
 use serde::Deserialize;
 

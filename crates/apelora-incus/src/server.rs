@@ -5,7 +5,7 @@ use serde::Deserialize;
 use crate::Member;
 use crate::envelope::wrong;
 use crate::error::{Problem, Refusal};
-use crate::strict::{Object, Picked, list};
+use crate::strict::{ConfigSubset, Object, list};
 
 /// The answering server's description of itself.
 ///
@@ -22,18 +22,19 @@ pub struct Server {
     pub architectures: Vec<String>,
     /// The SHA-256 digest of its certificate, in lower-case hexadecimal digits.
     pub certificate_fingerprint: String,
-    /// The setting for the cluster's own healing.
+    /// Whether Incus' built-in cluster healing is enabled.
     pub healing: HealingSetting,
     /// `cluster.offline_threshold` in seconds. `None` if it is the default (20) or hidden.
     pub offline_threshold: Option<u64>,
 }
 
-/// `cluster.healing_threshold`.
+/// The value of `cluster.healing_threshold`, which enables Incus' built-in healing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HealingSetting {
-    /// Missing or 0.
+    /// The setting is missing or 0.
     Off,
-    /// Any other value, as received. The cluster restarts instances itself, without a proof that their member
+    /// Any other value, as reported by Incus. The cluster restarts instances itself, without a proof that
+    /// their member
     /// is off.
     On(String),
     /// The configuration is hidden from a restricted client certificate.
@@ -52,8 +53,8 @@ pub struct View {
 #[derive(Deserialize)]
 pub(crate) struct RawServer {
     auth: String,
-    // Both are missing for a client that is not trusted.
-    config: Option<Picked>,
+    // `config` and `environment` are missing if the server does not trust the client.
+    config: Option<ConfigSubset>,
     environment: Option<Object<Environment>>,
 }
 

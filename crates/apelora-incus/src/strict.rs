@@ -1,4 +1,4 @@
-//! Strict JSON types: no repeated keys, and no other type in place of text.
+//! Strict JSON deserialisation: rejects duplicate keys, and other types where a string is expected.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
 
-/// A value that must be a JSON object. Types derived by serde would also accept a list.
+/// A value that must be a JSON object. A derived `Deserialize` would also accept an array.
 pub(crate) struct Object<T>(pub(crate) T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
@@ -45,13 +45,13 @@ pub(crate) fn list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> R
 
 /// A configuration map of which only some keys are kept. The rest may be large or secret.
 #[derive(Debug, Default)]
-pub(crate) struct Picked {
+pub(crate) struct ConfigSubset {
     kept: BTreeMap<&'static str, String>,
     any: bool,
 }
 
-/// The keys that are kept.
-const KEPT: [&str; 7] = [
+/// The configuration keys that this crate needs.
+const KEPT_KEYS: [&str; 7] = [
     "boot.autostart",
     "boot.autostart.priority",
     "cluster.evacuate",
@@ -61,7 +61,7 @@ const KEPT: [&str; 7] = [
     "volatile.last_state.power",
 ];
 
-impl Picked {
+impl ConfigSubset {
     /// Removes and returns the value of a kept key.
     pub(crate) fn take(&mut self, key: &str) -> Option<String> {
         self.kept.remove(key)
@@ -73,21 +73,21 @@ impl Picked {
     }
 }
 
-impl<'de> Deserialize<'de> for Picked {
+impl<'de> Deserialize<'de> for ConfigSubset {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct Map;
         impl<'de> Visitor<'de> for Map {
-            type Value = Picked;
+            type Value = ConfigSubset;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a map of settings")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Picked, A::Error> {
-                let mut picked = Picked::default();
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<ConfigSubset, A::Error> {
+                let mut picked = ConfigSubset::default();
                 while let Some(key) = map.next_key::<std::borrow::Cow<'de, str>>()? {
                     picked.any = true;
-                    let Some(known) = KEPT.into_iter().find(|known| *known == key) else {
+                    let Some(known) = KEPT_KEYS.into_iter().find(|known| *known == key) else {
                         map.next_value::<IgnoredAny>()?;
                         continue;
                     };
@@ -102,21 +102,21 @@ impl<'de> Deserialize<'de> for Picked {
     }
 }
 
-/// A map without repeated keys.
+/// A map whose deserialisation rejects duplicate keys.
 #[derive(Debug)]
-pub(crate) struct Unique<T>(pub(crate) BTreeMap<String, T>);
+pub(crate) struct UniqueMap<T>(pub(crate) BTreeMap<String, T>);
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Unique<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for UniqueMap<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct Map<T>(PhantomData<T>);
         impl<'de, T: Deserialize<'de>> Visitor<'de> for Map<T> {
-            type Value = Unique<T>;
+            type Value = UniqueMap<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a map")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Unique<T>, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<UniqueMap<T>, A::Error> {
                 let mut all = BTreeMap::new();
                 while let Some(key) = map.next_key::<String>()? {
                     if all.contains_key(&key) {
@@ -124,7 +124,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Unique<T> {
                     }
                     all.insert(key, map.next_value()?);
                 }
-                Ok(Unique(all))
+                Ok(UniqueMap(all))
             }
         }
         from.deserialize_map(Map(PhantomData))

@@ -1,7 +1,7 @@
 //! Compares this client with `ipmitool`, `ipmipower` and `fence_ipmilan` on one BMC: `scripts/bench-ipmi`.
 //!
-//! All of them talk through one relay, which counts datagrams and measures how long the BMC took for its answers. The
-//! client's own time is what remains. Nothing is asserted here: the table is the result.
+//! All clients go through one relay, which counts datagrams and measures the BMC's response times. The rest
+//! of the elapsed time is attributed to the client. The benchmark prints a table and asserts nothing.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -29,22 +29,22 @@ use relay::{Delivery, Direction, Relay};
 
 const RUNS: usize = 9;
 
-/// What one command line does, and what its user knows afterwards.
+/// A client under comparison: how it is run, and what it verifies.
 struct Contender {
     name: &'static str,
-    /// Whether it ends with a reading of Off.
+    /// Whether the client finishes by reading the power state Off.
     verified: bool,
-    /// Whether it knows which server it talked to.
+    /// Whether the client reads the server's identity.
     identity: bool,
     run: Box<dyn Fn(&Target) -> Run>,
 }
 
 enum Run {
-    /// Command lines, one after the other.
+    /// External commands, run in sequence.
     Programs(Vec<Vec<String>>),
-    /// This client in this process, as in the worker.
+    /// Our client, called in-process as the worker does.
     Here { off: bool },
-    /// This client as a program of its own, as the others are.
+    /// Our client, started as a separate process like the other clients.
     Program { off: bool },
 }
 
@@ -70,7 +70,7 @@ fn main() {
     }
 }
 
-/// Identity and power, and with `off` the power-off and the first verified Off.
+/// Reads identity and power state. If `off` is set, also powers off and polls until the state is Off.
 #[expect(clippy::disallowed_methods, reason = "a bench: it measures the client against simulated servers")]
 async fn converse(target: &Target, off: bool) -> Instant {
     let mut conversation = Conversation::open(target, Timers::DEFAULT, soon()).await.unwrap();
@@ -112,7 +112,7 @@ fn contenders(off: bool, suite: &'static str) -> Vec<Contender> {
     let ipmipower = move |target: &Target, actions: &[&str]| {
         let to = target.address.to_string();
         let common = ["ipmipower", "-h", &to, "-D", "LAN_2_0", "-I", suite, "-l", "OPERATOR", "-u", user];
-        // ipmi_sim answers the privilege level of the Open Session Request.
+        // Work around the privilege level that ipmi_sim returns for an Open Session Request.
         let workaround: &[&str] = if suite == "3" { &["-W", "opensesspriv"] } else { &[] };
         programs(&[&[&common[..], workaround, &["-p", password], actions].concat()])
     };
@@ -192,7 +192,7 @@ async fn compare() {
             println!("|---|---|---|---|---|---|---|");
             let contenders = contenders(off, suite);
             let mut runs: Vec<Vec<Measured>> = contenders.iter().map(|_| Vec::new()).collect();
-            // In turn, so that a busy moment of the machine does not strike one of them alone.
+            // Interleave the clients, so that a load spike on the host does not penalise just one of them.
             for _ in 0..RUNS {
                 for (contender, runs) in contenders.iter().zip(&mut runs) {
                     runs.push(measure(&bmc, contender, suite).await);
@@ -236,7 +236,7 @@ async fn measure(bmc: &Bmc, contender: &Contender, suite: &str) -> Measured {
     Measured { total: ended - started, bmc: bmc_time(&passed), datagrams: passed.len() }
 }
 
-/// How long the BMC thought: from each question to the answer behind it.
+/// The BMC's total processing time: the sum of the delays between each request and its answer.
 fn bmc_time(passed: &[(Direction, Instant)]) -> Duration {
     passed
         .windows(2)

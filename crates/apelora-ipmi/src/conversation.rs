@@ -4,20 +4,19 @@ use std::fmt;
 
 use tokio::time::Instant;
 
-use crate::dialogue::Dialogue;
+use crate::dialogue::SessionDriver;
 use crate::error::IpmiError;
 use crate::link::{OsEntropy, Udp, UdpLink};
 use crate::report::{Reported, SendReport, SystemGuid, Traffic};
 use crate::suite::CipherSuite;
 use crate::target::{Target, Timers};
 
-/// An open IPMI 2.0 session at operator level. It can read, force off and close.
+/// An open IPMI 2.0 session at operator level, for reading the power state and powering off.
 ///
-/// Every `by` is an absolute deadline for the call. Only a datagram that is already being sent is still
-/// finished after it. A dropped conversation closes its session with one unconfirmed datagram. Prefer
-/// [`Self::close`].
+/// Every `by` is an absolute deadline for the call; only a send already in progress may outlast it. Dropping
+/// a conversation sends Close Session without waiting for the answer. Prefer [`Self::close`].
 pub struct Conversation {
-    dialogue: Dialogue<UdpLink, OsEntropy>,
+    dialogue: SessionDriver<UdpLink, OsEntropy>,
 }
 
 impl Conversation {
@@ -26,16 +25,16 @@ impl Conversation {
 
     /// Opens a session with 8 datagrams.
     ///
-    /// They are RMCP+ Open Session, RAKP 1 to 4, and Set Session Privilege Level to operator. If a datagram
-    /// is lost, the whole handshake starts again with new ids on a new port, within `by` and `timers`. Cipher
-    /// suite 3 is only proposed if the target allows it and the BMC refused 17, and then in a new handshake.
-    /// Nothing about the server is read or changed.
+    /// The exchanges are RMCP+ Open Session, RAKP 1 to 4, and Set Session Privilege Level to operator. If a
+    /// datagram is lost, the handshake restarts with new ids on a new port, as far as `by` and `timers`
+    /// allow. If the BMC refuses cipher suite 17 and the target allows suite 3, a new handshake proposes
+    /// suite 3. Nothing about the server is read or changed.
     ///
     /// # Errors
-    /// The BMC does not answer, refuses, cannot prove that it knows the password, or offers another suite
+    /// The BMC does not answer, refuses, cannot prove that it knows the password, or offers a suite other
     /// than 17 or 3.
     pub async fn open(target: &Target, timers: Timers, by: Instant) -> Result<Self, IpmiError> {
-        Dialogue::open(&Udp, OsEntropy, target, timers, by).await.map(|dialogue| Self { dialogue })
+        SessionDriver::open(&Udp, OsEntropy, target, timers, by).await.map(|dialogue| Self { dialogue })
     }
 
     /// Reads the system GUID, checks it with `is_mapped`, then reads the power state (4 datagrams).
@@ -44,9 +43,9 @@ impl Conversation {
     /// accepted before.
     ///
     /// # Errors
-    /// [`IpmiError::OtherSystem`] if `is_mapped` returns false, or if the GUID changed within the session.
-    /// Then the power state was not read. Otherwise, the BMC does not answer, reports a failure, or gives an
-    /// invalid answer.
+    /// [`IpmiError::OtherSystem`] if `is_mapped` returns false or the GUID changed within the session; the
+    /// power state is then not read. Other errors mean that the BMC's answer was missing, negative or
+    /// invalid.
     pub async fn read(
         &mut self,
         is_mapped: impl Fn(SystemGuid) -> bool + Send,
@@ -55,15 +54,14 @@ impl Conversation {
         self.dialogue.read(is_mapped, by).await
     }
 
-    /// Sends one power-off (2 datagrams), directly after a reading of On or Off.
+    /// Sends one power-off (2 datagrams), immediately after a reading of On or Off.
     ///
-    /// Off does not prevent it: a BMC that has just restarted reports Off although its server runs. The last
-    /// read of this conversation must have accepted the identity, without a power control fault. Each
-    /// power-off needs a new reading. A power-off is never repeated automatically.
+    /// A reading of Off also allows a power-off, because a BMC that has just restarted reports Off although
+    /// its server is running. The last read must have accepted the identity and shown no power control fault.
+    /// Each power-off needs a new reading and is never retried automatically.
     ///
-    /// The datagram is sent before the first await point. If `not_after` has passed, it is not sent. The
-    /// function waits at most one step for the answer. Only the next reading proves the result, whatever the
-    /// report says.
+    /// The datagram is sent before the first await point, unless `not_after` has passed. The function waits
+    /// at most [`Timers::step`] for the answer. Whatever it returns, only the next reading proves the result.
     pub async fn force_off(&mut self, not_after: Instant, by: Instant) -> SendReport {
         self.dialogue.force_off(not_after, by).await
     }
@@ -98,6 +96,6 @@ impl fmt::Debug for Conversation {
 pub struct Closed {
     /// Whether the BMC confirmed that the session is closed.
     pub confirmed: bool,
-    /// All datagrams of the conversation.
+    /// The datagram counts of the whole conversation.
     pub traffic: Traffic,
 }

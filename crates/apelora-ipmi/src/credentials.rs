@@ -51,8 +51,8 @@ pub enum CredentialsError {
 impl Credentials {
     /// Validates an account. Lengths are counted in bytes of UTF-8.
     ///
-    /// The BMC key is used as written. If it is `0x` and exactly 40 hexadecimal digits, it is decoded to
-    /// bytes. A text of at most 20 bytes cannot have that form.
+    /// A BMC key of the form `0x` plus exactly 40 hexadecimal digits is decoded. Any other key is used
+    /// literally. The two forms cannot be confused, because a literal key has at most 20 bytes.
     ///
     /// # Errors
     /// The name or a secret is empty or too long for IPMI.

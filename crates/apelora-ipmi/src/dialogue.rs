@@ -1,16 +1,16 @@
-//! Runs an open session: it sends, waits and repeats.
+//! Drives an open session: sends requests, waits for answers and retransmits.
 //!
-//! `session` decides which answers are valid.
+//! The `session` module decides which answers are valid.
 
 use std::io;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::error::{IpmiError, Noticed};
+use crate::error::{Diagnostics, IpmiError};
 use crate::frame::MAX_DATAGRAM;
 use crate::lan::{Reply, Request};
-use crate::link::{Entropy, Link, Log, Network, draw};
+use crate::link::{Entropy, Link, LinkStats, Network, draw};
 use crate::opening::establish;
 use crate::report::{
     Completion, IdentitySeen, NotSent, Power, Reported, SendReport, SystemGuid, Traffic, Unanswered,
@@ -19,17 +19,17 @@ use crate::session::Session;
 use crate::suite::CipherSuite;
 use crate::target::{Target, Timers, pause};
 
-/// Pauses before a request to a busy BMC is repeated. The last one is used from then on.
+/// Back-off delays for retrying a request to a busy BMC. The last value applies to all further retries.
 const BUSY_PAUSES: [Duration; 3] =
     [Duration::from_millis(200), Duration::from_millis(500), Duration::from_secs(1)];
 
 /// An open session with its socket.
-pub(crate) struct Dialogue<L: Link, E: Entropy> {
+pub(crate) struct SessionDriver<L: Link, E: Entropy> {
     link: L,
     session: Session,
     entropy: E,
     timers: Timers,
-    log: Log,
+    log: LinkStats,
     /// The system GUID that the caller accepted in this session.
     identity: Option<SystemGuid>,
     /// Whether the last read returned On or Off, and no power-off was sent since.
@@ -41,7 +41,7 @@ pub(crate) struct Dialogue<L: Link, E: Entropy> {
     closed: bool,
 }
 
-impl<L: Link, E: Entropy> Dialogue<L, E> {
+impl<L: Link, E: Entropy> SessionDriver<L, E> {
     pub(crate) async fn open<N: Network<Link = L>>(
         network: &N,
         mut entropy: E,
@@ -49,7 +49,7 @@ impl<L: Link, E: Entropy> Dialogue<L, E> {
         timers: Timers,
         by: Instant,
     ) -> Result<Self, IpmiError> {
-        let mut log = Log::default();
+        let mut log = LinkStats::default();
         let (session, link) = establish(network, &mut entropy, target, timers, &mut log, by).await?;
         let mut dialogue = Self {
             link,
@@ -194,7 +194,7 @@ impl<L: Link, E: Entropy> Dialogue<L, E> {
 
     /// Sends a request and repeats it if there is no answer. Never used for a power-off.
     async fn ask(&mut self, request: Request, by: Instant) -> Result<Reply, IpmiError> {
-        self.log.noticed = Noticed::default();
+        self.log.noticed = Diagnostics::default();
         let iv = draw(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
         let mut packet = self.session.ask(request, iv).map_err(|_spent| IpmiError::SessionSpent)?;
         for attempt in 1..=self.timers.tries {
@@ -229,10 +229,10 @@ impl<L: Link, E: Entropy> Dialogue<L, E> {
     }
 }
 
-impl<L: Link, E: Entropy> Drop for Dialogue<L, E> {
-    /// Closes the session with one datagram, if [`Dialogue::close`] was not called.
+impl<L: Link, E: Entropy> Drop for SessionDriver<L, E> {
+    /// Closes the session with one datagram, if [`SessionDriver::close`] was not called.
     ///
-    /// This happens after a cancelled task or a panic. A recording of the session can then not be replayed.
+    /// This happens after a task was cancelled or panicked. Closing prevents a replay of captured packets.
     fn drop(&mut self) {
         if self.closed {
             return;
@@ -251,7 +251,7 @@ fn unusable(request: Request, reply: Reply) -> IpmiError {
     match reply {
         Reply::Failed(completion) => IpmiError::Failed { request, completion },
         Reply::WrongLength(len) => IpmiError::WrongLength { request, len },
-        // Replies are decoded for their own request, so no other reply is possible.
+        // A reply is decoded according to its request, so no other variant can occur here.
         _ => IpmiError::WrongLength { request, len: 0 },
     }
 }

@@ -1,4 +1,4 @@
-//! Errors of opening and reading. They never contain codes, keys or names.
+//! Errors from opening a session or reading a BMC. They never contain authentication codes, keys or names.
 
 use std::fmt;
 use std::io;
@@ -10,12 +10,12 @@ use crate::suite::{Algorithms, CipherSuite};
 
 /// The last dropped datagram and the last socket error while waiting for an answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Noticed {
+pub struct Diagnostics {
     pub(crate) dropped: Option<Reject>,
     pub(crate) socket: Option<io::ErrorKind>,
 }
 
-impl fmt::Display for Noticed {
+impl fmt::Display for Diagnostics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(reject) = self.dropped {
             write!(f, "; the last datagram was dropped because {reject}")?;
@@ -42,22 +42,22 @@ pub enum IpmiError {
     /// The deadline passed.
     #[error("no {awaited} before the deadline{noticed}")]
     Deadline {
-        /// The answer that was awaited.
+        /// The message that the client was waiting for.
         awaited: &'static str,
         /// What was received instead.
-        noticed: Noticed,
+        noticed: Diagnostics,
     },
     /// No attempt was answered.
     #[error("no usable {awaited} in {tries} tries{noticed}; {}", silence_remedy(.awaited))]
     Silent {
-        /// The answer that was awaited.
+        /// The message that the client was waiting for.
         awaited: &'static str,
         /// The number of attempts.
         tries: u32,
         /// What was received instead.
-        noticed: Noticed,
+        noticed: Diagnostics,
     },
-    /// The BMC refused the last cipher suite that the map allows.
+    /// The BMC refused the last cipher suite that the BMC map allows.
     #[error(
         "the BMC refuses {suite} ({status}) and the map allows no further one: enable suite 17 or 3 on the BMC, or use \
          Redfish"
@@ -68,12 +68,12 @@ pub enum IpmiError {
         /// The BMC's status.
         status: SetupStatus,
     },
-    /// The BMC offers suite 3 instead of 17, but the map allows only 17.
+    /// The BMC offers suite 3 instead of 17, but the BMC map allows only 17.
     #[error(
         "the BMC offers only cipher suite 3 and the map allows only 17: allow 3 in cipher_suites, or use Redfish"
     )]
     OnlySuite3,
-    /// The BMC answered with other algorithms than the proposed ones.
+    /// The BMC answered with algorithms other than those proposed.
     #[error("{suite} was proposed and the BMC answered {answered}: refused, it is never continued")]
     OtherSuite {
         /// The suite that was proposed.
@@ -81,7 +81,7 @@ pub enum IpmiError {
         /// The algorithms in the answer.
         answered: Algorithms,
     },
-    /// The BMC seemed to refuse the suite, but also gave a different answer.
+    /// A refusal of the cipher suite and a different answer both arrived. One of them may be forged.
     #[error("conflicting answers to Open Session: somebody may be forging refusals; nothing was sent")]
     ConflictingAnswers,
     /// All session slots of the BMC remained in use.
@@ -92,7 +92,7 @@ pub enum IpmiError {
     /// The BMC reported another error in the handshake.
     #[error("the BMC refused the handshake ({message}): {status}{}", setup_remedy(*.status))]
     Setup {
-        /// The message with the status.
+        /// The handshake message that carried the error status.
         message: SetupMessage,
         /// The status.
         status: SetupStatus,
@@ -124,7 +124,7 @@ pub enum IpmiError {
     /// The BMC refused the operator level in the session.
     #[error("the BMC does not grant the operator level ({0}): make the account an operator on this channel")]
     OperatorRefused(Completion),
-    /// The BMC granted another privilege level than the requested one.
+    /// The BMC granted a privilege level other than the one requested.
     #[error("the BMC granted another privilege level than operator: not continued")]
     OtherLevel,
     /// The BMC does not report which server it belongs to.
@@ -146,7 +146,7 @@ pub enum IpmiError {
         /// The length of the data in bytes.
         len: usize,
     },
-    /// The BMC reported another system than the mapped one. The power state was not read.
+    /// The system GUID does not match the BMC map. The power state was not read.
     #[error("the BMC reports system GUID {guid}, which is not the mapped one: check the cabling and the map")]
     OtherSystem {
         /// The reported system GUID.

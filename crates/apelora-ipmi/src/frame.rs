@@ -1,6 +1,6 @@
 //! The RMCP header and the RMCP+ session header (IPMI 2.0, sections 13.1 and 13.6).
 
-/// Maximum size of a datagram in bytes. The largest valid one has 88.
+/// Maximum size of a datagram in bytes. The largest valid datagram is 88 bytes long.
 pub(crate) const MAX_DATAGRAM: usize = 1024;
 
 /// The RMCP header: version 1.0, no acknowledgement, class IPMI (IPMI 2.0, table 13-8).
@@ -88,8 +88,7 @@ pub(crate) fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], Reject>
 
 /// Parses both headers.
 ///
-/// The reserved and sequence bytes of the RMCP header are ignored. They have no use here, and no code
-/// protects them.
+/// The reserved and sequence bytes of the RMCP header are ignored: they are unused and unauthenticated.
 pub(crate) fn parse(datagram: &[u8]) -> Result<Framed<'_>, Reject> {
     if datagram.len() > MAX_DATAGRAM {
         return Err(Reject::TooLong);
@@ -108,7 +107,7 @@ pub(crate) fn parse(datagram: &[u8]) -> Result<Framed<'_>, Reject> {
 
 /// Returns the payload of a setup message.
 ///
-/// Its session id and sequence must be 0, without bytes after the payload.
+/// The session id and the sequence number must be 0, and no bytes may follow the payload.
 pub(crate) fn parse_setup<'a>(framed: &Framed<'a>) -> Result<&'a [u8], Reject> {
     if framed.session_id != [0; 4] || framed.sequence != 0 {
         return Err(Reject::SessionId);
@@ -119,7 +118,8 @@ pub(crate) fn parse_setup<'a>(framed: &Framed<'a>) -> Result<&'a [u8], Reject> {
     Ok(framed.rest)
 }
 
-/// Builds a packet from the headers and a payload of at most 65,535 bytes. Ours have less than 100.
+/// Builds a packet from header fields and a payload of at most 65,535 bytes. Our payloads are under 100
+/// bytes.
 pub(crate) fn build(payload_type: u8, session_id: [u8; 4], sequence: u32, payload: &[u8]) -> Vec<u8> {
     let mut packet = Vec::with_capacity(16 + payload.len() + 32);
     packet.extend([RMCP_VERSION, 0, RMCP_NO_ACK, RMCP_CLASS_IPMI, FORMAT_RMCP_PLUS, payload_type]);

@@ -10,7 +10,7 @@ use crate::session::Session;
 use crate::setup::{self, Refusal, SetupMessage};
 use crate::suite::CipherSuite;
 
-/// The random values of an attempt. Each attempt has new ones.
+/// The random values of a handshake, freshly generated for each attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Nonces {
     pub(crate) tag: u8,
@@ -19,7 +19,7 @@ pub(crate) struct Nonces {
     pub(crate) rm: [u8; 16],
 }
 
-/// The result of a received datagram.
+/// The result of processing a received datagram.
 pub(crate) enum Step {
     /// Send the next message of the handshake.
     Send(Vec<u8>),
@@ -144,8 +144,8 @@ impl Handshake {
             return Ok(Err(Refusal::Length(SetupMessage::Rakp2)));
         }
         let exchange = self.exchange(sidc, answer.rc, answer.guid);
-        // RAKP 3 allows a listener to guess the password offline. So it is only sent to a BMC that knows the
-        // password.
+        // RAKP 3 enables offline password guessing, so send it only after the BMC has proved that it knows
+        // the password.
         if !exchange.rakp2_is(answer.code) {
             return Ok(Err(Refusal::Password));
         }

@@ -19,7 +19,7 @@ pub(crate) const BLOCK: usize = 16;
 /// The block length of both hashes in bytes. HMAC pads its key to this length.
 const HASH_BLOCK: usize = 64;
 
-/// A key or code from the suite's hash: 20 or 32 bytes, zeroed when dropped.
+/// A key or authentication code derived with the suite's hash: 20 or 32 bytes, zeroed on drop.
 #[cfg_attr(test, derive(Clone))]
 #[derive(ZeroizeOnDrop)]
 pub(crate) struct HashValue {
@@ -41,12 +41,12 @@ impl HashValue {
     }
 }
 
-/// Whether a code is sent as a whole or truncated.
+/// Whether an authentication code is sent in full or truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Length {
-    /// In RAKP 2 and RAKP 3.
+    /// Full length, as in RAKP 2 and RAKP 3.
     Whole,
-    /// In RAKP 4 and in packets of a session.
+    /// Truncated, as in RAKP 4 and in session packets.
     Truncated,
 }
 
@@ -145,7 +145,7 @@ impl Exchange<'_> {
     }
 }
 
-/// The keys of a session: K1 for the codes, the first 16 bytes of K2 for AES.
+/// The keys of a session: K1 for authentication codes, the first 16 bytes of K2 for AES.
 #[cfg_attr(test, derive(Clone))]
 pub(crate) struct SessionKeys {
     suite: CipherSuite,
@@ -155,7 +155,7 @@ pub(crate) struct SessionKeys {
 
 impl SessionKeys {
     pub(crate) fn derive(suite: CipherSuite, sik: &HashValue) -> Self {
-        // The constant also has 20 bytes for SHA-256, as in ipmitool, FreeIPMI and pyghmi.
+        // The derivation constant is 20 bytes long even for SHA-256, as in ipmitool, FreeIPMI and pyghmi.
         let k2 = hmac(suite, sik.as_bytes(), &[&[2; 20]]);
         let mut aes = Zeroizing::new([0; BLOCK]);
         for (to, from) in aes.iter_mut().zip(k2.as_bytes()) {
@@ -168,7 +168,7 @@ impl SessionKeys {
         self.suite.code_len()
     }
 
-    /// Computes the code of a packet, truncated as in the packet.
+    /// Computes the truncated authentication code of a packet.
     pub(crate) fn sign(&self, covered: &[u8]) -> HashValue {
         let mut code = hmac(self.suite, self.k1.as_bytes(), &[covered]);
         code.len = self.suite.code_len();

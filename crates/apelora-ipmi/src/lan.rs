@@ -20,9 +20,9 @@ pub(crate) enum Request {
     GetSystemGuid,
     /// Get Chassis Status.
     GetChassisStatus,
-    /// Chassis Control, power down: a hard power-off without the operating system.
+    /// Chassis Control, power down: a hard power-off that bypasses the operating system.
     PowerDown,
-    /// Close Session, for the session itself.
+    /// Close Session, for the current session.
     CloseSession { sidc: [u8; 4] },
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum Request {
 pub(crate) enum Reply {
     /// The session has exactly the operator level.
     Operator,
-    /// The session has another level, or the answer contains none.
+    /// The BMC granted a different privilege level, or its answer names no level.
     OtherLevel,
     Guid(SystemGuid),
     Status(ChassisStatus),
@@ -88,7 +88,7 @@ impl Request {
         let (header, body) = message.split_first_chunk::<3>().ok_or(Reject::Message)?;
         let (_checksum, mut body_rest) = body.split_last().ok_or(Reject::Message)?;
         let answer: [u8; 4] = take(&mut body_rest).map_err(|_short| Reject::Message)?;
-        // With their two's complement checksums, both parts have the sum 0.
+        // Header and body each sum to 0 when their two's complement checksum is included.
         if sum(header) != 0 || sum(body) != 0 {
             return Err(Reject::Message);
         }

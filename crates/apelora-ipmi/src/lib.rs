@@ -5,8 +5,8 @@
 //!
 //! [`Conversation`] is the public interface. `frame`, `setup`, `lan` and `keys` encode and decode messages.
 //! `handshake` and `session` are state machines without I/O, which decide which messages are valid. `opening`
-//! and `dialogue` send, wait and repeat. `link` has the sockets. Only the five requests of `lan::Request`
-//! exist.
+//! and `dialogue` handle sending, timeouts and retries. `link` wraps the sockets. The client can send only the
+//! five requests of `lan::Request`.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -60,7 +60,7 @@ mod tests;
 
 pub use conversation::{Closed, Conversation};
 pub use credentials::{Credentials, CredentialsError};
-pub use error::{IpmiError, Noticed};
+pub use error::{Diagnostics, IpmiError};
 pub use report::{
     ChassisStatus, Completion, IdentitySeen, NotSent, Power, Reported, SendReport, SystemGuid, Traffic,
     Unanswered,

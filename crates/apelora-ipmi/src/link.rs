@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::error::Noticed;
+use crate::error::Diagnostics;
 use crate::frame::{MAX_DATAGRAM, Reject};
 use crate::report::Traffic;
 
@@ -36,7 +36,7 @@ pub(crate) trait Entropy: Send {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NoEntropy;
 
-/// Draws a random array.
+/// Returns an array of random bytes.
 pub(crate) fn draw<const N: usize>(entropy: &mut impl Entropy) -> Result<[u8; N], NoEntropy> {
     let mut bytes = [0; N];
     entropy.fill(&mut bytes)?;
@@ -57,8 +57,8 @@ pub(crate) struct Udp;
 
 /// A connected UDP socket.
 ///
-/// The kernel drops datagrams from other senders. Those that arrived before the socket was connected are
-/// recognised by their address.
+/// The kernel drops datagrams from other senders once the socket is connected. Any that arrived earlier are
+/// filtered out by their source address.
 pub(crate) struct UdpLink {
     socket: UdpSocket,
     peer: SocketAddr,
@@ -95,12 +95,12 @@ impl Link for UdpLink {
 
 /// Counters and the latest errors of a conversation, shared by all its attempts.
 #[derive(Debug, Default)]
-pub(crate) struct Log {
+pub(crate) struct LinkStats {
     pub(crate) traffic: Traffic,
-    pub(crate) noticed: Noticed,
+    pub(crate) noticed: Diagnostics,
 }
 
-impl Log {
+impl LinkStats {
     pub(crate) fn dropped(&mut self, reject: Reject) {
         tracing::debug!(%reject, "datagram dropped");
         self.traffic.dropped = self.traffic.dropped.saturating_add(1);
@@ -176,7 +176,7 @@ mod tests {
         let link = UdpLink { socket: UdpSocket::from_std(ours).unwrap(), peer: peer_at };
         let mut buffer = [0; 8];
         assert_eq!(link.receive(&mut buffer).await.unwrap(), None);
-        // The kernel drops the other one, which arrived after the socket was connected.
+        // The kernel drops the second foreign datagram, which arrived after the socket was connected.
         assert_eq!(link.receive(&mut buffer).await.unwrap(), Some(4));
         assert_eq!(&buffer[..4], b"good");
     }

@@ -4,29 +4,29 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::error::{IpmiError, Noticed};
+use crate::error::{Diagnostics, IpmiError};
 use crate::frame::{MAX_DATAGRAM, Reject};
 use crate::handshake::{Handshake, Nonces, Step};
-use crate::link::{Entropy, Log, Network, NoEntropy, draw};
+use crate::link::{Entropy, LinkStats, Network, NoEntropy, draw};
 use crate::session::Session;
 use crate::setup::{Refusal, SetupMessage};
 use crate::suite::CipherSuite;
 use crate::target::{Target, Timers, pause};
 
-/// Pauses before a retry if the BMC has no free session slot. The last one is used from then on.
+/// Back-off delays while the BMC has no free session slot. The last value applies to all further retries.
 const NO_SLOT_PAUSES: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
 
-/// Repeats the handshake until it succeeds, is finally refused, or the deadline passes.
+/// Retries the handshake until it succeeds, the BMC refuses definitively, or the deadline passes.
 pub(crate) async fn establish<N: Network>(
     network: &N,
     entropy: &mut impl Entropy,
     target: &Target,
     timers: Timers,
-    log: &mut Log,
+    log: &mut LinkStats,
     by: Instant,
 ) -> Result<(Session, N::Link), IpmiError> {
-    // The suite stays the same if the BMC does not answer. Only a refusal leads to another one.
+    // Only a refusal causes a fallback to another cipher suite. A timeout does not.
     let mut suite = target.suites.first();
     let mut handshakes = 0;
     let mut without_slot = 0;
@@ -105,26 +105,27 @@ enum Outcome<L> {
         refusal: Refusal,
         repeated: bool,
     },
-    /// There was a refusal of the suite and also a different answer.
+    /// A refusal of the cipher suite and a different answer both arrived.
     Conflict,
 }
 
 /// Runs one handshake with one suite.
 ///
-/// It uses a new socket, port, tag, session id and random number. Nothing is authenticated before RAKP 2, so
-/// a refusal may be forged. It becomes final only at the end of the step; until then a valid answer is
-/// accepted. A refusal of the suite becomes final after `timers.linger`. Any different answer within that
-/// time is a conflict.
+/// Each attempt uses a new socket, port, tag, session id and random number.
+///
+/// Nothing is authenticated before RAKP 2, so a refusal may be forged. After a refusal, the client therefore
+/// keeps waiting for a valid answer until `timers.step` expires. After a refusal of the cipher suite, it
+/// waits for `timers.linger` instead, and treats any different answer as a conflict.
 async fn attempt<N: Network>(
     network: &N,
     entropy: &mut impl Entropy,
     target: &Target,
     suite: CipherSuite,
     timers: Timers,
-    log: &mut Log,
+    log: &mut LinkStats,
     by: Instant,
 ) -> Result<Outcome<N::Link>, IpmiError> {
-    log.noticed = Noticed::default();
+    log.noticed = Diagnostics::default();
     let link = network.connect(target.address).await.map_err(|error| IpmiError::Socket(error.kind()))?;
     let nonces = nonces(entropy).map_err(|_none| IpmiError::NoEntropy)?;
     let (mut handshake, request) = Handshake::start(suite, nonces, target.credentials.clone());

@@ -6,8 +6,8 @@ use crate::suite::CipherSuite;
 
 /// The 16 bytes of a Get System GUID answer, unchanged.
 ///
-/// BMCs send a UUID in one of three byte orders. The caller decides which one matches the mapped UUID, and
-/// whether the value is a placeholder.
+/// BMCs send a UUID in one of three byte orders. The caller decides which order matches the UUID in the BMC
+/// map, and whether the value is a placeholder.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SystemGuid(pub [u8; 16]);
 
@@ -42,8 +42,8 @@ pub enum Power {
     Off,
     /// The "power is on" bit is clear, but the BMC reports a power control fault.
     ///
-    /// It tried to switch the power and failed. This does not prove that the server is off. A person must
-    /// check it.
+    /// The BMC tried to switch the power and failed. This does not prove that the server is off, so a person
+    /// must check the server.
     OffWithControlFault,
 }
 
@@ -186,7 +186,7 @@ impl fmt::Display for Reported {
 /// Why a power-off was certainly not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotSent {
-    /// No reading since the last power-off shows On or Off with the accepted identity.
+    /// Since the last power-off, no reading has both confirmed the identity and shown On or Off.
     NoFreshReading,
     /// The time limit for sending had passed.
     TooLate,
@@ -267,7 +267,7 @@ impl fmt::Display for SendReport {
     }
 }
 
-/// The number of datagrams of a conversation, in all its attempts.
+/// Datagram counters of a conversation, summed over all handshake attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Sent datagrams.

@@ -29,7 +29,7 @@ const NEXT_HEADER: u8 = 0x07;
 
 /// The session has reached a limit. See [`LAST_SEQUENCE`] and [`MAX_UNANSWERED`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Spent;
+pub(crate) struct Exhausted;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pending {
@@ -68,9 +68,9 @@ impl Session {
     }
 
     /// Creates the packet for a request. An earlier request without an answer is abandoned.
-    pub(crate) fn ask(&mut self, request: Request, iv: [u8; BLOCK]) -> Result<Vec<u8>, Spent> {
+    pub(crate) fn ask(&mut self, request: Request, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
         if self.unanswered >= MAX_UNANSWERED && !matches!(request, Request::CloseSession { .. }) {
-            return Err(Spent);
+            return Err(Exhausted);
         }
         self.unanswered = self.unanswered.saturating_add(1);
         self.rq_seq = (self.rq_seq + 1) & 0x3f;
@@ -82,9 +82,9 @@ impl Session {
 
     /// Creates another packet for the pending request.
     ///
-    /// It has a new sequence number and initialisation vector, and the same request number. A power-off is
-    /// never repeated, because no BMC recognises the repetition.
-    pub(crate) fn repeat(&mut self, iv: [u8; BLOCK]) -> Result<Option<Vec<u8>>, Spent> {
+    /// The packet has a new sequence number and initialisation vector, but the same request number. A
+    /// power-off is never retransmitted, because BMCs do not detect duplicates.
+    pub(crate) fn repeat(&mut self, iv: [u8; BLOCK]) -> Result<Option<Vec<u8>>, Exhausted> {
         match self.pending {
             None | Some(Pending { request: Request::PowerDown, .. }) => Ok(None),
             Some(pending) => self.seal(pending, iv).map(Some),
@@ -104,13 +104,13 @@ impl Session {
         Ok(reply)
     }
 
-    fn seal(&mut self, pending: Pending, iv: [u8; BLOCK]) -> Result<Vec<u8>, Spent> {
+    fn seal(&mut self, pending: Pending, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
         self.seal_message(pending.request.encode(pending.rq_seq), iv)
     }
 
-    fn seal_message(&mut self, message: Vec<u8>, iv: [u8; BLOCK]) -> Result<Vec<u8>, Spent> {
+    fn seal_message(&mut self, message: Vec<u8>, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
         let mut plain = message;
-        // The last block is filled with the pad bytes 1, 2, 3 … and their number.
+        // Fill the last block with the pad bytes 1, 2, 3 …, followed by the pad length.
         let pad = (BLOCK - (plain.len() + 1) % BLOCK) % BLOCK;
         plain.extend((1..).take(pad));
         plain.push(u8::try_from(pad).unwrap_or(0));
@@ -118,9 +118,9 @@ impl Session {
     }
 
     /// Encrypts whole blocks and builds the packet.
-    fn seal_padded(&mut self, mut plain: Vec<u8>, iv: [u8; BLOCK]) -> Result<Vec<u8>, Spent> {
+    fn seal_padded(&mut self, mut plain: Vec<u8>, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
         if self.sent >= LAST_SEQUENCE {
-            return Err(Spent);
+            return Err(Exhausted);
         }
         self.sent += 1;
         self.keys.encrypt(&iv, &mut plain);
@@ -134,7 +134,7 @@ impl Session {
 
     /// Verifies and decrypts a packet. Returns its sequence number and message.
     ///
-    /// The code is verified before the decryption, so there is no padding oracle.
+    /// The authentication code is verified before decryption, so there is no padding oracle.
     fn unseal(&self, datagram: &[u8]) -> Result<(u32, Zeroizing<Vec<u8>>), Reject> {
         let framed = frame::parse(datagram)?;
         if framed.payload_type != SECURED_IPMI {
@@ -180,9 +180,10 @@ impl Session {
     }
 }
 
-/// Builds the integrity trailer without its code.
+/// Builds the integrity trailer, without the authentication code.
 ///
-/// It has pad bytes FF up to a multiple of four covered bytes, their number, and the next header byte.
+/// The trailer consists of 0xFF padding, the pad length and the next header byte. The padding makes the
+/// authenticated data a multiple of four bytes long.
 fn trailer(payload_len: usize) -> Vec<u8> {
     const SESSION_HEADER_LEN: usize = 12;
     let pad = (4 - (SESSION_HEADER_LEN + payload_len + 2) % 4) % 4;
@@ -202,7 +203,7 @@ fn unpadded_len(plain: &[u8]) -> Option<usize> {
     padding.iter().zip(1..).all(|(byte, count): (&u8, u8)| *byte == count).then_some(message)
 }
 
-/// Helpers for tests, which play the BMC and compare states.
+/// Helpers that let tests act as the BMC and compare session states.
 #[cfg(test)]
 mod probe {
     use super::{BLOCK, Pending, Reject, Request, Session, Zeroizing};
@@ -235,7 +236,7 @@ mod probe {
             self.seal_padded(plain.to_vec(), iv).unwrap()
         }
 
-        /// Changes a packet and computes the matching code.
+        /// Edits a packet and recomputes its authentication code.
         pub(crate) fn resigned(&self, packet: &[u8], edit: impl Fn(&mut Vec<u8>)) -> Vec<u8> {
             let mut packet = packet[..packet.len() - self.keys.code_len()].to_vec();
             edit(&mut packet);
@@ -249,7 +250,7 @@ mod probe {
             Self::new(self.suite, self.keys.clone(), self.sidc, self.sidm)
         }
 
-        /// The whole state that an attacker could try to change.
+        /// The whole state that an attacker could try to change, for comparisons in tests.
         pub(crate) fn fingerprint(&self) -> String {
             let Self { suite, sidm, sidc, sent, seen, rq_seq, unanswered, pending, keys: _ } = self;
             format!("{suite} {sidm:?} {sidc:?} {sent} {seen} {rq_seq} {unanswered} {pending:?}")

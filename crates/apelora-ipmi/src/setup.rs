@@ -1,4 +1,4 @@
-//! The six messages that open a session, without their codes.
+//! Encodes and parses the six handshake messages. The `keys` module computes their authentication codes.
 //!
 //! Source: IPMI 2.0, sections 13.17 to 13.24.
 
@@ -51,7 +51,8 @@ pub struct SetupStatus(pub u8);
 impl SetupStatus {
     /// Whether an Open Session Response with this status refuses the proposed algorithms.
     ///
-    /// Only such a status, or the exact counter-offer of suite 3, allows a change from suite 17 to 3.
+    /// The client falls back from suite 17 to 3 only after such a status, or if the BMC itself offers suite
+    /// 3.
     pub(crate) const fn refuses_the_suite(self) -> bool {
         matches!(self.0, 0x04 | 0x05 | 0x06 | 0x07 | 0x10 | 0x11)
     }
@@ -61,8 +62,8 @@ impl SetupStatus {
         matches!(self.0, 0x01)
     }
 
-    /// Whether the BMC does not recognise the handshake, or not any more.
-    pub(crate) const fn lost_track(self) -> bool {
+    /// Whether the status means that the BMC has no record of this handshake.
+    pub(crate) const fn is_unknown_session(self) -> bool {
         matches!(self.0, 0x02 | 0x08 | 0x0f)
     }
 }
@@ -98,9 +99,9 @@ impl fmt::Display for SetupStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     Status(SetupMessage, SetupStatus),
-    /// The BMC answered the proposal of suite 17 with exactly suite 3. This is never continued.
+    /// The BMC answered a proposal of suite 17 with suite 3. The client never continues such a handshake.
     CounterOffer,
-    /// The answer has other algorithms than the proposed ones, in valid blocks.
+    /// The algorithm blocks are well-formed but differ from those proposed.
     Algorithms(Algorithms),
     /// The algorithm blocks have a wrong type, order or length.
     Blocks,
@@ -109,9 +110,9 @@ pub(crate) enum Refusal {
     SessionIdZero,
     /// A successful answer has a length that is invalid for every suite.
     Length(SetupMessage),
-    /// The code in RAKP 2 is wrong: wrong password, or tampering.
+    /// The authentication code in RAKP 2 is wrong: wrong password, or tampering.
     Password,
-    /// The code in RAKP 4 is wrong: wrong BMC key, or tampering.
+    /// The integrity check value in RAKP 4 is wrong: wrong BMC key, or tampering.
     BmcKey,
 }
 
@@ -126,13 +127,13 @@ impl Refusal {
             }
     }
 
-    /// Whether a repeated datagram can explain the refusal.
+    /// Whether a duplicated datagram can explain the refusal.
     ///
     /// The BMC may have mixed parts of two of our handshakes.
     pub(crate) const fn explained_by_repetition(self) -> bool {
         match self {
             Self::Password | Self::BmcKey => true,
-            Self::Status(SetupMessage::Rakp2 | SetupMessage::Rakp4, status) => status.lost_track(),
+            Self::Status(SetupMessage::Rakp2 | SetupMessage::Rakp4, status) => status.is_unknown_session(),
             _ => false,
         }
     }
@@ -162,7 +163,7 @@ pub(crate) fn open_response(
 ) -> Result<Result<[u8; 4], Refusal>, Reject> {
     let message = SetupMessage::OpenSession;
     if let Some(status) = status_of(payload, tag)? {
-        // A refusal can have 2, 8 or 36 bytes. The id is only compared if it exists.
+        // A refusal is 2, 8 or 36 bytes long. Compare the session id only if the refusal includes one.
         return match payload.get(4..8) {
             Some(id) if id != sidm => Err(Reject::SessionId),
             _ => Ok(Err(Refusal::Status(message, status))),
@@ -195,9 +196,8 @@ pub(crate) fn open_response(
     if sidc == [0; 4] {
         return Ok(Err(Refusal::SessionIdZero));
     }
-    // The level is not authenticated, and not reliable: some BMCs repeat the request, others always send the
-    // same value, 0 or 4. A level that is too low is refused here to get a clear message. Other levels prove
-    // nothing.
+    // The privilege level here is unauthenticated and unreliable: some BMCs echo the requested level, others
+    // always send 0 or 4. A level that is too low is rejected early only to give a clear error message.
     match privilege & 0x0f {
         0 | 3..=5 => Ok(Ok(sidc)),
         low => Ok(Err(Refusal::Privilege(low))),
@@ -215,7 +215,7 @@ pub(crate) fn rakp1(tag: u8, sidc: [u8; 4], rm: [u8; 16], role: u8, user: &[u8])
     build_setup(Setup::Rakp1, &payload)
 }
 
-/// A parsed RAKP 2 whose code is not verified yet.
+/// A parsed RAKP 2 whose authentication code has not been verified yet.
 pub(crate) struct Rakp2<'a> {
     pub(crate) rc: [u8; 16],
     pub(crate) guid: [u8; 16],
@@ -225,8 +225,8 @@ pub(crate) struct Rakp2<'a> {
 /// Parses the answer to [`rakp1`]. The errors are as in [`open_response`].
 pub(crate) fn rakp2(payload: &[u8], tag: u8, sidm: [u8; 4]) -> Result<Result<Rakp2<'_>, Refusal>, Reject> {
     let message = SetupMessage::Rakp2;
-    // OpenBMC refuses with tag 0 and id 0. So an error with tag 0 is also accepted, whatever its id. It only
-    // ends this attempt.
+    // OpenBMC sends refusals with tag 0 and session id 0, so accept an error with tag 0 regardless of its id.
+    // At worst, that ends this one attempt.
     if let [got_tag, status, ..] = *payload
         && status != 0
         && (got_tag == tag || got_tag == 0)

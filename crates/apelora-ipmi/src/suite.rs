@@ -30,7 +30,7 @@ impl CipherSuite {
         }
     }
 
-    /// The length in bytes of keys and of whole codes (RAKP 2 and RAKP 3).
+    /// The length in bytes of keys and of full authentication codes (RAKP 2 and RAKP 3).
     pub(crate) const fn hash_len(self) -> usize {
         match self {
             Self::Three => 20,
@@ -38,7 +38,7 @@ impl CipherSuite {
         }
     }
 
-    /// The length in bytes of truncated codes (RAKP 4 and packets of a session).
+    /// The length in bytes of truncated authentication codes (RAKP 4 and session packets).
     pub(crate) const fn code_len(self) -> usize {
         match self {
             Self::Three => 12,
@@ -53,12 +53,12 @@ impl fmt::Display for CipherSuite {
     }
 }
 
-/// The cipher suites that a member may use: `cipher_suites` in the map.
+/// The cipher suites allowed for a member's BMC: `cipher_suites` in the BMC map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Suites {
-    /// `[17]`: recommended if the read-only check succeeded with 17.
+    /// `[17]`: recommended once a read-only check of the BMC has succeeded with suite 17.
     Only17,
-    /// `[3]`: for a BMC that offers 17 but computes it wrongly.
+    /// `[3]`: for a BMC that offers suite 17 but implements it incorrectly.
     Only3,
     /// `[17, 3]`, the default: 3 is used only after the BMC refused 17.
     #[default]
@@ -92,8 +92,7 @@ impl Suites {
 
     /// Returns the list to use after a session with `suite`.
     ///
-    /// A member that has used 17 may not fall back to 3 any more, because a BMC's refusal of 17 is not
-    /// authenticated.
+    /// Once a BMC has used suite 17, the fallback to 3 is disabled, because a refusal of 17 can be forged.
     #[must_use]
     pub const fn after_speaking(self, suite: CipherSuite) -> Self {
         match (self, suite) {

@@ -28,13 +28,12 @@ pub struct Timers {
     pub handshakes: u32,
     /// How long to wait for a conflicting answer after a refusal of the suite.
     ///
-    /// After other refusals, a valid answer is accepted until the end of the step.
+    /// After any other refusal, the client keeps waiting for a valid answer until `step` expires.
     pub linger: Duration,
 }
 
 impl Timers {
-    /// The default: 1 s per step, because BMCs are slow. 3 attempts, 3 handshakes, 50 ms for conflicting
-    /// answers.
+    /// The defaults: 1 s per answer (BMCs are slow), 3 attempts, 3 handshakes, 50 ms for conflicting answers.
     pub const DEFAULT: Self =
         Self { step: Duration::from_secs(1), tries: 3, handshakes: 3, linger: Duration::from_millis(50) };
 }
@@ -45,7 +44,7 @@ impl Default for Timers {
     }
 }
 
-/// Returns the `nth` pause, or the last one if there are fewer.
+/// Returns the `nth` delay, or the last one if `nth` is out of range.
 pub(crate) fn pause(pauses: &[Duration; 3], nth: usize) -> Duration {
     let [.., last] = *pauses;
     pauses.get(nth).copied().unwrap_or(last)

@@ -21,8 +21,8 @@ pub struct AccessRule {
 impl AccessRule {
     /// Whether the rule allows a request to `service`.
     ///
-    /// `path` is the path of the request line without the query. It is not decoded, so an allowed path in
-    /// another spelling is refused.
+    /// `path` is the request path without the query. It is not percent-decoded, so a differently encoded form
+    /// of an allowed path is refused.
     #[must_use]
     pub fn allows(&self, service: &str, method: &str, path: &str) -> bool {
         self.service == service && self.method == method && path_matches(&self.path, path)
@@ -66,7 +66,7 @@ fn pieces(pattern: &str) -> Option<Vec<Piece>> {
 
 /// Whether a path matches a pattern.
 ///
-/// It follows all possible matches at once, so the time is at most the product of both lengths.
+/// All candidate matches are tracked in parallel, so this takes O(pattern length × path length) time.
 fn path_matches(pattern: &str, path: &str) -> bool {
     let Some(pieces) = pieces(pattern) else { return false };
     // at[i]: the first i pieces match the path so far.

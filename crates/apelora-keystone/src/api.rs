@@ -14,29 +14,29 @@ use time::format_description::well_known::Rfc3339;
 use tokio::time::{Instant, sleep_until};
 use zeroize::Zeroizing;
 
-use crate::{Credentials, Identity, Token, Trouble};
+use crate::{Credentials, Identity, KeystoneError, Token};
 
 const X_AUTH_TOKEN: HeaderName = HeaderName::from_static("x-auth-token");
 const X_SUBJECT_TOKEN: HeaderName = HeaderName::from_static("x-subject-token");
-/// The header that says that this service enforces access rules.
+/// The header with which a service declares that it enforces access rules.
 ///
-/// Without it, Keystone does not validate tokens that have some.
+/// Without this header, Keystone refuses to validate tokens that have access rules.
 const ACCESS_RULES: HeaderName = HeaderName::from_static("openstack-identity-access-rules");
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("apelora/", env!("CARGO_PKG_VERSION")));
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// Maximum lifetime of the service's own token. Longer ones are cut.
-const LONGEST_LIFE: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Maximum lifetime assumed for the service's own token, even if Keystone reports a longer one.
+const MAX_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The pause before the second and last attempt to send a request.
-const SECOND_TRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Whether an expired token is accepted.
 ///
-/// Only a service may present one, so that its long operation for a user does not fail when the user's token
-/// expires. Keystone limits how old the token may be.
+/// Only a service may present an expired token. This lets a long operation on behalf of a user outlive the
+/// user's token. Keystone limits how old the token may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Lapsed {
+pub(crate) enum ExpiredTokens {
     Refused,
     Accepted,
 }
@@ -73,12 +73,12 @@ impl Api {
         Self { pool, tokens: format!("{base}/auth/tokens?nocatalog"), credentials }
     }
 
-    /// Sends a request. If it could not be sent, this is tried once more after a short pause.
+    /// Sends a request. If nothing could be sent, retries once after a short pause.
     async fn send(&self, request: Request, by: Instant) -> Result<Answer, HttpError> {
         let first = self.pool.send(request.clone(), by).await;
-        // A refused certificate would be refused again.
+        // Do not retry TLS errors: the certificate would be refused again.
         let is_unsent = matches!(first, Err(HttpError::NotSent(_) | HttpError::Deadline { sent: false, .. }));
-        let again = Instant::now() + SECOND_TRY;
+        let again = Instant::now() + RETRY_DELAY;
         if !is_unsent || again >= by {
             return first;
         }
@@ -91,12 +91,12 @@ impl Api {
         &self,
         own: &Token,
         subject: &Token,
-        lapsed: Lapsed,
+        expired_tokens: ExpiredTokens,
         by: Instant,
-    ) -> Result<Verdict, Trouble> {
-        let path = match lapsed {
-            Lapsed::Refused => self.tokens.clone(),
-            Lapsed::Accepted => format!("{}&allow_expired=1", self.tokens),
+    ) -> Result<Verdict, KeystoneError> {
+        let path = match expired_tokens {
+            ExpiredTokens::Refused => self.tokens.clone(),
+            ExpiredTokens::Accepted => format!("{}&allow_expired=1", self.tokens),
         };
         let request = Request::new(Method::Get, &path)
             .header(X_AUTH_TOKEN, own.header())
@@ -108,7 +108,7 @@ impl Api {
         match answer.status {
             200 => Ok(Verdict::Valid(Box::new(Identity::read(&answer.body)?))),
             // A 404 that does not come from Keystone says nothing about the token.
-            404 if is_keystones(&answer) => Ok(Verdict::Unknown),
+            404 if is_from_keystone(&answer) => Ok(Verdict::Unknown),
             401 => Ok(Verdict::OwnTokenRefused),
             403 => Ok(Verdict::OwnTokenForbidden),
             _ => Err(no_decision(&answer)),
@@ -116,30 +116,34 @@ impl Api {
     }
 
     /// Gets a token for this service.
-    pub(crate) async fn log_in(&self, by: Instant) -> Result<Login, Trouble> {
+    pub(crate) async fn log_in(&self, by: Instant) -> Result<Login, KeystoneError> {
         self.log_in_as(&self.credentials, by).await
     }
 
     /// Gets a token for any account.
-    pub(crate) async fn log_in_as(&self, credentials: &Credentials, by: Instant) -> Result<Login, Trouble> {
+    pub(crate) async fn log_in_as(
+        &self,
+        credentials: &Credentials,
+        by: Instant,
+    ) -> Result<Login, KeystoneError> {
         let request = Request::new(Method::Post, &self.tokens)
             .header(ACCEPT, JSON)
             .header(CONTENT_TYPE, JSON)
             .header(USER_AGENT, AGENT)
             .body(login_body(credentials)?)
-            // A second token does no harm.
+            // A retry is safe: at worst, Keystone issues a second token.
             .repeatable();
         let answer = self.send(request, by).await?;
         match answer.status {
             201 => logged_in(&answer),
             401 => Ok(Login::Refused(401)),
-            400 | 403 | 404 if is_keystones(&answer) => Ok(Login::Refused(answer.status)),
+            400 | 403 | 404 if is_from_keystone(&answer) => Ok(Login::Refused(answer.status)),
             _ => Err(no_decision(&answer)),
         }
     }
 
     /// Revokes a token. It may already be invalid.
-    pub(crate) async fn revoke(&self, token: &Token, by: Instant) -> Result<(), Trouble> {
+    pub(crate) async fn revoke(&self, token: &Token, by: Instant) -> Result<(), KeystoneError> {
         let request = Request::new(Method::Delete, &self.tokens)
             .header(X_AUTH_TOKEN, token.header())
             .header(X_SUBJECT_TOKEN, token.header())
@@ -149,36 +153,36 @@ impl Api {
         let answer = self.send(request, by).await?;
         match answer.status {
             204 | 401 => Ok(()),
-            404 if is_keystones(&answer) => Ok(()),
+            404 if is_from_keystone(&answer) => Ok(()),
             _ => Err(no_decision(&answer)),
         }
     }
 }
 
-fn logged_in(answer: &Answer) -> Result<Login, Trouble> {
+fn logged_in(answer: &Answer) -> Result<Login, KeystoneError> {
     let token = answer.headers.get(X_SUBJECT_TOKEN).and_then(|value| Token::read(value.as_bytes()).ok());
-    let token = token.ok_or(Trouble::Answer("the log-in gives no token"))?;
-    // The lifetime is the difference of two times of Keystone's clock, so the clocks of the hosts need not
-    // agree.
+    let token = token.ok_or(KeystoneError::Answer("the log-in gives no token"))?;
+    // Both timestamps come from Keystone's clock, so clock skew between the hosts does not affect the
+    // lifetime.
     let life = serde_json::from_slice::<LoginBody>(&answer.body)
         .ok()
-        .and_then(|LoginBody { token: LifeFields { issued_at, expires_at } }| {
+        .and_then(|LoginBody { token: LifetimeFields { issued_at, expires_at } }| {
             let issued = OffsetDateTime::parse(&issued_at, &Rfc3339).ok()?;
             Duration::try_from(OffsetDateTime::parse(&expires_at, &Rfc3339).ok()? - issued).ok()
         })
         .filter(|life| !life.is_zero())
-        .ok_or(Trouble::Answer("the log-in gives no lifetime"))?;
-    Ok(Login::In { token, life: life.min(LONGEST_LIFE) })
+        .ok_or(KeystoneError::Answer("the log-in gives no lifetime"))?;
+    Ok(Login::In { token, life: life.min(MAX_LIFETIME) })
 }
 
-/// Converts an answer that decides nothing about the token.
-fn no_decision(answer: &Answer) -> Trouble {
+/// Converts an answer that neither accepts nor rejects the token into an error.
+fn no_decision(answer: &Answer) -> KeystoneError {
     let status = answer.status;
     if matches!(status, 300..=399 | 404 | 405) {
-        return Trouble::NotKeystone(status);
+        return KeystoneError::NotKeystone(status);
     }
     let asked = answer.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
-    Trouble::Status {
+    KeystoneError::Status {
         status,
         retry_after: asked.map(|seconds: u64| Duration::from_secs(seconds.clamp(1, 60))),
     }
@@ -186,8 +190,8 @@ fn no_decision(answer: &Answer) -> Trouble {
 
 /// Whether an error's body comes from Keystone, judging by its code.
 ///
-/// The message is not read, because it may repeat the token.
-fn is_keystones(answer: &Answer) -> bool {
+/// The error message is ignored, because it may quote the token.
+fn is_from_keystone(answer: &Answer) -> bool {
     serde_json::from_slice::<ErrorBody>(&answer.body).is_ok_and(|body| body.error.code == answer.status)
 }
 
@@ -203,18 +207,18 @@ struct ErrorCode {
 
 #[derive(Deserialize)]
 struct LoginBody {
-    token: LifeFields,
+    token: LifetimeFields,
 }
 
 #[derive(Deserialize)]
-struct LifeFields {
+struct LifetimeFields {
     issued_at: String,
     expires_at: String,
 }
 
 /// Builds the body of the login, in memory that is overwritten when it is dropped.
-fn login_body(account: &Credentials) -> Result<Bytes, Trouble> {
-    // Each text with the JSON before it.
+fn login_body(account: &Credentials) -> Result<Bytes, KeystoneError> {
+    // Each value is paired with the JSON fragment that precedes it.
     let user = [
         (
             r#"{"auth":{"identity":{"methods":["password"],"password":{"user":{"name":"#,
@@ -233,14 +237,13 @@ fn login_body(account: &Credentials) -> Result<Bytes, Trouble> {
         (&project[..], "}}}}}")
     };
     let parts = || user.iter().chain(project);
-    // The buffer has room for the longest escapes. If it had to grow, a copy of the password would stay in
-    // memory.
+    // Reserve room for worst-case escaping. Reallocation would leave a copy of the password in memory.
     let longest = 6 * parts().map(|(_, text)| text.len()).sum::<usize>();
     let mut written = Zeroizing::new(Vec::with_capacity(longest + 512));
     for (before, text) in parts() {
         written.extend_from_slice(before.as_bytes());
         serde_json::to_writer(&mut *written, text)
-            .map_err(|_| Trouble::Answer("the login request cannot be encoded"))?;
+            .map_err(|_| KeystoneError::Answer("the login request cannot be encoded"))?;
     }
     written.extend_from_slice(end.as_bytes());
     Ok(Bytes::from_owner(written))

@@ -12,7 +12,7 @@ pub struct Config {
     pub url: String,
     /// The trusted certificates. Not used for plain HTTP.
     pub trust: Trust,
-    /// Whether an `http://` URL of another host is allowed. For this host it always is.
+    /// Whether `http://` is allowed for a remote Keystone. It is always allowed for the local host.
     pub allow_plain_http: bool,
     /// The service's own account. It needs the role `service` in a project, or a reader role on the system.
     pub credentials: Credentials,
@@ -33,7 +33,8 @@ pub struct Credentials {
     pub password: SecretString,
     /// The name of the user's domain.
     pub user_domain_name: String,
-    /// The name of the project that the token is for. Empty: the whole system. The service's own account needs one.
+    /// The project to scope the token to, or empty for system scope. The service's own account needs a
+    /// project.
     pub project_name: String,
     /// The name of that project's domain.
     pub project_domain_name: String,
@@ -42,7 +43,7 @@ pub struct Credentials {
 /// Timeouts, cache sizes and other limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum time for a decision, including all requests, retries and waiting.
+    /// Maximum time for validating a token, including all requests, retries and waiting.
     pub decision: Duration,
     /// Maximum time for a connection attempt.
     pub connect: Duration,
@@ -58,12 +59,11 @@ pub struct Limits {
     pub refusal_cache_entries: usize,
     /// Maximum number of concurrent requests to Keystone.
     pub concurrent: usize,
-    /// Maximum number of tokens that are being validated or wait for it. Further ones are refused without a
-    /// decision.
+    /// Maximum number of running or queued validations. Further tokens get the result "unavailable".
     pub waiting: usize,
     /// The pause after Keystone refused the service's own login.
     ///
-    /// It prevents that a wrong password locks the account.
+    /// The pause keeps a wrong password from locking the account.
     pub login_pause: Duration,
 }
 
@@ -106,7 +106,7 @@ pub enum ConfigError {
     /// A limit is zero.
     #[error("the limit {0} is zero: set it to 1 or more")]
     ZeroLimit(&'static str),
-    /// The connect limit is longer than the decision limit.
+    /// The `connect` timeout is longer than the `decision` timeout.
     #[error("the limit connect is longer than the limit decision: make it shorter")]
     ConnectTooLong,
 }

@@ -4,9 +4,9 @@ use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::{AccessRule, Trouble};
+use crate::{AccessRule, KeystoneError};
 
-/// The caller, on whom policy and authority are decided.
+/// The authenticated caller: the input for policy and authority checks.
 ///
 /// All fields come from Keystone's answer, none from the request's headers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,13 +29,13 @@ pub struct Identity {
     pub project_domain_id: Option<String>,
     /// The names of the roles in the token's scope, in Keystone's order and spelling.
     pub roles: Vec<String>,
-    /// True unless the token says otherwise.
+    /// Keystone's `is_admin_project` flag. True unless the token says otherwise.
     pub is_admin_project: bool,
     /// The service that forwarded the request, if it sent a token of its own.
     pub service: Option<ServiceIdentity>,
     /// When the token expires.
     pub expires_at: OffsetDateTime,
-    /// The requests that the token allows, or `None` for all. They are already enforced.
+    /// The requests that the token allows, or `None` for all. The validator has already enforced these rules.
     pub access_rules: Option<Vec<AccessRule>>,
 }
 
@@ -70,22 +70,22 @@ impl Identity {
     /// Parses the body of `GET /v3/auth/tokens`.
     ///
     /// A body without a user or with an unclear scope is refused.
-    pub(crate) fn read(body: &[u8]) -> Result<Self, Trouble> {
-        // serde's messages repeat parts of the input, so they are dropped.
+    pub(crate) fn read(body: &[u8]) -> Result<Self, KeystoneError> {
+        // Discard serde's error message, which may quote the input.
         let TokenBody { token } =
-            serde_json::from_slice(body).map_err(|_| Trouble::Answer("the body is not a token's"))?;
-        let user_id = named(token.user.id).ok_or(Trouble::Answer("the user has no id"))?;
+            serde_json::from_slice(body).map_err(|_| KeystoneError::Answer("the body is not a token's"))?;
+        let user_id = named(token.user.id).ok_or(KeystoneError::Answer("the user has no id"))?;
         let expires_at = OffsetDateTime::parse(&token.expires_at, &Rfc3339)
-            .map_err(|_| Trouble::Answer("expires_at is not a time"))?;
+            .map_err(|_| KeystoneError::Answer("expires_at is not a time"))?;
         let system_scope = token.system.is_some_and(|system| system.all).then(|| "all".to_owned());
 
         let domain_id = match token.domain {
-            Some(domain) => Some(named(domain.id).ok_or(Trouble::Answer("the domain has no id"))?),
+            Some(domain) => Some(named(domain.id).ok_or(KeystoneError::Answer("the domain has no id"))?),
             None => None,
         };
         let (project_id, project_name, project_domain_id) = match token.project {
             Some(project) => (
-                Some(named(project.id).ok_or(Trouble::Answer("the project has no id"))?),
+                Some(named(project.id).ok_or(KeystoneError::Answer("the project has no id"))?),
                 project.name,
                 project.domain.and_then(|domain| named(domain.id)),
             ),
@@ -93,7 +93,7 @@ impl Identity {
         };
         let scopes = [system_scope.is_some(), domain_id.is_some(), project_id.is_some()];
         if scopes.into_iter().filter(|&scoped| scoped).count() > 1 {
-            return Err(Trouble::Answer("the token has more than one scope"));
+            return Err(KeystoneError::Answer("the token has more than one scope"));
         }
 
         Ok(Self {
@@ -121,7 +121,7 @@ impl Identity {
     }
 }
 
-/// Drops an empty id.
+/// Maps an empty id to `None`.
 fn named(id: Option<String>) -> Option<String> {
     id.filter(|id| !id.is_empty())
 }
@@ -173,7 +173,7 @@ mod tests {
 
     use super::*;
 
-    fn read(change: impl FnOnce(&mut Value)) -> Result<Identity, Trouble> {
+    fn read(change: impl FnOnce(&mut Value)) -> Result<Identity, KeystoneError> {
         let mut body = json!({"token": {
             "methods": ["password"], "expires_at": "2026-11-30T00:50:45.000000Z",
             "user": {"id": "u1", "name": "ann", "domain": {"id": "default", "name": "Default"}}}});
@@ -235,7 +235,7 @@ mod tests {
                     token[key] = value.clone();
                 }
             });
-            assert!(matches!(read, Err(Trouble::Answer(_))), "{name}: {read:?}");
+            assert!(matches!(read, Err(KeystoneError::Answer(_))), "{name}: {read:?}");
         }
         for body in ["", "null", "[]", "{}", "{\"token\": null}", "<html>", "{\"token\": {}}"] {
             assert!(Identity::read(body.as_bytes()).is_err(), "{body}");

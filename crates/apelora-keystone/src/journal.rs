@@ -1,4 +1,4 @@
-//! Logs that Keystone fails, regularly until it works again, and then logs that it works.
+//! Logs Keystone failures at a limited rate, and logs once when Keystone recovers.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,42 +8,42 @@ use tokio::time::Instant;
 use crate::Refusal;
 
 /// The shortest time between two warnings with the same code.
-const AGAIN: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(crate) struct Journal(Mutex<Said>);
+pub(crate) struct Journal(Mutex<LogState>);
 
 #[derive(Default)]
-struct Said {
+struct LogState {
     /// Whether the last message was about a failure.
     trouble: bool,
     last: Option<(&'static str, Instant)>,
 }
 
 impl Journal {
-    /// Records a decision by Keystone.
+    /// Records that Keystone accepted or rejected a token. Logs the recovery if it was failing before.
     pub(crate) fn decided(&self) {
-        if std::mem::take(&mut self.said().trouble) {
+        if std::mem::take(&mut self.state().trouble) {
             tracing::info!("Keystone decides about tokens again");
         }
     }
 
-    /// Records that Keystone made no decision.
+    /// Logs that Keystone could not validate a token. Quick repeats are logged at debug level only.
     pub(crate) fn undecided(&self, why: &Refusal) {
         let now = Instant::now();
-        let mut said = self.said();
-        if said.last.is_some_and(|(code, at)| code == why.code() && now < at + AGAIN) {
+        let mut state = self.state();
+        if state.last.is_some_and(|(code, at)| code == why.code() && now < at + WARNING_INTERVAL) {
             tracing::debug!(code = why.code(), "{why}");
             return;
         }
-        *said = Said { trouble: true, last: Some((why.code(), now)) };
+        *state = LogState { trouble: true, last: Some((why.code(), now)) };
         match why {
             Refusal::OwnCredentials { .. } => tracing::error!(code = why.code(), "{why}"),
             _ => tracing::warn!(code = why.code(), "{why}"),
         }
     }
 
-    fn said(&self) -> MutexGuard<'_, Said> {
+    fn state(&self) -> MutexGuard<'_, LogState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

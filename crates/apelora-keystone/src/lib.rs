@@ -5,25 +5,24 @@
 //! (503, and an alarm).
 //!
 //! * **Deadline.** Each validation has an absolute deadline that includes connecting, logging in, waiting and
-//!   retrying. If there is no decision by then, the answer is "unavailable". It is never an expired cached
-//!   success or a refusal of the token.
-//! * **One request per token.** Concurrent requests with the same token share one validation. Results are
-//!   cached by the token's digest, for a limited time, at most until the token expires, and in limited
-//!   number.
+//!   retrying. If it passes, the result is "unavailable". The token is then neither rejected nor accepted
+//!   from a stale cache entry.
+//! * **One request per token.** Concurrent requests with the same token share one validation. Results go into
+//!   a bounded cache, keyed by the token's digest. They are kept for a limited time, at most until the token
+//!   expires.
 //! * **Scope and roles come from the user's token.** A service token only adds the service's identity, and
 //!   allows the user's token to be expired.
 //! * **Access rules are enforced**, also for cached results, because this service tells Keystone that it
 //!   enforces them.
-//! * **Nothing secret is printed**: no token, no password, and no text of an answer, because it may repeat
-//!   the token.
+//! * **Nothing secret is printed**: no token, no password, and no response body, which may quote the token.
 
 mod access_rule;
 mod api;
+mod cache;
 mod config;
 mod identity;
 mod journal;
 mod location;
-mod memory;
 mod own_token;
 mod refusal;
 mod token;
@@ -33,6 +32,6 @@ pub use access_rule::AccessRule;
 pub use apelora_http::Trust;
 pub use config::{Config, ConfigError, Credentials, Limits};
 pub use identity::{Identity, ServiceIdentity};
-pub use refusal::{Invalid, OwnTrouble, Refusal, Trouble};
+pub use refusal::{AccountError, Invalid, KeystoneError, Refusal};
 pub use token::{LONGEST_TOKEN, Token};
 pub use validator::{Question, Validator};

@@ -8,8 +8,8 @@ use crate::ConfigError;
 
 /// Keystone's endpoint and the path of its API.
 ///
-/// The path is the configured one, with `/v3` added if it is missing. Version discovery is not used: its
-/// answer often has the host and scheme of another network, and the password would be sent there.
+/// The path is the configured one, with `/v3` added if it is missing. Version discovery is not used: it often
+/// returns a URL on a different network, and the password would be sent there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) endpoint: Endpoint,

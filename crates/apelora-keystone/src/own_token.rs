@@ -9,56 +9,62 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::{Api, Login};
-use crate::refusal::COME_AGAIN;
-use crate::{OwnTrouble, Refusal, Token, Trouble};
+use crate::refusal::DEFAULT_RETRY_AFTER;
+use crate::{AccountError, KeystoneError, Refusal, Token};
 
-/// The pause between two early renewals. A failed one does no harm while the token is valid.
+/// Minimum interval between attempts to renew the token early. A failure is harmless while the token is
+/// valid.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 
-/// The service's own token with its number, which grows with each login.
+/// The service's own token and its generation number, which increases with each login.
 #[derive(Clone)]
-pub(crate) struct Held {
+pub(crate) struct IssuedToken {
     pub(crate) token: Token,
     pub(crate) generation: u64,
     renew_at: Instant,
-    dead_at: Instant,
+    valid_until: Instant,
 }
 
 #[derive(Default)]
 struct State {
-    held: Option<Held>,
+    held: Option<IssuedToken>,
     generation: u64,
     next_renewal: Option<Instant>,
     /// Why Keystone refused the login, and when the next attempt is allowed.
-    refused: Option<(OwnTrouble, Instant)>,
+    refused: Option<(AccountError, Instant)>,
 }
 
 pub(crate) struct OwnToken {
     pause: Duration,
     state: Mutex<State>,
     /// Locked during a login, so that there is only one at a time.
-    door: tokio::sync::Mutex<()>,
+    login_lock: tokio::sync::Mutex<()>,
 }
 
 impl OwnToken {
     pub(crate) fn new(pause: Duration) -> Self {
-        Self { pause, state: Mutex::default(), door: tokio::sync::Mutex::default() }
+        Self { pause, state: Mutex::default(), login_lock: tokio::sync::Mutex::default() }
     }
 
     /// Returns a valid token. Logs in if there is none.
-    pub(crate) async fn get(&self, api: &Api, by: Instant) -> Result<Held, Refusal> {
+    pub(crate) async fn get(&self, api: &Api, by: Instant) -> Result<IssuedToken, Refusal> {
         if let Some(held) = self.alive(0) {
             return Ok(held);
         }
         self.newer_than(0, api, by).await
     }
 
-    /// Returns a newer token than the one with this number.
+    /// Returns a token that is newer than the given generation.
     ///
     /// Use it if Keystone refused that token, or to renew it. Concurrent callers get the same new token.
-    pub(crate) async fn newer_than(&self, generation: u64, api: &Api, by: Instant) -> Result<Held, Refusal> {
-        let late = |_| Refusal::unavailable(Trouble::Deadline);
-        let _alone = timeout_at(by, self.door.lock()).await.map_err(late)?;
+    pub(crate) async fn newer_than(
+        &self,
+        generation: u64,
+        api: &Api,
+        by: Instant,
+    ) -> Result<IssuedToken, Refusal> {
+        let late = |_| Refusal::unavailable(KeystoneError::Deadline);
+        let _alone = timeout_at(by, self.login_lock.lock()).await.map_err(late)?;
         if let Some(held) = self.alive(generation) {
             return Ok(held);
         }
@@ -73,13 +79,12 @@ impl OwnToken {
             Login::In { token, life } => {
                 let mut state = self.state();
                 state.generation += 1;
-                let held = Held {
+                let held = IssuedToken {
                     token,
                     generation: state.generation,
-                    // The lifetime counts from before the request, so the token never expires earlier at
-                    // Keystone.
+                    // Count the lifetime from before the request, so that we never overestimate it.
                     renew_at: start + life * 4 / 5,
-                    dead_at: start + life,
+                    valid_until: start + life,
                 };
                 state.held = Some(held.clone());
                 state.refused = None;
@@ -87,16 +92,16 @@ impl OwnToken {
                 Ok(held)
             }
             Login::Refused(status) => {
-                let why = OwnTrouble::Login(status);
+                let why = AccountError::Login(status);
                 self.state().refused = Some((why, start + self.pause));
-                Err(Refusal::OwnCredentials { why, retry_after: self.pause.max(COME_AGAIN) })
+                Err(Refusal::OwnCredentials { why, retry_after: self.pause.max(DEFAULT_RETRY_AFTER) })
             }
         }
     }
 
-    /// Returns the number of the token if it should be renewed now.
+    /// Returns the token's generation if the token is due for renewal.
     ///
-    /// Returns it only once per renewal pause, not to every caller.
+    /// At most one caller per `RENEWAL_PAUSE` gets `Some`.
     pub(crate) fn due(&self) -> Option<u64> {
         let mut state = self.state();
         let now = Instant::now();
@@ -109,9 +114,9 @@ impl OwnToken {
         Some(generation)
     }
 
-    fn alive(&self, newer_than: u64) -> Option<Held> {
+    fn alive(&self, newer_than: u64) -> Option<IssuedToken> {
         let now = Instant::now();
-        self.state().held.clone().filter(|held| held.generation > newer_than && now < held.dead_at)
+        self.state().held.clone().filter(|held| held.generation > newer_than && now < held.valid_until)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -1,45 +1,45 @@
-//! Why a request has no identity: because of the token, Keystone, or the service's own account.
+//! Authentication errors, caused by the token, by Keystone, or by the service's own account.
 
 use std::time::Duration;
 
 use apelora_http::{HttpError, TlsRefusal};
 
-/// The default `Retry-After` if Keystone made no decision.
-pub(crate) const COME_AGAIN: Duration = Duration::from_secs(5);
+/// The default `Retry-After` when Keystone is unavailable.
+pub(crate) const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// Why a request has no identity. Never contains a token, a password or Keystone's own text.
+/// Why a request was not authenticated. Never contains a token, a password or text from Keystone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The token is not valid: HTTP 401.
     #[error("{0}")]
     Invalid(Invalid),
-    /// Keystone made no decision: HTTP 503 with `Retry-After`.
+    /// Keystone could not validate the token: HTTP 503 with `Retry-After`.
     ///
-    /// It never becomes a 401 or an expired cached success.
+    /// An outage is never reported as a 401, and never bridged with a stale cache entry.
     #[error("Keystone gives no decision: {why}")]
     Unavailable {
         /// The reason.
-        why: Trouble,
+        why: KeystoneError,
         /// When the client should retry.
         retry_after: Duration,
     },
     /// The service's own account does not work: HTTP 503 and an alarm.
     ///
-    /// Nobody can be identified until an operator repairs it.
+    /// No caller can be authenticated until an operator fixes the account.
     #[error("the service's own Keystone account does not work: {why}")]
     OwnCredentials {
         /// The reason.
-        why: OwnTrouble,
+        why: AccountError,
         /// When the client should retry.
         retry_after: Duration,
     },
 }
 
 impl Refusal {
-    pub(crate) fn unavailable(why: Trouble) -> Self {
+    pub(crate) fn unavailable(why: KeystoneError) -> Self {
         let retry_after = match &why {
-            Trouble::Status { retry_after: Some(asked), .. } => *asked,
-            _ => COME_AGAIN,
+            KeystoneError::Status { retry_after: Some(asked), .. } => *asked,
+            _ => DEFAULT_RETRY_AFTER,
         };
         Self::Unavailable { why, retry_after }
     }
@@ -72,18 +72,18 @@ pub enum Invalid {
     /// The request has no token.
     #[error("there is no token")]
     Missing,
-    /// It is longer than [`LONGEST_TOKEN`](crate::LONGEST_TOKEN).
+    /// The token is longer than [`LONGEST_TOKEN`](crate::LONGEST_TOKEN).
     #[error("the token is too long")]
     TooLong,
-    /// It contains bytes that are not allowed in a token.
+    /// The token contains invalid bytes.
     #[error("the token is malformed")]
     Malformed,
-    /// Keystone does not know it.
+    /// Keystone does not know the token.
     ///
     /// It was never issued, has expired or was revoked, or its user, project or role is gone.
     #[error("Keystone does not accept the token")]
     Unknown,
-    /// It expired.
+    /// The token has expired.
     #[error("the token expired")]
     Expired,
     /// The access rules of its application credential do not allow this request.
@@ -112,13 +112,13 @@ impl Invalid {
     }
 }
 
-/// Why Keystone made no decision.
+/// Why Keystone could not validate a token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
+pub enum KeystoneError {
     /// The connection failed.
     #[error("it cannot be reached ({0})")]
     Unreachable(String),
-    /// Its certificate or TLS was refused.
+    /// Keystone's certificate or TLS setup was refused.
     #[error("{0}")]
     Tls(TlsRefusal),
     /// The deadline passed.
@@ -144,15 +144,15 @@ pub enum Trouble {
     /// The answer cannot be parsed.
     #[error("its answer cannot be used ({0})")]
     Answer(&'static str),
-    /// Too many tokens are already waiting.
+    /// Too many tokens are already waiting for validation.
     #[error("too many tokens wait for it already")]
     Overloaded,
     /// The validation ended without a result, because the process is stopping.
     #[error("the question was given up")]
-    GivenUp,
+    Cancelled,
 }
 
-impl From<HttpError> for Trouble {
+impl From<HttpError> for KeystoneError {
     fn from(why: HttpError) -> Self {
         match why {
             HttpError::NotSent(cause) => Self::Unreachable(cause.to_string()),
@@ -166,8 +166,8 @@ impl From<HttpError> for Trouble {
 
 /// Why the service's own account does not work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum OwnTrouble {
-    /// Keystone refuses the login. It does not say which part is wrong.
+pub enum AccountError {
+    /// Keystone refuses the login, without saying which of the credentials is wrong.
     #[error(
         "Keystone refuses its log-in with HTTP status {0}: check user, password, project, both domains, and that the \
          user is enabled and has a role in the project"

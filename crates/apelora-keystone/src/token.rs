@@ -14,13 +14,12 @@ pub const LONGEST_TOKEN: usize = 8 * 1024;
 #[derive(Clone)]
 pub struct Token(HeaderValue);
 
-/// The digest of a token, as the key of the cache. It is not printed, because it would identify a returning
-/// caller.
+/// The digest of a token, used as the cache key. Never printed, because it would allow tracking a caller.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct TokenDigest([u8; 32]);
 
 impl Token {
-    /// Reads the value of an `X-Auth-Token` or `X-Service-Token` header. Surrounding blanks are ignored.
+    /// Reads the value of an `X-Auth-Token` or `X-Service-Token` header. Surrounding whitespace is ignored.
     ///
     /// # Errors
     /// [`Invalid::Missing`] if it is empty, [`Invalid::TooLong`] beyond [`LONGEST_TOKEN`],

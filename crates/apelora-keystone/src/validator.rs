@@ -7,14 +7,14 @@ use time::OffsetDateTime;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{Api, Lapsed, Login, Verdict};
+use crate::api::{Api, ExpiredTokens, Login, Verdict};
+use crate::cache::{Key, Lookup, Outcome, TokenCache};
 use crate::journal::Journal;
 use crate::location::Location;
-use crate::memory::{Course, Key, Memory, Outcome};
-use crate::own_token::{Held, OwnToken};
+use crate::own_token::{IssuedToken, OwnToken};
 use crate::{
-    Config, ConfigError, Credentials, Identity, Invalid, Limits, OwnTrouble, Refusal, ServiceIdentity, Token,
-    Trouble,
+    AccountError, Config, ConfigError, Credentials, Identity, Invalid, KeystoneError, Limits, Refusal,
+    ServiceIdentity, Token,
 };
 
 /// Maximum size of an answer's head and body, in bytes. A token without the catalog has about 1 KiB.
@@ -23,8 +23,8 @@ const ANSWER_BODY: usize = 256 * 1024;
 
 /// Validates tokens. Clones share connections, cache and the service's own token.
 ///
-/// It needs a Tokio runtime. A validation continues if its first caller goes away, because others may wait
-/// for the same result.
+/// Needs a Tokio runtime. A validation continues even if the caller that started it is cancelled, because
+/// other callers may be waiting for the result.
 #[derive(Clone)]
 pub struct Validator(Arc<Inner>);
 
@@ -35,12 +35,12 @@ struct Inner {
     limits: Limits,
     api: Api,
     own: OwnToken,
-    memory: Mutex<Memory>,
+    cache: Mutex<TokenCache>,
     running: Semaphore,
     journal: Journal,
 }
 
-/// The request whose caller is to be identified.
+/// The parts of an HTTP request that are needed to authenticate its caller.
 #[derive(Debug, Clone, Copy)]
 pub struct Question<'a> {
     /// The value of `X-Auth-Token`.
@@ -81,7 +81,7 @@ impl Validator {
             service_token_roles: config.service_token_roles,
             limits,
             own: OwnToken::new(limits.login_pause),
-            memory: Mutex::new(Memory::new(limits)),
+            cache: Mutex::new(TokenCache::new(limits)),
             running: Semaphore::new(limits.concurrent),
             journal: Journal::default(),
         })))
@@ -93,7 +93,7 @@ impl Validator {
         self.0.location.to_string()
     }
 
-    /// Logs the service in, to find a wrong password at the start.
+    /// Logs the service in, so that a wrong password is detected at startup.
     ///
     /// A failure is logged. The service should start anyway, because Keystone may become available later.
     ///
@@ -113,7 +113,7 @@ impl Validator {
     /// [`Refusal::Unavailable`].
     pub async fn log_in_as(&self, account: &Credentials, by: Instant) -> Result<Option<Token>, Refusal> {
         let by = by.min(Instant::now() + self.0.limits.decision);
-        let late = |_| Refusal::unavailable(Trouble::Deadline);
+        let late = |_| Refusal::unavailable(KeystoneError::Deadline);
         let _permit = timeout_at(by, self.0.running.acquire()).await.map_err(late)?;
         let login = self.0.api.log_in_as(account, by).await.map_err(Refusal::unavailable);
         match login.inspect_err(|why| self.0.journal.undecided(why))? {
@@ -125,11 +125,11 @@ impl Validator {
     /// Revokes a token. Other services may still accept it until their cached results expire.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`]. This validator still accepts it if Keystone does.
+    /// [`Refusal::Unavailable`]. The token then stays valid here for as long as Keystone accepts it.
     pub async fn revoke(&self, token: &Token, by: Instant) -> Result<(), Refusal> {
         let by = by.min(Instant::now() + self.0.limits.decision);
         let revoked = self.0.api.revoke(token, by).await.map_err(Refusal::unavailable);
-        self.0.memory().forget(token.digest());
+        self.0.cache().forget(token.digest());
         revoked.inspect_err(|why| self.0.journal.undecided(why))
     }
 
@@ -150,23 +150,23 @@ impl Validator {
             Some(token) => Some(self.service(token, now, by).await?),
             None => None,
         };
-        let lapsed = if service.is_some() { Lapsed::Accepted } else { Lapsed::Refused };
-        let user = self.known(question.token, lapsed, now, by).await?;
-        // The access rules cover the user's request to the forwarding service, not this request.
+        let expired_tokens = if service.is_some() { ExpiredTokens::Accepted } else { ExpiredTokens::Refused };
+        let user = self.known(question.token, expired_tokens, now, by).await?;
+        // Skip the access rules for a forwarded request: they apply to the user's original request.
         if service.is_none() && !user.allows(&self.0.service_type, question.method, question.path) {
             return Err(Refusal::Invalid(Invalid::AccessRules));
         }
         Ok(Identity { service, ..Identity::clone(&user) })
     }
 
-    /// Identifies the service of a service token. The user gets neither its scope nor its roles.
+    /// Validates a service token. The user inherits neither its scope nor its roles.
     async fn service(
         &self,
         token: &Token,
         now: OffsetDateTime,
         by: Instant,
     ) -> Result<ServiceIdentity, Refusal> {
-        let known = self.known(token, Lapsed::Refused, now, by).await.map_err(|why| match why {
+        let known = self.known(token, ExpiredTokens::Refused, now, by).await.map_err(|why| match why {
             Refusal::Invalid(_) => Refusal::Invalid(Invalid::ServiceToken),
             other => other,
         })?;
@@ -176,70 +176,89 @@ impl Validator {
         Ok(ServiceIdentity::from(&*known))
     }
 
-    async fn known(&self, token: &Token, lapsed: Lapsed, now: OffsetDateTime, by: Instant) -> Outcome {
-        let key = (token.digest(), lapsed);
+    async fn known(
+        &self,
+        token: &Token,
+        expired_tokens: ExpiredTokens,
+        now: OffsetDateTime,
+        by: Instant,
+    ) -> Outcome {
+        let key = (token.digest(), expired_tokens);
         loop {
-            let course = self.0.memory().course(key, now);
-            let (mut awaited, joined) = match course {
-                Course::Decided(outcome) => {
+            let lookup = self.0.cache().lookup(key, now);
+            let (mut awaited, joined) = match lookup {
+                Lookup::Ready(outcome) => {
                     if let Err(why @ Refusal::Unavailable { .. }) = &outcome {
                         self.0.journal.undecided(why);
                     }
                     return outcome;
                 }
-                Course::Wait(awaited) => (awaited, true),
-                Course::Ask(sender, awaited) => {
-                    let flight = Flight { inner: Arc::clone(&self.0), key, sender, start: Instant::now() };
-                    tokio::spawn(flight.fly(token.clone(), now));
+                Lookup::Wait(awaited) => (awaited, true),
+                Lookup::Validate(sender, awaited) => {
+                    let validation =
+                        Validation { inner: Arc::clone(&self.0), key, sender, start: Instant::now() };
+                    tokio::spawn(validation.run(token.clone(), now));
                     (awaited, false)
                 }
             };
-            let late = Refusal::unavailable(Trouble::Deadline);
+            let late = Refusal::unavailable(KeystoneError::Deadline);
             let outcome = match timeout_at(by, awaited.wait_for(Option::is_some)).await {
                 Ok(Ok(landed)) => landed.clone(),
                 Ok(Err(_)) => None,
                 Err(_) => return Err(late),
             };
             match outcome {
-                // The first caller had an earlier deadline.
+                // We joined a validation that hit its own, earlier deadline. Retry, as ours has not passed.
                 Some(Err(why)) if joined && why == late && Instant::now() < by => {}
                 Some(outcome) => return outcome,
-                None => return Err(Refusal::unavailable(Trouble::GivenUp)),
+                None => return Err(Refusal::unavailable(KeystoneError::Cancelled)),
             }
         }
     }
 }
 
 impl Inner {
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, TokenCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn ask(self: &Arc<Self>, token: &Token, lapsed: Lapsed, by: Instant) -> Result<Identity, Refusal> {
-        let late = |_| Refusal::unavailable(Trouble::Deadline);
+    async fn ask(
+        self: &Arc<Self>,
+        token: &Token,
+        expired_tokens: ExpiredTokens,
+        by: Instant,
+    ) -> Result<Identity, Refusal> {
+        let late = |_| Refusal::unavailable(KeystoneError::Deadline);
         let _permit = timeout_at(by, self.running.acquire()).await.map_err(late)?;
         let own = self.own.get(&self.api, by).await?;
         self.renew_early();
-        let verdict = self.once(&own, token, lapsed, by).await?;
+        let verdict = self.once(&own, token, expired_tokens, by).await?;
         let verdict = match verdict {
             // The token may have been revoked, or Keystone's keys were rotated twice.
             Verdict::OwnTokenRefused => {
                 let own = self.own.newer_than(own.generation, &self.api, by).await?;
-                self.once(&own, token, lapsed, by).await?
+                self.once(&own, token, expired_tokens, by).await?
             }
             decided => decided,
         };
-        let own_trouble = |why| Refusal::OwnCredentials { why, retry_after: crate::refusal::COME_AGAIN };
+        let own_trouble =
+            |why| Refusal::OwnCredentials { why, retry_after: crate::refusal::DEFAULT_RETRY_AFTER };
         match verdict {
             Verdict::Valid(identity) => Ok(*identity),
             Verdict::Unknown => Err(Refusal::Invalid(Invalid::Unknown)),
-            Verdict::OwnTokenRefused => Err(own_trouble(OwnTrouble::TokenRefused)),
-            Verdict::OwnTokenForbidden => Err(own_trouble(OwnTrouble::Forbidden)),
+            Verdict::OwnTokenRefused => Err(own_trouble(AccountError::TokenRefused)),
+            Verdict::OwnTokenForbidden => Err(own_trouble(AccountError::Forbidden)),
         }
     }
 
-    async fn once(&self, own: &Held, token: &Token, lapsed: Lapsed, by: Instant) -> Result<Verdict, Refusal> {
-        self.api.validate(&own.token, token, lapsed, by).await.map_err(Refusal::unavailable)
+    async fn once(
+        &self,
+        own: &IssuedToken,
+        token: &Token,
+        expired_tokens: ExpiredTokens,
+        by: Instant,
+    ) -> Result<Verdict, Refusal> {
+        self.api.validate(&own.token, token, expired_tokens, by).await.map_err(Refusal::unavailable)
     }
 
     /// Renews the service's own token in the background, while the old one is still valid.
@@ -256,23 +275,23 @@ impl Inner {
 }
 
 /// A running validation, whose result several callers may await.
-struct Flight {
+struct Validation {
     inner: Arc<Inner>,
     key: Key,
     sender: watch::Sender<Option<Outcome>>,
     start: Instant,
 }
 
-impl Flight {
-    async fn fly(self, token: Token, now: OffsetDateTime) {
-        let (_, lapsed) = self.key;
-        let asked = self.inner.ask(&token, lapsed, self.start + self.inner.limits.decision).await;
+impl Validation {
+    async fn run(self, token: Token, now: OffsetDateTime) {
+        let (_, expired_tokens) = self.key;
+        let asked = self.inner.ask(&token, expired_tokens, self.start + self.inner.limits.decision).await;
         match &asked {
             Ok(_) | Err(Refusal::Invalid(_)) => self.inner.journal.decided(),
             Err(why) => self.inner.journal.undecided(why),
         }
         let expired = |identity: &Identity| {
-            lapsed == Lapsed::Refused && identity.expires_at <= now + self.start.elapsed()
+            expired_tokens == ExpiredTokens::Refused && identity.expires_at <= now + self.start.elapsed()
         };
         let outcome = match asked {
             Ok(identity) if expired(&identity) => {
@@ -283,18 +302,18 @@ impl Flight {
             }
             other => other.map(Arc::new),
         };
-        self.inner.memory().land(self.key, &outcome, self.start);
+        self.inner.cache().complete(self.key, &outcome, self.start);
         // There may be no receiver left.
         self.sender.send_replace(Some(outcome));
     }
 }
 
-impl Drop for Flight {
+impl Drop for Validation {
     fn drop(&mut self) {
-        // The runtime stopped or the task panicked. The callers must not wait for ever.
+        // The runtime stopped or the task panicked. Send an error, so that callers do not wait forever.
         if self.sender.borrow().is_none() {
-            let given_up = Err(Refusal::unavailable(Trouble::GivenUp));
-            self.inner.memory().land(self.key, &given_up, self.start);
+            let given_up = Err(Refusal::unavailable(KeystoneError::Cancelled));
+            self.inner.cache().complete(self.key, &given_up, self.start);
         }
     }
 }

@@ -8,20 +8,20 @@ use zeroize::Zeroizing;
 use crate::MaasError;
 
 /// Longest part of an API key. MAAS makes parts of 18, 18 and 32 characters.
-const LONGEST_PART: usize = 128;
+const MAX_PART_LEN: usize = 128;
 
-/// A part of the key that is at least this long is recognised in a text.
-const RECOGNISED: usize = 8;
+/// Minimum length of a key part that `is_repeated_in` searches for.
+const MIN_MATCH_LEN: usize = 8;
 
 /// An API key of MAAS: consumer key, token key and token secret, separated by colons.
 pub(crate) struct ApiKey(SecretString);
 
 impl ApiKey {
-    /// Checks the form of a key.
+    /// Validates the format of a key.
     pub(crate) fn new(key: &SecretString) -> Result<Self, MaasError> {
         let parts: Vec<&str> = key.expose_secret().split(':').collect();
         let valid = |part: &&str| {
-            (1..=LONGEST_PART).contains(&part.len()) && part.bytes().all(|b| b.is_ascii_alphanumeric())
+            (1..=MAX_PART_LEN).contains(&part.len()) && part.bytes().all(|b| b.is_ascii_alphanumeric())
         };
         if parts.len() == 3 && parts.iter().all(valid) { Ok(Self(key.clone())) } else { Err(MaasError::Key) }
     }
@@ -30,14 +30,14 @@ impl ApiKey {
         self.0.expose_secret().split(':')
     }
 
-    /// Whether a text repeats a part of the key.
+    /// Whether `text` contains one of the key's parts.
     pub(crate) fn is_repeated_in(&self, text: &str) -> bool {
-        self.parts().any(|part| part.len() >= RECOGNISED && text.contains(part))
+        self.parts().any(|part| part.len() >= MIN_MATCH_LEN && text.contains(part))
     }
 
     /// Creates the `Authorization` header of one request (OAuth 1.0, `PLAINTEXT`).
     ///
-    /// `timestamp` is in seconds since 1970. The header is marked as sensitive, and its memory is zeroed at the end.
+    /// `timestamp` is in seconds since 1970. The header is marked as sensitive and is zeroed on drop.
     pub(crate) fn header(&self, nonce: u128, timestamp: i64) -> Result<HeaderValue, MaasError> {
         let mut parts = self.parts();
         let mut part = || parts.next().unwrap_or_default();
@@ -57,7 +57,7 @@ impl ApiKey {
             &timestamp,
             "\"",
         ];
-        // The buffer has its final size. If it had to grow, copies of the key would stay in memory.
+        // Allocate the full size up front. Reallocation would leave copies of the key in memory.
         let mut text = Zeroizing::new(Vec::with_capacity(pieces.iter().map(|piece| piece.len()).sum()));
         for piece in pieces {
             text.extend_from_slice(piece.as_bytes());
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn only_three_parts_are_a_key() {
-        let long = format!("a:b:{}", "c".repeat(LONGEST_PART + 1));
+        let long = format!("a:b:{}", "c".repeat(MAX_PART_LEN + 1));
         for text in ["", "a", "a:b", "a:b:", ":b:c", "a:b:c:d", "a:b:c\n", "a:b:\"c\"", "a b:c:d", &long] {
             assert!(matches!(ApiKey::new(&text.into()), Err(MaasError::Key)), "{text}");
         }

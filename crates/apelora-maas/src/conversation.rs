@@ -17,13 +17,13 @@ use crate::link::Link;
 use crate::machine::{Machine, User};
 use crate::{MaasError, NotSent, PowerOffAnswer, SendReport};
 
-/// Size limits. A machine with hundreds of disks has some megabytes.
+/// Connection limits. The description of a machine with hundreds of disks takes several megabytes.
 const LIMITS: Limits = Limits { connect: Duration::from_secs(5), head: 64 << 10, body: 8 << 20 };
 
-/// Maximum size of all other answers, in bytes.
-const SMALL: usize = 64 << 10;
+/// Maximum size in bytes of the answers that do not describe a machine.
+const SMALL_BODY_LIMIT: usize = 64 << 10;
 
-/// The path of the only version of the API since MAAS 2.0. All paths end with a slash.
+/// The base path of the API, which has had this one version since MAAS 2.0. Request paths end with a slash.
 const API: &str = "/MAAS/api/2.0";
 
 /// A machine in a MAAS.
@@ -40,11 +40,11 @@ pub struct Target {
 /// The power state that the BMC has just reported to MAAS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Power {
-    /// On.
+    /// The server is powered on.
     On,
-    /// Off.
+    /// The server is powered off.
     Off,
-    /// MAAS could not read it. This says nothing about the server.
+    /// MAAS could not read the power state. The server may be on or off.
     Unknown,
 }
 
@@ -68,7 +68,7 @@ pub struct Conversation {
     machine: String,
     version: String,
     user: User,
-    /// Whether the identity was read. It allows one power-off.
+    /// Whether the identity was read since the last power-off. Each reading allows one power-off.
     identified: bool,
 }
 
@@ -83,15 +83,16 @@ impl Conversation {
         let endpoint = target.endpoint.clone();
         let peer = Peer { dial: Arc::new(Network), endpoint, trust, identity: None, limits: LIMITS };
         let mut link = Link::new(peer, key);
-        // This one is answered without credentials.
-        let answer = link.get(&format!("{API}/version/"), SMALL, by).await.map_err(|why| match why {
-            MaasError::Http(_) | MaasError::Redirect(_) => why,
-            MaasError::Status { status: 500.., .. } => why,
-            _ => MaasError::NotMaas,
-        })?;
+        // The version endpoint needs no credentials.
+        let answer =
+            link.get(&format!("{API}/version/"), SMALL_BODY_LIMIT, by).await.map_err(|why| match why {
+                MaasError::Http(_) | MaasError::Redirect(_) => why,
+                MaasError::Status { status: 500.., .. } => why,
+                _ => MaasError::NotMaas,
+            })?;
         let Version { version } = json(&answer.body, "its version").map_err(|_| MaasError::NotMaas)?;
         link.set_clock(&answer)?;
-        let answer = link.get(&format!("{API}/users/?op=whoami"), SMALL, by).await?;
+        let answer = link.get(&format!("{API}/users/?op=whoami"), SMALL_BODY_LIMIT, by).await?;
         let user = json(&answer.body, "the user of the API key")?;
         let version = link.quote(&version);
         let machine = format!("{API}/machines/{}/", target.system);
@@ -125,12 +126,13 @@ impl Conversation {
         Ok(uuid.map(|uuid| self.link.quote(&uuid)))
     }
 
-    /// Lets MAAS ask the BMC for the power state. Returns it with MAAS's own word.
+    /// Makes MAAS query the BMC. Returns the power state, and the raw string that MAAS reported.
     ///
     /// # Errors
     /// See [`MaasError`].
     pub async fn power(&mut self, by: Instant) -> Result<(Power, String), MaasError> {
-        let answer = self.link.get(&format!("{}?op=query_power_state", self.machine), SMALL, by).await?;
+        let answer =
+            self.link.get(&format!("{}?op=query_power_state", self.machine), SMALL_BODY_LIMIT, by).await?;
         let PowerState { state } = json(&answer.body, "the power state")?;
         let power = match state.as_str() {
             "on" => Power::On,
@@ -143,7 +145,8 @@ impl Conversation {
     /// Asks MAAS to switch the machine off immediately. Sends at most one POST.
     ///
     /// [`identity`](Self::identity) must have been read since the last power-off. `record` is written into the event log of
-    /// MAAS. `may_start` is called directly before the first byte can be sent, after any new connection. If it returns false,
+    /// MAAS. `may_start` is called immediately before the first byte can be sent, after any new connection.
+    /// If it returns false,
     /// nothing is sent. The answer proves nothing about the power state, so read it again.
     pub async fn power_off(
         &mut self,
@@ -154,8 +157,8 @@ impl Conversation {
         if !std::mem::take(&mut self.identified) {
             return SendReport::NotSent(NotSent::NotRead);
         }
-        // A kept connection may be closed just when it is used. Only then is there a second round, because it is certain
-        // that the first one sent nothing.
+        // The peer may close an idle connection just as it is reused. Retry only in that case, and only if it
+        // is certain that the first attempt sent nothing.
         let mut kept = true;
         loop {
             match self.link.ready(by).await {
@@ -186,7 +189,7 @@ impl Conversation {
         }
     }
 
-    /// Ends the conversation and closes the connection cleanly, by `by`.
+    /// Ends the conversation and closes the connection cleanly before the deadline `by`.
     pub async fn close(self, by: Instant) {
         self.link.close(by).await;
     }
@@ -199,7 +202,7 @@ impl std::fmt::Debug for Conversation {
 }
 
 fn json<T: DeserializeOwned>(body: &[u8], what: &'static str) -> Result<T, MaasError> {
-    // A type derived by serde would also accept a list of its fields.
+    // A derived `Deserialize` would also accept an array of field values.
     let is_list = body.trim_ascii_start().starts_with(b"[");
     serde_json::from_slice(body).ok().filter(|_| !is_list).ok_or(MaasError::BadJson(what))
 }

@@ -1,4 +1,4 @@
-//! Errors of opening and reading, with remedies for the operator.
+//! Errors from connecting to MAAS or reading a machine, with advice for the operator.
 
 use apelora_http::HttpError;
 
@@ -10,12 +10,12 @@ pub enum MaasError {
     /// There is no complete answer: MAAS was not reached, TLS was refused, or a limit was exceeded.
     #[error("MAAS: {why}{}", hint(.0), why = .0)]
     Http(#[from] HttpError),
-    /// The API key does not have the form of one.
+    /// The API key is malformed.
     #[error(
         "this is no API key of MAAS: copy it whole, three parts of letters and digits with colons between them"
     )]
     Key,
-    /// The address does not answer as a MAAS does. The API key was not sent.
+    /// The server at this address does not respond like MAAS. The API key was not sent.
     #[error(
         "no MAAS answers at this address: name the host and the port of its HTTPS, usually 5443; the API key was not sent"
     )]
@@ -26,7 +26,7 @@ pub enum MaasError {
          the next attempt"
     )]
     Denied,
-    /// MAAS answered 403 to a reading.
+    /// MAAS answered a read request with 403.
     #[error(
         "MAAS does not let the user of this API key see the machine (HTTP 403): give the user the right to see it"
     )]
@@ -41,18 +41,18 @@ pub enum MaasError {
         "MAAS redirects the request (HTTP {0}), which is never followed: name the address that answers itself"
     )]
     Redirect(u16),
-    /// MAAS answered with any other status than 200.
+    /// MAAS answered with some other status that is not 200.
     #[error("MAAS answers with HTTP {status}{}: {}", in_brackets(.message), status_remedy(*.status))]
     Status {
         /// The status.
         status: u16,
-        /// The text of MAAS, on one line of limited length.
+        /// The error message from MAAS, truncated to one line.
         message: Option<String>,
     },
     /// The body is not the expected JSON.
     #[error("MAAS's answer about {0} is not the expected JSON: check its version, 2.9 to 3.8 are known")]
     BadJson(&'static str),
-    /// The answer is about another machine than the requested one.
+    /// The answer describes a machine other than the one requested.
     #[error("MAAS answered about another machine than the one asked for: look for a cache in front of MAAS")]
     OtherMachine,
     /// The machine cannot be switched off through MAAS.
@@ -66,7 +66,7 @@ pub enum MaasError {
 impl MaasError {
     /// Whether a retry may soon succeed.
     ///
-    /// It may if there was no connection or no complete answer, or if MAAS could not reach the BMC (5xx).
+    /// True if the connection failed, the answer was incomplete, or MAAS could not reach the BMC (5xx).
     #[must_use]
     pub fn is_passing(&self) -> bool {
         match self {
@@ -79,7 +79,7 @@ impl MaasError {
     }
 }
 
-/// What an operator has to think of if there is no answer.
+/// Returns a troubleshooting hint for a request that got no answer.
 fn hint(why: &HttpError) -> &'static str {
     match why {
         HttpError::Deadline { sent: true, .. } => {
@@ -92,7 +92,7 @@ fn hint(why: &HttpError) -> &'static str {
     }
 }
 
-/// Formats the text of MAAS in brackets.
+/// Formats the error message from MAAS in brackets.
 pub(crate) fn in_brackets(message: &Option<String>) -> String {
     message.as_ref().map_or_else(String::new, |message| format!(" ({message})"))
 }

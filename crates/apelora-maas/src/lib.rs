@@ -6,12 +6,14 @@
 //!
 //! * MAAS is reached over TLS only, and its certificate is verified before the API key is sent. The key is sent only to
 //!   an address that has answered as a MAAS. Redirects are not followed.
-//! * The power state is always a new answer of the BMC. The state that MAAS has stored is never used.
+//! * The power state always comes from a fresh query of the BMC, never from the value stored in MAAS.
 //! * Only machines with the power type `ipmi` are accepted: with others, MAAS reports running servers as off.
-//! * A machine that MAAS would not switch off with this key is refused at each reading, so that it is found early.
-//! * A power-off is sent at most once per reading. The caller is asked directly before it is sent.
+//! * Every reading fails if MAAS would refuse to switch the machine off with this key. The problem thus shows
+//!   up before a power-off is needed.
+//! * A power-off is sent at most once per reading. A callback lets the caller veto it at the last moment.
 //!
-//! Sources: the source code of MAAS 2.9 to 3.8 (`tests/data/maas/README.md`). It was never tried with a real MAAS.
+//! This client is based on the source code of MAAS 2.9 to 3.8 (`tests/data/maas/README.md`). It has not been
+//! tested against a real MAAS.
 
 mod api_key;
 mod conversation;

@@ -9,20 +9,20 @@ use tokio::time::Instant;
 use crate::MaasError;
 use crate::api_key::ApiKey;
 
-/// Maximum length of a kept text of MAAS, in characters.
-const LONGEST: usize = 160;
+/// Maximum length of text quoted from MAAS, in characters.
+const MAX_QUOTE_LEN: usize = 160;
 
 /// Opens and reopens the connection, and authorises the requests.
 pub(crate) struct Link {
     peer: Peer,
     key: ApiKey,
     connection: Option<Connection>,
-    /// Connections with an unanswered power-off. They stay open, because MAAS may end the work for a client that hangs up.
+    /// Connections with an unanswered power-off. They stay open, as MAAS may abort a request on disconnect.
     unanswered: Vec<Connection>,
     certificate: Option<Vec<u8>>,
-    /// The time by MAAS's own clock, in seconds since 1970, and when it was read.
+    /// The time that MAAS reported, in seconds since 1970, and the local instant when it was received.
     ///
-    /// MAAS refuses a header that is five minutes old by its clock. With this, the clock of this host does not matter.
+    /// MAAS rejects OAuth timestamps that are five minutes old. Using its clock makes clock skew irrelevant.
     clock: Option<(i64, Instant)>,
 }
 
@@ -36,7 +36,7 @@ impl Link {
         self.certificate.as_deref()
     }
 
-    /// Reads the clock of MAAS from an answer. From then on, requests are authorised.
+    /// Takes MAAS's time from an answer. All later requests carry the OAuth header.
     pub(crate) fn set_clock(&mut self, answer: &Answer) -> Result<(), MaasError> {
         let date = answer.headers.get(header::DATE).and_then(|date| date.to_str().ok());
         let date =
@@ -45,7 +45,7 @@ impl Link {
         Ok(())
     }
 
-    /// Ensures that a request can be sent. Returns true if the existing connection was kept.
+    /// Connects if necessary. Returns true if the existing connection is reused.
     pub(crate) async fn ready(&mut self, by: Instant) -> Result<bool, HttpError> {
         if let Some(connection) = &mut self.connection
             && connection.ready(by).await
@@ -59,7 +59,7 @@ impl Link {
         Ok(false)
     }
 
-    /// Creates a request. Each one has its own nonce, also if it repeats another.
+    /// Creates a request. Every request gets a new nonce, even a retry.
     pub(crate) fn request(&self, method: Method, path: &str) -> Result<Request, MaasError> {
         let request = Request::new(method, path)
             .header(header::ACCEPT, HeaderValue::from_static("application/json"))
@@ -81,7 +81,7 @@ impl Link {
 
     /// Reads a resource. Returns only answers with the status 200.
     ///
-    /// Repeats the request once on a new connection if the kept one was closed.
+    /// Retries once on a new connection if the peer closed the idle one.
     pub(crate) async fn get(&mut self, path: &str, at_most: usize, by: Instant) -> Result<Answer, MaasError> {
         let kept = self.ready(by).await?;
         let request = self.request(Method::Get, path)?.answer_at_most(at_most);
@@ -96,7 +96,7 @@ impl Link {
         };
         match answer.status {
             200 => Ok(answer),
-            // The body may contain the right token secret, so it is not read.
+            // Ignore the body: MAAS may reveal the correct token secret in it.
             401 => Err(MaasError::Denied),
             403 => Err(MaasError::Forbidden),
             404 => Err(MaasError::NotFound),
@@ -109,7 +109,7 @@ impl Link {
     pub(crate) fn message(&self, body: &[u8]) -> Option<String> {
         let text = String::from_utf8_lossy(body);
         let text = text.trim();
-        // Proxies answer with pages.
+        // Skip HTML error pages, which come from proxies.
         (!text.is_empty() && !text.starts_with('<')).then(|| self.quote(text))
     }
 
@@ -120,18 +120,18 @@ impl Link {
         }
         let shown = |c: char| if c.is_control() { ' ' } else { c };
         let text = text.trim();
-        match text.char_indices().nth(LONGEST) {
+        match text.char_indices().nth(MAX_QUOTE_LEN) {
             None => text.chars().map(shown).collect(),
-            Some(_) => text.chars().take(LONGEST - 1).map(shown).chain(['…']).collect(),
+            Some(_) => text.chars().take(MAX_QUOTE_LEN - 1).map(shown).chain(['…']).collect(),
         }
     }
 
-    /// Sets a connection aside on which a power-off was not answered. The next request uses a new one.
+    /// Parks the connection of an unanswered power-off without closing it. The next request opens a new one.
     pub(crate) fn set_aside(&mut self) {
         self.unanswered.extend(self.connection.take());
     }
 
-    /// Closes the connection cleanly, by `by`.
+    /// Closes the connection cleanly before the deadline `by`.
     pub(crate) async fn close(mut self, by: Instant) {
         if let Some(connection) = self.connection.take() {
             connection.close(by).await;

@@ -6,14 +6,15 @@ use crate::MaasError;
 
 /// The only accepted power type.
 ///
-/// With `redfish`, MAAS reports a starting server as off, and then does not carry out a power-off. With `virsh`, it
-/// reports a paused virtual machine as off. With power outlets, one of two power supplies is enough to read off.
+/// The others can misreport Off. With `redfish`, MAAS reports a starting server as off and skips the
+/// power-off. With `virsh`, it reports a paused virtual machine as off. With a PDU, it reports off even if
+/// only one of two power supplies is cut.
 const POWER_TYPE: &str = "ipmi";
 
-/// `NODE_TYPE.MACHINE`. Others are devices and the controllers of MAAS itself.
+/// The value of `NODE_TYPE.MACHINE` in MAAS. The other node types are devices and MAAS's own controllers.
 const MACHINE: u8 = 0;
 
-/// The used fields of a machine. `hardware_uuid` is what its operating system reported when it was commissioned.
+/// The machine fields that this crate uses. `hardware_uuid` was reported by the OS during commissioning.
 #[derive(Deserialize)]
 pub(crate) struct Machine {
     system_id: String,
@@ -22,7 +23,7 @@ pub(crate) struct Machine {
     node_type: u8,
     locked: bool,
     owner: Option<String>,
-    /// Since MAAS 3.7. A DPU cannot be switched off.
+    /// Whether the machine is a DPU, which cannot be switched off. Reported since MAAS 3.7.
     #[serde(default)]
     is_dpu: bool,
 }
@@ -37,18 +38,18 @@ pub(crate) struct User {
 /// Why MAAS cannot switch a machine off, or cannot say whether it is off.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    /// It is not controlled over IPMI. Holds its power type.
+    /// The machine is not controlled over IPMI. Holds its power type.
     #[error(
         "its power type in MAAS is `{0}`: only `ipmi` is accepted, because with others MAAS reports servers as off that \
          run; change the power type in MAAS, or put the BMC itself into the map"
     )]
     PowerType(String),
-    /// It is locked in MAAS.
+    /// The machine is locked in MAAS.
     #[error(
         "it is locked in MAAS, which then switches it off for nobody: unlock it there, or put the BMC itself into the map"
     )]
     Locked,
-    /// It belongs to another user of MAAS.
+    /// The machine belongs to another MAAS user.
     #[error(
         "it belongs to the MAAS user `{owner}`, and the API key to `{user}`, who may not switch it off: use a key of \
          `{owner}`"
@@ -59,13 +60,14 @@ pub enum Unusable {
         /// The user of the API key.
         user: String,
     },
-    /// It is a device, a controller or a DPU.
+    /// The system id belongs to a device, a controller or a DPU.
     #[error("it is not a machine but a device, a controller or a DPU: correct the system id")]
     NotAMachine,
 }
 
 impl Machine {
-    /// Checks that this is the machine `asked`, and that `user` may switch it off. Returns its hardware UUID.
+    /// Checks that the machine has the id `asked` and that `user` may switch it off. Returns its hardware
+    /// UUID.
     pub(crate) fn check(self, asked: &str, user: &User) -> Result<Option<String>, MaasError> {
         if self.system_id != asked {
             return Err(MaasError::OtherMachine);
@@ -78,7 +80,7 @@ impl Machine {
         } else if self.locked {
             Some(Unusable::Locked)
         } else {
-            // A machine that belongs to nobody may be switched off by everybody.
+            // Any user may switch off a machine that has no owner.
             let owner = self.owner.filter(|owner| !user.is_superuser && *owner != user.username);
             owner.map(|owner| Unusable::Owner { owner, user: user.username.clone() })
         };
@@ -89,7 +91,7 @@ impl Machine {
     }
 }
 
-/// Adds the hyphens to a UUID without them. Some firmware reports it like that.
+/// Inserts the hyphens into a UUID if they are missing. Some firmware omits them.
 fn with_hyphens(uuid: String) -> String {
     if uuid.len() != 32 || !uuid.bytes().all(|b| b.is_ascii_hexdigit()) {
         return uuid;
@@ -101,7 +103,7 @@ fn with_hyphens(uuid: String) -> String {
 mod tests {
     use super::*;
 
-    /// A recorded answer: the file, and the hardware UUID or the refusal.
+    /// Each recorded machine yields the expected hardware UUID or the expected error.
     #[test]
     fn recorded_machines() {
         const UUID: &str = "37383638-3530-5A43-3238-323130354A47";

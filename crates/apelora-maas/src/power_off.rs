@@ -25,17 +25,18 @@ pub enum NotSent {
     /// The caller withdrew the request.
     #[error("the power-off was withdrawn before it was sent")]
     Withdrawn,
-    /// The request could not be made or sent.
+    /// The request could not be built or sent.
     #[error("{0}")]
     Failed(#[from] crate::MaasError),
 }
 
 /// MAAS's answer to a power-off. It proves nothing about the power state.
 ///
-/// Since version 3.5, MAAS answers when the BMC reads off or when it gave up. Earlier versions answer at once.
+/// Since version 3.5, MAAS answers only after the BMC reports off or MAAS gives up. Earlier versions answer
+/// immediately.
 #[derive(Debug)]
 pub enum PowerOffAnswer {
-    /// MAAS took the order.
+    /// MAAS accepted the request.
     Accepted,
     /// MAAS answered that it did nothing.
     Nothing,
@@ -43,11 +44,11 @@ pub enum PowerOffAnswer {
     Denied(u16),
     /// The status was 3xx. Redirects are not followed.
     Redirected(u16),
-    /// Any other status. The power-off may have been carried out all the same.
+    /// Any other status. The power-off may still have been carried out.
     Failed {
         /// The status.
         status: u16,
-        /// The text of MAAS, on one line of limited length.
+        /// The error message from MAAS, truncated to one line.
         message: Option<String>,
     },
     /// No status was received.

@@ -1,4 +1,4 @@
-//! A caller's authority on one node, and the release floor that no policy can lower.
+//! A caller's authority on a node, and the floor: the minimum authority for a release, whatever the policy.
 
 use crate::{Entry, Scope};
 
@@ -16,7 +16,7 @@ pub struct Authority {
     pub project: String,
 }
 
-/// Why the floor refuses a release.
+/// Why a caller lacks the minimum authority (the floor) to release an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FloorRefusal {
     /// The entry's scope outranks the caller's. Holds the caller's scope.
@@ -45,7 +45,7 @@ impl Authority {
         match rank.cmp(&entry.scope) {
             std::cmp::Ordering::Greater => Ok(()),
             std::cmp::Ordering::Less => Err(FloorRefusal::Outranked(Some(rank))),
-            // Below system scope, an empty project matches nothing, not even another empty one.
+            // Only system scope needs no project. For other scopes, two empty projects do not count as equal.
             std::cmp::Ordering::Equal
                 if rank == Scope::System
                     || (!self.project.is_empty() && self.project == entry.asserted_by_project) =>

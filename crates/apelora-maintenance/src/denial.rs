@@ -1,4 +1,4 @@
-//! Refused changes and the messages that callers read.
+//! Reasons for refusing a change, and their error messages.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ pub enum Denial {
     ReservedType(String),
     /// Only callers with system scope may assert entries of this type (403).
     SystemOnly(String),
-    /// A text cannot be stored (400).
+    /// A text field has a value that cannot be stored (400).
     BadText {
         /// The field: `reason`, `extra`, `extra.until` or `note`.
         field: &'static str,
@@ -25,7 +25,7 @@ pub enum Denial {
     },
     /// An entry of the same type, scope and project is already active (409).
     Duplicate {
-        /// The active entry. Its asserter is empty if the caller may not see it.
+        /// The active entry. Its asserter is blanked out if the caller may not see who asserted it.
         existing: Box<Entry>,
     },
     /// The caller is neither an operator nor in the owner's or lessee's project (403).
@@ -36,14 +36,14 @@ pub enum Denial {
     NoSuchEntry(Uuid),
 }
 
-/// What is wrong with a text.
+/// What is wrong with the value of a text field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TextProblem {
-    /// Longer than this many bytes of UTF-8.
+    /// The value is longer than this many bytes of UTF-8.
     LongerThan(usize),
-    /// It contains U+0000, which some databases cannot store.
+    /// The value contains U+0000, which some databases cannot store.
     Nul,
-    /// It is not a valid time.
+    /// The value is not a valid timestamp.
     NoTime,
 }
 
@@ -67,9 +67,10 @@ pub enum BlockerReason {
     Policy,
     /// The entry's scope outranks the caller's. Holds the caller's scope.
     Outranked(Option<Scope>),
-    /// The scopes are equal, but this other project asserted the entry.
+    /// The scopes are equal, but another project asserted the entry. Holds that project.
     OtherProject(String),
-    /// The entry is this user's power lock, asserted at this time. The release has no note.
+    /// The entry is another user's power lock, and the caller gave no note. Holds that user and the lock's
+    /// time.
     ///
     /// The note must say why the release is safe.
     LockedBy(String, PrimitiveDateTime),

@@ -6,20 +6,20 @@ use uuid::Uuid;
 use crate::Scope;
 use crate::registry::FAULT;
 
-/// Maximum length of a typed reason in bytes of UTF-8. A TEXT column of MariaDB holds no more.
+/// Maximum length of a typed entry's reason in bytes of UTF-8: the capacity of a MariaDB TEXT column.
 pub const REASON_MAX_BYTES: usize = 65_535;
-/// Maximum length of the serialised `extra` in bytes. A TEXT column of MariaDB holds no more.
+/// Maximum length of the serialised `extra` in bytes: the capacity of a MariaDB TEXT column.
 pub const EXTRA_MAX_BYTES: usize = 65_535;
 /// Maximum length of a release note in bytes of UTF-8.
 ///
-/// The note and the reason share one record of the node's history.
+/// The note has to fit into one node history record together with the reason.
 pub const NOTE_MAX_BYTES: usize = 4_096;
-/// Maximum length of a reason from the boolean API, in characters. Longer ones are cut.
+/// Maximum length of a `legacy` entry's reason, in characters. Longer reasons are truncated.
 ///
 /// Ironic does the same (`[DEFAULT]log_in_db_max_size`).
 pub const LEGACY_REASON_MAX_CHARS: usize = 4_096;
 
-/// A row of `node_maintenance`, without its row number.
+/// A maintenance entry: a row of `node_maintenance`, without the numeric row id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// The entry's id.
@@ -36,14 +36,14 @@ pub struct Entry {
     pub asserted_by_project: String,
     /// When it was asserted, in UTC and whole seconds.
     pub asserted_at: PrimitiveDateTime,
-    /// The JSON text of an object, as stored and served.
+    /// Additional data: a JSON object, in the serialised form in which it is stored and served.
     ///
-    /// Only some members of `fault` entries and power locks are interpreted.
+    /// Apelora interprets only a few keys, and only in `fault` entries and power locks.
     pub extra: Option<String>,
 }
 
 impl Entry {
-    /// Whether a reader with this scope may not see who asserted the entry.
+    /// Whether the entry's asserter must be hidden from a reader with this scope.
     ///
     /// The asserter is hidden if the entry's scope outranks the reader's. `None` is a reader who is neither
     /// operator nor project member; every scope outranks it.
@@ -53,7 +53,7 @@ impl Entry {
 
     /// Whether the entry prevents Apelora from switching the server off.
     ///
-    /// Only entries of operators do. Entries of tenants have no influence on the cluster.
+    /// Only power locks of system scope count. Tenants' entries never affect the cluster.
     pub fn locks_power(&self) -> bool {
         self.scope == Scope::System && crate::registry::locks_power(&self.entry_type)
     }
@@ -63,7 +63,7 @@ impl Entry {
         crate::json::read_iso(&self.extra_text("until")?)
     }
 
-    /// Whether the cluster evacuated the member for this work (`extra.evacuated`).
+    /// Whether the cluster member was evacuated for this maintenance (`extra.evacuated`).
     pub fn has_evacuated(&self) -> bool {
         let extra =
             self.extra.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
@@ -95,12 +95,12 @@ impl Entry {
         self.entry_type == entry_type
     }
 
-    /// Whether its type is reserved, so that only policy limits its release.
+    /// Whether the entry's type is reserved (`legacy` or `fault`). Policy alone decides who may release it.
     pub fn is_reserved(&self) -> bool {
         crate::registry::is_reserved(&self.entry_type)
     }
 
-    /// A text member of the `extra` object. `None` if it is missing or no text.
+    /// Returns the string at `key` in `extra`. `None` if the value is missing or not a string.
     pub(crate) fn extra_text(&self, key: &str) -> Option<String> {
         let map: serde_json::Map<String, serde_json::Value> =
             serde_json::from_str(self.extra.as_deref()?).ok()?;

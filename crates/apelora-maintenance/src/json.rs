@@ -1,8 +1,8 @@
 //! Writes JSON text exactly as Ironic does, for API bodies and database columns.
 //!
 //! Ironic uses the default format of Python's `json.dumps`: the separators `", "` and `": "`, `\uXXXX` for
-//! everything outside printable ASCII (surrogate pairs above U+FFFF), and floats in their shortest form.
-//! Clients compare such texts, and columns are served unchanged, so both use this writer.
+//! everything outside printable ASCII (surrogate pairs above U+FFFF), and floats in their shortest form. The
+//! format matters because clients compare the raw text. Columns use it too, since they are served unchanged.
 
 use std::io;
 
@@ -15,7 +15,7 @@ use time::{Date, OffsetDateTime, PrimitiveDateTime, UtcOffset};
 /// Serialises `value` to text. Maps keep their order.
 ///
 /// # Errors
-/// Like [`serde_json::to_string`]: a map has keys that are not texts, or `Serialize` fails.
+/// Like [`serde_json::to_string`]: a map has non-string keys, or `Serialize` fails.
 pub fn to_string<T: Serialize + ?Sized>(value: &T) -> Result<String, serde_json::Error> {
     let mut out = Vec::with_capacity(256);
     value.serialize(&mut Serializer::with_formatter(&mut out, PlainAscii))?;
@@ -103,8 +103,7 @@ pub fn iso(at: PrimitiveDateTime) -> String {
 pub fn read_iso(text: &str) -> Option<PrimitiveDateTime> {
     let text = text.trim();
     let read = match OffsetDateTime::parse(text, &Iso8601::DEFAULT) {
-        // Late on 9999-12-31, a negative offset gives a UTC time in the year 10000, which does not exist
-        // here.
+        // Late on 9999-12-31, a negative offset gives a UTC time in the year 10000, which is out of range.
         Ok(at) => at.checked_to_offset(UtcOffset::UTC).map(|at| PrimitiveDateTime::new(at.date(), at.time())),
         Err(_) => PrimitiveDateTime::parse(text, &Iso8601::DEFAULT)
             .or_else(|_| Date::parse(text, &Iso8601::DEFAULT).map(Date::midnight))

@@ -1,10 +1,11 @@
 //! Typed node maintenance, without I/O.
 //!
-//! A node is out of service while it has at least one *entry*: a typed reason with an author and a scope,
-//! released on its own. This crate decides what each change of a node's entries means. The caller locks the
-//! node, reads it and its entries into a [`LockedNode`] and calls [`plan()`]. The result is a [`Plan`] or a
-//! [`Denial`]. A plan holds everything to write in the same transaction: entries, flag, reason, fault,
-//! history and audit. A denial says what to tell the caller.
+//! A node is out of service while it has at least one *entry*: a typed reason with an author and a scope.
+//! Each entry is released separately. This crate computes the effect of each change to a node's entries.
+//!
+//! The caller locks the node, reads it and its entries into a [`LockedNode`] and calls [`plan()`]. The result
+//! is a [`Plan`] or a [`Denial`]. A plan holds everything to write in the same transaction: entries, flag,
+//! reason, fault, history and audit. A denial holds the error for the client.
 //!
 //! Source of the rules: `docs/maintenance.md`.
 
@@ -33,7 +34,8 @@ pub use scope::{Scope, UnknownScope};
 /// The asserter of the service's own entries, such as faults. No http_basic user may have this name.
 pub const CONDUCTOR: &str = "conductor";
 
-/// The asserter of entries for a flag that another service set. No http_basic user may have this name.
+/// The asserter of entries created because another service set the maintenance flag. No http_basic user may
+/// have this name.
 ///
 /// The backfill and the reconciliation with older services create such entries.
 pub const MIGRATION: &str = "migration";

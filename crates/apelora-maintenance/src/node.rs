@@ -8,25 +8,25 @@ use crate::Entry;
 /// The columns of `nodes` that the planner reads.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeFacts {
-    /// `nodes.uuid`.
+    /// The node's UUID (`nodes.uuid`).
     pub uuid: String,
-    /// `nodes.name`.
+    /// The node's name (`nodes.name`).
     pub name: Option<String>,
-    /// `nodes.owner`, a project.
+    /// The project that owns the node (`nodes.owner`).
     pub owner: Option<String>,
-    /// `nodes.lessee`, a project.
+    /// The project that leases the node (`nodes.lessee`).
     pub lessee: Option<String>,
     /// `nodes.maintenance`: whether an entry exists. NULL in the database is read as false.
     pub maintenance: bool,
     /// `nodes.maintenance_reason`, the reason computed from the entries.
     pub maintenance_reason: Option<String>,
-    /// `nodes.fault`.
+    /// The kind of the node's fault, if any (`nodes.fault`).
     pub fault: Option<String>,
-    /// `nodes.provision_state`.
+    /// The current provision state (`nodes.provision_state`).
     pub provision_state: Option<String>,
-    /// `nodes.target_provision_state`.
+    /// The provision state that the node is moving to (`nodes.target_provision_state`).
     pub target_provision_state: Option<String>,
-    /// `nodes.provision_updated_at`, in UTC.
+    /// When the provision state last changed, in UTC (`nodes.provision_updated_at`).
     pub provision_updated_at: Option<PrimitiveDateTime>,
 }
 
@@ -56,7 +56,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Creates the stamp of a change. `now` is cut to the whole second, which is what is stored.
+    /// Creates the stamp of a change. `now` is truncated to whole seconds, the precision that is stored.
     pub fn new(change: Uuid, entry: Uuid, now: PrimitiveDateTime, host: String) -> Self {
         Self { change, entry, at: now.replace_nanosecond(0).unwrap_or(now), host }
     }

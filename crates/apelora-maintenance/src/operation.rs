@@ -8,19 +8,19 @@ use uuid::Uuid;
 pub enum Operation {
     /// `PUT …/maintenance`: create the legacy entry, or replace its reason (null removes it).
     Set {
-        /// The reason, cut at 4,096 characters.
+        /// The reason, truncated to 4,096 characters.
         reason: Option<String>,
     },
     /// `PATCH /maintenance true`, or a node created with `maintenance: true`.
     ///
-    /// Creates a legacy entry without a reason if there is none.
+    /// Creates a legacy entry without a reason, unless a legacy entry already exists.
     SetFlag,
     /// `DELETE …/maintenance` and `PATCH /maintenance false`: release all entries, or none.
     ReleaseAll,
     /// `POST …/maintenance`: assert a typed entry.
     ///
-    /// If the caller already has a power lock on the node, it gets the new reason and the new members of
-    /// `extra`. Omitted values stay.
+    /// Asserting a power lock again updates the caller's existing lock: the reason is replaced and `extra` is
+    /// merged. Omitted values are kept.
     Add {
         /// A registered type that is not reserved.
         entry_type: String,
@@ -40,17 +40,17 @@ pub enum Operation {
     AssertFault {
         /// The kind of fault.
         kind: FaultKind,
-        /// The description for people.
+        /// A human-readable description of the fault.
         reason: Option<String>,
-        /// Further members of `extra`, such as `fence_record`.
+        /// Additional keys for `extra`, such as `fence_record`.
         extra: Map<String, Value>,
     },
     /// Release the fault entry, if there is one.
     ReleaseFault {
-        /// If set, release the entry only if its `extra.fence_record` has this text.
+        /// If set, release the entry only if its `extra.fence_record` equals this value.
         fence_record: Option<String>,
     },
-    /// Reconcile flag and entries after a service that does not know entries changed the flag.
+    /// Bring the entries in line with the maintenance flag after an older service has changed the flag.
     Reconcile,
     /// Release all entries because the node will be deleted. Needs the same rights as releasing them.
     DeleteNode,

@@ -1,4 +1,4 @@
-//! Decides what a change of a node's entries means. The store writes the result.
+//! Computes the effect of a change to a node's entries. The store writes the result.
 
 use serde_json::{Map, Value};
 
@@ -27,7 +27,7 @@ pub struct Plan {
     outcome: Outcome,
 }
 
-/// New values for the columns of an entry that can change. All other columns are fixed.
+/// New values for an entry's mutable columns. All other columns never change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Amendment {
     /// The entry's id.
@@ -38,7 +38,7 @@ pub struct Amendment {
     pub extra: Option<String>,
 }
 
-/// The result of the operation, without changes by the reconciliation before it.
+/// The result of the requested operation, excluding changes made by the preceding reconciliation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// There was nothing to do.
@@ -107,7 +107,8 @@ impl Plan {
         self.audit.iter().find(|event| event.action == AuditAction::Reconciled).map(|e| e.summary.as_str())
     }
 
-    /// Removes the history and audit rows, for a repair that another service keeps undoing.
+    /// Removes the history and audit rows. This avoids flooding both when another service keeps undoing a
+    /// repair.
     #[must_use]
     pub fn without_records(mut self) -> Self {
         self.history.clear();
@@ -135,12 +136,13 @@ impl Plan {
     }
 }
 
-/// Decides one change of a locked node.
+/// Plans one change to a locked node, or denies it.
 ///
-/// First it reconciles flag and entries, in case a service that does not know entries changed the flag. Then
-/// it decides the operation. `may_release` says whether policy allows the release of an entry. It is called
-/// for every typed entry that the operation would release, and for reserved ones only if they are released by
-/// id.
+/// Flag and entries are reconciled first, in case an older service has changed the flag. Then the operation
+/// is planned.
+///
+/// `may_release` says whether policy allows releasing an entry. It is called for every typed entry that the
+/// operation would release. For `legacy` and `fault` entries, it is called only if they are released by id.
 ///
 /// The function is pure: the same arguments give the same plan. So the caller may call it again in another
 /// transaction.
@@ -194,19 +196,21 @@ impl<'a> Draft<'a> {
 
     /// Reconciles flag and entries.
     ///
-    /// Services that do not know entries change only `maintenance`, `maintenance_reason` and `fault`:
+    /// Older services are unaware of entries and change only `maintenance`, `maintenance_reason` and `fault`:
     ///
-    /// * The flag was cleared: the reserved entries end. Typed entries stay and set the flag again.
-    /// * The fault was cleared: the fault entry ends.
-    /// * A fault was set: the fault entry gets its kind and the new reason, or is created.
-    /// * The flag is set without an entry, or the reason is not the one computed from the entries: somebody set
-    ///   the boolean. The legacy entry gets the reason, or is created.
+    /// * The flag was cleared: `legacy` and `fault` entries are released. Other entries stay and set it
+    ///   again.
+    /// * The fault was cleared: the fault entry is released.
+    /// * A fault was set: the fault entry is created, or updated with the new kind and reason.
+    /// * The flag is set without an entry, or the reason differs from the one computed from the entries: the
+    ///   legacy entry is created, or updated with that reason.
     fn reconcile(&mut self) {
         let node = &self.on.node;
         let by = Authority::service(MIGRATION);
         let mut what = Vec::new();
         if !node.maintenance {
-            // Ironic clears both together. A fault that stayed would let its power recovery clear the flag again.
+            // Clear the fault with the flag, as Ironic does. A leftover fault would let Ironic's power
+            // failure recovery clear the flag again later.
             self.fault = None;
         }
         let (flag_down, fault_cleared) = (!node.maintenance, self.fault.is_none());
@@ -282,7 +286,9 @@ impl<'a> Draft<'a> {
         Some("reason of the legacy entry taken over")
     }
 
-    /// Creates an entry for what another service set. The stamp's entry id stays free for the operation's own entry.
+    /// Creates an entry for a flag or fault that another service set.
+    ///
+    /// Does not use `Stamp::entry`: that id is reserved for the requested operation.
     fn adopt(&mut self, by: &Authority, entry_type: &str, reason: Option<String>, extra: Option<String>) {
         let uuid = self.records.next_id();
         let entry = self.entry(uuid, entry_type, reason, Scope::System, by, extra);
@@ -341,8 +347,7 @@ impl<'a> Draft<'a> {
             if !existing.locks_power() || existing.asserted_by != by.user {
                 return Err(Denial::Duplicate { existing: Box::new(existing.clone()) });
             }
-            // The power lock is changed in place, so that the server is never without it if the work takes
-            // longer.
+            // Update the power lock in place, so that extending it never leaves the server unprotected.
             let before = existing.clone();
             existing.reason = reason.map(str::to_owned).or_else(|| before.reason.clone());
             existing.extra = merged(&before, extra);
@@ -430,10 +435,10 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Refuses if the caller may not release a typed entry, or if one locks power.
+    /// Fails if any typed entry is a power lock or may not be released by the caller.
     ///
-    /// A caller who clears the flag or deletes the node may not know that somebody works on the server. So a
-    /// power lock can only be released by its id. Reserved entries are never refused here.
+    /// A caller who clears the flag or deletes the node may not know that somebody is working on the server,
+    /// so a power lock can only be released by its id. `legacy` and `fault` entries always pass this check.
     fn check_typed(&self, by: &Authority, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<(), Denial> {
         let blockers: Vec<_> = self
             .entries
@@ -481,7 +486,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Inserts a new entry at its place in the order by time and row number.
+    /// Inserts a new entry, keeping the list sorted by time and row id.
     fn insert(&mut self, entry: Entry) {
         let at = self.entries.partition_point(|e| e.asserted_at <= entry.asserted_at);
         self.entries.insert(at, entry);
@@ -525,7 +530,7 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Checks whether the caller may release the entry: policy, then the floor, then the power lock.
+/// Checks whether the caller may release the entry: policy, minimum authority, then the power lock rule.
 ///
 /// A power lock means that somebody may be working on the server.
 fn blocker(
@@ -556,7 +561,7 @@ fn check_text(field: &'static str, text: Option<&str>, max_bytes: usize) -> Resu
     Err(Denial::BadText { field, problem })
 }
 
-/// Refuses an `extra.until` that is not a time. Such an entry would never be overdue.
+/// Rejects an `extra.until` that is not a valid timestamp. Such an entry would never become overdue.
 fn check_until(extra: Option<&str>) -> Result<(), Denial> {
     let extra: Map<String, Value> =
         extra.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
@@ -578,7 +583,7 @@ fn fault_extra(kind: &str, rest: &Map<String, Value>) -> String {
     json::to_string(&extra).unwrap_or_else(|_| "{}".to_owned())
 }
 
-/// Merges new members into an entry's `extra`. A null removes a member.
+/// Merges the JSON object `with` into an entry's `extra`. A null value removes the key.
 fn merged(entry: &Entry, with: Option<&str>) -> Option<String> {
     let Some(with) = with else { return entry.extra.clone() };
     let mut extra = extra_map(entry);

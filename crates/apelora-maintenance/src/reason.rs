@@ -3,11 +3,11 @@
 use crate::entry::{Entry, REASON_MAX_BYTES};
 use crate::registry::LEGACY;
 
-/// Computes the reason for clients that do not know entries, from the ordered active entries.
+/// Computes the single reason that older clients see, from the ordered active entries.
 ///
-/// A single legacy entry gives its own reason unchanged, also null, so that a script reads what it wrote.
-/// Otherwise each entry gives `<type>: <reason>`, or `<type>` without a reason. They are joined with `; ` and
-/// cut at 65,535 bytes on a character boundary.
+/// If the only entry is a legacy entry, its reason is returned unchanged, even if null, so that a script
+/// reads back what it wrote. Otherwise each entry is formatted as `<type>: <reason>`, or `<type>` if it has
+/// no reason. The parts are joined with `; ` and truncated to 65,535 bytes on a character boundary.
 pub fn synthesise(entries: &[Entry]) -> Option<String> {
     if entries.is_empty() {
         return None;

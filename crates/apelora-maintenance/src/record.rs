@@ -21,11 +21,11 @@ pub struct HistoryEvent {
     pub uuid: Uuid,
     /// The time of the change, in UTC and whole seconds.
     pub at: PrimitiveDateTime,
-    /// One sentence that names nobody, at most 65,535 bytes.
+    /// A one-sentence description that names no user or project, at most 65,535 bytes.
     pub event: String,
-    /// The user who made the change, cut to the column size.
+    /// The user who made the change, truncated to the column size.
     pub user: Option<String>,
-    /// The user's project, cut to the column size.
+    /// The user's project, truncated to the column size.
     pub project: Option<String>,
     /// This service's name.
     pub conductor: String,
@@ -91,9 +91,9 @@ pub struct AuditEvent {
     pub node_uuid: String,
     /// The node's name at the time of the change.
     pub node_name: Option<String>,
-    /// One sentence.
+    /// A one-sentence summary of the change.
     pub summary: String,
-    /// An object with the details: the entry before and after, or the entries.
+    /// A JSON object with the details: one entry before and after the change, or all affected entries.
     pub evidence: Value,
 }
 
@@ -238,7 +238,7 @@ fn cut(text: &str, chars: usize) -> Option<String> {
     (!text.is_empty()).then(|| text.chars().take(chars).collect())
 }
 
-/// Cuts a long text in the middle and inserts a mark. Ironic does the same in its history.
+/// Shortens a long text by replacing its middle with a marker, as Ironic does in its node history.
 fn cut_in_the_middle(text: String, max_bytes: usize) -> String {
     if text.len() <= max_bytes {
         return text;

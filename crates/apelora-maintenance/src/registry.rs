@@ -4,9 +4,9 @@
 
 /// Represents the boolean flag: created by `PUT …/maintenance`, at most one per node.
 ///
-/// Only policy limits its release.
+/// Policy alone decides who may release it.
 pub const LEGACY: &str = "legacy";
-/// A fault that the service detected, at most one per node. Only policy limits its release.
+/// A fault that the service detected, at most one per node. Policy alone decides who may release it.
 pub const FAULT: &str = "fault";
 /// A hardware problem that a person asserted.
 pub const HARDWARE_FAILURE: &str = "hardware_failure";
@@ -23,13 +23,13 @@ pub struct EntryType {
     pub name: &'static str,
     /// Whether only the service creates such entries.
     ///
-    /// The typed API does not accept a reserved type. There is at most one such entry per node. The release
-    /// floor does not apply to it, so only policy limits its release.
+    /// The typed API does not accept a reserved type, and a node has at most one entry of each. Releasing
+    /// such an entry needs no minimum authority (floor); policy alone decides.
     pub reserved: bool,
     /// Whether an entry of this type prevents power-offs of the server.
     ///
-    /// It does so while it is active, if its scope is `system`. Only callers with system scope may assert it.
-    /// Anybody else than its asserter must give a note to release it.
+    /// The entry must be active and have the scope `system`. Only callers with system scope may assert it.
+    /// Anyone other than its asserter must give a note to release it.
     pub locks_power: bool,
     /// A short description for people.
     pub summary: &'static str,
@@ -74,10 +74,9 @@ pub fn find(name: &str) -> Option<&'static EntryType> {
     TYPES.iter().find(|t| t.name == name)
 }
 
-/// Whether only policy limits the release of entries of this type.
+/// Whether the type is reserved, which means that policy alone decides who may release its entries.
 ///
-/// False for unknown types, so that an older version never releases an entry more easily than the newer
-/// version that created it.
+/// False for unknown types, so that an older version applies the stricter rules to types added later.
 pub fn is_reserved(name: &str) -> bool {
     find(name).is_some_and(|t| t.reserved)
 }
@@ -92,7 +91,7 @@ pub fn assertable() -> impl Iterator<Item = &'static EntryType> {
     TYPES.iter().filter(|t| !t.reserved)
 }
 
-/// The names of these types, separated by commas, for messages and help texts.
+/// The comma-separated names of the types that the typed API accepts, for messages and help texts.
 pub fn assertable_names() -> String {
     assertable().map(|t| t.name).collect::<Vec<_>>().join(", ")
 }

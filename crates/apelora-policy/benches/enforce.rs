@@ -1,7 +1,7 @@
-//! How long decisions take. `cargo bench -p apelora-policy` prints the figures and fails beyond the bounds that
-//! `docs/policy.md` promises.
+//! Benchmarks policy decisions. `cargo bench -p apelora-policy` prints the timings, and fails if they exceed
+//! the bounds promised in `docs/policy.md`.
 
-// A bench has nobody else to tell.
+// A benchmark reports by printing and panicking.
 #![allow(clippy::print_stdout, clippy::expect_used)]
 
 use std::hint::black_box;

@@ -6,7 +6,7 @@ use crate::creds::Creds;
 
 /// A caller's rank on one node.
 ///
-/// The server converts it to a scope of `apelora-maintenance`, because this crate depends on no other.
+/// This mirrors `Scope` in `apelora-maintenance`, to avoid depending on that crate. The server converts it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Standing {
     /// The caller's project is the node's lessee.
@@ -27,19 +27,19 @@ pub struct AuthoritySettings {
     ///
     /// True if `APELORA_ENFORCE_NEW_DEFAULTS` or `APELORA_ENFORCE_SCOPE` is 0.
     pub project_admin_is_system: bool,
-    /// The project whose services are operators.
+    /// The project whose service accounts count as operators.
     ///
     /// It is `APELORA_SERVICE_PROJECT` if `APELORA_SERVICE_ROLE_ELEVATED` is on.
     pub elevated_service_project: Option<String>,
-    /// Users that are programs. They release only `legacy` entries.
+    /// Accounts used by automation. They may release only `legacy` entries.
     pub machine_accounts: Vec<String>,
 }
 
 /// Returns the caller's highest rank on a node with this owner and lessee, if any.
 ///
-/// Call it with the node row that was read under the lock. Roles do not matter below [`Standing::System`];
-/// the rules decide what a reader may do. An empty text means no owner, no lessee or no project, and such
-/// values never match.
+/// Call it with the node row that was read under the lock. Roles matter only for [`Standing::System`]; policy
+/// rules decide what each role of an owner or lessee may do. An empty owner, lessee or project counts as
+/// absent and never matches.
 pub fn authority(
     creds: &Creds,
     owner: Option<&str>,

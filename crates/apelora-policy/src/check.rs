@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::format::{Format, FormatFault};
-use crate::kind::{self, Kind};
+use crate::left_side::{self, LeftSide};
 use crate::parse::{Broken, Expr, Parsed, parse};
 
 /// A compiled rule.
@@ -11,7 +11,7 @@ use crate::parse::{Broken, Expr, Parsed, parse};
 pub(crate) enum Node {
     Always,
     Never,
-    /// The text is not a valid rule, so the rule never holds.
+    /// The rule has a syntax error and always evaluates to false.
     Broken(Broken),
     Not(Box<Self>),
     And(Vec<Self>),
@@ -23,20 +23,21 @@ pub(crate) enum Node {
 #[derive(Debug, Clone)]
 pub(crate) struct Check {
     pub(crate) text: String,
-    pub(crate) what: What,
+    pub(crate) what: CheckKind,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum What {
+pub(crate) enum CheckKind {
     /// `rule:name`. `rule` is the index of that rule, set after all rules were read.
     Rule { name: String, rule: Option<usize> },
-    /// `role:name`. `lowered` is the lower-case name if nothing is inserted into it.
+    /// `role:name`. `lowered` caches the lower-case name if the name has no `%(key)s` placeholder.
     Role { wanted: Format, lowered: Option<String> },
-    /// `'text':…`, `None:…`
+    /// A comparison with a literal, such as `'text':…` or `None:…`.
     Literal { value: String, wanted: Format },
-    /// `project_id:…`
+    /// A comparison with one of the caller's credentials, such as `project_id:…`.
     Credential { path: Vec<String>, wanted: Format },
-    /// Neither `@` nor `!` nor `kind:match`. It never holds, and is refused under `not`.
+    /// A check that is not `@`, `!` or `kind:match`. It is always false, and using it under `not` is an
+    /// error.
     Malformed,
     /// Cannot be evaluated for any caller. Files with such a check are refused.
     Unreadable(CheckFault),
@@ -52,7 +53,7 @@ pub(crate) enum CheckFault {
     #[error(
         "the check '{check}' cannot be read, because {why} before the ':'; write a credential such as 'project_id' there, or a text in quotes"
     )]
-    Kind { check: String, why: &'static str },
+    LeftSide { check: String, why: &'static str },
     #[error(
         "the check '{check}' cannot be read, because {why}; insert a value with '%(key)s' and write '%%' for a percent sign"
     )]
@@ -65,7 +66,7 @@ pub(crate) enum CheckFault {
 }
 
 impl Node {
-    /// Compiles the text of a rule. An empty text always holds.
+    /// Compiles the text of a rule. An empty rule is always true.
     ///
     /// # Errors
     /// The rule nests too deeply.
@@ -114,13 +115,13 @@ impl Node {
             "@" => Self::Always,
             "!" => Self::Never,
             _ => {
-                let what = What::of(text).unwrap_or_else(What::Unreadable);
+                let what = CheckKind::of(text).unwrap_or_else(CheckKind::Unreadable);
                 Self::Check(Check { text: text.to_owned(), what })
             }
         }
     }
 
-    /// Calls `visit` for every check, with whether it is below a `not`, and its level.
+    /// Calls `visit` for every check, passing whether the check is under a `not`, and its nesting depth.
     pub(crate) fn for_each_check<'a>(&'a self, visit: &mut impl FnMut(&'a Check, bool, usize)) {
         self.walk(false, 1, visit);
     }
@@ -136,7 +137,7 @@ impl Node {
         }
     }
 
-    /// Calls `visit` for every check, which it may change.
+    /// Calls `visit` with a mutable reference to every check.
     pub(crate) fn for_each_check_mut(&mut self, visit: &mut impl FnMut(&mut Check)) {
         match self {
             Self::Always | Self::Never | Self::Broken(_) => {}
@@ -148,7 +149,7 @@ impl Node {
         }
     }
 
-    /// The number of levels, at least one.
+    /// The nesting depth, at least 1.
     pub(crate) fn depth(&self) -> usize {
         match self {
             Self::Not(inner) => inner.depth() + 1,
@@ -158,7 +159,7 @@ impl Node {
     }
 }
 
-impl What {
+impl CheckKind {
     fn of(text: &str) -> Result<Self, CheckFault> {
         let Some((kind, wanted)) = text.split_once(':') else { return Ok(Self::Malformed) };
         match kind {
@@ -168,7 +169,7 @@ impl What {
         }
         let wanted = match Format::parse(wanted) {
             Ok(format) => format,
-            Err(FormatFault::WholeTarget) if kind == "role" || kind::read(kind).is_ok() => {
+            Err(FormatFault::WholeTarget) if kind == "role" || left_side::read(kind).is_ok() => {
                 return Ok(Self::Malformed);
             }
             Err(fault) => {
@@ -179,23 +180,23 @@ impl What {
             let lowered = wanted.constant().map(str::to_lowercase);
             return Ok(Self::Role { wanted, lowered });
         }
-        match kind::read(kind) {
-            Ok(Kind::Literal(value)) => Ok(Self::Literal { value, wanted }),
-            Ok(Kind::Path(path)) => Ok(Self::Credential { path, wanted }),
-            Err(why) => Err(CheckFault::Kind { check: text.to_owned(), why }),
+        match left_side::read(kind) {
+            Ok(LeftSide::Literal(value)) => Ok(Self::Literal { value, wanted }),
+            Ok(LeftSide::Path(path)) => Ok(Self::Credential { path, wanted }),
+            Err(why) => Err(CheckFault::LeftSide { check: text.to_owned(), why }),
         }
     }
 }
 
 /// Formats the rule in its normal form.
 ///
-/// Two texts that differ only in blanks or parentheses have the same normal form.
+/// Two texts that differ only in whitespace or parentheses have the same normal form.
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (items, word) = match self {
             Self::Always => return f.write_str("@"),
             Self::Never | Self::Broken(_) => return f.write_str("!"),
-            Self::Check(Check { what: What::Malformed, text }) if !text.contains(':') => {
+            Self::Check(Check { what: CheckKind::Malformed, text }) if !text.contains(':') => {
                 return f.write_str("!");
             }
             Self::Check(check) => return f.write_str(&check.text),

@@ -4,14 +4,14 @@ use serde_json::{Map, Value};
 
 use crate::text;
 
-/// The kind of a caller's token, as far as rules distinguish it.
+/// The scope of a caller's token: system, domain or project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenScope {
     /// A token with `system_scope`.
     System,
     /// A token with `domain_id` and without system scope.
     Domain,
-    /// Any other token, also one without a scope.
+    /// Any other token, including an unscoped one.
     Project,
 }
 
@@ -26,7 +26,7 @@ impl TokenScope {
     }
 }
 
-/// A caller as authenticated. Never filled from headers that a client sent.
+/// An authenticated caller. Never filled from headers that a client sent.
 ///
 /// The fields are those that Ironic gives its rules (`docs/policy.md`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub struct Identity {
     pub project_name: Option<String>,
     pub project_domain_id: Option<String>,
     pub roles: Vec<String>,
-    /// True unless the token says otherwise.
+    /// Keystone's `is_admin_project` flag. True unless the token says otherwise.
     pub is_admin_project: bool,
     /// Whether the request path is public.
     pub is_public_api: bool,
@@ -75,7 +75,7 @@ impl Default for Identity {
     }
 }
 
-/// The credential with the project of trusted services. It exists only while such services are elevated.
+/// The credential key for the trusted service project. Set only if `APELORA_SERVICE_ROLE_ELEVATED` is on.
 pub(crate) const SERVICE_PROJECT_KEY: &str = "config.service_project_name";
 
 /// The names of all credentials of an [`Identity`] that a rule can use.
@@ -106,14 +106,14 @@ pub struct Creds {
     roles: Roles,
 }
 
-/// The role names in lower case, because they are compared without regard to case.
+/// The role names in lower case, because they are compared case-insensitively.
 #[derive(Debug, Clone)]
 pub(crate) enum Roles {
     /// The credentials have no key `roles`.
     Absent,
     /// The names in lower case.
     Names(Vec<String>),
-    /// The value is not a list of texts, so role checks are undecided.
+    /// The value is not a list of strings, so role checks cannot be evaluated.
     Unusable,
 }
 
@@ -160,7 +160,7 @@ impl Creds {
         Self { values, roles }
     }
 
-    /// The kind of the token.
+    /// The scope of the caller's token.
     pub fn token_scope(&self) -> TokenScope {
         let is_set = |name| self.values.get(name).is_some_and(text::is_truthy);
         if is_set("system_scope") {
@@ -172,12 +172,12 @@ impl Creds {
         }
     }
 
-    /// Returns a credential if it is a non-empty text.
+    /// Returns a credential if it is a non-empty string.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.values.get(name).and_then(Value::as_str).filter(|text| !text.is_empty())
     }
 
-    /// Whether the caller has the role. Upper and lower case are the same.
+    /// Whether the caller has the role. The comparison is case-insensitive.
     pub fn has_role(&self, role: &str) -> bool {
         let wanted = role.to_lowercase();
         matches!(&self.roles, Roles::Names(names) if names.contains(&wanted))
@@ -193,9 +193,9 @@ impl Creds {
 }
 
 impl Roles {
-    /// Reads the value of `roles` like Python iterates it.
+    /// Extracts the role names by iterating over `roles` as Python would.
     ///
-    /// A list gives its elements, a mapping its keys, and a text its characters.
+    /// A list yields its elements, a mapping its keys, and a string its characters.
     fn read(value: Option<&Value>) -> Self {
         match value {
             None => Self::Absent,

@@ -44,7 +44,7 @@ impl std::error::Error for PolicyError {}
 pub struct Place {
     /// The file's name. `None` for a built-in rule.
     pub file: Option<Arc<str>>,
-    /// The line number, from 1.
+    /// The line number, starting at 1.
     pub line: Option<usize>,
     /// The rule's name.
     pub rule: Option<String>,
@@ -71,7 +71,7 @@ impl fmt::Display for Place {
 /// It includes the position and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The position.
+    /// Where the problem is.
     pub place: Place,
     pub(crate) fault: Fault,
 }
@@ -85,9 +85,9 @@ impl fmt::Display for Problem {
 /// A rule that is allowed but probably a mistake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning {
-    /// The position.
+    /// Where the suspicious rule is.
     pub place: Place,
-    pub(crate) remark: Remark,
+    pub(crate) remark: WarningKind,
 }
 
 impl fmt::Display for Warning {
@@ -150,7 +150,7 @@ pub(crate) enum Fault {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Remark {
+pub(crate) enum WarningKind {
     #[error("the rule is empty, so everybody passes; write \"@\" if that is meant")]
     Empty,
     #[error("the rule can never hold, because {0}; everybody is refused")]

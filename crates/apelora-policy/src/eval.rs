@@ -2,18 +2,19 @@
 //!
 //! Each line is an object with these keys; others are ignored:
 //!
-//! * The rules, in one of two forms. `rules` is an object from names to loaded rules: a text, a list, or null
-//!   for an empty rule. Or the sources to load: `registered` (a list of
-//!   `{name, check_str, scope_types, deprecated: {name, check_str}}`), `policy_file` (the text of a file) and
-//!   `policy_dir_files` (an object from names to texts).
+//! * The rules, in one of two forms. The preloaded form is `rules`, which maps each name to a string, a list,
+//!   or null for an empty rule. The source form has three keys: `registered` (a list of
+//!   `{name, check_str, scope_types, deprecated: {name, check_str}}`), `policy_file` (the content of a file)
+//!   and `policy_dir_files` (a map from file names to contents).
 //! * `rule` (the name of the rule to evaluate), `creds` and `target` (two objects).
 //! * Optional: `enforce_new_defaults` (default true), `policy_default_rule` (default `"default"`) and
 //!   `authorize` (default false; true accepts registered rules only).
 //!
 //! Each answer is a line `{"result": "allow"|"deny"|"reject", "reason": "…"}`. `reject` means that there is
-//! no decision, because the rules cannot be loaded or the line cannot be read. In `rules`, an unreadable
-//! check or a cycle rejects only the decisions that reach it, as in oslo.policy. A file with the same mistake
-//! is refused as a whole.
+//! no decision, because the rules cannot be loaded or the line cannot be parsed.
+//!
+//! In `rules`, an invalid check or a cycle causes `reject` only if the evaluation reaches it, as in
+//! oslo.policy. In a policy file, the same mistake invalidates the whole file.
 
 use std::io::{self, BufRead, Read as _, Write};
 
@@ -21,8 +22,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::creds::Creds;
+use crate::enforce::{Reason, Undecidable};
 use crate::file::{Body, Source};
-use crate::judge::{Reason, Undecidable};
 use crate::registered::{Deprecated, Registered, ScopeTypes};
 use crate::rules::{Rules, Settings};
 use crate::target::Target;
@@ -129,7 +130,7 @@ struct Line {
 struct RegisteredLine {
     name: String,
     check_str: String,
-    scope_types: Option<Vec<ScopeWord>>,
+    scope_types: Option<Vec<ScopeName>>,
     deprecated: Option<DeprecatedLine>,
 }
 
@@ -141,7 +142,7 @@ struct DeprecatedLine {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum ScopeWord {
+enum ScopeName {
     System,
     Domain,
     Project,
@@ -208,11 +209,11 @@ fn rules_of(line: &Line) -> Result<Rules, String> {
     compiled.map_err(|error| error.to_string())
 }
 
-/// Converts a loaded rule.
+/// Converts one value of the input's `rules` object to a rule body.
 fn loaded(rule: &Value) -> Result<Body, &'static str> {
     match rule {
         Value::String(text) => Ok(Body::Text(text.clone())),
-        // An empty value in a file loads as null. Apelora refuses policy files with one.
+        // Null is how an empty value in a file loads. It is accepted here, but not in Apelora's policy files.
         Value::Null => Ok(Body::Text(String::new())),
         Value::Array(items) => items
             .iter()
@@ -237,9 +238,9 @@ impl RegisteredLine {
             name: &self.name,
             check: &self.check_str,
             scopes: ScopeTypes {
-                system: has(ScopeWord::System),
-                domain: has(ScopeWord::Domain),
-                project: has(ScopeWord::Project),
+                system: has(ScopeName::System),
+                domain: has(ScopeName::Domain),
+                project: has(ScopeName::Project),
             },
             deprecated: self
                 .deprecated

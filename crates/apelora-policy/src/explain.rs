@@ -30,9 +30,9 @@ pub struct Step {
     pub level: usize,
     /// The check's original text.
     pub text: String,
-    /// Whether it holds. `None` if it cannot be evaluated.
+    /// The result of the check. `None` if it cannot be evaluated.
     pub holds: Option<bool>,
-    /// The compared values. They come from the caller and the object.
+    /// The values that were compared, from the caller's credentials and the target.
     pub note: String,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Trace {
     steps: Vec<Step>,
 }
 
-/// Maximum number of recorded checks. An explanation is for people.
+/// Maximum number of checks in an explanation, to keep it readable.
 const STEPS_MAX: usize = 1_000;
 
 impl Trace {

@@ -1,11 +1,11 @@
 //! Reads a policy file: a YAML mapping from rule names to rules.
 //!
-//! A rule is a text, or the old form, a list of lists of texts. Any other value refuses the file. Ironic is
-//! less strict: it reads a null, a `false` or an unquoted `!` as "always".
+//! A rule is a string or, in the old form, a list of lists of strings. Any other value invalidates the file.
+//! Ironic is less strict: it reads a null, a `false` or an unquoted `!` as "always allow".
 
 use std::sync::Arc;
 
-use crate::error::{Fault, Place, Problem, Remark, Warning};
+use crate::error::{Fault, Place, Problem, Warning, WarningKind};
 use crate::limits::{RULE_MAX, SIZE_MAX, VALUES_MAX};
 use crate::yaml::{self, Value, Yaml};
 
@@ -35,7 +35,7 @@ impl<'a> Source<'a> {
 #[derive(Debug, Clone)]
 pub(crate) struct FileRule {
     pub(crate) name: String,
-    /// The line number, from 1. `None` if the rule was not read from a text.
+    /// The line number, starting at 1. `None` if the rule was not parsed from a file.
     pub(crate) line: Option<usize>,
     pub(crate) file: Arc<str>,
     pub(crate) body: Body,
@@ -46,7 +46,7 @@ pub(crate) struct FileRule {
 pub(crate) enum Body {
     Text(String),
     Lists(Vec<Vec<String>>),
-    /// A mapping that is only used by merges. As a rule, it never holds.
+    /// A mapping that only serves as the source of YAML merges (`<<`). As a rule, it is always false.
     Template,
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct Content {
     pub(crate) warnings: Vec<Warning>,
 }
 
-/// Reads a file. Each name occurs once in the result; the last rule of a name counts.
+/// Parses a policy file. If a name is defined more than once, the last definition wins.
 pub(crate) fn read(source: Source<'_>) -> Content {
     let mut file = File { name: source.name.into(), size: 0, content: Content::default() };
     if let Err((line, fault)) = file.read(source.text) {
@@ -95,13 +95,13 @@ impl File {
         self.content.problems.push(Problem { place, fault });
     }
 
-    fn warn(&mut self, line: usize, rule: Option<&str>, remark: Remark) {
+    fn warn(&mut self, line: usize, rule: Option<&str>, remark: WarningKind) {
         let place =
             Place { file: Some(Arc::clone(&self.name)), line: Some(line), rule: rule.map(str::to_owned) };
         self.content.warnings.push(Warning { place, remark });
     }
 
-    fn read(&mut self, text: &str) -> Result<(), yaml::Located> {
+    fn read(&mut self, text: &str) -> Result<(), yaml::LocatedFault> {
         if text.len() > SIZE_MAX {
             return Err((None, Fault::FileTooLarge));
         }
@@ -130,7 +130,12 @@ impl File {
     }
 
     /// Collects the pairs that `<<` merges. Later pairs override earlier ones.
-    fn merge(&mut self, line: usize, value: &Arc<Yaml>, out: &mut Vec<Merged>) -> Result<(), yaml::Located> {
+    fn merge(
+        &mut self,
+        line: usize,
+        value: &Arc<Yaml>,
+        out: &mut Vec<Merged>,
+    ) -> Result<(), yaml::LocatedFault> {
         let pairs = match &value.value {
             Value::Mapping(pairs) => pairs,
             Value::Sequence(items) => {
@@ -151,7 +156,7 @@ impl File {
         Ok(())
     }
 
-    fn grow(&mut self, bytes: usize, line: usize) -> Result<(), yaml::Located> {
+    fn grow(&mut self, bytes: usize, line: usize) -> Result<(), yaml::LocatedFault> {
         self.size += bytes;
         if self.size > SIZE_MAX { Err((Some(line), Fault::FileTooLarge)) } else { Ok(()) }
     }
@@ -161,7 +166,7 @@ impl File {
         key: &Arc<Yaml>,
         value: &Arc<Yaml>,
         templates: &[*const Yaml],
-    ) -> Result<(), yaml::Located> {
+    ) -> Result<(), yaml::LocatedFault> {
         let line = key.line;
         let Value::Scalar { text: name, plain } = &key.value else {
             return Err((Some(line), Fault::Name("a list or a mapping")));
@@ -171,7 +176,7 @@ impl File {
                 return Err((Some(line), Fault::Name("missing")));
             }
             match body(value, false) {
-                Ok(_) => self.warn(line, Some(name), Remark::NotAName(kind)),
+                Ok(_) => self.warn(line, Some(name), WarningKind::NotAName(kind)),
                 Err(fault) => self.problem(Some(line), Some(name), fault),
             }
             return Ok(());
@@ -191,7 +196,7 @@ impl File {
 
     /// Keeps only the last rule of each name.
     ///
-    /// Warns about the others, unless they come from a merge: overriding merged rules is normal.
+    /// Warns about each overridden rule, unless it came from a YAML merge, where overriding is normal.
     fn keep_last(&mut self, from_merges: usize) {
         let mut last = std::collections::HashMap::new();
         for (at, rule) in self.content.rules.iter().enumerate() {
@@ -204,7 +209,7 @@ impl File {
                 Some(kept) if *kept == at => self.content.rules.push(rule),
                 Some(kept) if at >= from_merges => {
                     if let (Some(line), Some(later)) = (rule.line, lines[*kept]) {
-                        self.warn(line, Some(&rule.name), Remark::Repeated(later));
+                        self.warn(line, Some(&rule.name), WarningKind::Repeated(later));
                     }
                 }
                 _ => {}
@@ -238,7 +243,7 @@ fn body(value: &Yaml, is_template: bool) -> Result<Body, Fault> {
                 };
                 let checks: Vec<String> = checks?;
                 size += size_of(&checks);
-                // Checked in the loop, before aliases multiply the size.
+                // Check the size in every iteration, before YAML aliases can multiply it.
                 if size > RULE_MAX {
                     return Err(Fault::RuleTooLong);
                 }
@@ -261,10 +266,10 @@ fn check_text(value: &Yaml) -> Result<String, Fault> {
 /// The result of [`not_text`] for a missing value.
 const NULL: &str = "null";
 
-/// Returns the type of an unquoted scalar that is not a text.
+/// Returns the YAML type of an unquoted scalar, or `None` if it is a string.
 ///
-/// It follows YAML 1.1, like Ironic's parser. Everything similar to a number or date counts as one, because
-/// no rule looks like that.
+/// Follows YAML 1.1, like Ironic's parser. Anything that resembles a number or date is treated as one,
+/// because no rule looks like that.
 fn not_text(plain: &str) -> Option<&'static str> {
     let word = plain.to_ascii_lowercase();
     match word.as_str() {

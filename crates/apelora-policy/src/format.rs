@@ -1,13 +1,13 @@
-//! The right-hand side of a check: a text with values of the target, inserted by `%(key)s`.
+//! The right-hand side of a check: a format string whose `%(key)s` placeholders take values from the target.
 //!
-//! The language is Python's `%` formatting with a mapping. Numeric conversions and padding work too. A text
-//! that cannot be evaluated for any target is refused when the rule is loaded.
+//! The syntax is Python's `%` formatting with a mapping, including numeric conversions and padding. A format
+//! string that would fail for every target is rejected when the rule is loaded.
 
 use std::borrow::Cow;
 
 use serde_json::Value;
 
-use crate::target::{Found, Target};
+use crate::target::{Target, TargetValue};
 use crate::text;
 
 /// Maximum width and precision. Without a limit, `%(key)999999999s` would build a text of that size.
@@ -52,7 +52,7 @@ enum Conversion {
 /// Why a right-hand side is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FormatFault {
-    /// The text ends within a conversion.
+    /// The string ends in the middle of a `%` conversion.
     Incomplete,
     /// `%(` has no closing parenthesis.
     OpenKey,
@@ -64,7 +64,7 @@ pub(crate) enum FormatFault {
     MissingKey,
     /// The text is only `%s` without a key.
     ///
-    /// Python would insert the whole target as one text. That is valid, but never equals anything.
+    /// Python would format the whole target as one string. That is valid, but the check could never match.
     WholeTarget,
 }
 
@@ -116,7 +116,7 @@ impl Format {
         Ok(Self { pieces })
     }
 
-    /// The text, if it has no insertions.
+    /// Returns the string if it has no placeholders.
     pub(crate) fn constant(&self) -> Option<&str> {
         match self.pieces.as_slice() {
             [] => Some(""),
@@ -125,7 +125,7 @@ impl Format {
         }
     }
 
-    /// The keys of the inserted values.
+    /// The keys of all placeholders.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
         self.pieces.iter().filter_map(|piece| match piece {
             Piece::Text(_) => None,
@@ -208,7 +208,7 @@ impl Field {
         Ok((field, &rest[letter.len_utf8()..]))
     }
 
-    fn convert<'t>(&self, found: Found<'t>) -> Result<Cow<'t, str>, NotANumber> {
+    fn convert<'t>(&self, found: TargetValue<'t>) -> Result<Cow<'t, str>, NotANumber> {
         let text = match self.conversion {
             Conversion::Text => found_text(found),
             Conversion::Quoted => Cow::Owned(found_quoted(found)),
@@ -221,8 +221,8 @@ impl Field {
         Ok(Cow::Owned(self.pad((String::new(), cut), false)))
     }
 
-    /// Formats a number. Returns the sign with the prefix, and the digits.
-    fn number(&self, found: Found<'_>) -> Result<(String, String), NotANumber> {
+    /// Formats a number. Returns two parts: the sign and radix prefix, and the digits.
+    fn number(&self, found: TargetValue<'_>) -> Result<(String, String), NotANumber> {
         let whole = integer(found, self.conversion == Conversion::Decimal)?;
         let magnitude = whole.unsigned_abs();
         let (prefix, digits) = match self.conversion {
@@ -285,29 +285,29 @@ fn number(source: &str) -> Result<(usize, &str), FormatFault> {
     }
 }
 
-fn found_text(found: Found<'_>) -> Cow<'_, str> {
+fn found_text(found: TargetValue<'_>) -> Cow<'_, str> {
     match found {
-        Found::Null => Cow::Borrowed("None"),
-        Found::Text(text) => Cow::Borrowed(text),
-        Found::Value(value) => text::of_value(value),
+        TargetValue::Null => Cow::Borrowed("None"),
+        TargetValue::Text(text) => Cow::Borrowed(text),
+        TargetValue::Value(value) => text::of_value(value),
     }
 }
 
-fn found_quoted(found: Found<'_>) -> String {
+fn found_quoted(found: TargetValue<'_>) -> String {
     let mut out = String::new();
     match found {
-        Found::Null => out.push_str("None"),
-        Found::Text(text) => text::quote_text(&mut out, text),
-        Found::Value(value) => out = text::quoted(value),
+        TargetValue::Null => out.push_str("None"),
+        TargetValue::Text(text) => text::quote_text(&mut out, text),
+        TargetValue::Value(value) => out = text::quoted(value),
     }
     out
 }
 
-/// Converts a value to a whole number.
+/// Converts a value to an integer.
 ///
-/// As in Python, decimal conversions cut fractions, and the others refuse them.
-fn integer(found: Found<'_>, cut_fractions: bool) -> Result<i128, NotANumber> {
-    let Found::Value(value) = found else { return Err(NotANumber) };
+/// As in Python, decimal conversions truncate a float, and the other conversions reject it.
+fn integer(found: TargetValue<'_>, cut_fractions: bool) -> Result<i128, NotANumber> {
+    let TargetValue::Value(value) = found else { return Err(NotANumber) };
     match value {
         Value::Bool(flag) => Ok(i128::from(*flag)),
         Value::Number(number) => {
@@ -316,7 +316,7 @@ fn integer(found: Found<'_>, cut_fractions: bool) -> Result<i128, NotANumber> {
                 return Ok(whole);
             }
             match written.parse::<f64>() {
-                // Formatting a float is exact, so this gives exactly its whole part.
+                // Float formatting is exact, so this yields the exact integer part.
                 Ok(fraction) if cut_fractions => {
                     format!("{:.0}", fraction.trunc()).parse().map_err(|_| NotANumber)
                 }

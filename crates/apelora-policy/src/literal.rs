@@ -7,7 +7,7 @@ use crate::text;
 pub(crate) enum Literal {
     Text(String),
     Bytes(Vec<u8>),
-    /// The digits, without a sign.
+    /// An integer, as its digits without a sign.
     Whole(String),
     Fraction(f64),
     Word(&'static str),
@@ -103,6 +103,6 @@ fn octal(chars: &mut std::str::Chars<'_>, first: char, bytes: bool) -> Result<ch
         value = value * 8 + digit;
         chars.next();
     }
-    // Python keeps the low eight bits of an octal escape in bytes.
+    // In a bytes literal, Python keeps only the low eight bits of an octal escape.
     char::from_u32(if bytes { value & 0xff } else { value }).ok_or("an escape names no character")
 }

@@ -12,7 +12,7 @@ pub(crate) enum Expr<'a> {
     Or(Vec<Self>),
 }
 
-/// Why a text is not a valid rule. Such a rule never holds.
+/// A syntax error in a rule. Such a rule is always false.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Broken {
     #[error("it consists of blanks")]
@@ -27,7 +27,7 @@ pub(crate) enum Broken {
     Quoted,
 }
 
-/// The result of parsing a text.
+/// The result of parsing a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Parsed<'a> {
     Rule(Expr<'a>),
@@ -68,7 +68,7 @@ fn tokens(text: &str) -> impl Iterator<Item = Token<'_>> {
             _ if core.eq_ignore_ascii_case("and") => Some(Token::And),
             _ if core.eq_ignore_ascii_case("or") => Some(Token::Or),
             _ if core.eq_ignore_ascii_case("not") => Some(Token::Not),
-            // Quotes count only at the ends of the word, so `('x')` is a check.
+            // A word is a quoted string only if it ends with the quote, so `('x')` parses as a check.
             _ if closing == 0 && is_quoted(core) => Some(Token::Quoted),
             _ => Some(Token::Check(core)),
         };
@@ -84,7 +84,7 @@ fn is_quoted(word: &str) -> bool {
             || (word.starts_with('"') && word.ends_with('"')))
 }
 
-/// Parses a text that is not empty.
+/// Parses a non-empty rule.
 pub(crate) fn parse(text: &str) -> Parsed<'_> {
     let mut parser = Parser { values: Vec::new(), operators: Vec::new(), wants_check: true };
     let mut any = false;
@@ -126,10 +126,10 @@ enum Operator {
     Not,
 }
 
-struct Value<'a> {
+struct Operand<'a> {
     expr: Expr<'a>,
     depth: usize,
-    /// Whether it is in its own parentheses. Then a further `and` is not merged into it.
+    /// Whether the expression is parenthesised. If so, a following `and` is not flattened into it.
     closed: bool,
 }
 
@@ -137,7 +137,7 @@ struct Value<'a> {
 ///
 /// A rule of 64 KiB may have thousands of redundant parentheses.
 struct Parser<'a> {
-    values: Vec<Value<'a>>,
+    values: Vec<Operand<'a>>,
     operators: Vec<Operator>,
     wants_check: bool,
 }
@@ -155,7 +155,7 @@ impl<'a> Parser<'a> {
             Token::Open => self.operators.push(Operator::Open),
             Token::Not => self.operators.push(Operator::Not),
             Token::Check(text) => {
-                self.values.push(Value { expr: Expr::Check(text), depth: 1, closed: true });
+                self.values.push(Operand { expr: Expr::Check(text), depth: 1, closed: true });
                 self.wants_check = false;
             }
             Token::And => self.operator(Operator::And)?,
@@ -197,11 +197,11 @@ impl<'a> Parser<'a> {
             let Some(right) = self.values.pop() else { return Err(Broken::MissingCheck.into()) };
             let value = if operator == Operator::Not {
                 let depth = right.depth + 1;
-                Value { expr: Expr::Not(Box::new(right.expr)), depth, closed: true }
+                Operand { expr: Expr::Not(Box::new(right.expr)), depth, closed: true }
             } else {
                 let Some(left) = self.values.pop() else { return Err(Broken::MissingCheck.into()) };
-                // After an `or`, a further `and` is merged into a pair in parentheses. That changes only the
-                // form.
+                // After an `or`, `(a and b) and c` is flattened despite the parentheses. The meaning is the
+                // same.
                 let reaches_in = !left.closed
                     || (operator == Operator::And && self.operators.last() == Some(&Operator::Or));
                 join(operator, left, right, reaches_in)
@@ -216,7 +216,7 @@ impl<'a> Parser<'a> {
 }
 
 /// Joins two operands. `a and b and c` becomes one list of three.
-fn join<'a>(operator: Operator, left: Value<'a>, right: Value<'a>, reaches_in: bool) -> Value<'a> {
+fn join<'a>(operator: Operator, left: Operand<'a>, right: Operand<'a>, reaches_in: bool) -> Operand<'a> {
     let (depth, items) = match (operator, left.expr) {
         (Operator::And, Expr::And(mut items)) | (Operator::Or, Expr::Or(mut items)) if reaches_in => {
             items.push(right.expr);
@@ -225,7 +225,7 @@ fn join<'a>(operator: Operator, left: Value<'a>, right: Value<'a>, reaches_in: b
         (_, left_expr) => (left.depth.max(right.depth) + 1, vec![left_expr, right.expr]),
     };
     let expr = if operator == Operator::And { Expr::And(items) } else { Expr::Or(items) };
-    Value { expr, depth, closed: false }
+    Operand { expr, depth, closed: false }
 }
 
 #[cfg(test)]

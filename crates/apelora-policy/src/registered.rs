@@ -1,15 +1,15 @@
-//! The form of a built-in rule.
+//! The definition of a built-in rule.
 
 use crate::creds::TokenScope;
 
-/// A rule of the service, with its built-in text.
+/// A built-in rule with its default expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Registered<'a> {
     /// The name, such as `baremetal:node:get`.
     pub name: &'a str,
     /// The rule's text.
     pub check: &'a str,
-    /// The kinds of token that the rule accepts.
+    /// The token scopes that the rule accepts.
     pub scopes: ScopeTypes,
     /// The older rule that this one replaces.
     pub deprecated: Option<Deprecated<'a>>,
@@ -22,13 +22,13 @@ pub struct Registered<'a> {
 /// An older rule that was replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deprecated<'a> {
-    /// The older name, often the same. A file that changes it also changes the newer rule.
+    /// The old name, often the same as the new one. Overriding it in a file also overrides the new rule.
     pub name: &'a str,
     /// The older text. It still applies if `enforce_new_defaults` is off.
     pub check: &'a str,
 }
 
-/// The kinds of token that a rule accepts. If none is set, it accepts all.
+/// The token scopes that a rule accepts. If none is set, it accepts all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[expect(missing_docs, reason = "the kinds are documented at TokenScope")]
 pub struct ScopeTypes {
@@ -43,7 +43,7 @@ impl ScopeTypes {
     /// Tokens with system or project scope. All node rules accept these.
     pub const SYSTEM_OR_PROJECT: Self = Self { system: true, domain: false, project: true };
 
-    /// Whether the rule accepts a token of this kind.
+    /// Whether the rule accepts a token with this scope.
     pub const fn admits(self, token: TokenScope) -> bool {
         match token {
             _ if !self.system && !self.domain && !self.project => true,
@@ -53,7 +53,7 @@ impl ScopeTypes {
         }
     }
 
-    /// The names of the accepted kinds.
+    /// The names of the accepted scopes.
     pub fn names(self) -> Vec<&'static str> {
         [(self.system, "system"), (self.domain, "domain"), (self.project, "project")]
             .into_iter()

@@ -5,10 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::check::Node;
-use crate::error::{Fault, Place, PolicyError, Problem, Remark, Warning};
+use crate::error::{Fault, Place, PolicyError, Problem, Warning, WarningKind};
 use crate::file::{self, Body, FileRule, Source};
 use crate::limits::RULE_MAX;
-use crate::links::{self, Strictness};
+use crate::references::{self, Strictness};
 use crate::registered::{Deprecated, Registered, ScopeTypes};
 
 /// How files and built-in rules are combined.
@@ -31,13 +31,14 @@ impl Default for Settings {
 pub enum Origin {
     /// The built-in text.
     Default,
-    /// The built-in text or its deprecated one, because `enforce_new_defaults` is off.
+    /// The built-in rule and its deprecated predecessor, joined by `or` because `enforce_new_defaults` is
+    /// off.
     DefaultOrDeprecated,
     /// A policy file.
     File {
         /// The file's name.
         file: Arc<str>,
-        /// The line number, from 1. `None` if the rule was not read from a text.
+        /// The line number, starting at 1. `None` if the rule was not parsed from a file.
         line: Option<usize>,
     },
     /// A policy file, under the rule's older name.
@@ -46,7 +47,7 @@ pub enum Origin {
         name: String,
         /// The file's name.
         file: Arc<str>,
-        /// The line number, from 1. `None` if the rule was not read from a text.
+        /// The line number, starting at 1. `None` if the rule was not parsed from a file.
         line: Option<usize>,
     },
 }
@@ -77,15 +78,15 @@ pub(crate) struct Rule {
     pub(crate) text: String,
     pub(crate) origin: Origin,
     pub(crate) node: Node,
-    /// The accepted kinds of token. `None` if the rule exists only in a file.
+    /// The accepted token scopes. `None` if the rule exists only in a file.
     pub(crate) scopes: Option<ScopeTypes>,
-    /// Whether it means the same as the built-in rule. Then it gets no warnings.
+    /// Whether the rule is equivalent to the built-in one. Such a rule gets no warnings.
     pub(crate) as_default: bool,
 }
 
 impl Rule {
-    /// Whether its text comes from a rule with the older name. That rule is also in the set.
-    pub(crate) const fn is_elsewhere(&self) -> bool {
+    /// Whether the rule copies an override of its deprecated name. That override is also a rule of the set.
+    pub(crate) const fn is_from_older_name(&self) -> bool {
         matches!(self.origin, Origin::OlderName { .. })
     }
 
@@ -113,7 +114,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Compiles the built-in rules with the changes of these files.
+    /// Compiles the built-in rules, overridden by the given policy files.
     ///
     /// The files must be in the order of [`Source::in_order`]. Without files, the built-in rules apply.
     ///
@@ -140,9 +141,10 @@ impl Rules {
         builder.finish(settings, Strictness::Refuse)
     }
 
-    /// Compiles a set of loaded rules, to evaluate single rules.
+    /// Compiles preloaded rules on their own, without built-in rules or policy files.
     ///
-    /// An invalid rule only affects the decisions that use it. In a file, it would refuse the whole file.
+    /// An invalid rule affects only the decisions that use it. In a policy file, it would invalidate the
+    /// file.
     pub(crate) fn bare(
         rules: Vec<(String, Body)>,
         file: &str,
@@ -154,7 +156,7 @@ impl Rules {
             builder.override_with(FileRule { name, line: None, file: Arc::clone(&file), body });
         }
         builder.defaults(&[], settings);
-        builder.finish(settings, Strictness::LeaveToJudge)
+        builder.finish(settings, Strictness::DeferToEvaluation)
     }
 
     /// Rules that are allowed but probably a mistake, for the log and `policy check`.
@@ -180,8 +182,8 @@ impl Rules {
 
     /// The rule in its normal form.
     ///
-    /// Texts that differ only in blanks, parentheses or upper and lower case have the same normal form. An
-    /// invalid text has the form `!`.
+    /// Rules that differ only in whitespace, parentheses or letter case have the same normal form. The normal
+    /// form of an invalid rule is `!`.
     pub fn normal_form(&self, name: &str) -> Option<String> {
         self.find(name).map(|rule| rule.node.to_string())
     }
@@ -232,7 +234,7 @@ impl Builder {
             let scopes = Some(default.scopes);
             let name = default.name.to_owned();
             if let Some((rule, node)) = self.overrides.get(default.name) {
-                let as_default = says_the_same(node, default.check);
+                let as_default = is_equivalent(node, default.check);
                 self.rules.push(Rule { name, scopes, as_default, ..of_file(rule, node) });
                 continue;
             }
@@ -261,7 +263,7 @@ impl Builder {
             if let Some(newer) = replaced.get(name.as_str()) {
                 let place =
                     Place { file: Some(Arc::clone(&rule.file)), line: rule.line, rule: Some(name.clone()) };
-                self.warnings.push(Warning { place, remark: Remark::OlderName(newer.join(", ")) });
+                self.warnings.push(Warning { place, remark: WarningKind::OlderName(newer.join(", ")) });
             }
             if !registered.iter().any(|default| default.name == name) {
                 let scopes = None;
@@ -270,13 +272,13 @@ impl Builder {
         }
     }
 
-    /// Returns a file's rule under the older name, if it changes the newer rule.
+    /// Returns the override that a file defines under the rule's deprecated name, if any.
     ///
-    /// It does not if it means the same as the older built-in rule, or only refers to the newer rule.
+    /// An override is ignored if it equals the deprecated default, or merely refers to the new rule.
     fn older_override<'d>(&self, default: &Registered<'d>) -> Option<(Deprecated<'d>, &(FileRule, Node))> {
         let older = default.deprecated.filter(|older| older.name != default.name)?;
         let override_ = self.overrides.get(older.name)?;
-        let unchanged = says_the_same(&override_.1, older.check);
+        let unchanged = is_equivalent(&override_.1, older.check);
         let points_back = override_.1.to_string() == format!("rule:{}", default.name);
         (!unchanged && !points_back).then_some((older, override_))
     }
@@ -285,9 +287,9 @@ impl Builder {
         let by_name: HashMap<_, _> =
             self.rules.iter().enumerate().map(|(index, rule)| (rule.name.clone(), index)).collect();
         let fallback = by_name.get(&settings.default_rule).copied();
-        links::resolve(&mut self.rules, &by_name, fallback);
-        links::inspect(&self.rules, strictness, &mut self.problems);
-        links::remark(&self.rules, fallback, &mut self.warnings);
+        references::resolve(&mut self.rules, &by_name, fallback);
+        references::inspect(&self.rules, strictness, &mut self.problems);
+        references::remark(&self.rules, fallback, &mut self.warnings);
         if !self.problems.is_empty() {
             return Err(PolicyError::new(self.problems));
         }
@@ -295,7 +297,7 @@ impl Builder {
     }
 }
 
-fn says_the_same(node: &Node, text: &str) -> bool {
+fn is_equivalent(node: &Node, text: &str) -> bool {
     Node::of_text(text).is_ok_and(|other| other.to_string() == node.to_string())
 }
 
@@ -318,7 +320,7 @@ fn of_default(default: &Registered<'_>, settings: &Settings) -> Result<(String, 
     Ok((text, either, Origin::DefaultOrDeprecated))
 }
 
-/// Formats a rule's text as a part of another rule.
+/// Formats a rule's text for embedding in another rule.
 fn enclosed(text: &str) -> String {
     if text.is_empty() { "@".to_owned() } else { format!("({text})") }
 }

@@ -7,7 +7,7 @@ use crate::registered::Registered;
 
 /// Returns a policy file with all built-in rules, their purpose and their requests.
 ///
-/// The whole file changes nothing. Operators keep only the rules that they want to change.
+/// Loading the file unedited has no effect. Operators keep only the rules that they want to change.
 pub fn sample() -> String {
     let mut out = String::from(
         "# Every rule with its built-in text. As it stands, this file changes nothing.\n\
@@ -42,7 +42,7 @@ fn one(out: &mut String, rule: &Registered<'_>) {
     let _ = writeln!(out, "{}: {}", quoted(rule.name), quoted(rule.check));
 }
 
-/// Formats a text in double quotes, which are valid in YAML and JSON.
+/// Formats a double-quoted string that is valid in both YAML and JSON.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

@@ -1,12 +1,12 @@
-//! The object of a request, whose values rules can insert with `%(key)s`.
+//! The target of a request: the object whose attributes rules can refer to with `%(key)s`.
 
 use serde_json::{Map, Value};
 
 use crate::creds::Creds;
 
-/// The values of an object. Keys are flat: `node.owner` is a key, not a path.
+/// The attributes of the object being accessed. Keys are flat: `node.owner` is one key, not a path.
 ///
-/// It only borrows, so a list of a thousand nodes needs no allocations for its targets.
+/// A target only borrows its values, so checking a list of a thousand nodes allocates nothing for targets.
 #[derive(Debug, Clone, Copy)]
 pub struct Target<'a> {
     base: Base<'a>,
@@ -29,15 +29,15 @@ struct NodeTarget<'a> {
 /// A maintenance entry as a target. The values come from its row, never from a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryTarget<'a> {
-    /// `maintenance.uuid`
+    /// The entry's id, available to rules as `maintenance.uuid`.
     pub uuid: &'a str,
-    /// `maintenance.type`
+    /// The entry's type, available to rules as `maintenance.type`.
     pub kind: &'a str,
-    /// `maintenance.scope`
+    /// The entry's scope, available to rules as `maintenance.scope`.
     pub scope: &'a str,
-    /// `maintenance.asserted_by`. Empty if unknown, because `None` would match the text `None`.
+    /// The asserter (`maintenance.asserted_by`). Empty if unknown, as a null would match the string `None`.
     pub asserted_by: &'a str,
-    /// `maintenance.asserted_by_project`. Empty if there is none.
+    /// The asserter's project (`maintenance.asserted_by_project`). Empty if there is none.
     pub asserted_by_project: &'a str,
 }
 
@@ -54,21 +54,21 @@ pub(crate) const NAMES: [&str; 7] = [
 
 /// A value of a target.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Found<'a> {
+pub(crate) enum TargetValue<'a> {
     Null,
     Text(&'a str),
     Value(&'a Value),
 }
 
 impl<'a> Target<'a> {
-    /// A target without an object, for example to create a node. It has the caller's credentials.
+    /// A target with only the caller's credentials, for requests without an object, such as creating a node.
     pub const fn caller(creds: &'a Creds) -> Self {
         Self { base: Base::Creds(creds), node: None, entry: None }
     }
 
     /// A node as a target. `node.owner` always exists and is null without an owner.
     ///
-    /// `node.lessee` exists only if there is a lessee. An empty text means no owner or no lessee.
+    /// `node.lessee` exists only if there is a lessee. An empty owner or lessee counts as absent.
     pub fn node(creds: &'a Creds, owner: Option<&'a str>, lessee: Option<&'a str>) -> Self {
         let set = |value: Option<&'a str>| value.filter(|text| !text.is_empty());
         let node = NodeTarget { owner: set(owner), lessee: set(lessee) };
@@ -86,23 +86,23 @@ impl<'a> Target<'a> {
         Self { base: Base::Values(values), node: None, entry: None }
     }
 
-    pub(crate) fn get(&self, key: &str) -> Option<Found<'a>> {
+    pub(crate) fn get(&self, key: &str) -> Option<TargetValue<'a>> {
         self.of_node(key).or_else(|| self.of_entry(key)).or_else(|| match self.base {
-            Base::Creds(creds) => creds.value(key).map(Found::Value),
-            Base::Values(values) => values.get(key).map(Found::Value),
+            Base::Creds(creds) => creds.value(key).map(TargetValue::Value),
+            Base::Values(values) => values.get(key).map(TargetValue::Value),
         })
     }
 
-    fn of_node(&self, key: &str) -> Option<Found<'a>> {
+    fn of_node(&self, key: &str) -> Option<TargetValue<'a>> {
         let node = self.node?;
         match key {
-            "node.owner" => Some(node.owner.map_or(Found::Null, Found::Text)),
-            "node.lessee" => node.lessee.map(Found::Text),
+            "node.owner" => Some(node.owner.map_or(TargetValue::Null, TargetValue::Text)),
+            "node.lessee" => node.lessee.map(TargetValue::Text),
             _ => None,
         }
     }
 
-    fn of_entry(&self, key: &str) -> Option<Found<'a>> {
+    fn of_entry(&self, key: &str) -> Option<TargetValue<'a>> {
         let entry = self.entry?;
         let value = match key.strip_prefix("maintenance.")? {
             "uuid" => entry.uuid,
@@ -112,7 +112,7 @@ impl<'a> Target<'a> {
             "asserted_by_project" => entry.asserted_by_project,
             _ => return None,
         };
-        Some(Found::Text(value))
+        Some(TargetValue::Text(value))
     }
 }
 
@@ -130,8 +130,8 @@ mod tests {
         for name in NAMES {
             assert!(target.get(name).is_some(), "{name}");
         }
-        assert!(matches!(target.get("node.owner"), Some(Found::Null)));
-        assert!(matches!(target.get("maintenance.asserted_by"), Some(Found::Text(""))));
+        assert!(matches!(target.get("node.owner"), Some(TargetValue::Null)));
+        assert!(matches!(target.get("maintenance.asserted_by"), Some(TargetValue::Text(""))));
         assert!(Target::node(&creds, Some(""), Some("")).get("node.lessee").is_none());
         assert!(target.get("user_id").is_some(), "a target has the caller's credentials, too");
     }

@@ -1,7 +1,7 @@
 //! Converts values to text for comparisons.
 //!
-//! The rule language compares texts. Other values are converted like Python's `str` does: null is `None`,
-//! true is `True`, a list is `['a', 1]`. Credentials and targets are JSON values here.
+//! The rule language compares strings. Other values are converted as by Python's `str`: null is `None`, true
+//! is `True`, a list is `['a', 1]`. Credentials and targets are JSON values here.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -29,7 +29,7 @@ pub fn quoted(value: &Value) -> String {
     out
 }
 
-/// Quotes and escapes a text like Python.
+/// Quotes and escapes a string as Python's `repr` does.
 pub fn quoted_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     quote_text(&mut out, text);
@@ -65,7 +65,7 @@ fn quote_into(out: &mut String, value: &Value) {
     }
 }
 
-/// Appends a text, quoted and escaped like Python does it.
+/// Appends a string, quoted and escaped as by Python's `repr`.
 pub(crate) fn quote_text(out: &mut String, text: &str) {
     let mark = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
     out.push(mark);
@@ -89,10 +89,10 @@ pub(crate) fn quote_text(out: &mut String, text: &str) {
     out.push(mark);
 }
 
-/// Whether Python writes a character unescaped in a quoted text.
+/// Whether Python's `repr` writes a character unescaped.
 ///
-/// Not printable are control, format and private characters, and separators except the blank. Unassigned code
-/// points count as printable here. That only matters for texts that nobody can type.
+/// Control, format and private-use characters are escaped, as are all separators except the space. Unlike in
+/// Python, unassigned code points count as printable, which does not matter in practice.
 fn is_printable(c: char) -> bool {
     !(c.is_control()
         || (c.is_whitespace() && c != ' ')

@@ -1,7 +1,8 @@
 //! Parses YAML into a small tree with line numbers.
 //!
-//! It supports only what policy files need: mappings, sequences and scalars. An alias shares the tree of its
-//! anchor, so that a file cannot use much memory. Code that walks the tree must count what aliases add.
+//! Supports only what policy files need: mappings, sequences and scalars. An alias shares its anchor's
+//! subtree instead of copying it, which bounds memory use. Code that walks the tree must limit the expanded
+//! size itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,9 +16,9 @@ use crate::limits::NESTING_MAX;
 pub(crate) struct Yaml {
     pub(crate) line: usize,
     pub(crate) value: Value,
-    /// Whether it has an anchor.
+    /// Whether the value has a YAML anchor (`&name`).
     pub(crate) anchored: bool,
-    /// The number of levels, one for a scalar. Aliases count as if they were written out.
+    /// The nesting depth with aliases expanded. A scalar has depth 1.
     levels: usize,
 }
 
@@ -33,11 +34,11 @@ pub(crate) enum Value {
 }
 
 /// A problem and its line, if known.
-pub(crate) type Located = (Option<usize>, Fault);
+pub(crate) type LocatedFault = (Option<usize>, Fault);
 
 /// Parses a file with at most one document. Returns `None` if there is none.
-pub(crate) fn read(text: &str, values_max: usize) -> Result<Option<Arc<Yaml>>, Located> {
-    let mut reader = Reader { open: Vec::new(), anchors: HashMap::new(), root: None, left: values_max };
+pub(crate) fn read(text: &str, values_max: usize) -> Result<Option<Arc<Yaml>>, LocatedFault> {
+    let mut reader = TreeBuilder { open: Vec::new(), anchors: HashMap::new(), root: None, left: values_max };
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let tabs = tab_indents(text);
     let mut documents = 0_usize;
@@ -63,8 +64,8 @@ pub(crate) fn read(text: &str, values_max: usize) -> Result<Option<Arc<Yaml>>, L
 
 /// Returns the lines that are indented with a tab, and the length of the indentation.
 ///
-/// That is allowed within a text of several lines. Before a name or a value, Ironic refuses it, but this
-/// parser does not always.
+/// Tabs are allowed inside a multi-line string. Ironic rejects them before a key or value, but the YAML
+/// library used here does not always.
 fn tab_indents(text: &str) -> HashMap<usize, usize> {
     let blanks = |line: &str| line.len() - line.trim_start_matches([' ', '\t']).len();
     text.lines()
@@ -78,7 +79,7 @@ fn line_of(span: &Span) -> usize {
     span.start.line().max(1)
 }
 
-struct Reader {
+struct TreeBuilder {
     open: Vec<Collection>,
     anchors: HashMap<usize, Arc<Yaml>>,
     root: Option<Arc<Yaml>>,
@@ -89,32 +90,32 @@ struct Reader {
 struct Collection {
     line: usize,
     anchor: usize,
-    content: Content,
+    content: Children,
 }
 
-enum Content {
+enum Children {
     Sequence(Vec<Arc<Yaml>>),
     Mapping { pairs: Vec<(Arc<Yaml>, Arc<Yaml>)>, key: Option<Arc<Yaml>> },
 }
 
-impl Reader {
-    fn take(&mut self, event: Event<'_>, span: &Span) -> Result<(), Located> {
+impl TreeBuilder {
+    fn take(&mut self, event: Event<'_>, span: &Span) -> Result<(), LocatedFault> {
         let line = line_of(span);
         match event {
             Event::Scalar(text, style, anchor, tag) => {
                 accept_tag(tag.as_deref(), "str", line)?;
-                // With the tag `!!str`, a scalar is a text however it is written.
+                // A scalar tagged `!!str` is a string, even if it is unquoted.
                 let plain = style == ScalarStyle::Plain && tag.is_none();
                 let value = Value::Scalar { text: text.into_owned(), plain };
                 self.add(Yaml { line, value, anchored: anchor != 0, levels: 1 }, anchor)?;
             }
             Event::SequenceStart(_, anchor, tag) => {
                 accept_tag(tag.as_deref(), "seq", line)?;
-                self.begin(Collection { line, anchor, content: Content::Sequence(Vec::new()) })?;
+                self.begin(Collection { line, anchor, content: Children::Sequence(Vec::new()) })?;
             }
             Event::MappingStart(_, anchor, tag) => {
                 accept_tag(tag.as_deref(), "map", line)?;
-                let content = Content::Mapping { pairs: Vec::new(), key: None };
+                let content = Children::Mapping { pairs: Vec::new(), key: None };
                 self.begin(Collection { line, anchor, content })?;
             }
             Event::SequenceEnd | Event::MappingEnd => self.end()?,
@@ -122,7 +123,7 @@ impl Reader {
                 let Some(shared) = self.anchors.get(&id).cloned() else {
                     return Err((Some(line), Fault::Yaml("an alias names a value it is part of".to_owned())));
                 };
-                // Nested aliases could otherwise build a tree that is too deep to be dropped.
+                // Nested aliases could otherwise build a tree so deep that dropping it overflows the stack.
                 if self.open.len() + shared.levels > NESTING_MAX + 1 {
                     return Err((Some(line), Fault::TooNested));
                 }
@@ -133,7 +134,7 @@ impl Reader {
         Ok(())
     }
 
-    fn begin(&mut self, collection: Collection) -> Result<(), Located> {
+    fn begin(&mut self, collection: Collection) -> Result<(), LocatedFault> {
         if self.open.len() >= NESTING_MAX {
             return Err((Some(collection.line), Fault::TooNested));
         }
@@ -141,11 +142,11 @@ impl Reader {
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), Located> {
+    fn end(&mut self) -> Result<(), LocatedFault> {
         let Some(Collection { line, anchor, content }) = self.open.pop() else { return Ok(()) };
         let (levels, value) = match content {
-            Content::Sequence(items) => (items.iter().map(|item| item.levels).max(), Value::Sequence(items)),
-            Content::Mapping { pairs, .. } => {
+            Children::Sequence(items) => (items.iter().map(|item| item.levels).max(), Value::Sequence(items)),
+            Children::Mapping { pairs, .. } => {
                 (pairs.iter().map(|(key, value)| key.levels.max(value.levels)).max(), Value::Mapping(pairs))
             }
         };
@@ -153,7 +154,7 @@ impl Reader {
         self.add(Yaml { line, value, anchored: anchor != 0, levels }, anchor)
     }
 
-    fn add(&mut self, yaml: Yaml, anchor: usize) -> Result<(), Located> {
+    fn add(&mut self, yaml: Yaml, anchor: usize) -> Result<(), LocatedFault> {
         let line = yaml.line;
         let yaml = Arc::new(yaml);
         if anchor != 0 {
@@ -162,12 +163,12 @@ impl Reader {
         self.put(yaml, line)
     }
 
-    fn put(&mut self, yaml: Arc<Yaml>, line: usize) -> Result<(), Located> {
+    fn put(&mut self, yaml: Arc<Yaml>, line: usize) -> Result<(), LocatedFault> {
         self.left = self.left.checked_sub(1).ok_or((Some(line), Fault::TooManyValues))?;
         match self.open.last_mut().map(|collection| &mut collection.content) {
             None => self.root = Some(yaml),
-            Some(Content::Sequence(items)) => items.push(yaml),
-            Some(Content::Mapping { pairs, key }) => match key.take() {
+            Some(Children::Sequence(items)) => items.push(yaml),
+            Some(Children::Mapping { pairs, key }) => match key.take() {
                 None => *key = Some(yaml),
                 Some(name) => pairs.push((name, yaml)),
             },
@@ -177,7 +178,7 @@ impl Reader {
 }
 
 /// Accepts only tags that agree with the kind of the value.
-fn accept_tag(tag: Option<&Tag>, core: &str, line: usize) -> Result<(), Located> {
+fn accept_tag(tag: Option<&Tag>, core: &str, line: usize) -> Result<(), LocatedFault> {
     match tag {
         None => Ok(()),
         Some(tag) if tag.is_yaml_core_schema_tag(core) => Ok(()),

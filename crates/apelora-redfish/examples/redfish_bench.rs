@@ -1,6 +1,7 @@
-//! Measures the Redfish client alone, for `benches/redfish`: one process, one operation, one line of JSON.
+//! Times one operation of the Redfish client and prints a line of JSON. Used by `benches/redfish`.
 //!
-//! It is no fencing tool: nobody guards the switch-off, and one Off reading proves nothing.
+//! Do not use it for fencing: it powers off without safety checks, and a single reading of Off proves
+//! nothing.
 //!
 //! ```text
 //! redfish_bench status|off|off-confirmed ADDRESS SYSTEM UUID CA_FILE USER < password
@@ -87,7 +88,7 @@ async fn read(conversation: &mut Conversation, uuid: &str, by: Instant) -> Resul
     }
 }
 
-/// `VmHWM` of this process (proc(5)), 0 where there is none.
+/// The peak resident memory of this process in KiB (`VmHWM` in proc(5)), or 0 if it is unavailable.
 fn peak_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

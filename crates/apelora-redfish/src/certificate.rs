@@ -1,4 +1,4 @@
-//! Reads the certificate of a BMC, for a person to compare.
+//! Fetches a BMC's certificate, so that an operator can verify it by hand.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::conversation::LIMITS;
 use crate::link::has_own_key;
 
-/// Returns the certificate that a BMC shows. Sends no request and no credentials.
+/// Returns the certificate that a BMC presents. Sends no request and no credentials.
 ///
 /// The BMC has to prove that it has the certificate's key.
 ///

@@ -16,7 +16,7 @@ use crate::{
     credentials, discovery, vendor,
 };
 
-/// Size limits. The largest recorded system has 39 kB, and heads are far below 8 kB.
+/// Connection limits. The largest recorded system resource is 39 kB, and headers stay far below 8 kB.
 pub(crate) const LIMITS: Limits = Limits { connect: Duration::from_secs(5), head: 64 << 10, body: 1 << 20 };
 
 /// Maximum size of the answer to a reset, in bytes. It is empty or has one error object.
@@ -44,8 +44,8 @@ pub struct Conversation {
 impl Conversation {
     /// Connects to a BMC, verifies its certificate, and finds the system.
     ///
-    /// If the system's path is configured, it is not searched. The password is sent in a header with each
-    /// request. The header's memory is zeroed at the end.
+    /// Discovery is skipped if the system's path is configured. The password is sent with each request, in a
+    /// header that is zeroed on drop.
     ///
     /// # Errors
     /// See [`RedfishError`]. This function never sends a command that changes the power state.
@@ -53,7 +53,7 @@ impl Conversation {
         Self::open_through(Arc::new(Network), target, password, by).await
     }
 
-    /// Like [`open`](Self::open), but opens its streams through `dial`. TLS is the same.
+    /// Like [`open`](Self::open), but opens its streams through `dial`. TLS verification still applies.
     ///
     /// # Errors
     /// See [`RedfishError`].
@@ -97,8 +97,8 @@ impl Conversation {
 
     /// Whether a `ForceOff` may have reached the BMC.
     ///
-    /// It becomes true before the first byte can be sent, also if the call is then aborted. It becomes false
-    /// again only if it is certain that no byte was sent.
+    /// The flag is set before the first byte can be sent, and stays set if the call is cancelled. It is reset
+    /// only if it is certain that no byte was sent.
     #[must_use]
     pub fn may_have_sent(&self) -> bool {
         self.may_have_sent
@@ -129,10 +129,11 @@ impl Conversation {
 
     /// Asks the BMC to switch the system off immediately. Sends at most one POST.
     ///
-    /// `latest` must be the latest reading of this conversation, with a known power state, and not used
-    /// before. Off is also a known state: a BMC that has just restarted reports Off although its server runs.
+    /// `latest` must be this conversation's latest reading, must show a known power state, and can be used
+    /// only once. Off is accepted too: a BMC that has just restarted reports Off although its server is
+    /// running.
     ///
-    /// `may_start` is called directly before the first byte can be sent, after any new connection. If it
+    /// `may_start` is called immediately before the first byte can be sent, after any new connection. If it
     /// returns false, nothing is sent. The answer proves nothing about the power state, so read it again.
     pub async fn force_off(
         &mut self,
@@ -144,8 +145,8 @@ impl Conversation {
             Ok(target) => target,
             Err(why) => return SendReport::NotSent(why),
         };
-        // A kept connection may be closed just when it is used. Only then is there a second round, because it
-        // is certain that the first one sent nothing.
+        // The peer may close an idle connection just as it is reused. Retry only in that case, and only if it
+        // is certain that the first attempt sent nothing.
         let mut kept = true;
         loop {
             match self.link.ready(by).await {
@@ -177,7 +178,7 @@ impl Conversation {
         }
     }
 
-    /// Uses up the reading, and returns the reset target if a power-off is allowed.
+    /// Consumes the reading, and returns the URI of the reset action if a power-off is allowed.
     fn usable(&mut self, latest: &Reported) -> Result<String, NotSent> {
         if self.fresh.take() != Some(latest.reading) {
             return Err(NotSent::NotFresh);
@@ -192,7 +193,7 @@ impl Conversation {
         of_status(answer.status, self.link.message(&answer.body))
     }
 
-    /// Ends the conversation and closes the connection cleanly, by `by`.
+    /// Ends the conversation and closes the connection cleanly before the deadline `by`.
     pub async fn close(self, by: Instant) {
         self.link.close(by).await;
     }
@@ -200,13 +201,12 @@ impl Conversation {
 
 impl std::fmt::Debug for Conversation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The system's path is left out. If it was found by UUID, the BMC chose it, and it may repeat the
-        // credentials.
+        // Omit the system's path: a discovered path comes from the BMC and might echo the credentials.
         f.debug_struct("Conversation").field("may_have_sent", &self.may_have_sent).finish_non_exhaustive()
     }
 }
 
-/// Classifies an answer without a body. Its status may still have arrived.
+/// Classifies an answer whose body could not be read. Its status may still have arrived.
 fn without_body(why: HttpError) -> ResetAnswer {
     match why.status() {
         Some(status) => of_status(status, None),

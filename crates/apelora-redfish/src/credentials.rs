@@ -23,7 +23,7 @@ pub(crate) fn basic(user: &str, password: &SecretString) -> Result<HeaderValue, 
     if password.is_empty() || password.chars().any(char::is_control) {
         return Err(RedfishError::Password);
     }
-    // The buffer has its final size. If it had to grow, copies of the password would stay in memory.
+    // Allocate the full size up front. Reallocation would leave copies of the password in memory.
     let mut pair = Zeroizing::new(Vec::with_capacity(user.len() + 1 + password.len()));
     pair.extend_from_slice(user.as_bytes());
     pair.push(b':');
@@ -41,17 +41,17 @@ pub(crate) fn basic(user: &str, password: &SecretString) -> Result<HeaderValue, 
     Ok(header)
 }
 
-/// The number of consecutive letters and digits by which a credential is recognised.
-const RECOGNISED: usize = 8;
+/// How many consecutive letters and digits of a credential a text must contain to count as a leak.
+const MIN_MATCH_LEN: usize = 8;
 
 /// Whether a text contains the password or the credentials, or a part of them.
 ///
 /// It finds them as plain text, in base64 and in hexadecimal digits. Only letters and digits are compared,
-/// without regard to case, so escapes and line breaks make no difference.
+/// case-insensitively, so escapes and line breaks make no difference.
 pub(crate) fn is_repeated_in(text: &str, authorization: &HeaderValue) -> bool {
     let encoded = authorization.as_bytes().get(SCHEME.len()..).unwrap_or_default();
     let pair = Zeroizing::new(STANDARD.decode(encoded).unwrap_or_default());
-    // Only the password counts, because any answer may contain the user name.
+    // Search only for the password, because any answer may legitimately contain the user name.
     let password = pair.splitn(2, |byte| *byte == b':').nth(1).unwrap_or_default();
     let alone = Zeroizing::new(STANDARD.encode(password));
     let digits = Zeroizing::new(
@@ -61,8 +61,8 @@ pub(crate) fn is_repeated_in(text: &str, authorization: &HeaderValue) -> bool {
     let text = comparable(text.as_bytes());
     [password, encoded, alone.as_bytes(), &digits].into_iter().any(|form| {
         let form = comparable(form);
-        let length = form.len().min(RECOGNISED);
-        // A password without letters and digits cannot be recognised, so every text counts as containing it.
+        let length = form.len().min(MIN_MATCH_LEN);
+        // A password without letters or digits cannot be searched for, so assume that every text contains it.
         length == 0 || form.windows(length).any(|part| text.windows(length).any(|found| found == part))
     })
 }

@@ -9,7 +9,7 @@ use crate::system_path::SYSTEMS;
 use crate::{RedfishError, SystemPath};
 
 /// Maximum number of systems that are searched.
-const MOST_SYSTEMS: usize = 16;
+const MAX_SYSTEMS: usize = 16;
 
 /// Reads all systems of the BMC and returns the one with the UUID.
 ///
@@ -18,7 +18,7 @@ const MOST_SYSTEMS: usize = 16;
 pub(crate) async fn find(link: &mut Link, wanted: Uuid, by: Instant) -> Result<SystemPath, RedfishError> {
     let collection = link.read(SYSTEMS, by).await?;
     let mut seen = Vec::new();
-    for path in systems(&collection, SYSTEMS, MOST_SYSTEMS)? {
+    for path in systems(&collection, SYSTEMS, MAX_SYSTEMS)? {
         let body = link.read(path.as_str(), by).await?;
         let system = computer_system(&body, &path)?;
         seen.push((path, system.uuid.text().map(str::to_owned)));

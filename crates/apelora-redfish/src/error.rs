@@ -1,4 +1,4 @@
-//! Errors of opening and reading a BMC, with remedies for the operator.
+//! Errors from connecting to or reading a BMC, with advice for the operator.
 
 use apelora_http::{Cause, HttpError, TlsRefusal};
 use uuid::Uuid;
@@ -21,17 +21,17 @@ pub enum RedfishError {
     Auth {
         /// The status.
         status: u16,
-        /// The BMC's message id and text, on one line of limited length.
+        /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
     },
-    /// The BMC answered with any other status than 200.
+    /// The BMC answered with some other status that is not 200.
     #[error("the BMC answers {path} with HTTP {status}{}: {}", in_brackets(.message), status_remedy(*.status))]
     Status {
         /// The status.
         status: u16,
         /// The requested path.
         path: String,
-        /// The BMC's message id and text, on one line of limited length.
+        /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
     },
     /// The BMC answered with a redirect that was not followed.
@@ -55,12 +55,12 @@ pub enum RedfishError {
     BadJson {
         /// The requested path.
         path: String,
-        /// The line of the error, from 1. 0 for an empty body.
+        /// The line of the error, starting at 1. 0 for an empty body.
         line: usize,
-        /// The column of the error, from 1.
+        /// The column of the error, starting at 1.
         column: usize,
     },
-    /// The answer describes another resource than the requested one.
+    /// The answer describes a resource other than the one requested.
     #[error("the answer for {asked} is about another resource: configure the path which the BMC itself uses")]
     SystemPath {
         /// The requested path.
@@ -72,7 +72,7 @@ pub enum RedfishError {
     /// The BMC has too many systems, or splits the list into pages.
     #[error("the BMC lists {0} systems or more: configure the path of the system")]
     TooManySystems(usize),
-    /// The path of a listed system is not below the collection.
+    /// A listed system has a path outside the Systems collection.
     #[error("the BMC lists a system which is not at /redfish/v1/Systems: configure the path of the system")]
     ForeignMember,
     /// No system has the UUID.
@@ -119,8 +119,8 @@ impl RedfishError {
 
     /// Whether a retry may soon succeed.
     ///
-    /// It may if there was no connection, if the answer was incomplete, or if the BMC is starting (5xx).
-    /// Other errors need an operator. Do not retry a refused account immediately.
+    /// True if the connection failed, the answer was incomplete, or the BMC is starting (5xx). Other errors
+    /// need an operator. Do not retry immediately after the account was refused.
     #[must_use]
     pub fn is_passing(&self) -> bool {
         match self {
@@ -136,7 +136,7 @@ impl RedfishError {
     }
 }
 
-/// The code for a request without an answer. Details of the certificate are in the error's text.
+/// Returns the stable reason code for an HTTP error. Certificate details are only in the error message.
 #[must_use]
 pub fn http_reason(why: &HttpError) -> &'static str {
     match why {

@@ -1,12 +1,12 @@
 //! Factory keys that many BMCs share.
 //!
-//! Their private keys are in public firmware images. A certificate with such a key proves nothing about the
-//! device that shows it, even if it is pinned.
+//! The private keys are in public firmware images. A certificate with such a key does not authenticate the
+//! device, even if it is pinned.
 
-/// One key per line: the SHA-256 digest of the public key, a space, and whose key it is.
+/// One key per line: the SHA-256 digest of the public key, a space, and the key's origin.
 const SHARED: &str = include_str!("factory_keys.txt");
 
-/// Returns whose key this is, if it is a shared one. `key` is the SHA-256 digest of the public key.
+/// Returns the origin of a known factory key, or `None`. `key` is the SHA-256 digest of the public key.
 pub(crate) fn owner(key: &[u8; 32]) -> Option<&'static str> {
     let digits = key.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     SHARED.lines().find_map(|line| line.strip_prefix(digits.as_str())).map(str::trim_start)

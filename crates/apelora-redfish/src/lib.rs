@@ -9,11 +9,10 @@
 //! * Credentials are sent only to the configured origin. A GET follows one redirect if that only adds or
 //!   removes a trailing slash.
 //! * All connections of a [`Conversation`] go to the same peer: address and certificate must not change.
-//! * `ForceOff` is sent at most once per reading, and only if the power state is known. It goes only to the
-//!   reset target of that system. The caller is asked directly before it is sent. Off is also a known state:
-//!   a BMC that has just restarted reports Off although its server runs.
-//! * A text of the BMC is kept on one line of limited length, and only if it does not contain the
-//!   credentials.
+//! * `ForceOff` is sent at most once per reading, and only to the reset target of the system that was read. A
+//!   callback lets the caller veto it at the last moment. The power state must be known, but may be Off: a
+//!   BMC that has just restarted reports Off although its server is running.
+//! * Text from the BMC is truncated to one line, and discarded if it contains the credentials.
 //! * [`Conversation::may_have_sent`] becomes true before the first byte of a `ForceOff` can be sent.
 //!
 //! Sources: DMTF DSP0266 (Redfish specification), the `ComputerSystem` schema, and recorded answers of real
@@ -27,11 +26,11 @@ mod error;
 mod factory_key;
 mod link;
 mod resource;
+mod sanitise;
 mod send;
 mod system_path;
 mod target;
 mod vendor;
-mod words;
 
 pub use apelora_http::{Dial, Dialed, Dialing, Endpoint, EndpointError, Network, Trust};
 pub use certificate::{shown_certificate, shown_through};

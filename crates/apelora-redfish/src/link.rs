@@ -7,7 +7,7 @@ use apelora_http::{
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::{RedfishError, factory_key, words};
+use crate::{RedfishError, factory_key, sanitise};
 
 /// The header that every request should have (DSP0266 section 6.5).
 const ODATA_VERSION: HeaderName = HeaderName::from_static("odata-version");
@@ -19,13 +19,13 @@ pub struct Traffic {
     pub connections: u32,
     /// The number of requests, including those that were not sent completely.
     pub requests: u32,
-    /// The number of bytes received after TLS.
+    /// The number of plaintext bytes received.
     pub received: u64,
 }
 
 /// Opens, verifies and reopens the connection, and adds the headers.
 ///
-/// It is no `ConnectionPool`, because every connection must go to the BMC whose identity was read.
+/// A `ConnectionPool` is not used, because every connection must go to the BMC whose identity was read.
 pub(crate) struct Link {
     peer: Peer,
     authorization: HeaderValue,
@@ -51,7 +51,7 @@ impl Link {
         self.leaf.as_deref()
     }
 
-    /// Ensures that a request can be sent. Returns true if the existing connection was kept.
+    /// Ensures that a request can be sent. Returns true if the existing connection is reused.
     ///
     /// Otherwise it opens a new connection to the same peer.
     pub(crate) async fn ready(&mut self, by: Instant) -> Result<bool, HttpError> {
@@ -70,12 +70,13 @@ impl Link {
 
     /// Checks that a new connection goes to the same peer as the first one.
     ///
-    /// Later connections use the same address and must show the same certificate. Otherwise a changed name or
-    /// address could send a command to another BMC than the one whose identity was read.
+    /// Later connections use the same address and must present the same certificate. Otherwise, after a DNS
+    /// or address change, a command could reach a BMC whose identity was never checked.
     fn same_peer(&mut self, fresh: &Connection) -> Result<(), HttpError> {
         match (&self.leaf, fresh.leaf()) {
             (None, leaf) => {
-                // Later connections must show the same certificate, so it is checked only once.
+                // Later connections must present the same certificate, so one check for a factory key is
+                // enough.
                 has_own_key(leaf)?;
                 self.leaf = leaf.map(<[u8]>::to_vec);
                 if let Some(address) = fresh.peer() {
@@ -115,21 +116,21 @@ impl Link {
         }
     }
 
-    /// The message of an error answer, safe to keep.
+    /// Extracts and sanitises the message of an error answer.
     pub(crate) fn message(&self, body: &[u8]) -> Option<String> {
-        words::message(body, &self.authorization)
+        sanitise::message(body, &self.authorization)
     }
 
-    /// Makes a text of the BMC safe to keep.
+    /// Sanitises text from the BMC for logging and storage.
     pub(crate) fn quote(&self, said: &str) -> String {
-        words::quote(said, &self.authorization)
+        sanitise::quote(said, &self.authorization)
     }
 
     fn slashed(&self, path: &str) -> String {
         if self.slash { format!("{path}/") } else { path.to_owned() }
     }
 
-    /// Whether a redirect only adds or removes the trailing slash. Origin and path must stay.
+    /// Whether a redirect only adds or removes the trailing slash, with the same origin and path.
     fn toggles_slash(&self, path: &str, answer: &Answer) -> bool {
         let location = answer.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
         let Some(to) = location.and_then(|text| text.parse::<Uri>().ok()) else { return false };
@@ -138,7 +139,7 @@ impl Link {
         same_origin && to.query().is_none() && to.path() == wanted
     }
 
-    /// Sends a GET. Repeats it once on a new connection if the kept one was closed.
+    /// Sends a GET. Retries once on a new connection if the peer closed the idle one.
     ///
     /// BMCs close idle connections without notice.
     async fn get(&mut self, path: &str, by: Instant) -> Result<Answer, HttpError> {
@@ -173,7 +174,7 @@ impl Link {
         }
     }
 
-    /// Closes the connection cleanly, by `by`.
+    /// Closes the connection cleanly before the deadline `by`.
     pub(crate) async fn close(mut self, by: Instant) {
         if let Some(connection) = self.connection.take() {
             connection.close(by).await;

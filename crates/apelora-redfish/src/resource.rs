@@ -1,4 +1,4 @@
-//! Parses Redfish resources strictly. Important members must have their type and must not be repeated.
+//! Parses Redfish resources strictly. Important properties must have the right type and occur only once.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -17,9 +17,9 @@ pub struct Reported {
     pub uuid: ReportedUuid,
     /// The reported power state.
     pub power: PowerWord,
-    /// The power state as text on one line of limited length.
+    /// The power state as text truncated to one line.
     ///
-    /// It is `null` or `missing` if the BMC reports none.
+    /// The text is `null` or `missing` if the BMC reports no power state.
     pub power_state: String,
     /// The reset target, or why there is none.
     pub(crate) reset: Result<String, NoReset>,
@@ -27,7 +27,7 @@ pub struct Reported {
     pub(crate) reading: Reading,
 }
 
-/// Identifies a reading by its conversation and its number, from 1.
+/// Identifies a reading by its conversation and its number, starting at 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Reading {
     pub(crate) conversation: u64,
@@ -35,7 +35,7 @@ pub(crate) struct Reading {
 }
 
 impl Reported {
-    /// Whether this system can be switched off. Reading works in any case.
+    /// Checks that this system can be switched off. The reading is valid either way.
     ///
     /// # Errors
     /// The BMC offers no reset, no `ForceOff`, or only a reset of another resource.
@@ -86,17 +86,17 @@ fn is_uuid(text: &str) -> bool {
 /// The `PowerState` property (ComputerSystem schema, `Resource.PowerState`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PowerWord {
-    /// `On`.
+    /// The system is powered on.
     On,
-    /// `Off`. No other value means off.
+    /// The system is powered off. No other value counts as off.
     Off,
-    /// `PoweringOn`.
+    /// The system is powering on.
     PoweringOn,
-    /// `PoweringOff`. The system still runs.
+    /// The system is powering off, but still running.
     PoweringOff,
-    /// `Paused`. The system still runs.
+    /// The system is paused, which counts as running.
     Paused,
-    /// Missing, null or any other value. Upper and lower case matter.
+    /// Missing, null or any other value. Values are case-sensitive.
     Unknown,
 }
 
@@ -132,7 +132,7 @@ pub enum NoReset {
     /// `ForceOff` is not an allowed value. No other value is ever used instead.
     #[error("the BMC does not allow ForceOff for this system: check the account's role and the firmware")]
     NotAllowed,
-    /// The target is the reset of another resource.
+    /// The action's target URI belongs to another resource.
     #[error(
         "the BMC's reset target is not the reset of this system, and is never used: report it to the vendor"
     )]
@@ -196,9 +196,10 @@ pub(crate) fn computer_system(body: &[u8], system: &SystemPath) -> Result<Report
 fn reset_target(actions: Option<Actions>, system: &SystemPath, power: PowerWord) -> Result<String, NoReset> {
     let reset = actions.and_then(|actions| actions.reset).ok_or(NoReset::NotOffered)?;
     let target = reset.target.ok_or(NoReset::NotOffered)?;
-    // Many BMCs list the values elsewhere (`@Redfish.ActionInfo`) or nowhere, so a missing list allows
-    // `ForceOff`. Others list only what makes sense in the present power state: no `On` while it is on (Fujitsu).
-    // So a server that reads Off is no exception: it is switched off all the same.
+    // Many BMCs list the allowed values elsewhere (`@Redfish.ActionInfo`) or nowhere, so a missing list
+    // allows `ForceOff`. Others list only the values that suit the current power state (Fujitsu omits `On`
+    // while on). The list is therefore ignored if the state is Off, because `ForceOff` must still be sent
+    // then.
     let lacks_it = |values: Vec<String>| !values.iter().any(|value| value == "ForceOff");
     if power != PowerWord::Off && reset.allowable.is_some_and(lacks_it) {
         return Err(NoReset::NotAllowed);
@@ -209,13 +210,13 @@ fn reset_target(actions: Option<Actions>, system: &SystemPath, power: PowerWord)
 #[derive(Deserialize)]
 struct Collection {
     #[serde(rename = "Members")]
-    members: Option<Vec<Link>>,
+    members: Option<Vec<ResourceRef>>,
     #[serde(rename = "Members@odata.nextLink")]
     next: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct Link {
+struct ResourceRef {
     #[serde(rename = "@odata.id")]
     id: String,
 }
@@ -236,7 +237,7 @@ pub(crate) fn systems(body: &[u8], path: &str, most: usize) -> Result<Vec<System
 /// Parses a body. The parser's message is dropped, because it can quote the body.
 fn strict<T: DeserializeOwned>(body: &[u8], path: &str) -> Result<T, RedfishError> {
     let wrong = |line, column| RedfishError::BadJson { path: path.to_owned(), line, column };
-    // A type derived by serde would also accept a list of its fields.
+    // A derived `Deserialize` would also accept an array of field values.
     if body.trim_ascii_start().starts_with(b"[") {
         return Err(wrong(1, 1));
     }
@@ -323,7 +324,7 @@ mod tests {
             assert!(matches!(reported(body), Err(RedfishError::BadJson { .. })), "{body}");
         }
         assert!(matches!(reported("{}"), Err(RedfishError::SystemPath { .. })));
-        // Endless nesting is skipped without recursion.
+        // Very deep nesting in an ignored property is skipped without recursion.
         let deep = format!(r#"{{"@odata.id":"/redfish/v1/Systems/1","Oem":{}"#, "[".repeat(1 << 20));
         assert!(matches!(reported(&deep), Err(RedfishError::BadJson { .. })));
     }

@@ -6,10 +6,10 @@ use apelora_http::HttpError;
 
 use crate::NoReset;
 use crate::error::{http_reason, in_brackets};
-use crate::words::one_line;
+use crate::sanitise::one_line;
 
 /// Maximum length of a report's description in characters.
-const LONGEST: usize = 200;
+const MAX_CHARS: usize = 200;
 
 /// The outcome of a call of [`force_off`](crate::Conversation::force_off).
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl fmt::Display for SendReport {
                 ResetAnswer::Denied { status, message } | ResetAnswer::Rejected { status, message },
             ) => format!("HTTP {status}{}", in_brackets(message)),
         };
-        f.write_str(&one_line(&text, LONGEST))
+        f.write_str(&one_line(&text, MAX_CHARS))
     }
 }
 
@@ -60,7 +60,7 @@ pub enum NotSent {
     /// The system has no usable reset action.
     #[error("{0}")]
     NoReset(NoReset),
-    /// The caller did not allow it any more.
+    /// The caller's `may_start` callback vetoed the request.
     #[error("the permission ended before the request was sent")]
     Withdrawn,
     /// The connection failed.
@@ -76,7 +76,7 @@ impl NotSent {
             Self::UnknownPower(_) => "power_state_unknown",
             Self::NoReset(NoReset::Foreign) => "target_foreign",
             Self::NoReset(NoReset::NotOffered | NoReset::NotAllowed) => "reset_not_offered",
-            // A used reading does not allow a power-off either.
+            // A stale or consumed reading is reported like an expired permit: neither allows a power-off.
             Self::Withdrawn | Self::NotFresh => "permit_expired",
             Self::Http(why) => http_reason(why),
         }
@@ -93,11 +93,11 @@ pub enum ResetAnswer {
         /// The status.
         status: u16,
     },
-    /// The status was 401 or 403: the account may not reset. Send nothing more with it.
+    /// The status was 401 or 403: the account may not reset. Send no further requests with this account.
     Denied {
         /// The status.
         status: u16,
-        /// The BMC's message id and text, on one line of limited length.
+        /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
     },
     /// The status was 3xx. Redirects are not followed.
@@ -111,7 +111,7 @@ pub enum ResetAnswer {
     Rejected {
         /// The status.
         status: u16,
-        /// The BMC's message id and text, on one line of limited length.
+        /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
     },
     /// No status was received. Read the power state again.

@@ -24,7 +24,8 @@ impl SystemPath {
     pub fn parse(text: &str) -> Result<Self, SystemPathError> {
         let path = text.strip_suffix('/').unwrap_or(text);
         let id = path.strip_prefix(SYSTEMS).and_then(|rest| rest.strip_prefix('/')).ok_or(SystemPathError)?;
-        // `pchar` of RFC 3986 without escapes, and short enough to be quoted in an error.
+        // Allow only `pchar` of RFC 3986, without percent escapes. The id must be short enough to quote in
+        // errors.
         let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(&b);
         if id.is_empty() || id.len() > 128 || id == "." || id == ".." || !id.bytes().all(plain) {
             return Err(SystemPathError);

@@ -21,8 +21,8 @@ pub struct Target {
 /// How the system of a BMC is found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SystemChoice {
-    /// By its path. This needs two requests less and never reads other systems.
+    /// By its path. This saves two requests and never reads other systems.
     Path(SystemPath),
-    /// By its UUID, without regard to case. The BMC may have at most 16 systems.
+    /// By its UUID, case-insensitively. The BMC may have at most 16 systems.
     Carrying(Uuid),
 }

@@ -33,14 +33,14 @@ const KNOWN: [(&str, &str); 24] = [
 ];
 
 #[derive(Deserialize)]
-struct Made {
+struct VendorFields {
     #[serde(rename = "Manufacturer")]
     by: Option<String>,
 }
 
 /// Finds the vendor in the body of a computer system. Anything unexpected gives `None`.
 pub(crate) fn of(body: &[u8]) -> Option<&'static str> {
-    let by = serde_json::from_slice::<Made>(body).ok()?.by?.trim_start().to_ascii_lowercase();
+    let by = serde_json::from_slice::<VendorFields>(body).ok()?.by?.trim_start().to_ascii_lowercase();
     KNOWN.into_iter().find(|(begin, _)| by.starts_with(begin)).map(|(_, name)| name)
 }
 

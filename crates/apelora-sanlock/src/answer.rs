@@ -1,14 +1,14 @@
-//! Decodes answers. An unknown value that could matter makes the whole answer invalid.
+//! Decodes the daemon's answers. An unknown value in a relevant field invalidates the whole answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::Command;
+use crate::decode_error::DecodeError;
 use crate::error::SanlockError;
-use crate::garbage::Garbage;
 use crate::reading::{DaemonStatus, Host, HostState, Lockspace, Membership};
 use crate::text::{Pairs, readable};
 use crate::wire::{
-    Cursor, HEADER_BYTES, HOST_BYTES, Header, LOCKSPACE_BYTES, MOST_HOSTS, NAME_BYTES, State, StateKind,
+    Cursor, HEADER_BYTES, HOST_BYTES, Header, LOCKSPACE_BYTES, MAX_HOSTS, NAME_BYTES, State, StateKind,
     until_nul,
 };
 
@@ -16,13 +16,13 @@ use crate::wire::{
 const ENOENT: i32 = -2;
 /// The daemon has not checked the hosts yet.
 const EAGAIN: i32 = -11;
-/// `host_status` does not know the lockspace, or a counted answer was truncated.
+/// `host_status` does not know the lockspace, or the daemon truncated a list of records.
 const ENOSPC: i32 = -28;
 
 /// An entry of the daemon's list of lockspaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Listed {
-    /// The raw name. The hosts can only be read if it is valid text.
+pub(crate) struct LockspaceEntry {
+    /// The raw name. The lockspace's hosts can be queried only if the name is valid UTF-8.
     pub(crate) name: Vec<u8>,
     pub(crate) host_id: u64,
     pub(crate) membership: Membership,
@@ -30,7 +30,7 @@ pub(crate) struct Listed {
 
 /// A host in the answer to `get_hosts`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct HostEntry {
     pub(crate) state: HostState,
     pub(crate) generation: u64,
     pub(crate) timestamp: u64,
@@ -45,7 +45,7 @@ pub(crate) fn header(command: &Command, bytes: &[u8]) -> Result<Header, SanlockE
         return Err(SanlockError::Version { major: header.version >> 16, minor: header.version & 0xffff });
     }
     if header.command != command.code() {
-        return Err(garbage(Garbage::OtherCommand(header.command)));
+        return Err(garbage(DecodeError::OtherCommand(header.command)));
     }
     match (command, header.result) {
         (_, 0) => Ok(header),
@@ -57,32 +57,32 @@ pub(crate) fn header(command: &Command, bytes: &[u8]) -> Result<Header, SanlockE
     }
 }
 
-/// Returns the records after a header with their number. Each has `size` bytes.
-fn counted<'a>(header: &Header, bytes: &'a [u8], size: usize) -> Result<Cursor<'a>, Garbage> {
+/// Returns the records of an answer whose header gives the record count. Each record is `size` bytes long.
+fn counted<'a>(header: &Header, bytes: &'a [u8], size: usize) -> Result<Cursor<'a>, DecodeError> {
     let body = bytes.get(HEADER_BYTES..).unwrap_or_default();
     let expected = usize::try_from(header.count).ok().and_then(|n| n.checked_mul(size));
-    let expected = expected.ok_or(Garbage::Length(header.length))?;
+    let expected = expected.ok_or(DecodeError::Length(header.length))?;
     let announced = usize::try_from(header.length).unwrap_or(usize::MAX);
     if announced.checked_sub(HEADER_BYTES) != Some(expected) {
-        return Err(Garbage::Length(header.length));
+        return Err(DecodeError::Length(header.length));
     }
     match body.len().checked_sub(expected) {
-        None => Err(Garbage::Short("the records that it announces")),
+        None => Err(DecodeError::Short("the records that it announces")),
         Some(0) => Ok(Cursor::new(body)),
-        Some(more) => Err(Garbage::Long(more)),
+        Some(more) => Err(DecodeError::Long(more)),
     }
 }
 
-/// Returns the records after a header without their number. They end with the answer.
-fn streamed<'a>(header: &Header, bytes: &'a [u8]) -> Result<Cursor<'a>, Garbage> {
+/// Returns the records of an answer that has no record count. They extend to the end of the answer.
+fn streamed<'a>(header: &Header, bytes: &'a [u8]) -> Result<Cursor<'a>, DecodeError> {
     if usize::try_from(header.length).ok() != Some(HEADER_BYTES) {
-        return Err(Garbage::Length(header.length));
+        return Err(DecodeError::Length(header.length));
     }
     Ok(Cursor::new(bytes.get(HEADER_BYTES..).unwrap_or_default()))
 }
 
 /// Decodes the answer to `get_lockspaces`.
-pub(crate) fn lockspaces(header: &Header, bytes: &[u8]) -> Result<Vec<Listed>, Garbage> {
+pub(crate) fn lockspaces(header: &Header, bytes: &[u8]) -> Result<Vec<LockspaceEntry>, DecodeError> {
     const WHAT: &str = "a lockspace";
     let mut cursor = counted(header, bytes, LOCKSPACE_BYTES)?;
     let mut listed = Vec::new();
@@ -94,15 +94,15 @@ pub(crate) fn lockspaces(header: &Header, bytes: &[u8]) -> Result<Vec<Listed>, G
             0 => Membership::Joined,
             1 => Membership::Joining,
             2 => Membership::Leaving,
-            _ => return Err(Garbage::Value("flags")),
+            _ => return Err(DecodeError::Value("flags")),
         };
-        listed.push(Listed { name, host_id, membership });
+        listed.push(LockspaceEntry { name, host_id, membership });
     }
     Ok(listed)
 }
 
 /// Decodes the answer to `get_hosts`.
-pub(crate) fn hosts(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64, Seen>, Garbage> {
+pub(crate) fn hosts(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64, HostEntry>, DecodeError> {
     const WHAT: &str = "a host";
     let mut cursor = counted(header, bytes, HOST_BYTES)?;
     let mut hosts = BTreeMap::new();
@@ -117,27 +117,27 @@ pub(crate) fn hosts(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64, Seen>
             3 => HostState::Live,
             4 => HostState::Fail,
             5 => HostState::Dead,
-            state => return Err(Garbage::State { host_id, state }),
+            state => return Err(DecodeError::State { host_id, state }),
         };
-        let seen = Seen { state, generation, timestamp, io_timeout };
-        if !(1..=MOST_HOSTS).contains(&host_id) || hosts.insert(host_id, seen).is_some() {
-            return Err(Garbage::HostId(host_id));
+        let seen = HostEntry { state, generation, timestamp, io_timeout };
+        if !(1..=MAX_HOSTS).contains(&host_id) || hosts.insert(host_id, seen).is_some() {
+            return Err(DecodeError::HostId(host_id));
         }
     }
     Ok(hosts)
 }
 
-/// Decodes the answer to `host_status`. The states of the hosts are only in `get_hosts`.
-pub(crate) fn host_status(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64, Host>, Garbage> {
+/// Decodes the answer to `host_status`. It lacks the hosts' states, which only `get_hosts` reports.
+pub(crate) fn host_status(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64, Host>, DecodeError> {
     let mut cursor = streamed(header, bytes)?;
     let mut hosts = BTreeMap::new();
     while !cursor.is_empty() {
         let record = State::take(&mut cursor)?;
         if record.kind != StateKind::Host {
-            return Err(Garbage::Contradiction("the answer and the kind of its records"));
+            return Err(DecodeError::Contradiction("the answer and the kind of its records"));
         }
         let host_id = u64::from(record.data32);
-        // The last value is free text from the lease.
+        // The last value, `owner_name`, is free text from the lease.
         let pairs = Pairs::parse(record.text, Some("owner_name"))?;
         let host = Host {
             host_id,
@@ -151,39 +151,41 @@ pub(crate) fn host_status(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64,
             owner_name: readable(pairs.bytes("owner_name")?),
         };
         if host.timestamp != record.data64 {
-            return Err(Garbage::Contradiction("the two timestamps of a host"));
+            return Err(DecodeError::Contradiction("the two timestamps of a host"));
         }
-        if !(1..=MOST_HOSTS).contains(&host_id) || hosts.insert(host_id, host).is_some() {
-            return Err(Garbage::HostId(host_id));
+        if !(1..=MAX_HOSTS).contains(&host_id) || hosts.insert(host_id, host).is_some() {
+            return Err(DecodeError::HostId(host_id));
         }
     }
     Ok(hosts)
 }
 
-/// Decodes the answer to `status`: the daemon, and its lockspaces without hosts.
+/// Decodes the answer to `status`: the daemon's state and its lockspaces. Their host lists stay empty.
 pub(crate) fn status(
     header: &Header,
     bytes: &[u8],
     pid: Option<i32>,
-) -> Result<(DaemonStatus, Vec<Lockspace>), Garbage> {
+) -> Result<(DaemonStatus, Vec<Lockspace>), DecodeError> {
     let mut cursor = streamed(header, bytes)?;
     let mut daemon = None;
     let mut lockspaces = Vec::new();
     while !cursor.is_empty() {
         let record = State::take(&mut cursor)?;
         match record.kind {
-            StateKind::Daemon if daemon.is_some() => return Err(Garbage::Contradiction("two daemons")),
+            StateKind::Daemon if daemon.is_some() => return Err(DecodeError::Contradiction("two daemons")),
             StateKind::Daemon => daemon = Some(daemon_status(&record, pid)?),
             // The daemon's clients are not needed.
             StateKind::Client => {}
             StateKind::Lockspace => lockspaces.push(lockspace(&record)?),
-            StateKind::Host => return Err(Garbage::Contradiction("the answer and the kind of its records")),
+            StateKind::Host => {
+                return Err(DecodeError::Contradiction("the answer and the kind of its records"));
+            }
         }
     }
-    Ok((daemon.ok_or(Garbage::Short("the daemon's own record"))?, lockspaces))
+    Ok((daemon.ok_or(DecodeError::Short("the daemon's own record"))?, lockspaces))
 }
 
-fn daemon_status(record: &State<'_>, pid: Option<i32>) -> Result<DaemonStatus, Garbage> {
+fn daemon_status(record: &State<'_>, pid: Option<i32>) -> Result<DaemonStatus, DecodeError> {
     let pairs = Pairs::parse(record.text, None)?;
     Ok(DaemonStatus {
         name: readable(pairs.bytes("our_host_name")?),
@@ -194,7 +196,7 @@ fn daemon_status(record: &State<'_>, pid: Option<i32>) -> Result<DaemonStatus, G
     })
 }
 
-fn lockspace(record: &State<'_>) -> Result<Lockspace, Garbage> {
+fn lockspace(record: &State<'_>) -> Result<Lockspace, DecodeError> {
     let pairs = Pairs::parse(record.text, None)?;
     Ok(Lockspace {
         name: readable(record.name),
@@ -205,7 +207,7 @@ fn lockspace(record: &State<'_>) -> Result<Lockspace, Garbage> {
             b"spaces" => Membership::Joined,
             b"add" => Membership::Joining,
             b"rem" => Membership::Leaving,
-            _ => return Err(Garbage::Value("list")),
+            _ => return Err(DecodeError::Value("list")),
         },
         space_dead: pairs.is_set("space_dead")?,
         killing_pids: pairs.is_set("killing_pids")?,
@@ -217,10 +219,10 @@ fn lockspace(record: &State<'_>) -> Result<Lockspace, Garbage> {
     })
 }
 
-/// Adds the states to the hosts. Returns `None` if the two answers show different leases.
+/// Merges the states from `get_hosts` into the hosts from `host_status`.
 ///
-/// That happens if a lease was renewed between them.
-pub(crate) fn joined(seen: &BTreeMap<u64, Seen>, rows: BTreeMap<u64, Host>) -> Option<Vec<Host>> {
+/// Returns `None` if the two answers disagree, which happens if a lease was renewed between them.
+pub(crate) fn joined(seen: &BTreeMap<u64, HostEntry>, rows: BTreeMap<u64, Host>) -> Option<Vec<Host>> {
     let with_lease: BTreeSet<_> = rows.values().filter(|h| h.timestamp != 0).map(|h| h.host_id).collect();
     if !with_lease.iter().eq(seen.keys()) {
         return None;

@@ -52,7 +52,7 @@ impl Command {
     }
 
     /// Maximum length of an answer in bytes. A lockspace has at most 2000 hosts.
-    pub(crate) const fn most_bytes(&self) -> usize {
+    pub(crate) const fn max_answer_bytes(&self) -> usize {
         match self {
             Self::Lockspaces => 512 << 10,
             Self::Hosts(_) => 128 << 10,
@@ -64,7 +64,7 @@ impl Command {
     /// Builds the request: a header and, if needed, a lockspace description with only the name.
     pub(crate) fn request(&self) -> Vec<u8> {
         let (data, name) = match self {
-            // The daemon stops before the resources, which may be many and are not needed.
+            // Ask the daemon to omit the resource records, which may be numerous and are not needed.
             Self::Status => (StateKind::LAST_WANTED, None),
             Self::Lockspaces => (0, None),
             Self::Hosts(name) | Self::HostStatus(name) => (0, Some(name)),

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
 
-use crate::answer::{self, Listed};
+use crate::answer::{self, LockspaceEntry};
 use crate::command::{Command, LockspaceName};
 use crate::error::SanlockError;
 use crate::reading::{Host, Lockspace, Membership, Reading, Unreadable};
@@ -21,13 +21,12 @@ pub const DEFAULT_SOCKET: &str = "/run/sanlock/sanlock.sock";
 
 /// Maximum time for a command. The caller's deadline may be shorter.
 ///
-/// A stopped daemon answers late or never.
+/// A suspended daemon answers late or never.
 pub const CALL_LIMIT: Duration = Duration::from_secs(2);
 
-/// Maximum number of attempts to read a lockspace's hosts, if two answers do not match.
+/// Maximum number of attempts to get consistent answers from `get_hosts` and `host_status`.
 ///
-/// Renewals are seconds apart and the answers only milliseconds, so the second attempt nearly always
-/// succeeds.
+/// Lease renewals are seconds apart and the two answers only milliseconds, so a retry nearly always succeeds.
 const HOST_TRIES: usize = 3;
 
 /// A sanlock daemon on this host, identified by its socket. Keeps no connection.
@@ -68,10 +67,10 @@ impl Daemon {
         &self.socket
     }
 
-    /// Reads all lockspaces of the daemon by `by`. Each command takes at most [`CALL_LIMIT`].
+    /// Reads all lockspaces of the daemon by the deadline `by`. Each command takes at most [`CALL_LIMIT`].
     ///
-    /// The hosts are read before the daemon's own state. So if that state is good, it was also good when the
-    /// hosts were read.
+    /// The daemon's own state is read last. If it is healthy then, it was also healthy while the hosts were
+    /// read.
     ///
     /// # Errors
     /// The daemon does not answer, or its own state cannot be read. Errors of a single lockspace are in
@@ -105,7 +104,7 @@ impl Daemon {
     /// The outer error concerns the daemon, the inner one the lockspace.
     async fn hosts(
         &self,
-        listed: &Listed,
+        listed: &LockspaceEntry,
         readable_name: &str,
         same: &mut SameDaemon,
         by: Instant,
@@ -116,7 +115,7 @@ impl Daemon {
         }
         let asked = std::str::from_utf8(&listed.name).ok().and_then(LockspaceName::new);
         let Some(asked) = asked.filter(|n| n.as_str() == name) else {
-            // No configuration can contain a name that is not valid text.
+            // A lockspace whose name is not valid UTF-8 cannot be one of the configured ones.
             return Ok(Err(SanlockError::NoLockspace { name }));
         };
         for _ in 0..HOST_TRIES {
@@ -135,7 +134,7 @@ impl Daemon {
         Ok(Err(SanlockError::Unsteady { name }))
     }
 
-    /// Reads states and rows. Returns `None` if the leases changed between the two answers.
+    /// Runs `get_hosts` and `host_status` once. Returns `None` if the leases changed between the two answers.
     async fn hosts_once(
         &self,
         name: &LockspaceName,
@@ -164,7 +163,7 @@ impl Daemon {
         let pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
         let broken = |e: io::Error| SanlockError::Io { command: command.clone(), kind: e.kind() };
         stream.write_all(&command.request()).await.map_err(broken)?;
-        let most = command.most_bytes();
+        let most = command.max_answer_bytes();
         let mut bytes = Vec::with_capacity(4096);
         let mut header = None;
         loop {
@@ -194,17 +193,17 @@ impl Daemon {
     }
 }
 
-fn garbage(command: &Command) -> impl FnOnce(crate::garbage::Garbage) -> SanlockError {
+fn garbage(command: &Command) -> impl FnOnce(crate::decode_error::DecodeError) -> SanlockError {
     let command = command.clone();
     move |problem| SanlockError::Garbage { command, problem }
 }
 
 /// Combines the hosts with the daemon's latest list of lockspaces.
 ///
-/// A lockspace that was added, removed or changed meanwhile is unreadable, because it is unclear which answer
-/// is right.
+/// A lockspace that was added, removed or changed during the reading is reported as unreadable, because the
+/// answers about it disagree.
 fn assemble(
-    list: &[Listed],
+    list: &[LockspaceEntry],
     mut read: BTreeMap<String, Result<Vec<Host>, SanlockError>>,
     now: Vec<Lockspace>,
 ) -> (Vec<Lockspace>, Vec<Unreadable>) {

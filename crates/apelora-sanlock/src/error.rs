@@ -1,10 +1,10 @@
-//! Errors of reading. Nothing was changed in any case.
+//! Errors from querying the sanlock daemon. A failed query never changes anything.
 
 use std::io;
 use std::path::PathBuf;
 
 use crate::command::Command;
-use crate::garbage::Garbage;
+use crate::decode_error::DecodeError;
 use crate::reading::Membership;
 
 /// Why the daemon or a lockspace could not be read.
@@ -19,7 +19,7 @@ pub enum SanlockError {
         /// The path of the socket.
         socket: PathBuf,
     },
-    /// Nobody listens at the socket.
+    /// No process is listening on the socket.
     #[error(
         "no sanlock daemon at {socket}: the socket is there and nobody listens; the daemon has ended, start it \
          (systemctl start sanlock) and see its log for why"
@@ -50,7 +50,7 @@ pub enum SanlockError {
     Connect {
         /// The socket.
         socket: PathBuf,
-        /// The error of the operating system.
+        /// The operating system's error.
         kind: io::ErrorKind,
     },
     /// The connection broke.
@@ -58,7 +58,7 @@ pub enum SanlockError {
     Io {
         /// The command.
         command: Command,
-        /// The error of the operating system.
+        /// The operating system's error.
         kind: io::ErrorKind,
     },
     /// There was no complete answer in time.
@@ -100,7 +100,7 @@ pub enum SanlockError {
         /// The command.
         command: Command,
         /// What is wrong with it.
-        problem: Garbage,
+        problem: DecodeError,
     },
     /// The daemon refused the command.
     #[error("the daemon answers `{command}` with error {result}")]
@@ -116,7 +116,7 @@ pub enum SanlockError {
          vgchange --lockstart), or run the worker on a host that has"
     )]
     NoLockspace {
-        /// Its name.
+        /// The lockspace's name.
         name: String,
     },
     /// The daemon is joining or leaving the lockspace.
@@ -124,9 +124,9 @@ pub enum SanlockError {
         "this host's sanlock is {membership} lockspace `{name}`: until that has ended, it sees no other host"
     )]
     NotJoined {
-        /// Its name.
+        /// The lockspace's name.
         name: String,
-        /// What it is doing.
+        /// Whether the daemon is joining or leaving.
         membership: Membership,
     },
     /// The daemon has joined the lockspace but has not checked its hosts yet.
@@ -134,22 +134,22 @@ pub enum SanlockError {
         "this host's sanlock has just joined lockspace `{name}` and has not looked at its hosts yet; ask again"
     )]
     NotReady {
-        /// Its name.
+        /// The lockspace's name.
         name: String,
     },
     /// Two lockspaces have the same name.
     #[error("the daemon has two lockspaces `{name}`: its answers about them are ambiguous")]
     Ambiguous {
-        /// Their name.
+        /// The duplicate name.
         name: String,
     },
-    /// The two answers about a lockspace's hosts did not match in several attempts.
+    /// `get_hosts` and `host_status` disagreed about a lockspace's hosts in every attempt.
     #[error("the answers about the hosts of lockspace `{name}` keep contradicting each other; ask again")]
     Unsteady {
-        /// Its name.
+        /// The lockspace's name.
         name: String,
     },
-    /// Another daemon answered during the reading.
+    /// The answers of one reading came from different daemon processes.
     #[error("the daemon was restarted while it was asked; ask again")]
     OtherDaemon,
 }

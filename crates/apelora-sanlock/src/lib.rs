@@ -1,9 +1,9 @@
 //! Reads the states of storage leases from a sanlock daemon. Never changes them.
 //!
-//! Programs on shared storage under sanlock hold a lease there and renew it every few seconds. The daemon on
-//! each host watches the leases of all hosts. [`Daemon::read`] reads from the local daemon over its Unix
-//! socket, in its own protocol, and returns plain data. Other code decides what the data mean
-//! (`docs/storage-leases.md`): `DEAD` is the opinion of a single observer.
+//! With sanlock, each host holds a lease on the shared storage and renews it every few seconds. The daemon on
+//! each host watches the leases of all hosts. [`Daemon::read`] queries the local daemon over its Unix socket
+//! and returns plain data. Interpreting the data is left to the caller (`docs/storage-leases.md`), because a
+//! state such as `DEAD` is only this one daemon's view.
 //!
 //! There are four commands, and all of them only read ([`Command`]). Each uses its own connection, because
 //! the daemon closes it after the answer. Answers have a maximum length and an absolute deadline, and
@@ -26,14 +26,14 @@
 mod answer;
 mod command;
 mod daemon;
+mod decode_error;
 mod error;
-mod garbage;
 mod reading;
 mod text;
 mod wire;
 
 pub use command::{Command, LockspaceName};
 pub use daemon::{CALL_LIMIT, DEFAULT_SOCKET, Daemon};
+pub use decode_error::DecodeError;
 pub use error::SanlockError;
-pub use garbage::Garbage;
 pub use reading::{DaemonStatus, Host, HostState, Lockspace, Membership, Reading, Unreadable};

@@ -7,28 +7,28 @@ use crate::error::SanlockError;
 /// The state of a host, as the daemon reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HostState {
-    /// The daemon has not watched it long enough.
+    /// The daemon has not watched the host long enough to know its state.
     Unknown,
-    /// Its lease is released or was never used.
+    /// The host's lease is released or was never used.
     Free,
-    /// Its timestamp changes.
+    /// The host keeps renewing its lease timestamp.
     Live,
-    /// Its timestamp has not changed for more than eight I/O timeouts.
+    /// The host's timestamp has not changed for more than eight I/O timeouts.
     Fail,
-    /// Its timestamp has not changed for that time and its watchdog's timeout.
+    /// The host's timestamp has not changed for eight I/O timeouts plus the watchdog timeout.
     ///
-    /// The daemon calculates this itself.
+    /// The local daemon infers this state from the elapsed time.
     Dead,
 }
 
 /// Whether this host belongs to a lockspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Membership {
-    /// It belongs to it (`spaces`).
+    /// This host has joined the lockspace (sanlock's list `spaces`).
     Joined,
-    /// It is joining (`add`).
+    /// This host is joining the lockspace (sanlock's list `add`).
     Joining,
-    /// It is leaving (`rem`).
+    /// This host is leaving the lockspace (sanlock's list `rem`).
     Leaving,
 }
 
@@ -45,13 +45,13 @@ impl fmt::Display for Membership {
 /// The status of the daemon.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DaemonStatus {
-    /// `our_host_name`: configured, or new at each start of the daemon.
+    /// The daemon's host name (`our_host_name`). Unless configured, it is regenerated at each start.
     pub name: String,
     /// The daemon's process id, if the operating system reports it.
     pub pid: Option<i32>,
     /// The daemon's monotonic clock at its last answer, in seconds.
     pub monotime: u64,
-    /// Whether *this* host's daemon uses a watchdog. It is unknown for other hosts.
+    /// Whether *this* host's daemon uses a watchdog. The setting of other hosts is not visible.
     pub use_watchdog: bool,
     /// Its version, such as `3.8.5`.
     pub version: String,
@@ -62,19 +62,19 @@ pub struct DaemonStatus {
 /// All times except `timestamp` are seconds of the daemon's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Host {
-    /// The host id from 1 to 2000, which is the position of its lease.
+    /// The host id, from 1 to 2000. It selects the host's lease slot in the lockspace.
     pub host_id: u64,
     /// The state that the daemon reports. `None` if the lease is released.
     pub state: Option<HostState>,
     /// The host id in the lease.
     pub owner_id: u64,
-    /// How often this host id has joined.
+    /// How many times this host id has joined the lockspace.
     pub generation: u64,
-    /// Seconds of that host's own clock. 0 if the lease is released.
+    /// The time of the last renewal, in seconds on the lease holder's clock. 0 if the lease is released.
     pub timestamp: u64,
     /// When the daemon last read the lease.
     pub last_check: u64,
-    /// When the daemon last read a changed timestamp.
+    /// When the daemon last saw the timestamp change.
     pub last_live: u64,
     /// The I/O timeout in the lease, in seconds.
     pub io_timeout: u64,
@@ -87,7 +87,7 @@ pub struct Host {
 pub struct Lockspace {
     /// Its name.
     pub name: String,
-    /// This host's id in it.
+    /// This host's id in the lockspace.
     pub host_id: u64,
     /// This host's generation.
     pub host_generation: u64,
@@ -99,11 +99,11 @@ pub struct Lockspace {
     pub space_dead: bool,
     /// `killing_pids`: the daemon is killing the processes that use the lease.
     pub killing_pids: bool,
-    /// `renew_fail`.
+    /// `renew_fail`: this host has failed to renew its lease.
     pub renew_fail: bool,
-    /// `corrupt_result`. 0 means no error.
+    /// `corrupt_result`: the error code for a corrupt lease, or 0 if there is none.
     pub corrupt_result: i64,
-    /// `renewal_last_result`. 1 means success.
+    /// `renewal_last_result`: the result of this host's last renewal. 1 means success.
     pub renewal_last_result: i64,
     /// When this host last renewed its lease.
     pub renewal_last_success: u64,
@@ -120,7 +120,7 @@ pub struct Unreadable {
     pub error: SanlockError,
 }
 
-/// A reading of a daemon.
+/// A snapshot of a daemon and its lockspaces.
 ///
 /// The hosts are read before the daemon's own status, so a host never seems fresher than it is.
 #[derive(Clone, Debug, PartialEq, Eq)]

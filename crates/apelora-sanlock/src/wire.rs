@@ -1,30 +1,30 @@
-//! The binary format of the protocol, as measured with sanlock 3.8.5.
+//! The binary format of the protocol, as observed with sanlock 3.8.5.
 //!
 //! Source: tests/data/fencing/sanlock.md section 3. Numbers have the machine's byte order, because both ends
 //! of a Unix socket are on the same machine.
 
-use crate::garbage::Garbage;
+use crate::decode_error::DecodeError;
 
-/// The first word of every header.
+/// The magic number at the start of every header.
 pub(crate) const MAGIC: u32 = 0x0428_2010;
 /// The version of the protocol. The upper 16 bits are the major version.
 pub(crate) const PROTOCOL: u32 = 1;
 /// The length of a header in bytes.
 pub(crate) const HEADER_BYTES: usize = 32;
-/// The length of a name in bytes. It need not end with NUL.
+/// The size of a name field in bytes. A name that fills the field has no terminating NUL.
 pub(crate) const NAME_BYTES: usize = 48;
 /// The length of a lockspace description in bytes.
 ///
 /// It has a name, host id, flags, path, offset and padding.
 pub(crate) const LOCKSPACE_BYTES: usize = 1104;
-/// The length of a host in the answer to `get_hosts`, in bytes.
+/// The size of a host record in the answer to `get_hosts`, in bytes.
 pub(crate) const HOST_BYTES: usize = 32;
 /// The length of a state record before its text, in bytes.
 pub(crate) const STATE_BYTES: usize = 80;
 /// Maximum length of a state record's text in bytes (`SANLK_STATE_MAXSTR`).
-const MOST_TEXT: usize = 4096;
+const MAX_TEXT_BYTES: usize = 4096;
 /// The highest host id in a lockspace.
-pub(crate) const MOST_HOSTS: u64 = 2000;
+pub(crate) const MAX_HOSTS: u64 = 2000;
 
 /// Reads an answer from front to back.
 #[derive(Clone, Copy, Debug)]
@@ -41,21 +41,21 @@ impl<'a> Cursor<'a> {
         self.rest.is_empty()
     }
 
-    pub(crate) fn take(&mut self, n: usize, what: &'static str) -> Result<&'a [u8], Garbage> {
-        let (taken, rest) = self.rest.split_at_checked(n).ok_or(Garbage::Short(what))?;
+    pub(crate) fn take(&mut self, n: usize, what: &'static str) -> Result<&'a [u8], DecodeError> {
+        let (taken, rest) = self.rest.split_at_checked(n).ok_or(DecodeError::Short(what))?;
         self.rest = rest;
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], Garbage> {
-        self.take(N, what)?.try_into().map_err(|_| Garbage::Short(what))
+    fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
+        self.take(N, what)?.try_into().map_err(|_| DecodeError::Short(what))
     }
 
-    pub(crate) fn u32(&mut self, what: &'static str) -> Result<u32, Garbage> {
+    pub(crate) fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
         self.array(what).map(u32::from_ne_bytes)
     }
 
-    pub(crate) fn u64(&mut self, what: &'static str) -> Result<u64, Garbage> {
+    pub(crate) fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         self.array(what).map(u64::from_ne_bytes)
     }
 }
@@ -73,11 +73,11 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// Reads the header. The caller checks the version, because it can give a better message.
-    pub(crate) fn take(cursor: &mut Cursor<'_>) -> Result<Self, Garbage> {
+    /// Parses the header. The version check is left to the caller, which can give a better error message.
+    pub(crate) fn take(cursor: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         const WHAT: &str = "the header";
         if cursor.u32(WHAT)? != MAGIC {
-            return Err(Garbage::Magic);
+            return Err(DecodeError::Magic);
         }
         let version = cursor.u32(WHAT)?;
         let command = cursor.u32(WHAT)?;
@@ -104,13 +104,13 @@ impl StateKind {
     pub(crate) const LAST_WANTED: u32 = 3;
 }
 
-/// A record of a streamed answer.
+/// A state record in the answer to `status` or `host_status`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct State<'a> {
     pub(crate) kind: StateKind,
-    /// The id, for a host.
+    /// In a host record, the host id.
     pub(crate) data32: u32,
-    /// This host's id for a lockspace, or the timestamp for a host.
+    /// In a lockspace record, this host's id. In a host record, the lease timestamp.
     pub(crate) data64: u64,
     pub(crate) name: &'a [u8],
     /// The `key=value` pairs without the final NUL.
@@ -119,14 +119,14 @@ pub(crate) struct State<'a> {
 
 impl<'a> State<'a> {
     /// Reads a record. For a lockspace, also checks the description after the text.
-    pub(crate) fn take(cursor: &mut Cursor<'a>) -> Result<Self, Garbage> {
+    pub(crate) fn take(cursor: &mut Cursor<'a>) -> Result<Self, DecodeError> {
         let mut head = Cursor::new(cursor.take(STATE_BYTES, "a state record")?);
         let kind = match head.u32("a state record")? {
             1 => StateKind::Daemon,
             2 => StateKind::Client,
             3 => StateKind::Lockspace,
             5 => StateKind::Host,
-            other => return Err(Garbage::Kind(other)),
+            other => return Err(DecodeError::Kind(other)),
         };
         let _flags = head.u32("a state record")?;
         let data32 = head.u32("a state record")?;
@@ -134,18 +134,18 @@ impl<'a> State<'a> {
         let data64 = head.u64("a state record")?;
         let name = until_nul(head.take(NAME_BYTES, "a state record")?);
         let length = usize::try_from(head.u32("a state record")?).unwrap_or(usize::MAX);
-        if length == 0 || length > MOST_TEXT {
-            return Err(Garbage::TextLength(length));
+        if length == 0 || length > MAX_TEXT_BYTES {
+            return Err(DecodeError::TextLength(length));
         }
         let text = match cursor.take(length, "the text of a state record")?.split_last() {
             Some((0, text)) if !text.contains(&0) => text,
-            _ => return Err(Garbage::TextEnd),
+            _ => return Err(DecodeError::TextEnd),
         };
         if kind == StateKind::Lockspace {
             let described =
                 until_nul(&cursor.take(LOCKSPACE_BYTES, "the description of a lockspace")?[..NAME_BYTES]);
             if described != name {
-                return Err(Garbage::Contradiction("the two names of a lockspace"));
+                return Err(DecodeError::Contradiction("the two names of a lockspace"));
             }
         }
         Ok(Self { kind, data32, data64, name, text })

@@ -10,10 +10,10 @@ use tokio::time::{Instant, timeout};
 
 use crate::{LIMITS, Pipe, connect_through, get, later, trusted};
 
-/// Does what the path says.
-struct Obedient;
+/// A test server whose behaviour is selected by the request path.
+struct PathDriven;
 
-impl Service for Obedient {
+impl Service for PathDriven {
     fn answer(&self, request: &Seen) -> Reply {
         let sized = |size: usize| Whole { body: vec![b'x'; size], ..Whole::empty(200) };
         Reply::Whole(match request.path.as_str() {
@@ -37,7 +37,7 @@ async fn connected() -> Connection {
 
 async fn connected_by(by: Instant) -> Result<Connection, HttpError> {
     let (ca, identity) = trusted();
-    let pipe = Pipe(Server::new(Obedient, identity.server(TlsVersion::V13).unwrap()));
+    let pipe = Pipe(Server::new(PathDriven, identity.server(TlsVersion::V13).unwrap()));
     let endpoint = Endpoint::https("localhost").unwrap();
     connect_through(Arc::new(pipe), &endpoint, &Trust::OnlyFile(ca), by).await
 }
@@ -59,12 +59,12 @@ async fn bodies_up_to_the_limit_are_read() {
         connection.received() - before < LIMITS.body as u64 / 2,
         "an announced length is enough to refuse"
     );
-    // What comes after it on this connection cannot be told from the body.
+    // The unread body could be mistaken for the next answer, so the connection is unusable.
     let after = connection.send(get("/1"), later()).await.unwrap_err();
     assert!(matches!(after, HttpError::NotSent(Cause::Abandoned)), "{after}");
 }
 
-/// One byte more than the limit, where no length announces it, and a head of its own limit.
+/// Tests a chunked body that is one byte over the body limit, and a head that is over the head limit.
 #[tokio::test]
 async fn each_part_has_its_own_limit() {
     for (path, expected, status) in [("/chunks", Part::Body, Some(200)), ("/head", Part::Head, None)] {
@@ -168,7 +168,7 @@ async fn deadlines_say_what_was_waited_for() {
     }
 }
 
-/// A call that is given up leaves its connection unusable: the next answer could be the old one.
+/// A cancelled call leaves its connection unusable: its answer could be mistaken for the next one.
 #[tokio::test(start_paused = true)]
 async fn a_dropped_call_ends_the_connection() {
     let mut connection = connected().await;

@@ -1,4 +1,4 @@
-//! Tests requests that a proxy passes on.
+//! Tests the forwarding of requests for a reverse proxy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,7 +11,7 @@ use hyper::Request;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 
-use crate::{LIMITS, Mirror, file, later, listen, trusted};
+use crate::{Echo, LIMITS, file, later, listen, trusted};
 
 fn forwarder(endpoint: Endpoint, trust: Trust, max_idle_time: Duration) -> Forwarder<Full<Bytes>> {
     let peer = Peer { dial: Arc::new(Network), endpoint, trust, identity: None, limits: LIMITS };
@@ -27,7 +27,7 @@ fn request(host: Option<&str>) -> Request<Full<Bytes>> {
 #[tokio::test]
 async fn the_peer_is_trusted_first_and_then_gets_the_request_as_it_is() {
     let (ca, identity) = trusted();
-    let (_server, _listening, endpoint) = listen(Mirror, &identity).await;
+    let (_server, _listening, endpoint) = listen(Echo, &identity).await;
     let trusting = forwarder(endpoint.clone(), Trust::OnlyFile(ca), Duration::from_secs(5));
     let answer = trusting.send(request(Some("cloud.example.org")), later()).await.unwrap();
     assert_eq!(answer.status(), 200);

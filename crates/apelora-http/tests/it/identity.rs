@@ -1,4 +1,4 @@
-//! Tests the client certificate: which peers get it, and the errors of unusable ones.
+//! Tests client certificates: which peers receive them, and the errors for unusable certificates.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -22,9 +22,9 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
-use crate::{LIMITS, Mirror, Pipe, file, get, later};
+use crate::{Echo, LIMITS, Pipe, file, get, later};
 
-/// A self-signed pair, as `incus remote generate-certificate` and the cluster itself make them.
+/// A self-signed certificate and its key, like those from `incus remote generate-certificate` or a cluster.
 struct Pair {
     der: CertificateDer<'static>,
     certificate: String,
@@ -54,14 +54,14 @@ impl Pair {
     }
 }
 
-/// Demands a client certificate, believes one, and notes all that it is shown.
+/// A verifier that requires a client certificate, accepts only one, and records all that are presented.
 #[derive(Debug)]
-struct Demand {
+struct ClientVerifier {
     believed: Vec<u8>,
     seen: Mutex<Vec<Vec<u8>>>,
 }
 
-impl ClientCertVerifier for Demand {
+impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -103,17 +103,17 @@ impl ClientCertVerifier for Demand {
     }
 }
 
-/// A server that demands the certificate of one client, and what it has seen.
+/// A server that accepts only one client's certificate, and its record of what clients sent.
 struct Strict {
     server: Pair,
-    demand: Arc<Demand>,
-    pipe: Pipe<Mirror>,
+    demand: Arc<ClientVerifier>,
+    pipe: Pipe<Echo>,
 }
 
 impl Strict {
     fn new(client: &Pair, version: &'static SupportedProtocolVersion) -> Self {
         let server = Pair::new();
-        let demand = Arc::new(Demand { believed: client.der.to_vec(), seen: Mutex::default() });
+        let demand = Arc::new(ClientVerifier { believed: client.der.to_vec(), seen: Mutex::default() });
         let key = PrivateKeyDer::try_from(KeyPair::from_pem(&server.key).unwrap().serialize_der()).unwrap();
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_protocol_versions(&[version])
@@ -121,7 +121,7 @@ impl Strict {
             .with_client_cert_verifier(demand.clone())
             .with_single_cert(vec![server.der.clone()], key)
             .unwrap();
-        Self { server, demand, pipe: Pipe(Server::new(Mirror, Arc::new(config))) }
+        Self { server, demand, pipe: Pipe(Server::new(Echo, Arc::new(config))) }
     }
 
     async fn connect(&self, identity: Option<&ClientIdentity>) -> Result<Connection, HttpError> {
@@ -129,7 +129,7 @@ impl Strict {
         self.connect_trusting(&trust, identity).await
     }
 
-    /// To a name that the server's certificate does not have, as it is with members that were added later.
+    /// Connects by a name that the server's certificate lacks, as for a member that joined a cluster later.
     async fn connect_trusting(
         &self,
         trust: &Trust,
@@ -162,7 +162,7 @@ async fn the_right_certificate_opens_the_door() {
     }
 }
 
-/// With TLS 1.2 the peer refuses within the handshake; with 1.3 when it is over, so the first request tells.
+/// With TLS 1.2, the handshake fails. With TLS 1.3, the refusal comes later, so the first request fails.
 #[tokio::test]
 async fn no_certificate_and_another_one_are_refused() {
     for version in VERSIONS {
@@ -189,7 +189,7 @@ async fn no_certificate_and_another_one_are_refused() {
     }
 }
 
-/// The error has the reason of a refusal, even if the peer refused before the request was written.
+/// The error gives the peer's reason even if the peer refused before the request was written.
 #[tokio::test]
 async fn a_refusal_before_the_first_request_keeps_its_reason() {
     let client = Pair::new();
@@ -229,7 +229,7 @@ async fn a_peer_that_does_not_ask_is_shown_nothing() {
         .with_no_client_auth()
         .with_single_cert(vec![server.der.clone()], key)
         .unwrap();
-    let dial = Arc::new(Pipe(Server::new(Mirror, Arc::new(config))));
+    let dial = Arc::new(Pipe(Server::new(Echo, Arc::new(config))));
     let (endpoint, trust) = (Endpoint::https("m1").unwrap(), Trust::PinnedLeaf(vec![server.pin()]));
     let identity = Some(Arc::new(Pair::new().identity()));
     let peer = Peer { dial, endpoint, trust, identity, limits: LIMITS };
@@ -264,7 +264,7 @@ fn what_is_wrong_with_the_files_is_said() {
     let large = file(&"x".repeat((1 << 20) + 1));
     assert!(matches!(problem(&certificate, &large).1, IdentityProblem::Unreadable(_)));
 
-    // Each taken for the other.
+    // A key passed as the certificate, and vice versa.
     assert_eq!(problem(&key, &key), (place(&key), IdentityProblem::NoCertificate));
     assert_eq!(problem(&certificate, &certificate), (place(&certificate), IdentityProblem::NoKey));
     let empty = file("");

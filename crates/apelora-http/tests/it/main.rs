@@ -28,7 +28,7 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 const LIMITS: Limits = Limits { connect: Duration::from_secs(5), head: 16 << 10, body: 64 << 10 };
 
-/// Far away: no test waits for it.
+/// A deadline so distant that no test reaches it.
 fn later() -> Instant {
     Instant::now() + Duration::from_secs(60)
 }
@@ -47,10 +47,10 @@ async fn connect_through(
     Peer { dial, endpoint, trust, identity: None, limits: LIMITS }.connect(by).await
 }
 
-/// Answers with what it was asked.
-struct Mirror;
+/// A test server that echoes the request.
+struct Echo;
 
-impl Service for Mirror {
+impl Service for Echo {
     fn answer(&self, request: &Seen) -> Reply {
         let mut body = format!("{} {}\n", request.method, request.path);
         for (name, value) in &request.headers {
@@ -69,7 +69,8 @@ async fn listen<S: Service>(service: S, identity: &Identity) -> (Arc<Server<S>>,
     (server, listening, endpoint)
 }
 
-/// Dials a server in this process over an in-memory pipe: a paused clock moves only when both ends wait.
+/// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
+/// idle.
 struct Pipe<S>(Arc<Server<S>>);
 
 impl<S: Service> Dial for Pipe<S> {
@@ -83,7 +84,7 @@ impl<S: Service> Dial for Pipe<S> {
     }
 }
 
-/// An authority, its CA file, and a good certificate for loopback.
+/// Creates a CA. Returns its certificate file and a valid server certificate for loopback.
 fn trusted() -> (PathBuf, Identity) {
     let authority = Authority::new("Test authority").unwrap();
     let mut plan = CertificatePlan::for_address(LOOPBACK);

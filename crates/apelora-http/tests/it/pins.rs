@@ -1,10 +1,10 @@
-//! Tests the trust in exactly one server certificate.
+//! Tests certificate pinning.
 
 use apelora_http::{HttpError, TlsRefusal, Trust};
 use apelora_lab::redfish::{CertificatePlan, Identity, Life};
 use ring::digest::{SHA256, digest};
 
-use crate::{LOOPBACK, Mirror, connect, get, later, listen};
+use crate::{Echo, LOOPBACK, connect, get, later, listen};
 
 fn pin(identity: &Identity) -> [u8; 32] {
     digest(&SHA256, identity.der()).as_ref().try_into().unwrap()
@@ -16,7 +16,7 @@ async fn the_pinned_certificate_is_believed_whatever_it_says() {
         CertificatePlan { life: Life::Expired, ..CertificatePlan::for_address("192.0.2.1".parse().unwrap()) };
     for plan in [CertificatePlan::for_address(LOOPBACK), expired] {
         let identity = Identity::self_signed(&plan).unwrap();
-        let (_server, _listening, endpoint) = listen(Mirror, &identity).await;
+        let (_server, _listening, endpoint) = listen(Echo, &identity).await;
         let trust = Trust::PinnedLeaf(vec![[0; 32], pin(&identity)]);
         let mut connection = connect(&endpoint, &trust).await.unwrap();
         assert_eq!(connection.leaf(), Some(identity.der()));
@@ -28,7 +28,7 @@ async fn the_pinned_certificate_is_believed_whatever_it_says() {
 async fn no_other_certificate_is_believed() {
     let identity = Identity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
     let other = Identity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
-    let (server, _listening, endpoint) = listen(Mirror, &identity).await;
+    let (server, _listening, endpoint) = listen(Echo, &identity).await;
     for pins in [vec![pin(&other)], Vec::new()] {
         let refused = connect(&endpoint, &Trust::PinnedLeaf(pins.clone())).await.unwrap_err();
         let HttpError::Tls(TlsRefusal::NotPinned(mismatch)) = &refused else { panic!("{refused}") };
@@ -41,12 +41,12 @@ async fn no_other_certificate_is_believed() {
     assert_eq!(server.stats().requests(), 0);
 }
 
-/// A peer that shows the pinned certificate, which everybody can read, without having its key.
+/// The pinned certificate is public, so a peer that presents it without having its key must be refused.
 #[tokio::test]
 async fn the_key_must_be_the_certificates() {
     let identity = Identity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
     let thief = identity.with_another_key().unwrap();
-    let (server, _listening, endpoint) = listen(Mirror, &thief).await;
+    let (server, _listening, endpoint) = listen(Echo, &thief).await;
     let trust = Trust::PinnedLeaf(vec![pin(&identity)]);
     let refused = connect(&endpoint, &trust).await.unwrap_err();
     assert!(matches!(refused, HttpError::Tls(TlsRefusal::WrongSignature)), "{refused}");

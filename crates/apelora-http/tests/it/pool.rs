@@ -1,4 +1,4 @@
-//! Tests the pool with a peer that closes a kept connection when the next request arrives.
+//! Tests the pool with a peer that closes an idle connection when the next request arrives.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,7 +18,8 @@ async fn read_head(stream: &mut UnixStream) -> bool {
     true
 }
 
-/// A peer that answers one request on each connection, and closes it at the second. Counts the requests.
+/// Starts a peer that answers the first request on each connection and hangs up on the second. Returns a pool
+/// for that peer and a request counter.
 fn one_answer_each() -> (ConnectionPool, Arc<AtomicU32>) {
     let path = file("");
     std::fs::remove_file(&path).unwrap();

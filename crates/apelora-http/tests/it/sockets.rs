@@ -7,12 +7,12 @@ use apelora_http::{Cause, Endpoint, HttpError, Method, Request, Trust};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 
-use crate::{LOOPBACK, Mirror, connect, file, get, later, listen, trusted};
+use crate::{Echo, LOOPBACK, connect, file, get, later, listen, trusted};
 
 #[tokio::test]
 async fn a_name_is_resolved_and_one_connection_serves_all_requests() {
     let (ca, identity) = trusted();
-    let (server, listening, _) = listen(Mirror, &identity).await;
+    let (server, listening, _) = listen(Echo, &identity).await;
     let endpoint = Endpoint::https(&format!("localhost:{}", listening.address().port())).unwrap();
     let trust = Trust::OnlyFile(ca);
     let mut connection = connect(&endpoint, &trust).await.unwrap();
@@ -38,8 +38,8 @@ async fn a_name_is_resolved_and_one_connection_serves_all_requests() {
 #[tokio::test]
 async fn an_endpoint_can_be_held_to_one_address() {
     let (ca, identity) = trusted();
-    let (_server, listening, _) = listen(Mirror, &identity).await;
-    // The name is not resolved, and still it is the name that the certificate must carry.
+    let (_server, listening, _) = listen(Echo, &identity).await;
+    // With a fixed address the name is not resolved, but the certificate must still match it.
     let right = Endpoint::https("localhost").unwrap().only_at(listening.address());
     assert!(connect(&right, &Trust::OnlyFile(ca.clone())).await.is_ok());
     let wrong = Endpoint::https("bmc1.invalid").unwrap().only_at(listening.address());
@@ -89,7 +89,7 @@ async fn a_unix_socket_is_spoken_to_without_tls() {
         String::from_utf8(seen).unwrap()
     });
     let endpoint = Endpoint::unix(&path);
-    // No certificate is involved, so an unusable file does not matter.
+    // A Unix socket has no TLS, so a missing CA file does not matter.
     let trust = Trust::OnlyFile("/nowhere".into());
     let mut connection = connect(&endpoint, &trust).await.unwrap();
     let answer = connection.send(get("/1.0"), later()).await.unwrap();

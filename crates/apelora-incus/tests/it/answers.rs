@@ -151,7 +151,7 @@ async fn an_instance_is_read_as_far_as_it_is_known() {
     }
     assert_eq!(instances(&json!([gone])).await.unwrap()[0].config, None);
 
-    // An empty map is left out by the server, and then there is no root disk: not movable.
+    // The server omits an empty device map. The instance then has no root disk and cannot be moved.
     let mut empty = instance("s1");
     empty.as_object_mut().unwrap().remove("expanded_devices");
     let config = instances(&json!([empty])).await.unwrap().remove(0).config.unwrap();
@@ -194,7 +194,7 @@ async fn an_instance_that_contradicts_the_contract_is_refused() {
     assert_eq!(told, "not understood: metadata[1]: default/s1 is there twice");
 }
 
-/// The parser would take the last one.
+/// By default, the JSON parser would silently use the last of several duplicate keys.
 #[tokio::test]
 async fn repeated_keys_are_refused() {
     let body = envelope(&json!([instance("s1")])).to_string();
@@ -262,7 +262,7 @@ async fn the_server_says_who_it_is_and_what_it_shows() {
         assert_eq!(piped(&peer).server(later()).await.unwrap().healing, healing);
     }
 
-    // The answer to clients without a certificate (section 1).
+    // What Incus returns to a client without a certificate (`tests/data/incus/README.md` section 1).
     let peer = Peer::new(|_| sync(&json!({"auth": "untrusted", "api_version": "1.0"})));
     let refused = piped(&peer).server(later()).await.unwrap_err();
     assert_eq!(refused.refusal(), Some(Refusal::Untrusted));
@@ -281,7 +281,7 @@ async fn a_view_is_one_members() {
     let list = json!([member("m1", "Online"), member("m2", "Offline")]);
     let script = |clustered: bool, keep: bool| {
         let (config, list) = (config.clone(), list.clone());
-        move |seen: &crate::peer::Seen| match seen.path.as_str() {
+        move |seen: &crate::peer::ReceivedRequest| match seen.path.as_str() {
             "/1.0" if keep => sync(&server(clustered, &config)),
             "/1.0" => Reply::Close(whole(
                 200,
@@ -310,7 +310,7 @@ async fn a_view_is_one_members() {
     assert_eq!(peer.lines(), ["GET /1.0"]);
 }
 
-/// Some thousand instances are an ordinary list.
+/// A list of several thousand instances is normal and must be accepted.
 #[tokio::test]
 async fn a_large_list_is_read() {
     let list: Vec<Value> = (0..4000)

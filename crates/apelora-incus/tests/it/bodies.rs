@@ -1,4 +1,4 @@
-//! Short bodies in the format of Incus.
+//! Minimal response bodies in the format of Incus.
 
 use serde_json::{Value, json};
 

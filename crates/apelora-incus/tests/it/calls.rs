@@ -98,7 +98,7 @@ async fn a_connection_that_the_peer_has_closed_is_opened_again() {
     assert_eq!((peer.seen().len(), peer.connections()), (4, 4), "nothing was sent twice");
 }
 
-/// The peer takes the request on a kept connection and closes it without a word.
+/// The peer receives a request on a reused connection, then hangs up without answering.
 #[tokio::test]
 async fn only_reads_are_repeated_once() {
     let vanishing = || {
@@ -121,7 +121,7 @@ async fn only_reads_are_repeated_once() {
     assert!(lost.may_have_been_sent());
     assert_eq!((peer.seen().len(), peer.connections()), (2, 1), "{:?}", peer.lines());
 
-    // Not even a read is repeated on a fresh connection, or more than once.
+    // Even a read is retried at most once, and never after it failed on a new connection.
     let silent = Peer::new(|_| Reply::Close(Vec::new()));
     let client = piped(&silent);
     assert!(client.members(later()).await.is_err());
@@ -136,10 +136,10 @@ async fn only_reads_are_repeated_once() {
     assert_eq!(always.seen().len(), 3);
 }
 
-/// A network that is never there.
-struct Nowhere(AtomicU64);
+/// A dialler that never connects and counts the attempts.
+struct RefusingDial(AtomicU64);
 
-impl Dial for Nowhere {
+impl Dial for RefusingDial {
     fn dial<'a>(&'a self, to: &'a Endpoint, _by: Instant) -> Dialing<'a> {
         self.0.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
@@ -151,7 +151,7 @@ impl Dial for Nowhere {
 
 #[tokio::test]
 async fn what_was_not_sent_says_so() {
-    let dial = Arc::new(Nowhere(AtomicU64::new(0)));
+    let dial = Arc::new(RefusingDial(AtomicU64::new(0)));
     let client = Client::through(dial.clone(), Endpoint::unix("/x".as_ref()), Trust::SystemRoots, None);
     let refused = client.move_instance("default", "s1", "m1", later()).await.unwrap_err();
     assert!(!refused.may_have_been_sent(), "{refused}");
@@ -176,7 +176,7 @@ async fn a_call_that_hangs_delays_no_other() {
     assert_eq!(listed::members(&members.unwrap()), "m1 Online");
     assert!(after < Duration::from_secs(5), "{after:?}");
     assert_eq!(start.elapsed(), Duration::from_secs(35));
-    // Neither the connection that was given up nor the old one is used again.
+    // The next call opens a third connection and reuses neither of the earlier ones.
     assert_eq!(listed::members(&client.members(later()).await.unwrap()), "m1 Online");
     assert_eq!(peer.connections(), 3);
 }

@@ -1,4 +1,4 @@
-//! Tests hostile peers, over a Unix socket and TLS: they cost time or memory, or pretend to be another server.
+//! Tests peers that waste time or memory or impersonate another server, over a Unix socket and over TLS.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use tokio::time::Instant;
 
 use crate::bodies::envelope;
 use crate::listed;
-use crate::peer::{Peer, Reply, Seen, piped_tls, socket, whole};
+use crate::peer::{Peer, ReceivedRequest, Reply, piped_tls, socket, whole};
 
 const JSON: &str = "application/json";
 
 /// Longest time that a call may take here.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// What a peer's answer to the member list (limit 8 MiB) comes to, and how much of it was taken.
+/// The result of requesting the member list (limit 8 MiB), and how many bytes the client accepted.
 struct Outcome {
     how: &'static str,
     error: IncusError,
@@ -24,7 +24,9 @@ struct Outcome {
     written: u64,
 }
 
-async fn outcomes(script: impl Fn(&Seen) -> Reply + Clone + Send + Sync + 'static) -> [Outcome; 2] {
+async fn outcomes(
+    script: impl Fn(&ReceivedRequest) -> Reply + Clone + Send + Sync + 'static,
+) -> [Outcome; 2] {
     let unix = async |script| {
         let peer = Peer::new(script);
         let socket = socket(&peer);
@@ -72,7 +74,8 @@ const ALLOWED: u64 = 8 << 20;
 
 #[tokio::test]
 async fn too_much_is_refused_and_not_taken() {
-    // 100 MB, announced; then without an end, in chunks; then until the connection closes; then a head without an end.
+    // The cases: a declared length of 100 MB, endless chunks, an endless body without a length, an endless
+    // head.
     let piece = [b'a'; 16 << 10];
     let chunk = [format!("{:x}\r\n", piece.len()).as_bytes(), &piece, b"\r\n"].concat();
     let start = |rest: &str| format!("HTTP/1.1 200 OK\r\nContent-Type: {JSON}\r\n{rest}").into_bytes();
@@ -82,7 +85,7 @@ async fn too_much_is_refused_and_not_taken() {
         (start("\r\n"), piece.to_vec(), Part::Body),
         (start("X-Filler: "), piece.to_vec(), Part::Head),
     ] {
-        let script = move |_: &Seen| Reply::Endless(first.clone(), again.clone());
+        let script = move |_: &ReceivedRequest| Reply::Endless(first.clone(), again.clone());
         for Outcome { how, error, written, .. } in outcomes(script).await {
             match &error.problem {
                 Problem::Http(HttpError::TooLarge { part: told, .. }) => assert_eq!(*told, part, "{how}"),
@@ -93,7 +96,7 @@ async fn too_much_is_refused_and_not_taken() {
     }
 }
 
-/// The largest limit of all holds too, and what was read is given back.
+/// The largest size limit, 64 MiB for the instance list, is enforced too.
 #[tokio::test]
 async fn a_list_of_instances_has_its_limit() {
     let piece = vec![b' '; 1 << 20];
@@ -126,7 +129,7 @@ async fn nonsense_is_named() {
             whole(502, "text/html; charset=utf-8", b"<html>"),
             "not understood: content-type: text/html with status 502",
         ),
-        // What would be an answer.
+        // A valid body with the wrong content type.
         (whole(200, "text/plain", list.as_bytes()), "not understood: content-type: text/plain"),
         (whole(200, "", list.as_bytes()), "not understood: content-type: "),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}".to_vec(), "not understood: content-type: nothing"),
@@ -155,7 +158,7 @@ async fn nonsense_is_named() {
     }
 }
 
-/// Deep nesting where it is skipped, inside a member, and where it is read.
+/// Tests deeply nested JSON both in an ignored field of a member and in a field that is parsed.
 #[tokio::test]
 async fn deep_nesting_is_skipped_or_refused() {
     let deep = format!("{}{}", "[".repeat(500_000), "]".repeat(500_000));
@@ -200,7 +203,7 @@ async fn half_an_answer_is_none() {
     }
 }
 
-/// An answer that nobody asked for must not become the answer to the next request.
+/// An unsolicited answer must not be mistaken for the answer to the next request.
 #[tokio::test]
 async fn an_answer_too_many_is_not_the_next_one() {
     let fine = whole(200, JSON, envelope(&json!([])).to_string().as_bytes());

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Far away: no test waits for it.
+/// A deadline so distant that no test reaches it.
 fn later() -> Instant {
     Instant::now() + Duration::from_secs(600)
 }

@@ -1,4 +1,4 @@
-//! A peer whose answers a test chooses.
+//! A stub Incus server whose answers are scripted by the test.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,44 +18,44 @@ use tokio_rustls::rustls::ServerConfig;
 
 use crate::bodies::{envelope, error_body};
 
-/// A request as it came.
+/// A request as the peer received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct ReceivedRequest {
     pub method: String,
     pub path: String,
     pub head: String,
     pub body: String,
-    /// Which of the peer's connections, from 1.
+    /// The number of the connection that carried the request, starting at 1.
     pub connection: u64,
 }
 
 /// What the peer does with a request.
 pub enum Reply {
-    /// Sends these bytes and keeps the connection.
+    /// Sends these bytes and keeps the connection open.
     Keep(Vec<u8>),
-    /// Sends these bytes and closes it.
+    /// Sends these bytes and closes the connection.
     Close(Vec<u8>),
-    /// Sends the first bytes, then the others one at a time, so far apart.
+    /// Sends the first buffer at once, then the second byte by byte at the given interval.
     Drip(Vec<u8>, Vec<u8>, Duration),
-    /// Sends the first bytes, then the others again and again.
+    /// Sends the first buffer once, then repeats the second forever.
     Endless(Vec<u8>, Vec<u8>),
-    /// Waits, then sends these bytes and keeps the connection.
+    /// Waits, then sends these bytes and keeps the connection open.
     Later(Duration, Vec<u8>),
-    /// Never answers, and keeps the connection.
+    /// Never answers, and keeps the connection open.
     Never,
 }
 
-type Script = Box<dyn Fn(&Seen) -> Reply + Send + Sync>;
+type Script = Box<dyn Fn(&ReceivedRequest) -> Reply + Send + Sync>;
 
 pub struct Peer {
     script: Script,
-    seen: Mutex<Vec<Seen>>,
+    seen: Mutex<Vec<ReceivedRequest>>,
     connections: AtomicU64,
     written: AtomicU64,
 }
 
 impl Peer {
-    pub fn new(script: impl Fn(&Seen) -> Reply + Send + Sync + 'static) -> Arc<Self> {
+    pub fn new(script: impl Fn(&ReceivedRequest) -> Reply + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
             script: Box::new(script),
             seen: Mutex::default(),
@@ -65,7 +65,7 @@ impl Peer {
     }
 
     /// Every request so far.
-    pub fn seen(&self) -> Vec<Seen> {
+    pub fn seen(&self) -> Vec<ReceivedRequest> {
         self.seen.lock().unwrap().clone()
     }
 
@@ -78,7 +78,7 @@ impl Peer {
         self.connections.load(Ordering::Relaxed)
     }
 
-    /// Bytes that the client has taken, and what buffers between have.
+    /// The number of bytes written to the client, including those still buffered in transit.
     pub fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
@@ -130,7 +130,7 @@ async fn read<S: AsyncRead + Unpin>(
     io: &mut S,
     kept: &mut Vec<u8>,
     connection: u64,
-) -> std::io::Result<Option<Seen>> {
+) -> std::io::Result<Option<ReceivedRequest>> {
     let end = loop {
         if let Some(end) = kept.windows(4).position(|four| four == b"\r\n\r\n") {
             break end;
@@ -151,7 +151,7 @@ async fn read<S: AsyncRead + Unpin>(
     let body = String::from_utf8(kept.drain(..length).collect()).unwrap();
     let mut first = head.lines().next().unwrap().split(' ');
     let (method, path) = (first.next().unwrap().to_owned(), first.next().unwrap().to_owned());
-    Ok(Some(Seen { method, path, head, body, connection }))
+    Ok(Some(ReceivedRequest { method, path, head, body, connection }))
 }
 
 async fn more<S: AsyncRead + Unpin>(io: &mut S, kept: &mut Vec<u8>) -> std::io::Result<bool> {
@@ -184,13 +184,13 @@ impl Dial for Pipe {
     }
 }
 
-/// A client whose stream to the peer never leaves this process: a paused clock moves only when both wait.
+/// A client that uses an in-memory pipe, so a paused clock advances only when both ends are idle.
 pub fn piped(peer: &Arc<Peer>) -> Client {
     let dial = Arc::new(Pipe(Arc::clone(peer), None));
     Client::through(dial, Endpoint::unix("/piped".as_ref()), Trust::SystemRoots, None)
 }
 
-/// The same with TLS. The certificate is self-signed and names another host, as a cluster's does.
+/// Like `piped`, but with TLS. The certificate is self-signed and names another host, as a cluster's does.
 pub fn piped_tls(peer: &Arc<Peer>) -> Client {
     let (identity, trust) = cluster_certificate();
     piped_tls_as(peer, &identity, trust, None)
@@ -207,7 +207,7 @@ pub fn piped_tls_as(
     Client::through(dial, endpoint, trust, identity)
 }
 
-/// A certificate as a cluster makes it, and the trust in its file.
+/// Creates a certificate like that of an Incus cluster, and a `Trust` that pins it.
 pub fn cluster_certificate() -> (Identity, Trust) {
     let plan = CertificatePlan {
         dns_names: vec!["vm".to_owned()],
@@ -264,12 +264,12 @@ pub fn whole(status: u16, content_type: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// An answer with a JSON body, and the connection is kept.
+/// Answers with a JSON body and keeps the connection open.
 pub fn answer(status: u16, body: &Value) -> Reply {
     Reply::Keep(whole(status, "application/json", body.to_string().as_bytes()))
 }
 
-/// A `sync` answer.
+/// A successful answer of Incus' type `sync`.
 pub fn sync(metadata: &Value) -> Reply {
     answer(200, &envelope(metadata))
 }

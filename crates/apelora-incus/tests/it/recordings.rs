@@ -1,4 +1,4 @@
-//! Reads all recorded bodies of a real cluster, and compares the results.
+//! Parses all bodies recorded from a real cluster, and compares the results with the expected ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::peer::{Peer, Reply, answer, error, piped, sync};
 use crate::{later, listed};
 
-/// The call that a recorded body is given to.
+/// The client method that receives a recorded body as its answer.
 #[derive(Debug, Clone, Copy)]
 enum Call {
     Server,
@@ -29,7 +29,7 @@ enum Call {
     Wait,
 }
 
-/// Whether the recorded request is one that the client makes. The answers to others are given to the nearest call.
+/// Whether this client can send the recorded request. If not, the most similar call receives the answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Asked {
     Own,
@@ -44,7 +44,7 @@ const NO_QUORUM: &str = "Failed 503: Failed to begin transaction: failed to crea
 const TIMED_OUT: &str = "Failed 500: context deadline exceeded";
 const NO_LIST: &str = "not understood: metadata: invalid type: map, expected a sequence";
 
-/// File, call, whose request, and what the answer is read as.
+/// Columns: recorded file, client call, whether the client sends that same request, expected result.
 const EXPECTED: [(&str, Call, Asked, &str); 44] = [
     (
         "back-online-instances",
@@ -209,7 +209,7 @@ fn recordings() -> BTreeMap<String, Value> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the client's own test")]
-/// What the answers to one call are read as, with the client at its own deadline of 5 s.
+/// Makes one call with a deadline of 5 s and formats its result.
 async fn read(client: &Client, call: Call, operation: &str) -> String {
     let by = Instant::now() + Duration::from_secs(5);
     let accepted = |operation: OperationId| format!("accepted {}", operation.uuid());
@@ -237,7 +237,7 @@ async fn read(client: &Client, call: Call, operation: &str) -> String {
     read.unwrap_or_else(|why| listed::error(&why))
 }
 
-/// The operation itself, for a recorded wait that failed: the recording has only what the wait answered.
+/// Builds the operation that matches a recorded, failed `/wait`. The recording has only the `/wait` answer.
 fn operation_behind(path: &str, wait: &Value) -> Value {
     let uuid = path.trim_start_matches("/1.0/operations/");
     json!({
@@ -257,7 +257,7 @@ async fn contract_incus_recordings() {
         let (waited, body) = (path.contains("/wait"), recorded["body"].clone());
         let status = u16::try_from(recorded["http_status"].as_u64().unwrap()).unwrap();
         let peer = Peer::new(move |seen| {
-            // A recorded wait that failed says so by itself; then the client asks for the operation.
+            // After a `/wait` reports a failure, the client reads the operation, which was not recorded.
             let operation_itself = waited && !seen.path.contains("/wait");
             if operation_itself { sync(&operation_behind(&seen.path, &body)) } else { answer(status, &body) }
         });
@@ -284,14 +284,14 @@ async fn contract_incus_recordings() {
     println!("{} recordings judged", judged.len());
 }
 
-/// Tells when the client did not make the recorded request. The recorded ones leave out the project `default`.
+/// Reports a mismatch between the sent and the recorded request. Recordings omit the project `default`.
 fn other_request(file: &str, recorded: &Value, peer: &Arc<Peer>) -> Option<String> {
     let seen = &peer.seen()[0];
     let path = seen.path.replace("?project=default&", "?").replace("?project=default", "");
     let recorded_path = recorded["path"].as_str().unwrap();
     let same_path = match (path.split_once("/wait?timeout="), recorded_path.split_once("/wait?timeout=")) {
         (Some((ours, _)), theirs) => ours == theirs.map_or(recorded_path, |(path, _)| path),
-        // Which instance and which member is the test's own choice.
+        // Ignore the names of instance and member, because the test uses its own.
         _ => strip_names(&path) == strip_names(recorded_path),
     };
     let body: Value = serde_json::from_str(&seen.body).unwrap_or_default();
@@ -305,7 +305,7 @@ fn strip_names(path: &str) -> String {
     })
 }
 
-/// What each polled answer of a timeline was, in its order; faults between them are left out.
+/// The expected result of each poll in a recorded timeline, in order. The fault events are omitted.
 const TIMELINES: [(&str, &[&str]); 5] = [
     (
         "timeline-cut-from-isolated",
@@ -349,7 +349,7 @@ async fn timeline(recorded: &Value) -> Vec<String> {
     read_as
 }
 
-/// A member of a timeline, with the fields that timelines leave out.
+/// Expands a timeline's abbreviated member by adding the fields that timelines omit.
 fn member(short: &Value) -> Value {
     json!({
         "server_name": short["name"], "status": short["status"], "message": short["message_start"],
@@ -358,7 +358,7 @@ fn member(short: &Value) -> Value {
     })
 }
 
-/// The certificate in the recorded answer, written to a file, is pinned by the digest that the server names.
+/// Pinning the certificate from the recorded answer yields the fingerprint that the server reports.
 #[test]
 fn contract_incus_pin() {
     let mut compared = 0;

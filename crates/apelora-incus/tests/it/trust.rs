@@ -45,7 +45,7 @@ async fn a_stranger_is_told_apart_from_a_renewal() {
     assert!(matches!(refused.problem, Problem::Http(HttpError::Tls(TlsRefusal::NotPinned(_)))), "{refused}");
     assert!(refused.to_string().contains("APELORA_INCUS_SERVER_CERT"), "{refused}");
 
-    // A cluster's certificate is of no authority, so an authority's file does not help.
+    // A cluster's certificate is self-signed, so a CA file does not help.
     let folder = TempDir::new().unwrap();
     let ca = folder.path().join("ca.crt");
     let plan = CertificatePlan {
@@ -84,7 +84,7 @@ async fn a_socket_that_cannot_be_used_says_why() {
     assert!(refused.to_string().contains("APELORA_INCUS_URL"), "{refused}");
     assert!(!refused.may_have_been_sent());
 
-    // Nobody listens any more.
+    // No server is listening on the socket any more.
     let path = socket.path();
     let stale = socket.client();
     drop(peer);
@@ -106,7 +106,7 @@ async fn a_socket_that_cannot_be_used_says_why() {
     assert!(refused.contains("incus-admin"), "{refused}");
 }
 
-/// A user who may do everything is never refused, so the system's word is given instead of asked for.
+/// Returns the message for a socket without access permission. The error is injected, as root never gets it.
 async fn forbidden(endpoint: apelora_http::Endpoint) -> String {
     struct Forbidden;
     impl apelora_http::Dial for Forbidden {

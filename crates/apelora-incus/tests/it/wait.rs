@@ -34,7 +34,7 @@ fn waits(path: &str) -> bool {
     path.contains("/wait?")
 }
 
-/// The server answers every wait with `wait`, and the question for the operation with `itself`.
+/// A peer that answers every `/wait` request with `wait`, and a read of the operation with `itself`.
 fn peer(wait: (u16, Value), itself: (u16, Value)) -> Arc<Peer> {
     Peer::new(move |seen| {
         let (status, body) = if waits(&seen.path) { &wait } else { &itself };
@@ -52,17 +52,17 @@ async fn an_operation_ends_as_itself_says() {
         (shown(400, "no room"), gone(), failed(400, "no room")),
         (shown(401, ""), gone(), failed(401, "Cancelled")),
         ((200, error_body(500, "locked")), shown(400, "locked"), failed(500, "locked")),
-        // A pool that is not found, not an operation.
+        // This "not found" refers to a storage pool, not to the operation.
         (
             (200, error_body(404, "pool not found")),
             shown(400, "pool not found"),
             failed(404, "pool not found"),
         ),
-        // The wait's time was over just before the end.
+        // The wait timed out just before the operation finished.
         ((200, error_body(500, "context deadline exceeded")), shown(200, ""), Ended::Success),
         (gone(), gone(), Ended::Unknown),
         ((200, error_body(404, "Operation not found")), gone(), Ended::Unknown),
-        // It failed, or its member died, and was forgotten before it could be asked for: perhaps it was done.
+        // The operation failed or its member died, and its record is already gone. It may have taken effect.
         ((200, error_body(500, "locked")), gone(), Ended::Unknown),
     ] {
         let peer = peer(wait_answer.clone(), itself);
@@ -70,7 +70,7 @@ async fn an_operation_ends_as_itself_says() {
     }
 }
 
-/// Its HTTP status was sent before anything was known.
+/// Incus sends the HTTP status of `/wait` before it knows the operation's result.
 #[tokio::test(start_paused = true)]
 async fn the_status_of_a_wait_says_nothing() {
     let done = (500, envelope(&operation(200, "")));
@@ -99,7 +99,7 @@ async fn waiting_goes_on_in_slices_until_the_deadline() {
     assert_eq!(seconds, [30, 30, 30, 9]);
 }
 
-/// Too late to wait, but not to look.
+/// If the deadline leaves no time for `/wait`, the client still reads the operation's current state.
 #[tokio::test(start_paused = true)]
 async fn with_no_time_to_wait_the_operation_is_looked_at() {
     let shown = |code| (200, envelope(&operation(code, "")));
@@ -150,8 +150,8 @@ async fn what_the_server_cannot_say_is_an_error_and_no_end() {
     }
 }
 
-/// A wait whose connection breaks is made once more; then the operation may be gone, which is not known to be
-/// anything.
+/// A `/wait` whose connection breaks is retried once. If the operation is gone by then, its result is
+/// unknown.
 #[tokio::test(start_paused = true)]
 async fn a_broken_wait_is_repeated() {
     let count = AtomicU64::new(0);

@@ -1,7 +1,7 @@
 //! A small simulated BMC for tests of the state machines and the driver.
 //!
-//! It uses the codes and packets of the code under test, which the recorded vectors check. It is for tests of
-//! order, loss and time.
+//! It reuses the client's cryptography and packet encoding, which the recorded vectors verify separately. It
+//! is meant for tests of reordering, packet loss and timing.
 
 use crate::credentials::Credentials;
 use crate::frame;
@@ -28,11 +28,11 @@ struct Open {
     seen: u32,
 }
 
-/// The simulated BMC. Its ids and random numbers count up.
+/// The simulated BMC. Its session ids and "random" numbers come from a counter.
 pub(super) struct Bmc {
     pub(super) suites: Vec<CipherSuite>,
     pub(super) power_on: bool,
-    /// The power state is off, with the power control fault bit.
+    /// Report the power as off, with the power control fault bit set.
     pub(super) control_fault: bool,
     /// The answer to Get System GUID.
     pub(super) guid: [u8; 16],

@@ -178,7 +178,7 @@ impl<'a> Replay<'a> {
         };
         self.sidm = payload[4..8].try_into().unwrap();
         let own = setup::open_request(packet.tag.unwrap(), self.sidm, self.suite);
-        // Some clients request "the highest level" (0), but this one requests operator.
+        // Some recorded clients request "the highest level" (0), whereas ours requests operator.
         let mut theirs = packet.hex.0.clone();
         theirs[17] = setup::OPERATOR;
         assert_eq!(own, theirs, "{at}");

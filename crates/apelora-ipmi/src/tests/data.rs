@@ -138,7 +138,7 @@ impl Recorded {
         Handshake::start_as(self.role, self.suite(), self.nonces(), self.credentials())
     }
 
-    /// Returns the handshake after this number of recorded answers.
+    /// Returns the handshake after it has processed the first `answers` recorded answers.
     pub(super) fn handshake(&self, answers: usize) -> Handshake {
         let (mut handshake, _) = self.opening();
         for packet in [&self.packets.open_response, &self.packets.rakp2].into_iter().take(answers) {
@@ -147,7 +147,7 @@ impl Recorded {
         handshake
     }
 
-    /// Returns the session directly after RAKP 4.
+    /// Returns the session immediately after RAKP 4.
     pub(super) fn session(&self) -> Session {
         match self.handshake(2).receive(&self.packets.rakp4.0) {
             Step::Established(session) => *session,
@@ -155,7 +155,7 @@ impl Recorded {
         }
     }
 
-    /// Returns the session after this number of exchanges.
+    /// Returns the session after the first `answered` recorded exchanges.
     pub(super) fn session_after(&self, answered: usize) -> Session {
         let mut session = self.session();
         for exchange in self.exchanges.iter().take(answered) {
@@ -177,7 +177,7 @@ impl Recorded {
     }
 }
 
-/// The recorded sessions and the packets that must be refused. Read only once.
+/// The recorded sessions and the packets that must be refused. Loaded on first use.
 pub(super) fn vectors() -> &'static Vectors {
     static VECTORS: LazyLock<Vectors> = LazyLock::new(|| read(&folder().join("vectors.json")));
     &VECTORS

@@ -62,7 +62,7 @@ async fn nothing_is_sent_without_a_fresh_reading_of_on_or_off() {
     net.fates([Fate::Lost, Fate::Lost, Fate::Lost]);
     dialogue.read(mapped, by()).await.unwrap_err();
     assert_eq!(dialogue.force_off(by(), by()).await, nothing);
-    // A reading is also used up by a power-off that came too late.
+    // A power-off consumes the reading even if it was too late to be sent.
     dialogue.read(mapped, by()).await.unwrap();
     let past = Instant::now() - Duration::from_millis(1);
     assert_eq!(dialogue.force_off(past, by()).await, SendReport::NotSent(NotSent::TooLate));
@@ -106,14 +106,14 @@ async fn a_silent_bmc_gets_three_handshakes_of_one_second_each_all_new() {
     assert_eq!(world.links, 3, "each on a new socket");
     let tags: Vec<u8> = world.sent.iter().map(|(_, packet)| packet[16]).collect();
     assert!(tags[0] != tags[1] && tags[1] != tags[2]);
-    // The proposal stays the same if the BMC does not answer.
+    // A timeout does not change the proposed cipher suite.
     assert!(world.sent.iter().all(|(_, packet)| packet[28] == 3 && packet[36] == 4));
 }
 
 #[tokio::test(start_paused = true)]
 async fn our_session_id_is_never_zero() {
     let net = Net::new(BOTH, []);
-    // The tag and the random number take the last two values, so the first session id drawn is 0.
+    // Tag and random number consume the counter's last two values. It then wraps and yields session id 0.
     open_drawing_after(&net, 253).await.unwrap();
     assert_eq!(net.session_ids(), [[1; 4]]);
 }
@@ -127,7 +127,7 @@ async fn the_deadline_is_absolute() {
     assert!(matches!(error, IpmiError::Deadline { awaited: "Open Session Response", .. }), "{error}");
     assert_eq!(started.elapsed(), limit);
 
-    // The same applies in a session, even if the BMC is always busy.
+    // The deadline also applies within a session, even if the BMC is always busy.
     let net = Net::new(BOTH, []);
     let mut dialogue = open(&net).await.unwrap();
     net.world().bmc.busy = u32::MAX;
@@ -192,7 +192,7 @@ async fn a_wrong_password_is_one_handshake_without_rakp_3() {
         Target { credentials: Credentials::from_bytes(b"op", b"another", None), ..target(Suites::Prefer17) };
     let error = open_with(&net, &wrong, Duration::from_secs(20)).await.err().unwrap();
     assert_eq!(error, IpmiError::Password);
-    // RAKP 3 allows to guess the password, so it is not sent to a BMC that does not know it.
+    // RAKP 3 enables offline password guessing, so it is sent only to a BMC that knows the password.
     assert_eq!(net.kinds(), [OPEN, RAKP1]);
 }
 
@@ -236,10 +236,11 @@ async fn mixed_refusals_are_a_conflict() {
         assert_eq!(refused(&net).await, IpmiError::ConflictingAnswers);
         assert_eq!(net.kinds(), [OPEN]);
     }
-    // Two equal refusals do not conflict.
+    // Two identical refusals do not conflict.
     let net = Net::new(&[CipherSuite::Three], [Fate::After(vec![refusal(0x11)])]);
     assert_eq!(open(&net).await.unwrap().suite(), CipherSuite::Three);
-    // If another refusal comes first, it is final. A later refusal of the suite does not lead to suite 3.
+    // The first refusal counts. If it is not about the suite, a later refusal of the suite causes no
+    // fallback.
     let net = Net::new(&[CipherSuite::Three], [Fate::After(vec![refusal(0x12)])]);
     let expected = IpmiError::Setup { message: SetupMessage::OpenSession, status: SetupStatus(0x12) };
     assert_eq!(refused(&net).await, expected);
@@ -251,7 +252,7 @@ async fn a_full_bmc_is_tried_after_one_two_and_four_seconds() {
     net.world().bmc.without_slot = 3;
     let started = Instant::now();
     open(&net).await.unwrap();
-    // Each refusal becomes final at the end of its step, after one second.
+    // Each refusal becomes final only when the one-second timeout for the answer expires.
     assert_eq!(started.elapsed().as_secs(), 3 + 1 + 2 + 4);
     assert_eq!(net.session_ids().len(), 4);
 
@@ -405,7 +406,7 @@ async fn the_identity_is_judged_in_every_reading() {
     dialogue.read(mapped, by()).await.unwrap();
     let error = dialogue.read(|_| false, by()).await.unwrap_err();
     assert_eq!(error, IpmiError::OtherSystem { guid: SystemGuid(GUID) });
-    // The earlier reading of On does not count for the accepted system any more.
+    // After a failed identity check, the earlier reading of On no longer allows a power-off.
     assert_eq!(dialogue.force_off(by(), by()).await, SendReport::NotSent(NotSent::NoFreshReading));
     assert!(!net.world().bmc.requests.contains(&0x02));
 }

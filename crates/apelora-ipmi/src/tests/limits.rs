@@ -1,10 +1,10 @@
-//! Tests of the session's limits, and of invalid messages with a valid code.
+//! Tests of the session's limits, and of invalid messages with a valid authentication code.
 
 use super::data::{Recorded, vectors};
 use crate::frame::Reject;
 use crate::keys::BLOCK;
 use crate::lan::Request;
-use crate::session::Spent;
+use crate::session::Exhausted;
 
 const IV: [u8; BLOCK] = [1; BLOCK];
 
@@ -18,8 +18,8 @@ fn sixteen_unanswered_questions_spend_a_session_but_it_can_be_closed() {
     for _ in 0..16 {
         session.ask(Request::GetChassisStatus, IV).unwrap();
     }
-    assert_eq!(session.ask(Request::GetChassisStatus, IV), Err(Spent));
-    assert_eq!(session.ask(Request::PowerDown, IV), Err(Spent));
+    assert_eq!(session.ask(Request::GetChassisStatus, IV), Err(Exhausted));
+    assert_eq!(session.ask(Request::PowerDown, IV), Err(Exhausted));
     assert!(session.ask(session.close(), IV).is_ok());
 }
 
@@ -29,7 +29,7 @@ fn a_session_ends_long_before_its_sequence_numbers_do() {
     session.ask(Request::GetChassisStatus, IV).unwrap();
     let repeats = (1..70_000).take_while(|_| session.repeat(IV).is_ok()).count();
     assert_eq!(repeats, (1 << 16) - 1);
-    assert_eq!(session.ask(session.close(), IV), Err(Spent));
+    assert_eq!(session.ask(session.close(), IV), Err(Exhausted));
 }
 
 #[test]

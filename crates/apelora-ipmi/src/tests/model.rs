@@ -1,9 +1,10 @@
-//! Model checks that unauthenticated input never becomes evidence.
+//! Verifies by model checking that unauthenticated input never becomes evidence.
 //!
-//! They try every order of events up to a limit, with the real state machines. The attacker controls the
-//! network: it reads, withholds, repeats and reorders datagrams and adds its own, but has no key. The BMC is
-//! honest. The checks are: a session exists only if the BMC has established the same one, and a power reading
-//! is the BMC's answer to *this* request.
+//! The tests run the real state machines through every order of events, up to a bound. The BMC is honest. The
+//! attacker has no key, but can read, withhold, replay, reorder and inject datagrams.
+//!
+//! Two invariants are checked. The client has a session only if the BMC has established the same session. A
+//! power reading is always the BMC's answer to the *current* request.
 
 use std::collections::HashSet;
 
@@ -28,12 +29,12 @@ struct Answer {
     on: bool,
 }
 
-/// The simulated world of a session.
+/// The state of the session model.
 ///
-/// It has a client that reads the chassis status, a BMC, a server that somebody switches, and a network that
-/// the attacker controls.
+/// It consists of a client that reads the chassis status, a BMC, a server that is switched on and off, and a
+/// network that the attacker controls.
 #[derive(Clone)]
-struct World {
+struct Model {
     client: Session,
     bmc: Session,
     questions: u8,
@@ -44,7 +45,7 @@ struct World {
     answers: Vec<Answer>,
 }
 
-impl World {
+impl Model {
     fn key(&self) -> String {
         let answers: Vec<(u8, bool)> =
             self.answers.iter().map(|answer| (answer.to_question, answer.on)).collect();
@@ -100,10 +101,10 @@ impl World {
     }
 }
 
-/// Creates the packets that are possible without a key.
+/// Creates the packets that an attacker can forge without a key.
 ///
-/// They are the reflected request, plaintext answers, answers of another session, and headers of real packets
-/// around other bytes.
+/// These are the reflected request, plaintext answers, answers from another session, and genuine headers with
+/// a different payload.
 fn forgeries(client: &Session, other_keys: &Session) -> Vec<Vec<u8>> {
     let mut reflected = client.clone();
     let question = reflected.ask(Request::GetChassisStatus, [1; 16]).unwrap();
@@ -130,7 +131,7 @@ fn a_power_reading_is_the_bmc_s_answer_to_this_very_question() {
         let client = establish(suite, NONCES);
         let other = establish(suite, Nonces { rm: [6; 16], ..NONCES });
         let forged = forgeries(&client, &other.mirrored());
-        let start = World {
+        let start = Model {
             bmc: client.mirrored(),
             client,
             questions: 0,
@@ -218,7 +219,8 @@ fn a_session_exists_only_if_the_bmc_established_the_same_one() {
 
 /// Returns a packet and its altered copies.
 ///
-/// They have the algorithms of the other suite, or another session id, random number, role, GUID or status.
+/// Each copy has the other suite's algorithms, or a different session id, random number, role, GUID or
+/// status.
 fn alterations(packet: &[u8]) -> Vec<Vec<u8>> {
     let mut all = vec![packet.to_vec()];
     let mut with = |offset: usize, bytes: &[u8]| {
@@ -248,7 +250,8 @@ fn alterations(packet: &[u8]) -> Vec<Vec<u8>> {
             }
         }
         Some(0x12) => {
-            // Insert the BMC's id, so that a client with another id still reaches it.
+            // Substitute the BMC's real session ids, so that it accepts RAKP 1 from a client that got a
+            // forged id.
             for sidc in 1..3 {
                 with(20, &[sidc, 0, 0, 0xb0]);
             }

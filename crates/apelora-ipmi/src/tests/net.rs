@@ -10,7 +10,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 
 use super::bmc::{Bmc, GUID, credentials};
-use crate::dialogue::Dialogue;
+use crate::dialogue::SessionDriver;
 use crate::error::IpmiError;
 use crate::link::{Entropy, Link, Network, NoEntropy};
 use crate::report::SystemGuid;
@@ -19,7 +19,7 @@ use crate::target::{Target, Timers};
 
 pub(super) const BOTH: &[CipherSuite] = &[CipherSuite::Seventeen, CipherSuite::Three];
 
-/// What the network does with the next datagram. After the last fate it uses the default.
+/// What the network does with one datagram. When the scripted fates run out, the default fate applies.
 #[derive(Clone, Debug)]
 pub(super) enum Fate {
     Pass,
@@ -31,7 +31,7 @@ pub(super) enum Fate {
     Twice,
     /// These datagrams arrive first, each after its delay. Then the answer arrives.
     After(Vec<(Duration, Vec<u8>)>),
-    /// These datagrams arrive first. The answer arrives after this time.
+    /// The given datagrams arrive first. The real answer arrives after the given delay.
     Late(Duration, Vec<(Duration, Vec<u8>)>),
     /// Only these datagrams arrive, each after its delay. There is no answer.
     Only(Vec<(Duration, Vec<u8>)>),
@@ -42,7 +42,7 @@ pub(super) enum Fate {
 pub(super) struct World {
     pub(super) bmc: Bmc,
     pub(super) fates: VecDeque<Fate>,
-    /// What happens to datagrams after the listed fates.
+    /// What happens to datagrams once the scripted fates have run out.
     pub(super) default: Fate,
     /// All sent datagrams with the number of their link.
     pub(super) sent: Vec<(usize, Vec<u8>)>,
@@ -149,7 +149,7 @@ impl Link for Wire {
             if let (Some(answer), false) = (answer, matches!(fate, Fate::Unanswered)) {
                 let delay = match fate {
                     Fate::Late(delay, _) => delay,
-                    // Later than the datagrams that must arrive first.
+                    // Delay the answer slightly, so that injected datagrams arrive first.
                     _ => Duration::from_micros(10),
                 };
                 self.deliver_after(delay, answer);
@@ -167,7 +167,7 @@ impl Link for Wire {
     }
 }
 
-/// A counter as a source of random bytes. Every value is new.
+/// A counter that replaces the random number generator. Each call yields the next value.
 pub(super) struct Counter(Net, u8);
 
 impl Entropy for Counter {
@@ -184,17 +184,17 @@ pub(super) fn target(suites: Suites) -> Target {
     Target { address: ([127, 0, 0, 1], 623).into(), credentials: credentials(), suites }
 }
 
-pub(super) type Opened = Result<Dialogue<Wire, Counter>, IpmiError>;
+pub(super) type Opened = Result<SessionDriver<Wire, Counter>, IpmiError>;
 
 pub(super) async fn open_with(net: &Net, target: &Target, limit: Duration) -> Opened {
     let entropy = Counter(net.clone(), 0);
-    Dialogue::open(net, entropy, target, Timers::DEFAULT, Instant::now() + limit).await
+    SessionDriver::open(net, entropy, target, Timers::DEFAULT, Instant::now() + limit).await
 }
 
 /// Opens a session with random bytes that count up from `last`.
 pub(super) async fn open_drawing_after(net: &Net, last: u8) -> Opened {
     let entropy = Counter(net.clone(), last);
-    Dialogue::open(net, entropy, &target(Suites::Prefer17), Timers::DEFAULT, by()).await
+    SessionDriver::open(net, entropy, &target(Suites::Prefer17), Timers::DEFAULT, by()).await
 }
 
 pub(super) async fn open(net: &Net) -> Opened {

@@ -117,8 +117,7 @@ fn every_recorded_packet_in_every_state_moves_only_the_state_that_waits_for_it()
         for bytes in &corpus {
             for (session, good) in &states.sessions {
                 let mut machine = session.clone();
-                // The BMC's recorded refusals are also valid answers to the request for which they were
-                // recorded.
+                // A recorded refusal is also a valid answer, if it was recorded for the pending request.
                 if let Ok(reply) = machine.receive(bytes) {
                     let refused =
                         matches!(reply, Reply::Failed(_) | Reply::WrongLength(_) | Reply::OtherLevel);
@@ -186,7 +185,7 @@ fn mirror(recorded: &Recorded) -> Session {
 fn a_whole_block_of_padding_is_accepted() {
     let vectors = vectors();
     for recorded in plain_sessions(vectors) {
-        // A status answer has 11 bytes. Four pad bytes and their number fill the block.
+        // A status answer has 11 bytes. Four pad bytes and the pad length fill the block.
         let mut message = vec![0x81, 0x04, 0x7b, 0x20, 1 << 2, 0x01, 0x00, 0x21, 0x00, 0x00];
         message.push(negative_sum(&message[3..]));
         for (pad, accepted) in [(4, true), (20, false), (36, false)] {
@@ -258,7 +257,7 @@ proptest! {
         }
     }
 
-    /// A BMC that sends invalid data with the right keys only gets them refused.
+    /// Invalid data is rejected even if it is encrypted and authenticated with the right keys.
     #[test]
     fn any_plaintext_under_a_good_code_is_read_or_refused(blocks in vec(any::<[u8; BLOCK]>(), 1..60)) {
         let vectors = vectors();
@@ -268,7 +267,8 @@ proptest! {
         }
     }
 
-    /// Any completion code with any length of data. Only success with three or four bytes is a status.
+    /// Tries any completion code and data length. Only success with three or four bytes yields a chassis
+    /// status.
     #[test]
     fn any_answer_under_a_good_code_is_what_it_says(completion in any::<u8>(), data in vec(any::<u8>(), 0..24)) {
         let vectors = vectors();

@@ -38,7 +38,7 @@ fn codes_and_keys(recorded: &Recorded) {
     let sik = exchange.sik();
     assert_eq!(sik.as_bytes(), recorded.sik.0, "{name}");
     assert!(exchange.rakp4_is(&sik, &recorded.rakp4_icv.0), "{name}");
-    // A part of the right code is not accepted.
+    // A prefix of the correct authentication code is not accepted.
     let (rakp2, rakp4) = (&recorded.rakp2_code.0, &recorded.rakp4_icv.0);
     for shorter in 0..rakp2.len() {
         assert!(!exchange.rakp2_is(&rakp2[..shorter]), "{name}: {shorter}");
@@ -94,16 +94,16 @@ fn exchanges(recorded: &Recorded) -> usize {
     2 * recorded.exchanges.len()
 }
 
-/// The result of a packet that must be refused.
+/// How the client handled a packet that it must refuse.
 #[derive(Debug, PartialEq, Eq)]
 enum Refused {
-    /// It was dropped, and the state is unchanged.
+    /// The packet was dropped, and the state is unchanged.
     Dropped,
-    /// It is an unauthenticated refusal, and the state is unchanged.
+    /// The packet is an unauthenticated refusal, and the state is unchanged.
     ///
     /// `falls_back` says whether it allows a change from suite 17 to 3.
     Hint { falls_back: bool },
-    /// It is an authenticated answer of the BMC, but not the requested data.
+    /// The packet is an authenticated answer from the BMC, but lacks the requested data.
     Answered(Reply),
 }
 
@@ -144,9 +144,9 @@ fn contract_ipmi_vectors_negatives_are_refused() {
     assert!(dropped > 0 && hints > 0 && answered > 0, "no packets to refuse were found");
 }
 
-/// Whether a packet may lead to suite 3.
+/// Whether a packet may cause a fallback to suite 3.
 ///
-/// Only these statuses and the exact counter-offer of suite 3 may, and only after a proposal of 17.
+/// Suite 17 must have been proposed, and the packet must have one of the statuses below or offer suite 3.
 fn may_fall_back(recorded: &Recorded, negative: &Negative) -> bool {
     let refuses_suite = ["04", "05", "06", "07", "10", "11"]
         .iter()

@@ -7,8 +7,9 @@ use apelora_ipmi::{CipherSuite, Conversation, IpmiError, Power, Suites, Target};
 use crate::peers::{Bmc, HASTY, Kind, OPERATOR, is_mapped, soon};
 use crate::relay::{Delivery, Direction, Passing, Relay, once};
 
-/// The whole forgery: an unauthenticated, unencrypted answer to Get Chassis Status that says off. It takes no key, only
-/// the client's session id, which anybody on the path reads in the Open Session Request.
+/// Forges an unauthenticated, unencrypted answer to Get Chassis Status that reports Off.
+///
+/// This needs no key, only the client's session id, which is visible in the Open Session Request.
 fn forged_off(session_id: [u8; 4], sequence: u32, request_number: u8) -> Vec<u8> {
     let mut message = vec![0x81, 0x04, 0x7b, 0x20, request_number << 2, 0x01, 0x00, 0x20, 0x00, 0x00];
     message.push(message[3..].iter().fold(0_u8, |sum, byte| sum.wrapping_add(*byte)).wrapping_neg());
@@ -29,29 +30,31 @@ fn session_id(earlier: &[(Direction, Vec<u8>)]) -> [u8; 4] {
     request[20..24].try_into().unwrap()
 }
 
-/// Which answer the forgery meets: the one to the chassis status.
+/// When the forgery is delivered, relative to the real answer to Get Chassis Status.
 #[derive(Clone, Copy, Debug)]
-enum Where {
+enum Injection {
     InPlaceOfTheAnswer,
     AheadOfTheAnswer,
 }
 
-/// ipmitool 1.8.19 asks two questions outside a session, opens it in three, and asks four more before the status.
+/// The position of the chassis status among the answers to ipmitool 1.8.19. It follows two exchanges outside
+/// the session, three for the handshake, and four within the session.
 const ANSWER_TO_IPMITOOL: usize = 10;
-/// This client opens a session in three questions, takes the operator level, asks for the GUID and then for the status.
+/// The position of the chassis status among the answers to our client. It follows three exchanges for the
+/// handshake, one for the privilege level, and one for the GUID.
 const ANSWER_TO_US: usize = 6;
 
 fn forge(
     at: usize,
-    place: Where,
+    place: Injection,
     sequence: u32,
     request_number: u8,
 ) -> impl FnMut(&Passing<'_>) -> Vec<Delivery> + Send {
     once(Direction::ToClient, at, move |passing| {
         let forged = forged_off(session_id(passing.earlier), sequence, request_number);
         match place {
-            Where::InPlaceOfTheAnswer => vec![Delivery::of(&forged)],
-            Where::AheadOfTheAnswer => vec![Delivery::of(&forged), Delivery::of(passing.bytes)],
+            Injection::InPlaceOfTheAnswer => vec![Delivery::of(&forged)],
+            Injection::AheadOfTheAnswer => vec![Delivery::of(&forged), Delivery::of(passing.bytes)],
         }
     })
 }
@@ -65,14 +68,14 @@ async fn ipmitool_status(relay: &Relay, suite: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The bar to beat: one forged datagram makes ipmitool (and so fence agents built on it) report a running server as
-/// off. The same datagram in the same places does not move this client.
+/// One forged datagram makes ipmitool, and the fence agents built on it, report a running server as off. Our
+/// client ignores the same forgery.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn the_one_datagram_off_fools_ipmitool_and_not_this_client() {
     let bmc = Bmc::start(Kind::Suite17).await;
     for suite in ["17", "3"] {
-        for place in [Where::InPlaceOfTheAnswer, Where::AheadOfTheAnswer] {
+        for place in [Injection::InPlaceOfTheAnswer, Injection::AheadOfTheAnswer] {
             let relay = Relay::start(bmc.address(), forge(ANSWER_TO_IPMITOOL, place, 6, 6)).await;
             let said = ipmitool_status(&relay, suite).await;
             assert_eq!(said.trim(), "Chassis Power is off", "suite {suite}, {place:?}");
@@ -90,7 +93,7 @@ async fn the_one_datagram_off_fools_ipmitool_and_not_this_client() {
     }
 }
 
-/// Nor does it when every answer of the BMC is withheld and only forgeries arrive, whatever numbers they carry.
+/// If only forgeries arrive, the client times out, whatever sequence numbers they carry.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn forgeries_alone_are_silence() {
@@ -112,7 +115,7 @@ async fn forgeries_alone_are_silence() {
     assert_eq!(bmc.power_offs(), 0);
 }
 
-/// Answers from another port of the BMC's host are not answers, genuine or not.
+/// Datagrams from another port of the BMC's host are dropped, even if their content is genuine.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn answers_from_another_port_are_dropped() {
@@ -126,7 +129,7 @@ async fn answers_from_another_port_are_dropped() {
     assert_eq!(relay.count(Direction::ToClient), 3);
 }
 
-/// An Open Session Response of this status and these algorithms to the request that just passed.
+/// Builds an Open Session Response to `request` with the given status and algorithms.
 fn open_response(request: &[u8], status: u8, algorithms: [u8; 3]) -> Vec<u8> {
     let mut payload = vec![request[16], status, 3, 0];
     payload.extend(&request[20..24]);
@@ -153,7 +156,7 @@ fn request(passing: &Passing<'_>) -> Vec<u8> {
     sent.unwrap().1.clone()
 }
 
-/// A forged refusal of suite 17 ahead of the BMC's acceptance contradicts it, and nothing goes on.
+/// If a forged refusal of suite 17 is followed by the BMC's acceptance, the client aborts with a conflict.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn a_forged_refusal_that_the_bmc_contradicts_is_a_conflict() {
@@ -170,7 +173,7 @@ async fn a_forged_refusal_that_the_bmc_contradicts_is_a_conflict() {
     }
 }
 
-/// With a forged refusal, an attacker can only force the weaker cipher suite. If the suite is pinned, not even that.
+/// A forged refusal can at most force the weaker suite 3. Pinning suite 17 prevents the downgrade.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn a_forged_refusal_alone_reaches_suite_3_and_a_pin_refuses_it() {
@@ -187,20 +190,22 @@ async fn a_forged_refusal_alone_reaches_suite_3_and_a_pin_refuses_it() {
     conversation.close(soon()).await;
 
     let relay = Relay::start(bmc.address(), forged()).await;
-    // What the caller does for a member that once spoke 17.
+    // Pin the suite, as the caller does once a member's BMC has used suite 17.
     let suites = target.suites.after_speaking(CipherSuite::Seventeen);
     let target = Target { address: relay.address(), suites, ..target };
     let error = Conversation::open(&target, HASTY, soon()).await.unwrap_err();
     assert!(matches!(error, IpmiError::SuiteRefused { suite: CipherSuite::Seventeen, .. }), "{error}");
 }
 
-/// Other forged setup messages ahead of the BMC's own do not stop the handshake: nothing authenticates them.
+/// Handshake errors are unauthenticated, so a forged error does not abort the handshake if the BMC's real
+/// answer follows. Refusals of the cipher suite are tested separately.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn forged_errors_ahead_of_good_answers_do_not_stop_the_handshake() {
     let bmc = Bmc::start(Kind::Suite17).await;
     for (number, kind, forged) in [
-        // Open Session: illegal parameter; suite 0; RAKP 2: unknown user; a wrong code; RAKP 4: wrong check value.
+        // Forged Open Session Responses (illegal parameter, suite 0), RAKP 2 messages (unknown user, wrong
+        // authentication code) and a RAKP 4 (wrong check value).
         (1, 0x11, vec![0x12]),
         (2, 0x13, vec![0x0d]),
         (2, 0x13, [&[0][..], &[0; 66]].concat()),
@@ -230,13 +235,13 @@ async fn forged_errors_ahead_of_good_answers_do_not_stop_the_handshake() {
     assert!(error.contains("cipher suite 0 (no authentication, no integrity, no encryption)"), "{error}");
 }
 
-/// Genuine answers of an earlier session, or of earlier requests of this one, are no answers to later requests.
+/// Replayed answers are rejected, whether they come from an earlier session or from an earlier request.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn recorded_answers_are_no_answers() {
     let bmc = Bmc::start(Kind::Suite17).await;
     bmc.switch_off();
-    // The answer "off", recorded while the server was off, comes ahead of every later answer.
+    // Capture the answer Off while the server is off, then replay it before every later answer.
     let mut recorded: Vec<Vec<u8>> = Vec::new();
     let replay = move |passing: &Passing<'_>| {
         let mut deliveries = vec![Delivery::of(passing.bytes)];

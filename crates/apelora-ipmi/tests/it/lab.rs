@@ -1,5 +1,5 @@
-//! Tests the client with the simulated BMC of `apelora-lab`, which shares no code with it, and other clients with that
-//! BMC.
+//! Tests our client and third-party clients against the simulated BMC of `apelora-lab`. The simulator shares
+//! no code with our client.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::peers::{OPERATOR, REVERSED, RFC, SMBIOS, fence, is_mapped, soon, target};
 
-/// Short, because nothing is lost on loopback but what a fault loses.
+/// Short timeouts are enough, because only injected faults lose datagrams on loopback.
 const TIMERS: Timers = Timers { step: Duration::from_millis(100), ..Timers::DEFAULT };
 
 fn bmc() -> Bmc {
@@ -139,7 +139,7 @@ async fn a_power_off_is_read_back_whatever_its_answer() {
     }
 }
 
-/// The worker runs conversations as tasks of their own.
+/// The worker spawns each conversation as a separate task.
 #[tokio::test]
 async fn a_conversation_can_be_a_task() {
     let (bmc, _listening, target) = listen(bmc()).await;
@@ -154,7 +154,7 @@ async fn only_loopback_is_served() {
     assert!(error.to_string().contains("listens on loopback"), "{error}");
 }
 
-/// Other makers' clients find a BMC in it: what the simulation says is IPMI, not what our client wants to hear.
+/// ipmitool works with the simulated BMC, which shows that the simulator implements standard IPMI.
 #[tokio::test]
 #[ignore = "needs ipmitool: scripts/test ipmi"]
 async fn ipmitool_speaks_with_the_simulated_bmc() {

@@ -1,7 +1,7 @@
 //! Tests the client with BMC simulators of other projects, on loopback: pyghmi and OpenIPMI's `ipmi_sim`.
 //!
-//! Every test starts its own BMC and stops it. What they need is installed by the suite `ipmi` of `scripts/test`, which
-//! runs them; without that they are ignored, and say so. Those in `lab` need nothing: their BMC is the simulated one.
+//! Every test starts and stops its own BMC. The tests are marked `#[ignore]`; `scripts/test ipmi` installs
+//! the simulators and runs them. The tests in `lab` use Apelora's own simulated BMC and need no external one.
 #![cfg(test)]
 
 mod forgery;

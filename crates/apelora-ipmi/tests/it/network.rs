@@ -8,10 +8,10 @@ use apelora_ipmi::{Completion, Power, SendReport, Target, Unanswered};
 use crate::peers::{ALL, Bmc, Fenced, HASTY, Kind, fence};
 use crate::relay::{BOTH, Delivery, Direction, Passing, Relay, once};
 
-/// Datagrams of a switch-off without a fault, in one direction.
+/// The number of datagrams in each direction during a power-off without faults.
 const DATAGRAMS: usize = 9;
 
-/// One switch-off through a relay with this fault.
+/// Runs one power-off through a relay that injects the given fault.
 async fn fence_through(
     bmc: &Bmc,
     fault: impl FnMut(&Passing<'_>) -> Vec<Delivery> + Send + 'static,
@@ -22,7 +22,7 @@ async fn fence_through(
     let relay = Relay::start(bmc.address(), fault).await;
     let target = Target { address: relay.address(), ..bmc.target() };
     let fenced = fence(&target, HASTY, 2, |reading| {
-        // The server is switched by the BMC alone, so what was read must still be so.
+        // Only the BMC changes the power state, so the reading must match the actual state.
         let off = reading.power == Power::Off;
         assert!(!off || !bmc.is_on(), "{at}: read Off while the server was on");
     })
@@ -35,7 +35,7 @@ async fn fence_through(
     fenced
 }
 
-/// Every datagram of both directions with the same fault, against every BMC.
+/// Applies the fault to each datagram in turn, in both directions and for every kind of BMC.
 async fn each_datagram(
     name: &str,
     change: impl FnMut(&Passing<'_>) -> Vec<Delivery> + Clone + Send + 'static,
@@ -43,7 +43,7 @@ async fn each_datagram(
     for kind in ALL {
         let bmc = Bmc::start(kind).await;
         for direction in BOTH {
-            // Two more, for the handshake that is refused before the one with suite 3.
+            // Two extra datagrams cover the refused handshake that precedes a fallback to suite 3.
             for number in 1..=DATAGRAMS + 2 {
                 let at = format!("{kind:?}: {name} {direction:?} {number}");
                 fence_through(&bmc, once(direction, number, change.clone()), &at).await;
@@ -74,7 +74,7 @@ async fn each_datagram_later_than_the_client_waits() {
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn each_datagram_overtaken_by_its_copy() {
-    // It arrives at once and once more after the next one: out of order, and a replay.
+    // Deliver the datagram at once, and a copy after the next datagram. This tests reordering and replay.
     let late = Duration::from_millis(3);
     each_datagram("overtaken", move |passing| {
         vec![Delivery::of(passing.bytes), Delivery { late, ..Delivery::of(passing.bytes) }]
@@ -103,7 +103,8 @@ async fn each_answer_cut() {
 async fn each_answer_altered() {
     let bmc = Bmc::start(Kind::Suite17).await;
     for number in 1..=DATAGRAMS {
-        // Payload type, session id, sequence, length, tag or initialisation vector, status, ciphertext or code.
+        // The offsets of payload type, session id, sequence number, length, tag or IV, status, and ciphertext
+        // or MAC.
         for offset in [5, 6, 10, 14, 16, 17, 33] {
             let at = format!("answer {number} altered at {offset}");
             let change = move |passing: &Passing<'_>| {
@@ -121,7 +122,7 @@ async fn each_answer_altered() {
 async fn a_lost_answer_to_the_power_off_is_never_taken_for_anything() {
     for kind in ALL {
         let bmc = Bmc::start(kind).await;
-        // The seventh answer, or the eighth where suite 17 is refused first.
+        // The answer to the power-off is the seventh, or the eighth if the BMC refuses suite 17 first.
         let number = if kind == Kind::Suite17 { 7 } else { 8 };
         let at = format!("{kind:?}");
         let fenced = fence_through(&bmc, once(Direction::ToClient, number, |_| Vec::new()), &at).await;
@@ -153,7 +154,7 @@ async fn a_third_of_all_datagrams_lost_delays_and_deceives_nobody() {
     for seed in 0..4_usize {
         bmc.switch_on();
         let lossy = move |passing: &Passing<'_>| {
-            // A fixed, scattered third of them.
+            // Drop a third of the datagrams, chosen pseudo-randomly but reproducibly.
             let scattered = (passing.number + seed).wrapping_mul(2_654_435_761) >> 7;
             let lost = (scattered + usize::from(passing.direction == Direction::ToBmc)).is_multiple_of(3);
             if lost { Vec::new() } else { vec![Delivery::of(passing.bytes)] }
@@ -164,7 +165,7 @@ async fn a_third_of_all_datagrams_lost_delays_and_deceives_nobody() {
             assert!(reading.power != Power::Off || !bmc.is_on(), "seed {seed}");
         })
         .await;
-        // Whether it succeeds in the end depends on the losses; that a success is one does not.
+        // The losses may make the power-off fail, but a reported success must always be true.
         assert!(!fenced.is_off() || !bmc.is_on(), "seed {seed}: {fenced:?}");
     }
 }

@@ -16,23 +16,23 @@ pub(crate) const OPERATOR: (&str, &str) = ("op", "Op-Lab-Passw0rd!");
 /// An account that may only read.
 pub(crate) const USER: (&str, &str) = ("user", "User-Lab-Pass");
 
-/// The UUID of every BMC here, as printed, and in the three byte orders that BMCs send.
+/// The system UUID of all test BMCs: as a string here, and below in the three byte orders that BMCs use.
 pub(crate) const UUID: &str = "4c4c4544-0042-4a10-8038-b4c04f5a3332";
 pub(crate) const RFC: [u8; 16] = *b"\x4c\x4c\x45\x44\x00\x42\x4a\x10\x80\x38\xb4\xc0\x4f\x5a\x33\x32";
 pub(crate) const SMBIOS: [u8; 16] = *b"\x44\x45\x4c\x4c\x42\x00\x10\x4a\x80\x38\xb4\xc0\x4f\x5a\x33\x32";
 pub(crate) const REVERSED: [u8; 16] = *b"\x32\x33\x5a\x4f\xc0\xb4\x38\x80\x10\x4a\x42\x00\x44\x45\x4c\x4c";
 
-/// The judgement that the caller of the client makes.
+/// The caller's identity check: accepts the test UUID in any of the three byte orders.
 pub(crate) fn is_mapped(guid: SystemGuid) -> bool {
     [RFC, SMBIOS, REVERSED].contains(&guid.0)
 }
 
-/// Time enough for everything; nothing here waits for it to pass.
+/// A generous deadline that no test reaches.
 pub(crate) fn soon() -> Instant {
     Instant::now() + Duration::from_secs(30)
 }
 
-/// Short waits, for tests in which datagrams get lost.
+/// Short timeouts, for tests in which datagrams get lost.
 pub(crate) const HASTY: Timers = Timers { step: Duration::from_millis(250), ..Timers::DEFAULT };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub(crate) enum Kind {
     IpmiSim,
     /// pyghmi's BMC as shipped: suite 3 only, whatever is proposed.
     Shipped,
-    /// pyghmi's BMC with suite 17 and faults.
+    /// pyghmi's BMC, extended with suite 17 and fault injection.
     Suite17,
 }
 
@@ -58,7 +58,7 @@ impl Drop for Bmc {
     fn drop(&mut self) {
         self.child.kill().expect("the BMC runs");
         self.child.wait().expect("the BMC ends");
-        // What it wrote is kept for whoever wants to know why a test failed.
+        // Keep the simulator's files for debugging if the test failed.
         if let Some(folder) = self.state.parent().filter(|_| !std::thread::panicking()) {
             drop(std::fs::remove_dir_all(folder));
         }
@@ -70,16 +70,16 @@ impl Bmc {
         Self::start_with(kind, &[]).await
     }
 
-    /// pyghmi's BMC with suite 17 and these faults.
+    /// Starts pyghmi's BMC with suite 17 and the given faults.
     pub(crate) async fn faulty(faults: &str) -> Self {
         Self::start_with(Kind::Suite17, &["--fault", faults]).await
     }
 
-    /// A BMC with further arguments of `ipmi-bmc.py`.
+    /// Starts a BMC, passing extra arguments to `ipmi-bmc.py`.
     pub(crate) async fn start_with(kind: Kind, arguments: &[&str]) -> Self {
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
-        // Cargo names a folder to integration tests and benches only.
+        // Cargo sets `CARGO_TARGET_TMPDIR` only for integration tests and benchmarks.
         let above = option_env!("CARGO_TARGET_TMPDIR").map_or_else(std::env::temp_dir, PathBuf::from);
         let folder = above.join(format!("ipmi-{}-{number}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
@@ -104,7 +104,7 @@ impl Bmc {
         bmc
     }
 
-    /// Waits until it answers the one question that needs no session.
+    /// Waits until the BMC answers a request that needs no session.
     async fn ready(&self) {
         // Get Channel Authentication Capabilities in IPMI 1.5 framing.
         const QUESTION: &[u8] =
@@ -118,7 +118,8 @@ impl Bmc {
             match (asked, wait.await) {
                 (Ok(_), Ok(Ok(_))) => return,
                 (_, Err(_)) => {}
-                // Nobody listens yet: the kernel says so at once.
+                // The BMC is not listening yet. The kernel reports that immediately, so pause before
+                // retrying.
                 _ => sleep(Duration::from_millis(100)).await,
             }
         }
@@ -129,12 +130,12 @@ impl Bmc {
         self.address
     }
 
-    /// How a person would reach it, with the default pin.
+    /// The connection settings for this BMC, with the operator account and the default cipher suites.
     pub(crate) fn target(&self) -> Target {
         target(self.address, OPERATOR, Suites::Prefer17)
     }
 
-    /// Whether the server is on, whatever the BMC says.
+    /// The server's actual power state, regardless of what the BMC reports.
     pub(crate) fn is_on(&self) -> bool {
         std::fs::read_to_string(&self.state).unwrap().trim() == "on"
     }
@@ -152,7 +153,7 @@ impl Bmc {
         self.lines("power.log").len()
     }
 
-    /// The requests that arrived in sessions, as `netfn cmd` (only the kind with suite 17 writes them down).
+    /// The requests received within sessions, as `netfn cmd`. Only `Kind::Suite17` logs them.
     pub(crate) fn requests(&self) -> Vec<String> {
         self.lines("power.requests")
     }
@@ -196,7 +197,8 @@ fn pyghmi(kind: &str, state: &Path, address: SocketAddr) -> Command {
 fn ipmi_sim(folder: &Path, state: &Path, address: SocketAddr) -> Command {
     let chassis = folder.join("chassis");
     let state = state.display();
-    // Called as `chassis get power`, answers `power:0|1`; and as `chassis set power 0|1`.
+    // ipmi_sim calls the script as `chassis set power 0|1` or `chassis get power`. The latter prints
+    // `power:0|1`.
     let script = format!(
         "#!/bin/sh\n\
          case \"$1 $2 $3\" in\n\
@@ -244,7 +246,7 @@ fn ipmi_sim(folder: &Path, state: &Path, address: SocketAddr) -> Command {
     command
 }
 
-/// What a switch-off looked like from the client's side.
+/// What the client observed during a power-off.
 #[derive(Debug, Default)]
 pub(crate) struct Fenced {
     pub(crate) readings: Vec<Reported>,
@@ -258,9 +260,10 @@ impl Fenced {
     }
 }
 
-/// Switches a server off as the supervisor's episode does: identity and power, one power-off after each fresh reading of
-/// On (two at most), then readings until the first Off. A conversation that breaks is opened again, `conversations`
-/// times at most. At every reading `seen` is called.
+/// Switches a server off, imitating the worker, and calls `seen` for every reading.
+///
+/// Reads identity and power state, sends a power-off after each reading of On (at most twice), and polls
+/// until the state is Off. Reopens a broken session, using at most `conversations` sessions.
 pub(crate) async fn fence(
     target: &Target,
     timers: Timers,

@@ -149,7 +149,7 @@ async fn a_failed_power_off_is_reported_with_its_code_and_read_back() {
         assert_eq!(sent, SendReport::Answered(Completion(code)));
         assert_eq!(conversation.read(is_mapped, soon()).await.unwrap().power, Power::On);
         conversation.close(soon()).await;
-        // Not asked twice, although some of these codes mean "busy".
+        // The power-off is not retried, although some of these completion codes mean "busy".
         assert_eq!(bmc.requests().iter().filter(|request| *request == "00 02").count(), 1);
     }
 }
@@ -174,7 +174,7 @@ async fn a_bmc_that_switches_late_reads_on_until_it_did() {
     let mut readings = Vec::new();
     while readings.last() != Some(&Power::Off) && readings.len() < 1000 {
         let power = conversation.read(is_mapped, soon()).await.unwrap().power;
-        // The BMC writes the state down before it answers.
+        // The simulator updates its state file before it answers.
         assert_eq!(power == Power::On, bmc.is_on());
         readings.push(power);
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -211,7 +211,7 @@ async fn a_bmc_key_is_used_where_one_is_set() {
 async fn a_dropped_conversation_still_closes_its_session() {
     let bmc = Bmc::start(Kind::Suite17).await;
     drop(open(&bmc).await);
-    // The next session's requests come after the good-bye of the first.
+    // The BMC handles the first session's Close Session before the requests of the next session.
     let conversation = open(&bmc).await;
     assert!(conversation.close(soon()).await.confirmed);
     assert_eq!(bmc.requests(), ["06 3b", "06 3c", "06 3b", "06 3c"]);

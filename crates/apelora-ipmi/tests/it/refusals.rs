@@ -87,7 +87,8 @@ async fn no_suite_in_common_is_refused_by_name() {
 async fn only_a_refusal_of_the_suite_leads_to_suite_3() {
     for code in [0x04, 0x05, 0x06, 0x07, 0x10, 0x11] {
         let bmc = Bmc::faulty(&format!("open_status={code:02x}")).await;
-        // This BMC refuses 3 as well; that it is the one refused shows that it was tried.
+        // This BMC refuses suite 3 as well. The error names suite 3, which proves that the client fell back
+        // to it.
         let expected = IpmiError::SuiteRefused { suite: CipherSuite::Three, status: SetupStatus(code) };
         assert_eq!(refusal(&bmc.target()).await, expected, "{code:02x}");
     }
@@ -104,7 +105,7 @@ async fn a_counter_offer_is_not_continued_but_tried_afresh() {
     let conversation = Conversation::open(&bmc.target(), Timers::DEFAULT, soon()).await.unwrap();
     assert_eq!(conversation.suite(), CipherSuite::Three);
     let closed = conversation.close(soon()).await;
-    // One more round trip than without it.
+    // The fallback to suite 3 costs one extra round trip.
     assert_eq!((closed.traffic.sent, closed.traffic.received), (6, 6));
 }
 

@@ -15,22 +15,22 @@ pub(crate) enum Direction {
 
 pub(crate) const BOTH: [Direction; 2] = [Direction::ToBmc, Direction::ToClient];
 
-/// A datagram on its way.
+/// A datagram that is passing through the relay.
 pub(crate) struct Passing<'a> {
     pub(crate) direction: Direction,
-    /// Counts the datagrams of its direction from 1.
+    /// The datagram's position among those in the same direction, starting at 1.
     pub(crate) number: usize,
     pub(crate) bytes: &'a [u8],
     /// All datagrams so far, this one included.
     pub(crate) earlier: &'a [(Direction, Vec<u8>)],
 }
 
-/// What is delivered in its place.
+/// A datagram that the relay delivers instead of the original.
 #[derive(Clone, Debug)]
 pub(crate) struct Delivery {
     pub(crate) bytes: Vec<u8>,
     pub(crate) late: Duration,
-    /// Towards the client: from another port than the BMC's.
+    /// Whether to send it to the client from a port other than the BMC's.
     pub(crate) from_elsewhere: bool,
 }
 
@@ -66,7 +66,8 @@ impl Relay {
         let traffic = Traffic::default();
         let log = Arc::clone(&traffic);
         let task = tokio::spawn(async move {
-            // One socket towards the BMC for each client port: BMCs tell sessions apart by it.
+            // Use a separate socket towards the BMC for each client port, as BMCs identify sessions by source
+            // port.
             let mut client: Option<(SocketAddr, Arc<UdpSocket>)> = None;
             let mut counts = [0_usize; 2];
             loop {
@@ -124,13 +125,13 @@ impl Relay {
         self.address
     }
 
-    /// How many datagrams came by in that direction.
+    /// The number of datagrams seen in the given direction.
     pub(crate) fn count(&self, direction: Direction) -> usize {
         self.traffic.lock().unwrap().iter().filter(|(passed, _)| *passed == direction).count()
     }
 }
 
-/// A fault that strikes the `number`th datagram of `direction` and leaves the others alone.
+/// Applies a fault only to the `number`th datagram in `direction`.
 pub(crate) fn once(
     direction: Direction,
     number: usize,

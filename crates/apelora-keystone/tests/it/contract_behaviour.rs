@@ -1,13 +1,13 @@
 //! Tests the validator with recorded answers of a real Keystone.
 
-use apelora_keystone::{Invalid, OwnTrouble, Refusal, Trouble};
+use apelora_keystone::{AccountError, Invalid, KeystoneError, Refusal};
 use apelora_lab::keystone::Call;
 use apelora_lab::redfish::{Reply, Whole};
 use serde_json::Value;
 
 use crate::support::{Lab, data, json};
 
-/// Exchanges that the validator never begins, so their answers are not fed to it.
+/// Recorded exchanges that are skipped, because the validator never sends their requests.
 const NOT_ASKED: [&str; 18] = [
     "discovery-root",
     "discovery-v3",
@@ -37,7 +37,7 @@ fn reply(response: &Value) -> Reply {
         body => Whole::json(status, body),
     };
     for (name, value) in response["headers"].as_object().unwrap() {
-        // The recording stands for a token by its length.
+        // The recording has only a placeholder with the token's length. Substitute a dummy token.
         let value = match value.as_str().unwrap() {
             opaque if opaque.starts_with("<opaque") => "g".repeat(183),
             plain => plain.to_owned(),
@@ -70,7 +70,7 @@ async fn contract_keystone_behaviour() {
         let status = u16::try_from(response["status"].as_u64().unwrap()).unwrap();
         match (call, status) {
             (Call::Validate, 200) => {
-                // The life of each recorded token lies around its own time.
+                // Validate each recorded token at a time within its own lifetime.
                 let issued = response["body"]["token"]["issued_at"].as_str().unwrap();
                 let now = time::OffsetDateTime::parse(issued, &time::format_description::well_known::Rfc3339);
                 let identity = lab.ask_at("subject", now.unwrap()).await;
@@ -84,16 +84,16 @@ async fn contract_keystone_behaviour() {
             (Call::Validate, 404) if response["body"].is_object() => {
                 assert_eq!(lab.ask("subject").await, Err(Refusal::Invalid(Invalid::Unknown)), "{name}");
             }
-            // A page that is not Keystone's says nothing about the token.
+            // A 404 page that does not come from Keystone says nothing about the token.
             (Call::Validate, 404) => {
                 let refused = lab.ask("subject").await;
                 assert!(
-                    matches!(refused, Err(Refusal::Unavailable { why: Trouble::NotKeystone(404), .. })),
+                    matches!(refused, Err(Refusal::Unavailable { why: KeystoneError::NotKeystone(404), .. })),
                     "{name}: {refused:?}"
                 );
             }
             (Call::Validate, 401 | 403) => {
-                let wanted = if status == 401 { OwnTrouble::TokenRefused } else { OwnTrouble::Forbidden };
+                let wanted = if status == 401 { AccountError::TokenRefused } else { AccountError::Forbidden };
                 let refused = lab.ask("subject").await;
                 assert!(
                     matches!(refused, Err(Refusal::OwnCredentials { why, .. }) if why == wanted),
@@ -105,7 +105,7 @@ async fn contract_keystone_behaviour() {
             (Call::LogIn, 400 | 401 | 404) => {
                 let refused = lab.ask("subject").await;
                 assert!(
-                    matches!(refused, Err(Refusal::OwnCredentials { why: OwnTrouble::Login(with), .. })
+                    matches!(refused, Err(Refusal::OwnCredentials { why: AccountError::Login(with), .. })
                         if with == status),
                     "{name}: {refused:?}"
                 );

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Lab, body, data, json};
 
-/// The credentials that policy gets, in the names and forms of the reference service.
+/// Converts an identity to policy credentials, with Ironic's field names and formats.
 fn credentials(identity: &Identity) -> Value {
     let service = identity.service.as_ref();
     json!({
@@ -28,7 +28,7 @@ fn credentials(identity: &Identity) -> Value {
     })
 }
 
-/// Keystone gives roles in any order.
+/// Sorts roles, because Keystone returns them in arbitrary order.
 fn sorted(roles: &Value) -> Value {
     let mut roles: Vec<String> =
         roles.as_array().unwrap().iter().map(|r| r.as_str().unwrap().to_owned()).collect();
@@ -36,7 +36,7 @@ fn sorted(roles: &Value) -> Value {
     json!(roles)
 }
 
-/// The recorded credentials of a row of the real service.
+/// The credentials recorded from a real Ironic for the given case.
 fn recorded(case: &str) -> Option<Value> {
     let live = json(&data("ironic-live.json"));
     let row = live["rows"].as_array().unwrap().iter().find(|row| row["case"] == case)?;
@@ -77,7 +77,8 @@ fn same_keys(value: &Value, like: &Value) -> Value {
     like.keys().map(|key| (key.clone(), value[key].clone())).collect::<serde_json::Map<_, _>>().into()
 }
 
-/// What a service token adds, and what it does not: the reference lets its system scope become the user's.
+/// Tests what a service token adds to the identity. Unlike in Ironic, the user never inherits its system
+/// scope.
 #[tokio::test(start_paused = true)]
 async fn contract_keystone_service_tokens() {
     let lab = Lab::new();
@@ -90,11 +91,11 @@ async fn contract_keystone_service_tokens() {
         lab.keystone().know(user, body(user));
         lab.keystone().know(service, body(service));
         let mut wanted = recorded(case).unwrap();
-        // Overruled: system scope comes from the user's token alone (contract, section 5.3).
+        // Deliberate deviation from the recording: system scope comes only from the user's token.
         wanted["system_scope"] = Value::Null;
         let identity = lab.ask_with(user, service).await.unwrap();
         let given = credentials(&identity);
-        // The recorded service is another user of the same kind.
+        // The recording used a different, equivalent service user.
         for key in
             ["user_id", "project_id", "system_scope", "roles", "service_roles", "service_project_domain_id"]
         {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_keystone::{Invalid, Refusal, Trouble};
+use apelora_keystone::{Invalid, KeystoneError, Refusal};
 use apelora_lab::keystone::Call;
 use apelora_lab::redfish::{Reply, Whole};
 use time::macros::datetime;
@@ -89,7 +89,7 @@ async fn a_valid_token_is_remembered_for_the_cache_time() {
     }
     assert_eq!(lab.asked().0, 1);
 
-    // Revoked: it works until the cache time is over, and no longer.
+    // A revoked token keeps working only until its cache entry expires.
     lab.keystone().forget("the-token");
     advance(Duration::from_secs(299)).await;
     assert!(lab.ask("the-token").await.is_ok());
@@ -126,7 +126,7 @@ async fn a_token_that_is_expired_here_does_not_count_whatever_keystone_says() {
     lab.keystone().know("the-token", body("nova"));
     let late = datetime!(2026-11-30 09:00 UTC);
     assert_eq!(lab.ask_at("the-token", late).await, Err(Refusal::Invalid(Invalid::Expired)));
-    // Time passes while Keystone is asked, too.
+    // The time spent waiting for Keystone counts too.
     let lab = Lab::new();
     let expires = {
         lab.keystone().know("other", body("nova"));
@@ -144,7 +144,7 @@ async fn an_unknown_token_is_remembered_for_a_moment() {
         assert_eq!(lab.ask("the-token").await, Err(UNKNOWN));
     }
     assert_eq!(lab.asked().0, 1);
-    // Such as one whose role was given back.
+    // A rejected token can become valid again, for example when the user's role is restored.
     lab.keystone().know("the-token", body("nova"));
     advance(Duration::from_secs(5)).await;
     assert!(lab.ask("the-token").await.is_ok());
@@ -208,14 +208,17 @@ async fn beyond_the_waiting_ones_there_is_no_decision_at_once() {
     let start = Instant::now();
     let overloaded = lab.ask("one-more").await;
     assert!(
-        matches!(overloaded, Err(Refusal::Unavailable { why: Trouble::Overloaded, .. })),
+        matches!(overloaded, Err(Refusal::Unavailable { why: KeystoneError::Overloaded, .. })),
         "{overloaded:?}"
     );
     assert_eq!(start.elapsed(), Duration::ZERO);
     for outcome in all.join_all().await {
-        assert!(matches!(outcome, Err(Refusal::Unavailable { why: Trouble::Deadline, .. })), "{outcome:?}");
+        assert!(
+            matches!(outcome, Err(Refusal::Unavailable { why: KeystoneError::Deadline, .. })),
+            "{outcome:?}"
+        );
     }
-    // Their places are free again.
+    // The validations that timed out have freed their slots in the queue.
     lab.keystone().set_instead(Call::Validate, None);
     lab.keystone().know("one-more", body("nova"));
     assert!(lab.ask("one-more").await.is_ok());

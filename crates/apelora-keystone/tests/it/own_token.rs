@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_keystone::{OwnTrouble, Refusal};
+use apelora_keystone::{AccountError, Refusal};
 use apelora_lab::keystone::{Call, Keystone};
 use apelora_lab::redfish::{Reply, Whole};
 use tokio::task::JoinSet;
@@ -16,7 +16,7 @@ fn lab() -> Lab {
     lab
 }
 
-async fn own_trouble(lab: &Lab) -> (OwnTrouble, Duration) {
+async fn own_trouble(lab: &Lab) -> (AccountError, Duration) {
     match lab.ask("the-token").await {
         Err(Refusal::OwnCredentials { why, retry_after }) => (why, retry_after),
         other => panic!("{other:?}"),
@@ -74,7 +74,7 @@ async fn a_renewal_that_fails_is_no_trouble_before_the_old_one_dies() {
     assert!(lab.ask("the-token").await.is_ok());
     lab.keystone().set_instead(Call::LogIn, Some(Reply::Whole(Whole::empty(500))));
     for _ in 0..19 {
-        // Unlike `advance`, this lets the renewal come to its end.
+        // Unlike `advance`, `sleep` lets the renewal task finish.
         sleep(Duration::from_secs(5)).await;
         for _ in 0..3 {
             assert!(lab.ask("the-token").await.is_ok());
@@ -110,7 +110,7 @@ async fn a_new_one_that_is_refused_too_is_our_trouble() {
     let lab = lab();
     let refused = Whole::json(401, &serde_json::json!({"error": {"code": 401, "message": "-"}}));
     lab.keystone().set_instead(Call::Validate, Some(Reply::Whole(refused)));
-    assert_eq!(own_trouble(&lab).await, (OwnTrouble::TokenRefused, Duration::from_secs(5)));
+    assert_eq!(own_trouble(&lab).await, (AccountError::TokenRefused, Duration::from_secs(5)));
     assert_eq!(lab.asked(), (2, 2));
 }
 
@@ -119,7 +119,7 @@ async fn an_account_without_the_role_is_our_trouble() {
     let lab = lab();
     let refused = Whole::json(403, &serde_json::json!({"error": {"code": 403, "message": "-"}}));
     lab.keystone().set_instead(Call::Validate, Some(Reply::Whole(refused)));
-    assert_eq!(own_trouble(&lab).await.0, OwnTrouble::Forbidden);
+    assert_eq!(own_trouble(&lab).await.0, AccountError::Forbidden);
     lab.keystone().set_instead(Call::Validate, None);
     assert!(lab.ask("the-token").await.is_ok(), "once it has the role");
 }
@@ -128,16 +128,16 @@ async fn an_account_without_the_role_is_our_trouble() {
 async fn a_wrong_password_is_not_tried_again_at_once() {
     let lab = lab();
     lab.keystone().set_account(Keystone::account("apelora", "another", "service", "Default"));
-    assert_eq!(own_trouble(&lab).await, (OwnTrouble::Login(401), Duration::from_secs(30)));
+    assert_eq!(own_trouble(&lab).await, (AccountError::Login(401), Duration::from_secs(30)));
     advance(Duration::from_secs(20)).await;
     for _ in 0..10 {
         let (why, retry_after) = own_trouble(&lab).await;
-        assert_eq!(why, OwnTrouble::Login(401));
+        assert_eq!(why, AccountError::Login(401));
         assert!((9..=10).contains(&retry_after.as_secs()), "{retry_after:?}");
     }
     assert_eq!(lab.asked(), (0, 1));
 
-    // The operator repairs it in Keystone: no restart is needed.
+    // Once the operator fixes the account in Keystone, the service recovers without a restart.
     lab.keystone().set_account(Keystone::account("apelora", PASSWORD, "service", "Default"));
     advance(Duration::from_secs(11)).await;
     assert!(lab.ask("the-token").await.is_ok());
@@ -167,7 +167,7 @@ async fn a_log_in_that_tells_too_little_is_no_log_in() {
         assert!(matches!(refused, Err(Refusal::Unavailable { .. })), "{answer:?} {refused:?}");
     }
     assert_eq!(lab.asked().0, 0);
-    // A life beyond all reason is not believed, and breaks nothing.
+    // An absurdly long token lifetime is capped and causes no failure.
     let ages = with(&times("0001-01-01T00:00:00Z", "9999-12-31T00:00:00Z"), "own-token-x");
     lab.keystone().set_instead(Call::LogIn, Some(Reply::Whole(ages)));
     assert_eq!(lab.validator.log_in().await, Ok(()));

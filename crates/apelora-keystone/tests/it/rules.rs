@@ -57,7 +57,7 @@ async fn an_empty_list_of_rules_allows_nothing() {
     assert_eq!(ask(&lab, "ruled", "GET", "/v1/nodes").await, refused);
 }
 
-/// The rules are about the user's request to the service that passes it on.
+/// Access rules apply to the user's original request, not to the request that a service forwards.
 #[tokio::test(start_paused = true)]
 async fn a_service_may_pass_on_what_the_rules_do_not_name() {
     let lab = Lab::new();
@@ -77,7 +77,7 @@ async fn a_service_token_must_be_valid_and_a_service() {
     lab.keystone().know("admin", body("system-admin"));
     assert_eq!(lab.ask_with("user", "garbage").await, Err(Refusal::Invalid(Invalid::ServiceToken)));
     assert_eq!(lab.ask_with("user", "admin").await, Err(Refusal::Invalid(Invalid::ServiceRole)));
-    // The user's own token is not even looked at then.
+    // If the service token is refused, the user's token is not validated at all.
     assert!(lab.keystone().last(Call::Validate).unwrap().header("x-subject-token") == Some("admin"));
     lab.keystone().know("service", body("nova"));
     let identity = lab.ask_with("user", "service").await.unwrap();
@@ -112,7 +112,7 @@ async fn only_a_service_may_bring_an_expired_token() {
     assert!(lab.ask_with("old", "service").await.is_ok());
     let seen = lab.keystone().last(Call::Validate).unwrap();
     assert_eq!(seen.path, "/v3/auth/tokens?nocatalog&allow_expired=1");
-    // Remembered for the service, and for nobody else.
+    // The cached result for the expired token applies only to requests with a service token.
     let asked = lab.asked().0;
     assert!(lab.ask_with("old", "service").await.is_ok());
     assert_eq!(lab.ask("old").await, Err(Refusal::Invalid(Invalid::Unknown)));
@@ -127,7 +127,7 @@ async fn what_counts_for_anybody_also_counts_for_a_service() {
     assert!(lab.ask("user").await.is_ok());
     assert!(lab.ask_with("user", "service").await.is_ok());
     assert_eq!(lab.asked().0, 2, "the user's token was remembered");
-    // Once it has expired it is another question.
+    // Once the user's token has expired, the cached result no longer applies.
     let (user, service) = (token("user"), token("service"));
     let question = Question { token: &user, service_token: Some(&service), method: "GET", path: "/v1/nodes" };
     let after = lab.ask("user").await.unwrap().expires_at;

@@ -20,10 +20,10 @@ use crate::support::{Lab, PASSWORD, body, config, token};
 const TOKEN: &str = "gAAAAABsubject-token-that-nobody-may-read";
 
 /// What each thread has logged, at any level.
-static HEARD: LazyLock<Mutex<HashMap<ThreadId, String>>> = LazyLock::new(Mutex::default);
+static CAPTURED: LazyLock<Mutex<HashMap<ThreadId, String>>> = LazyLock::new(Mutex::default);
 
-/// Writes it down. One for the whole process: what a listener of one thread hears depends on which thread was the first
-/// to come by a log statement.
+/// Captures log output. It is installed process-wide, because what a per-thread subscriber receives depends
+/// on which thread reaches a log statement first.
 #[derive(Clone, Copy)]
 struct Listener;
 
@@ -35,12 +35,12 @@ impl Listener {
     }
 
     fn write(text: impl FnOnce(&mut String)) {
-        text(HEARD.lock().unwrap().entry(std::thread::current().id()).or_default());
+        text(CAPTURED.lock().unwrap().entry(std::thread::current().id()).or_default());
     }
 
     /// What this thread has logged.
-    fn heard(self) -> String {
-        HEARD.lock().unwrap().get(&std::thread::current().id()).cloned().unwrap_or_default()
+    fn captured(self) -> String {
+        CAPTURED.lock().unwrap().get(&std::thread::current().id()).cloned().unwrap_or_default()
     }
 }
 
@@ -132,7 +132,7 @@ async fn nothing_secret_is_logged_or_printed() {
     bad.credentials.username.clear();
     writeln!(printed, "{:?}", Validator::new(bad)).unwrap();
 
-    let heard = listener.heard();
+    let heard = listener.captured();
     for level in ["ERROR", "WARN", "INFO", "DEBUG"] {
         assert!(heard.contains(level), "nothing was logged as {level}: {heard}");
     }
@@ -150,7 +150,7 @@ async fn trouble_is_told_when_it_begins_and_now_and_then() {
     let lab = Lab::with(|l| l.cache = Duration::ZERO);
     lab.keystone().know(TOKEN, body("nova"));
     let broken = Some(Reply::Whole(Whole::empty(500)));
-    let told = |level: &str| listener.heard().matches(level).count();
+    let told = |level: &str| listener.captured().matches(level).count();
     lab.keystone().set_instead(Call::Validate, broken.clone());
     for second in 0..60 {
         assert!(lab.ask(TOKEN).await.is_err());
@@ -163,7 +163,7 @@ async fn trouble_is_told_when_it_begins_and_now_and_then() {
         assert!(lab.ask(TOKEN).await.is_ok());
         assert_eq!(told("INFO"), 1);
     }
-    // One that comes and goes is not told each time either.
+    // An intermittent failure is not logged on every occurrence either.
     let before = told("WARN");
     for _ in 0..10 {
         lab.keystone().set_instead(Call::Validate, broken.clone());
@@ -171,5 +171,5 @@ async fn trouble_is_told_when_it_begins_and_now_and_then() {
         lab.keystone().set_instead(Call::Validate, None);
         assert!(lab.ask(TOKEN).await.is_ok());
     }
-    assert!(told("WARN") <= before + 1 && told("INFO") <= 2, "{}", listener.heard());
+    assert!(told("WARN") <= before + 1 && told("INFO") <= 2, "{}", listener.captured());
 }

@@ -17,12 +17,12 @@ use time::macros::datetime;
 use tokio::io::duplex;
 use tokio::time::Instant;
 
-/// Within the life of the recorded tokens.
+/// A time at which the recorded tokens are valid.
 pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-30 00:10 UTC);
 
 pub(crate) const PASSWORD: &str = "S3cr3t-\"marker\"";
 
-/// A file or folder of the recorded data: in the folder that `APELORA_TEST_DATA` names, or in the workspace.
+/// The path of recorded data: under `APELORA_TEST_DATA` if that is set, otherwise in the workspace.
 pub(crate) fn data(name: &str) -> PathBuf {
     let named = env("APELORA_TEST_DATA").map(PathBuf::from);
     let above = || Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|folder| folder.join("tests/data"));
@@ -41,18 +41,18 @@ pub(crate) fn json(path: &Path) -> Value {
     serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
 }
 
-/// The recorded answer to the validation of a persona's token.
+/// Keystone's recorded validation response for the token of the test user `persona`.
 pub(crate) fn body(persona: &str) -> Value {
     json(&data(&format!("token-{persona}.json")))["validate"]["response"]["body"].clone()
 }
 
-/// The authority that the tests trust.
+/// The CA that the tests trust.
 pub(crate) fn authority() -> &'static Authority {
     static AUTHORITY: OnceLock<Authority> = OnceLock::new();
     AUTHORITY.get_or_init(|| Authority::new("Test authority").unwrap())
 }
 
-/// Writes a CA file of its own for the caller.
+/// Writes `pem` to a new CA file and returns its path.
 pub(crate) fn ca_file(pem: &str) -> PathBuf {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -85,8 +85,8 @@ pub(crate) fn config(url: &str) -> Config {
     }
 }
 
-/// Dials a server in this process. What a client and a server share is one in-memory pipe, so a paused clock moves only
-/// when both of them wait.
+/// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
+/// idle.
 struct Wire {
     server: Arc<Server<Keystone>>,
     refuse: Arc<AtomicU32>,
@@ -144,12 +144,12 @@ impl Lab {
         self.server.stats().connections()
     }
 
-    /// Refuses so many connects; `u32::MAX` leaves all without an answer.
+    /// Refuses the next `connects` connection attempts. With `u32::MAX`, all attempts hang instead.
     pub(crate) fn refuse(&self, connects: u32) {
         self.refuse.store(connects, Ordering::Relaxed);
     }
 
-    /// How often Keystone was asked for a token, and for a log-in.
+    /// The numbers of validation requests and of login requests that Keystone has received.
     pub(crate) fn asked(&self) -> (usize, usize) {
         (self.keystone().count(Call::Validate), self.keystone().count(Call::LogIn))
     }
@@ -176,7 +176,7 @@ pub(crate) fn token(raw: &str) -> Token {
     Token::read(raw.as_bytes()).unwrap()
 }
 
-/// A deadline that the validator's own always undercuts.
+/// A deadline so distant that the validator's own timeout always expires first.
 pub(crate) fn far() -> Instant {
     Instant::now() + Duration::from_secs(3600)
 }

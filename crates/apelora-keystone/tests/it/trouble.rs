@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use apelora_keystone::{Invalid, Question, Refusal, Trouble, Trust, Validator};
+use apelora_keystone::{Invalid, KeystoneError, Question, Refusal, Trust, Validator};
 use apelora_lab::keystone::Call;
 use apelora_lab::redfish::{After, Authority, Framing, Reply, Whole};
 use serde_json::json;
@@ -18,7 +18,7 @@ fn lab() -> Lab {
     lab
 }
 
-async fn unavailable(lab: &Lab) -> (Trouble, Duration) {
+async fn unavailable(lab: &Lab) -> (KeystoneError, Duration) {
     let start = Instant::now();
     let outcome = lab.ask("the-token").await;
     let took = start.elapsed();
@@ -70,7 +70,7 @@ async fn whatever_keystone_does_there_is_an_answer_in_time() {
     for (name, reply) in replies {
         for call in [Call::LogIn, Call::Validate] {
             lab.keystone().forget_own();
-            // Our own token is over, so that the log-in comes first.
+            // Let the service's own token expire, so that the next validation starts with a login.
             advance(Duration::from_secs(3601)).await;
             lab.keystone().set_instead(call, Some(reply.clone()));
             if call == Call::LogIn && name == "400" {
@@ -96,7 +96,7 @@ async fn the_caller_may_want_it_sooner() {
     let start = Instant::now();
     let by = start + Duration::from_secs(2);
     let outcome = lab.validator.validate(&question, NOW, by).await;
-    assert!(matches!(outcome, Err(Refusal::Unavailable { why: Trouble::Deadline, .. })));
+    assert!(matches!(outcome, Err(Refusal::Unavailable { why: KeystoneError::Deadline, .. })));
     assert_eq!(start.elapsed().as_secs(), 2);
 }
 
@@ -108,7 +108,7 @@ async fn user_and_service_token_together_are_decided_in_time() {
     lab.keystone().set_instead(Call::Validate, Some(slow));
     let start = Instant::now();
     let outcome = lab.ask_with("the-token", "service").await;
-    assert!(matches!(outcome, Err(Refusal::Unavailable { why: Trouble::Deadline, .. })), "{outcome:?}");
+    assert!(matches!(outcome, Err(Refusal::Unavailable { why: KeystoneError::Deadline, .. })), "{outcome:?}");
     assert_eq!(start.elapsed().as_secs(), 5);
 }
 
@@ -126,7 +126,7 @@ async fn keystone_may_say_when_to_come_again_within_reason() {
         let answer = Whole::empty(status).with_header("Retry-After", says);
         lab.keystone().set_instead(Call::Validate, Some(Reply::Whole(answer)));
         let (why, retry_after) = unavailable(&lab).await;
-        assert!(matches!(why, Trouble::Status { status: with, .. } if with == status));
+        assert!(matches!(why, KeystoneError::Status { status: with, .. } if with == status));
         assert_eq!(retry_after, Duration::from_secs(waits), "{says}");
     }
 }
@@ -139,7 +139,7 @@ async fn one_refused_connect_is_tried_again_and_two_are_not() {
     let lab = self::lab();
     lab.refuse(2);
     let (why, _) = unavailable(&lab).await;
-    assert!(matches!(&why, Trouble::Unreachable(text) if text.contains("check address")), "{why:?}");
+    assert!(matches!(&why, KeystoneError::Unreachable(text) if text.contains("check address")), "{why:?}");
     assert!(lab.ask("the-token").await.is_ok());
 }
 
@@ -147,7 +147,7 @@ async fn one_refused_connect_is_tried_again_and_two_are_not() {
 async fn a_host_that_swallows_everything_is_given_up_in_time() {
     let lab = lab();
     lab.refuse(u32::MAX);
-    assert_eq!(unavailable(&lab).await.0, Trouble::Deadline);
+    assert_eq!(unavailable(&lab).await.0, KeystoneError::Deadline);
     lab.refuse(0);
     assert!(lab.ask("the-token").await.is_ok());
 }
@@ -162,12 +162,12 @@ async fn a_connection_that_was_closed_meanwhile_is_not_noticed_by_the_caller() {
         assert!(lab.ask("the-token").await.is_ok());
     }
     assert_eq!(lab.connections(), 3, "one for the log-in and two answers, then one for each");
-    // Closed in the middle of the request: sent once more on a new connection, and not again.
+    // If the connection closes during a request, the request is retried exactly once on a new connection.
     lab.keystone().set_instead(Call::Validate, None);
     assert!(lab.ask("the-token").await.is_ok());
     let asked = lab.asked().0;
     lab.keystone().set_instead(Call::Validate, Some(Reply::Drop));
-    assert!(matches!(unavailable(&lab).await.0, Trouble::Broken(_)));
+    assert!(matches!(unavailable(&lab).await.0, KeystoneError::Broken(_)));
     assert_eq!(lab.asked().0, asked + 2);
 }
 
@@ -183,7 +183,7 @@ async fn an_old_idle_connection_is_not_used() {
     assert_eq!(lab.connections(), 2);
 }
 
-/// Over real sockets: the operator's CA file is believed, another is not, and no secret goes to the wrong host.
+/// Over real sockets, only certificates from the configured CA are trusted. Other hosts receive no secret.
 #[tokio::test]
 async fn the_certificate_must_be_one_of_the_operators() {
     let server = server(IpAddr::V4(Ipv4Addr::LOCALHOST));
@@ -202,7 +202,7 @@ async fn the_certificate_must_be_one_of_the_operators() {
     let mut wrong = config(&url);
     wrong.trust = Trust::OnlyFile(ca_file(other.pem()));
     let refused = Validator::new(wrong).unwrap().validate(&question, NOW, far()).await.unwrap_err();
-    assert!(matches!(refused, Refusal::Unavailable { why: Trouble::Tls(_), .. }), "{refused:?}");
+    assert!(matches!(refused, Refusal::Unavailable { why: KeystoneError::Tls(_), .. }), "{refused:?}");
     assert!(refused.to_string().contains("CA file"), "{refused}");
     assert_eq!(server.stats().requests(), requests);
     assert_eq!(good.validate(&question, NOW, far()).await.unwrap().user_name, "nova");

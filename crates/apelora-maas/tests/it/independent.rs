@@ -1,4 +1,4 @@
-//! Tests client and simulated MAAS with the OAuth code that MAAS uses.
+//! Tests the client and the simulated MAAS against the OAuth implementation that the real MAAS uses.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

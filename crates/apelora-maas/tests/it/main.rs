@@ -29,7 +29,7 @@ fn soon() -> Instant {
 /// A MAAS on loopback with two running machines.
 struct Lab {
     server: Arc<Server<Maas>>,
-    /// The power of the machine [`SYSTEM`].
+    /// The power switch of the machine [`SYSTEM`].
     power: Arc<Switch>,
     target: Target,
     _folder: TempDir,

@@ -1,4 +1,4 @@
-//! Everything that must not be taken for a machine that can be switched off.
+//! Tests the cases in which the client must refuse a server, an API key or a machine.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ async fn a_wrong_key_is_refused_and_never_repeated() {
         key[wrong] = "another0123456789";
         let refused = Conversation::open(&lab.target, &key.join(":").into(), soon()).await.unwrap_err();
         assert!(matches!(refused, MaasError::Denied) && !refused.is_passing(), "{refused}");
-        // The answer contained the right secret.
+        // MAAS's answer revealed the correct secret. The error must not contain it.
         assert!(!format!("{refused:?} {refused}").contains("tokensecret"));
     }
     let before = lab.server.stats().connections();
@@ -63,7 +63,7 @@ async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
         };
         lab.maas().set(SYSTEM, field, usual);
     }
-    // Everybody may switch off a machine that belongs to nobody.
+    // Any user may switch off a machine that has no owner.
     lab.maas().set(SYSTEM, "owner", Value::Null);
     client.identity(soon()).await.unwrap();
     for missing in [Value::Null, json!("")] {
@@ -134,7 +134,7 @@ async fn a_maas_in_trouble() {
     }
 }
 
-/// Whoever answers at the address gets the key only after it has answered like a MAAS.
+/// The API key is sent only after the server has responded like MAAS.
 #[tokio::test]
 async fn the_key_goes_to_a_maas_only() {
     let lab = Lab::new().await;
@@ -143,7 +143,7 @@ async fn the_key_goes_to_a_maas_only() {
         (Whole::empty(404), "no MAAS answers"),
         (Whole::empty(401), "no MAAS answers"),
         (Whole::json(200, &json!({"name": "a BMC"})), "no MAAS answers"),
-        // Without a date, its clock is unknown.
+        // Without a valid `Date` header, the client cannot learn MAAS's time.
         (Whole::json(200, &version).with_header("Date", "yesterday"), "no MAAS answers"),
         (Whole::empty(301).with_header("Location", "https://127.0.0.1/"), "redirects"),
         (Whole::empty(502), "HTTP 502"),

@@ -1,4 +1,4 @@
-//! Reading and switching off.
+//! Tests reading the power state and switching off.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn a_machine_is_read_and_switched_off() {
     assert_eq!(lab.server.stats().connections(), 1);
 }
 
-/// The state that MAAS has stored is that of the last query, and may be days old.
+/// The power state stored in MAAS dates from its last query and may be days old.
 #[tokio::test]
 async fn the_stored_power_state_is_never_used() {
     let lab = Lab::new().await;
@@ -53,7 +53,7 @@ async fn a_power_off_needs_a_new_reading_and_the_callers_word() {
     client.identity(soon()).await.unwrap();
     let withdrawn = client.power_off(RECORD, &mut || false, soon()).await;
     assert!(matches!(withdrawn, SendReport::NotSent(NotSent::Withdrawn)), "{withdrawn}");
-    // The reading was used up.
+    // The first call consumed the reading, so a second power-off is refused.
     let again = client.power_off(RECORD, &mut || true, soon()).await;
     assert!(matches!(again, SendReport::NotSent(NotSent::NotRead)), "{again}");
     assert_eq!(lab.maas().power_offs_asked(), 0);
@@ -105,7 +105,7 @@ async fn every_answer_to_a_power_off() {
         assert!(matches!(sent, SendReport::MaybeSent(_)) && text.contains(said), "{fault:?}: {text}");
         assert!(!format!("{sent:?} {text}").contains("tokensecret"), "{sent:?}");
         assert_eq!(!lab.power.is_on(Instant::now()), off, "{fault:?}");
-        // Whatever happened, the conversation goes on.
+        // The conversation remains usable after each of the faults.
         lab.maas().set_fault(None);
         let power = client.power(soon()).await.unwrap().0;
         assert_eq!(power == Power::Off, off, "{fault:?}");

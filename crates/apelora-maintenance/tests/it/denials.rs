@@ -1,4 +1,4 @@
-//! Tests the texts of refusals.
+//! Tests the error messages of denied changes.
 
 use apelora_maintenance::{Denial, Operation, Scope, TextProblem};
 

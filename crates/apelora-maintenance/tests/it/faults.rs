@@ -37,7 +37,7 @@ fn a_fault_is_one_entry_at_system_scope_and_keeps_the_column_in_step() {
     assert_eq!(node.locked.node.fault.as_deref(), Some("clean failure"));
 }
 
-/// Case 1: a hold, then a fault that recovers.
+/// A hold survives a fault that is asserted and then released.
 #[test]
 fn a_fault_comes_and_goes_without_touching_a_hold() {
     let mut node = Node::new();
@@ -49,7 +49,7 @@ fn a_fault_comes_and_goes_without_touching_a_hold() {
     assert_eq!((node.reason(), node.locked.node.fault.as_deref()), (Some("operator_hold: why"), None));
 }
 
-/// Case 2: a fault, then a reason from an operator's client, then recovery.
+/// An operator sets a maintenance reason during a fault. The reason survives the recovery from the fault.
 #[test]
 fn recovery_leaves_the_reason_that_a_client_set_meanwhile() {
     let mut node = Node::new();
@@ -91,7 +91,7 @@ fn a_fault_that_an_older_service_cleared_or_changed_is_taken_over() {
     node.change(&Operation::Reconcile, &operator()).unwrap();
     let extra: Value = serde_json::from_str(node.locked.entries[0].extra.as_deref().unwrap()).unwrap();
     assert_eq!(extra, json!({"fault": "clean failure", "fence_record": "r1"}));
-    // Cleared, and set again as a boolean: the fault is gone, the boolean stands.
+    // Another service cleared maintenance and set it again: a legacy entry replaces the fault entry.
     node.locked.node.fault = None;
     node.locked.node.maintenance_reason = Some("set again".into());
     node.change(&Operation::Reconcile, &operator()).unwrap();
@@ -118,7 +118,7 @@ fn a_fault_of_ironic_s_conductor_is_a_fault_entry_and_heals() {
     assert_eq!((entry.entry_type.as_str(), entry.scope), ("fault", Scope::System));
     assert_eq!(entry.extra.as_deref(), Some(r#"{"fault": "power failure"}"#));
     assert_eq!(node.reason(), Some("fault: no answer from the BMC"));
-    // An operator adds a hold during the fault. The conductor's recovery clears all three columns.
+    // An operator adds a hold during the fault. Ironic's conductor then clears flag, reason and fault.
     node.change(&add("operator_hold"), &operator()).unwrap();
     node.clear_by_ironic();
     let plan = node.change(&Operation::Reconcile, &operator()).unwrap();

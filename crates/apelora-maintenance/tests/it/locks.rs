@@ -24,7 +24,7 @@ fn with_note(entry: Uuid, note: &str) -> Operation {
     Operation::Release { entry, note: Some(note.into()) }
 }
 
-/// A node that `op-1` has locked.
+/// A node with a power lock asserted by the user `op-1`.
 fn locked() -> (Node, Uuid) {
     let mut node = Node::new();
     node.change(&lock("new disk", "2026-06-10T14:00:00Z"), &operator()).unwrap();
@@ -42,7 +42,7 @@ fn only_operators_lock_power() {
     }
     node.change(&add("power_lock"), &operator()).unwrap();
     assert!(node.locked.entries[0].locks_power());
-    // A row that another service wrote at a lower scope locks nothing.
+    // A power lock that another service stored with less than system scope has no effect.
     node.locked.entries[0].scope = Scope::Owner;
     assert!(!node.locked.entries[0].locks_power());
 }
@@ -77,7 +77,7 @@ fn another_operator_needs_a_note_and_is_told_whose_it_is() {
         }
         assert_eq!(node.locked, before);
     }
-    // A tenant learns nothing of the operator.
+    // The denial does not reveal the operator's identity to a tenant.
     let denial = node.change(&with_note(entry, "I know better"), &owner()).unwrap_err().to_string();
     assert!(denial.ends_with("not permitted at owner scope"), "{denial}");
 
@@ -112,7 +112,7 @@ fn whoever_has_it_changes_its_end_without_a_gap() {
     assert_eq!((now.uuid, now.asserted_at), (entry, first.asserted_at));
     assert_eq!(now.until(), Some(datetime!(2026-06-10 14:00:00)));
     assert_eq!(plan.audit()[0].evidence["before"]["reason"], "new disk");
-    // What is not given stays, and null removes.
+    // Omitted values are kept, and null removes a key.
     let evacuated = Operation::Add {
         entry_type: "power_lock".into(),
         reason: None,
@@ -130,11 +130,11 @@ fn whoever_has_it_changes_its_end_without_a_gap() {
     node.change(&open_end, &operator()).unwrap();
     assert_eq!(node.locked.entries[0].extra.as_deref(), Some("{}"));
     node.change(&lock("new disk, and a fan", "2026-06-10T16:00:00+02:00"), &operator()).unwrap();
-    // The same once more changes nothing, and still says which entry it is.
+    // Repeating the request changes nothing, but the outcome still identifies the entry.
     let plan = node.change(&lock("new disk, and a fan", "2026-06-10T16:00:00+02:00"), &operator()).unwrap();
     assert!(matches!(plan.outcome(), Outcome::Amended(same) if same.uuid == entry), "{plan:?}");
     assert!(plan.audit().is_empty() && plan.history().is_empty());
-    // A colleague's is a duplicate that names its owner.
+    // A colleague's lock is refused as a duplicate. The error names the holder of the existing lock.
     let refused = node.change(&lock("me too", "2026-06-10T16:00:00+02:00"), &colleague()).unwrap_err();
     assert!(matches!(refused, Denial::Duplicate { .. }), "{refused}");
     assert!(refused.to_string().contains("by op-1"), "{refused}");
@@ -151,7 +151,7 @@ fn an_end_that_is_no_time_is_refused() {
         };
         let refused = node.change(&add("power_lock"), &operator()).unwrap_err();
         assert_eq!(refused, Denial::BadText { field: "extra.until", problem: TextProblem::NoTime });
-        // The extra of other types is the caller's own.
+        // For other entry types, `extra` is not interpreted.
         node.change(&add("operator_hold"), &operator()).unwrap();
         node.change(&Operation::ReleaseAll, &operator()).unwrap();
     }

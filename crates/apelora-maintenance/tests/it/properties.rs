@@ -1,4 +1,4 @@
-//! Tests random sequences of changes by all kinds of callers, and by services that do not know entries.
+//! Tests random sequences of changes by all kinds of callers, and by older services that know only the flag.
 
 use std::collections::HashSet;
 
@@ -19,7 +19,7 @@ enum Step {
         policy: bool,
         clock_step: i64,
     },
-    /// A service that does not know entries writes the columns.
+    /// An older service, unaware of entries, writes the node's maintenance columns.
     Older {
         flag: bool,
         reason: Option<String>,
@@ -27,7 +27,7 @@ enum Step {
     },
 }
 
-/// An operation before its entry is chosen among the existing ones.
+/// A generated operation. Its target entry is picked later, from the entries that exist by then.
 #[derive(Debug, Clone)]
 enum Op {
     Whole(Operation),
@@ -55,7 +55,7 @@ fn kind() -> impl Strategy<Value = FaultKind> {
 }
 
 fn operation() -> impl Strategy<Value = Op> {
-    // Every registered type, and one that is not.
+    // Every registered type, plus an unknown one.
     let types =
         (0..=registry::TYPES.len()).prop_map(|i| registry::TYPES.get(i).map_or("nonsense", |t| t.name));
     prop_oneof![
@@ -98,7 +98,7 @@ proptest! {
                     continue;
                 }
                 Step::Change { operation, by, policy, clock_step } => {
-                    // Clocks of several servers disagree.
+                    // Simulate clock skew between servers.
                     node.clock += time::Duration::seconds(clock_step);
                     let operation = match operation {
                         Op::Whole(operation) => operation,
@@ -153,7 +153,7 @@ fn granted(
     let keys: HashSet<_> =
         now.entries.iter().map(|e| (&e.entry_type, e.scope, &e.asserted_by_project)).collect();
     assert_eq!(keys.len(), now.entries.len(), "one hold per type, scope and project");
-    // Typed entries end only by somebody who may, and never change but for the lock of the very caller.
+    // Only an authorised caller releases a typed entry. Only the caller's own power lock can be modified.
     for entry in before.entries.iter().filter(|e| !registry::is_reserved(&e.entry_type)) {
         match now.entries.iter().find(|e| e.uuid == entry.uuid) {
             Some(still) if entry.locks_power() && entry.asserted_by == by.user => {
@@ -174,7 +174,7 @@ fn granted(
             }
         }
     }
-    // Nothing of an entry but reason and extra ever changes.
+    // Only an entry's reason and extra ever change.
     let identity = |e: &Entry| {
         (e.entry_type.clone(), e.scope, e.asserted_by.clone(), e.asserted_by_project.clone(), e.asserted_at)
     };
@@ -183,7 +183,7 @@ fn granted(
             assert_eq!(identity(still), identity(entry));
         }
     }
-    // Every difference is written down.
+    // Every change to the entries or the flag is recorded.
     if before.entries != now.entries || before.node.maintenance != now.node.maintenance {
         assert!(!plan.audit().is_empty());
     }

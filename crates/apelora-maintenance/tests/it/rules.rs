@@ -63,7 +63,7 @@ fn a_caller_without_standing_sets_the_boolean_at_lessee_scope() {
     node.change(&set("x"), &who(None, "zoe", "elsewhere")).unwrap();
     let entry = &node.locked.entries[0];
     assert_eq!((entry.scope, entry.asserted_by_project.as_str()), (Scope::Lessee, "elsewhere"));
-    // The stamps are audit data: anybody whom policy lets may clear it.
+    // A legacy entry's scope and project are informational. Anyone authorised by policy may release it.
     node.change(&Operation::ReleaseAll, &who(None, "other", "")).unwrap();
     assert!(!node.locked.node.maintenance);
 }
@@ -107,7 +107,7 @@ fn all_operators_without_a_project_share_one_hold_per_type() {
     node.change(&add("operator_hold"), &operator()).unwrap();
     let other = who(Some(Scope::System), "op-2", "");
     assert!(matches!(node.change(&add("operator_hold"), &other), Err(Denial::Duplicate { .. })));
-    // An operator with a project-scoped admin role is another asserter, and may still release the first one's.
+    // An operator with a project counts as a different asserter, but may still release the first entry.
     let project_admin = who(Some(Scope::System), "op-3", "ops");
     node.change(&add("operator_hold"), &project_admin).unwrap();
     let first = node.locked.entries[0].uuid;

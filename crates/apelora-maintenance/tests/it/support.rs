@@ -51,7 +51,8 @@ impl Node {
         }
     }
 
-    /// Plans and, if granted, applies: rows out, rows changed, rows in, columns.
+    /// Plans a change and, unless it is denied, applies it: deletes, updates, inserts, then the node's
+    /// columns.
     pub fn change(&mut self, operation: &Operation, by: &Authority) -> Result<Plan, Denial> {
         self.change_if(operation, by, &mut |_| true)
     }
@@ -88,20 +89,20 @@ impl Node {
         self.locked.node.fault = plan.fault().map(str::to_owned);
     }
 
-    /// Ironic's own `PUT …/maintenance`.
+    /// Simulates `PUT …/maintenance` as handled by Ironic.
     pub fn put_by_ironic(&mut self, reason: Option<&str>) {
         self.locked.node.maintenance = true;
         self.locked.node.maintenance_reason = reason.map(str::to_owned);
     }
 
-    /// Ironic's own `DELETE …/maintenance`, and the recovery of its conductor.
+    /// Simulates `DELETE …/maintenance` as handled by Ironic, or its conductor's recovery from a fault.
     pub fn clear_by_ironic(&mut self) {
         self.locked.node.maintenance = false;
         self.locked.node.maintenance_reason = None;
         self.locked.node.fault = None;
     }
 
-    /// A fault that Ironic's conductor found on a node in service.
+    /// Simulates Ironic's conductor setting a fault on a node that was in service.
     pub fn conductor_fault(&mut self, kind: &str, reason: Option<&str>) {
         self.put_by_ironic(reason);
         self.locked.node.fault = Some(kind.to_owned());

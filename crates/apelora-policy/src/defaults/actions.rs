@@ -1,7 +1,7 @@
 //! Rules for actions on nodes (power, boot, provisioning, console, media) and for requests of agents.
 
-// Apelora serves few of these requests. The rules exist so that policy files of existing deployments load
-// without warnings, and so that a request that is added later is not open by default.
+// Apelora serves few of these requests. The rules exist so that existing policy files load without warnings,
+// and so that endpoints added later are protected by default.
 
 use super::{
     SYSTEM_ADMIN, SYSTEM_MEMBER_OR_OWNER_ADMIN, SYSTEM_MEMBER_OR_OWNER_MEMBER,
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::registered::{Registered, ScopeTypes};
 
-/// The rules of this group.
+/// The built-in rules for node actions and agent requests.
 pub(super) const ACTIONS: &[Registered<'static>] = &[
     rule(
         "baremetal:node:validate",

@@ -5,11 +5,11 @@
 use super::{SYSTEM_ADMIN, SYSTEM_READER, rule};
 use crate::registered::Registered;
 
-/// The deprecated rules, from before there were scopes.
+/// The deprecated rules, which predate token scopes.
 const OLDER_READER: &str = "rule:is_admin or rule:is_observer";
 const OLDER_ADMIN: &str = "rule:is_admin";
 
-/// The rules of this group.
+/// The built-in rules for the cluster API.
 pub(super) const CLUSTER: &[Registered<'static>] = &[
     rule(
         "apelora:member:get",

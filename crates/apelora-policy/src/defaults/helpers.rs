@@ -7,7 +7,7 @@ const fn helper(name: &'static str, check: &'static str, description: &'static s
     rule(name, check, description, &[]).scoped(ScopeTypes::ANY)
 }
 
-/// The rules of this group.
+/// The built-in helper rules.
 pub(super) const HELPERS: &[Registered<'static>] = &[
     helper(
         "service_role",

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::registered::Registered;
 
-/// The rules of this group.
+/// The built-in rules for maintenance.
 pub(super) const MAINTENANCE: &[Registered<'static>] = &[
     rule(
         "baremetal:node:set_maintenance",
@@ -21,8 +21,8 @@ pub(super) const MAINTENANCE: &[Registered<'static>] = &[
         &[("DELETE", "/nodes/{node_ident}/maintenance")],
     )
     .after("baremetal:node:clear_maintenance", "rule:is_admin"),
-    // These repeat the text of older rules instead of referring to them. So a change of an older rule does
-    // not silently change these.
+    // The following rules copy the text of older rules instead of referring to them, so that overriding an
+    // older rule does not silently change them.
     rule(
         "baremetal:node:maintenance:get",
         SYSTEM_OR_PROJECT_READER,

@@ -51,8 +51,8 @@ impl Registered<'static> {
     }
 }
 
-// Common rule texts, from few to many callers. Operators have a system-scoped token. `service_role` matches
-// the services of one trusted project, if that is enabled.
+// Shared rule expressions, from the most to the least restrictive. Operators have a system-scoped token.
+// `service_role` matches the services of one trusted project, if that feature is enabled.
 
 const SYSTEM_ADMIN: &str = "role:admin and system_scope:all";
 

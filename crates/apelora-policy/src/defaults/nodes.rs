@@ -7,7 +7,7 @@ use super::{
 };
 use crate::registered::{Registered, ScopeTypes};
 
-/// The rules of this group.
+/// The built-in rules for nodes.
 pub(super) const NODES: &[Registered<'static>] = &[
     rule("baremetal:node:create", NODE_CREATOR, "Create a node, with any owner.", &[("POST", "/nodes")])
         .after("baremetal:node:create", "rule:is_admin"),

@@ -1,4 +1,4 @@
-//! Compares authority, release floors and hidden authors with the recorded table.
+//! Checks against a recorded table: each caller's authority, what it may release, and which authors it sees.
 
 use apelora_maintenance::{Authority, Entry, FloorRefusal, Scope};
 use apelora_policy::{AuthoritySettings, Creds, Identity, Standing, authority};

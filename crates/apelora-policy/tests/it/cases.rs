@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::support::json;
 
-/// The answer that a case asks for: what the library decided, unless the contract recommends to deviate.
+/// The expected result of a case: oslo.policy's decision, unless the case recommends a deviation.
 fn wanted(case: &Value) -> &'static str {
     match (case.get("recommend").and_then(Value::as_str), &case["expected"]) {
         (Some("reject_at_load" | "internal_error"), _) => "reject",
@@ -55,17 +55,18 @@ fn contract_policy_cases() {
     assert_eq!(allowed + denied + rejected, cases.len());
 }
 
-/// Cases in which the library decides before it comes to a mistake. As bare rules they answer as recorded; as a file
-/// they are refused, because a cycle and a check that cannot be read are refused wherever they stand.
+/// Cases in which oslo.policy short-circuits before it reaches a cycle or an invalid check. As preloaded
+/// rules, they give the recorded result. As a policy file they are rejected, because files are validated in
+/// full.
 const MISTAKES_BEHIND_A_DECISION: [&str; 3] = ["cycle-be50110fac", "cycle-8fb58c5bc7", "fuzz-9005beb1f8"];
 
-/// The cases with bare rules once more, as policy files.
+/// Runs the cases with preloaded rules again, this time with the rules written to a policy file.
 #[test]
 fn contract_policy_cases_as_files() {
     let mut ran = 0;
     for case in cases() {
         let Some(rules) = case["rules"].as_object() else { continue };
-        // A null is refused in a file; which default rule there is cannot be said in one.
+        // Skip the cases that a file cannot express: null rules, and a custom name for the default rule.
         if rules.values().any(Value::is_null) || case.get("policy_default_rule").is_some() {
             continue;
         }

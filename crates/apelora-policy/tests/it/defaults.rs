@@ -7,7 +7,7 @@ use granit_parser::{Event, Parser};
 
 use crate::support::{built_in, creds, data, of_project, of_system, with_file};
 
-/// What the recorded file says about one rule.
+/// One of Ironic's rules, as recorded.
 #[derive(Debug, Default)]
 struct Recorded {
     check: String,
@@ -16,7 +16,7 @@ struct Recorded {
     operations: Vec<(String, String)>,
 }
 
-/// Reads the recorded rules: mappings `base_rules` and `node_rules` of rules by name.
+/// Reads the recorded rules from the mappings `base_rules` and `node_rules`, keyed by rule name.
 fn recorded() -> BTreeMap<String, Recorded> {
     let text = data("ironic-defaults.yaml");
     let mut path: Vec<(String, bool)> = Vec::new();
@@ -121,7 +121,7 @@ fn typed_maintenance_begins_at_the_level_of_the_older_rules() {
         assert_eq!(of(new).check, of(old).check);
         assert_eq!(of(new).scopes, of(old).scopes);
         assert_eq!(of(new).deprecated.unwrap().check, of(old).deprecated.unwrap().check);
-        // A file that changes the older rule says nothing about the new one.
+        // Overriding the older rule in a file does not affect the new rule.
         let rules = with_file(&format!("'{old}': '!'\n")).unwrap();
         assert_eq!(rules.normal_form(new), built_in().normal_form(new));
     }
@@ -163,7 +163,7 @@ fn older_deployments_keep_their_administrators() {
         assert!(legacy.enforce(name, &admin, &target).allowed, "{name}");
         assert!(!current.enforce(name, &admin, &target).allowed, "{name}");
     }
-    // What a file says about a rule is the whole rule, then as now.
+    // An override in a file replaces the rule completely, including its deprecated default.
     let settings = Settings { enforce_new_defaults: false, ..Settings::default() };
     let file =
         Source { name: "policy.yaml", text: "'baremetal:node:get': role:reader and system_scope:all\n" };

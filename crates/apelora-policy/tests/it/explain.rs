@@ -99,7 +99,7 @@ fn an_unknown_name_is_judged_by_the_default_rule_without_its_scope() {
     );
 }
 
-/// Locking out and tagging out: only the person who placed the hold may release it.
+/// A lockout/tagout policy: only the person who placed the hold may release it.
 #[test]
 fn release_can_be_tightened_to_the_asserter() {
     let rules = with_file(
@@ -124,7 +124,7 @@ fn release_can_be_tightened_to_the_asserter() {
     let nobody = Identity { user_id: None, ..member };
     assert!(!remove(&rules, &nobody, ""), "an unknown asserter is not the caller without a user");
     assert!(!remove(&rules, &nobody, "conductor"));
-    // It applies to operators, too: their tokens have the role member.
+    // The restriction also applies to operators, because their tokens have the role `member`.
     assert!(!remove(&rules, &of_system(&["admin", "member", "reader"]), "u2"));
 }
 

@@ -83,7 +83,7 @@ fn a_mistake_is_refused_where_a_reference_inverts_it() {
     ] {
         assert!(refusal(text).contains("below a 'not'"), "{text}: {}", refusal(text));
     }
-    // Elsewhere a mistake only refuses callers; that is said and allowed.
+    // Outside a `not`, a mistake can only deny access, so the file is accepted with warnings.
     let rules = with_file("a: typo or role:x\nb: role:x and\n").unwrap();
     assert_eq!(rules.warnings().len(), 4, "{:?}", rules.warnings());
 }
@@ -125,7 +125,7 @@ fn the_limits_fit_a_small_stack() {
     std::thread::Builder::new().stack_size(1024 * 1024).spawn(work).unwrap().join().unwrap();
 }
 
-/// Bare rules may refer to themselves; running into that ends within the same stack.
+/// Preloaded rules may contain cycles. Evaluating a cycle fails without overflowing the stack.
 #[test]
 fn endless_bare_rules_are_rejected() {
     let work = || {
@@ -195,7 +195,7 @@ fn a_file_that_only_repeats_a_default_is_not_remarked_on() {
     assert_eq!(rules.normal_form("is_admin"), built_in().normal_form("is_admin"));
 }
 
-/// The examples of the guide are policy files without anything to remark on.
+/// The example policy files in the guide load without warnings.
 #[test]
 fn the_guides_examples_can_be_loaded() {
     let guide = std::fs::read_to_string(workspace().join("docs/policy.md")).unwrap();

@@ -4,12 +4,12 @@ use apelora_policy::{Creds, PolicyError, Rules, Settings, Source, Target, eval};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 
-/// Rules from this file alone. Loading the built-in rules again and again would take most of the time.
+/// Compiles a policy file without the built-in rules, which would dominate the test's run time.
 fn load(text: &str) -> Result<Rules, PolicyError> {
     Rules::compile_with(&[], &[Source { name: "f", text }], &Settings::default())
 }
 
-/// Words that mean something in rules, so that random texts reach every corner of the language.
+/// Generates tokens of the rule language, so that random rules cover all of its syntax.
 fn word() -> impl Strategy<Value = String> {
     prop_oneof![
         3 => prop::sample::select(vec![
@@ -70,7 +70,7 @@ proptest! {
                 prop_assert_eq!(decision.because.to_string(), explanation.because);
             }
         }
-        // As bare rules they always have an answer.
+        // Evaluating the same texts as preloaded rules always produces an answer.
         let line = json!({"rules": {"a": a, "b": b}, "rule": "a", "creds": creds, "target": target});
         let mut out = Vec::new();
         let summary = eval(line.to_string().as_bytes(), &mut out).unwrap();
@@ -115,7 +115,7 @@ proptest! {
         eval(line.as_bytes(), &mut out).unwrap();
     }
 
-    /// Whatever a target's values are, they are compared and never read as rules or formats.
+    /// Values from a target are only compared, never interpreted as rules or format strings.
     #[test]
     fn inserted_values_are_only_compared(owner in "\\PC{0,12}", project in "\\PC{0,12}") {
         let rules = load("r: project_id:%(node.owner)s\n").unwrap();

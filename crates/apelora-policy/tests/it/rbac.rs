@@ -9,8 +9,9 @@ use crate::support::{built_in, json};
 
 const GET: &str = "baremetal:node:get";
 
-/// The rules that a request asks for after the node was found and may be seen, one of which must pass; `None` for
-/// requests that decide on something else than rules as well.
+/// The rules checked for a request on a node that the caller may see. At least one of them must pass.
+///
+/// Returns `None` if the outcome of the request depends on more than policy rules.
 fn asked(method: &str, path: &str, body: &Value) -> Option<Vec<&'static str>> {
     Some(match (method, path) {
         ("GET", "/v1/nodes/{N}") => vec![GET],
@@ -52,7 +53,7 @@ fn caller(row: &Value) -> Identity {
     }
 }
 
-/// What the rules say about a row: 404, 403 or passed.
+/// Evaluates the rules for a recorded request. The result is 404, 403 or success.
 fn judged(rules: &Rules, row: &Value, names: &[&str]) -> u16 {
     let elevated = row["config"]["rbac_service_role_elevated_access"] == true;
     let creds = Creds::of(&caller(row), elevated.then_some("service"));
@@ -71,7 +72,7 @@ fn judged(rules: &Rules, row: &Value, names: &[&str]) -> u16 {
     if allowed { 200 } else { 403 }
 }
 
-/// What the rules say about a list: all nodes, those of the caller's project, or nothing.
+/// Evaluates the rules for a list request: the caller sees all nodes, its project's nodes, or none.
 fn judged_list(rules: &Rules, row: &Value) -> u16 {
     let elevated = row["config"]["rbac_service_role_elevated_access"] == true;
     let creds = Creds::of(&caller(row), elevated.then_some("service"));
@@ -98,7 +99,7 @@ fn contract_rbac_rows_by_rules() {
         }
         let is_legacy = row["config"]["oslo_policy.enforce_new_defaults"] == false;
         let status = u16::try_from(row["expected_status"].as_u64().unwrap()).unwrap();
-        // The reference fails on tokens of a domain instead of refusing them.
+        // Ironic fails with an error on domain-scoped tokens instead of denying them.
         let wanted = match status {
             200..=299 | 409 => 200,
             500 if row["domain"].is_string() => {

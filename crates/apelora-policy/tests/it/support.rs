@@ -1,11 +1,11 @@
-//! Recorded data, and callers by name.
+//! Shared test helpers: recorded data and typical callers.
 
 use std::path::{Path, PathBuf};
 
 use apelora_policy::{Creds, Identity, PolicyError, Rules, Settings, Source};
 use serde_json::Value;
 
-/// The recorded data of a contract: in the folder that `APELORA_TEST_DATA` names, or in `tests/data` of the workspace.
+/// Reads recorded data from `APELORA_TEST_DATA` if that is set, otherwise from the workspace's `tests/data`.
 pub fn data(path: &str) -> String {
     // The one place where these tests read the environment.
     #[expect(clippy::disallowed_methods, reason = "tests take the folder of their data from the environment")]
@@ -24,7 +24,7 @@ pub fn json(path: &str) -> Value {
     serde_json::from_str(&data(path)).expect("recorded data is JSON")
 }
 
-/// The rules with one file.
+/// Compiles the built-in rules together with one policy file.
 pub fn with_file(text: &str) -> Result<Rules, PolicyError> {
     Rules::compile(&[Source { name: "policy.yaml", text }], &Settings::default())
 }
@@ -33,7 +33,7 @@ pub fn built_in() -> Rules {
     Rules::compile(&[], &Settings::default()).expect("the built-in rules can be loaded")
 }
 
-/// A caller of a project.
+/// A caller with a project-scoped token.
 pub fn of_project(project: &str, roles: &[&str]) -> Identity {
     Identity {
         user_id: Some("u1".to_owned()),

@@ -11,16 +11,17 @@ use crate::machine::{Ended, fence};
 use crate::script::Script;
 use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, data, json as read_json, server};
 
-/// The fencing core's words for reasons of the file.
-const WORDS: [(&str, &str); 1] = [("unreachable_after_reset", "readback_timeout")];
+/// Maps reason codes in `cases.json` to their names in `apelora-fencing`.
+const REASON_NAMES: [(&str, &str); 1] = [("unreachable_after_reset", "readback_timeout")];
 
-/// Cases that a rule of the product overrules, and so cannot be played: their scripts expect no request after a first
-/// reading of Off. It is sent all the same, because a BMC that has just restarted reads Off although its server runs;
-/// `faults.rs` has that.
+/// Cases that are skipped because Apelora deliberately behaves differently.
+///
+/// They expect no `ForceOff` after a first reading of Off. Apelora sends it anyway, because a BMC that has
+/// just restarted reports Off although its server is running. `faults.rs` tests that behaviour.
 const OVERRULED: [&str; 2] =
     ["already off, read twice, nothing sent", "already-off answer flips to On on the second read"];
 
-/// Reasons that may stand for each other when a property has a wrong JSON type (the file's own grading rule).
+/// Reason codes that `cases.json` treats as interchangeable when a property has the wrong JSON type.
 const WRONG_TYPE: [&str; 3] = ["uuid_invalid", "power_state_unknown", "bad_json"];
 
 #[tokio::test(start_paused = true)]
@@ -79,7 +80,7 @@ fn judge(ended: &Ended, case: &Value, script: &Script) -> Result<(), String> {
     let expect = &case["expect"];
     let (outcome, reason) = (expect["outcome"].as_str().unwrap(), expect["reason"].as_str().unwrap());
     let posts = usize::try_from(expect["reset_posts"].as_u64().unwrap()).unwrap();
-    let reason = WORDS.iter().find(|(word, _)| *word == reason).map_or(reason, |(_, ours)| *ours);
+    let reason = REASON_NAMES.iter().find(|(word, _)| *word == reason).map_or(reason, |(_, ours)| *ours);
     let (seen_outcome, seen_reason, proven) = match ended {
         Ended::Record(last) => {
             let outcome = match last.outcome {

@@ -16,7 +16,7 @@ use PowerWord::{Off, On, Unknown};
 
 type Row = (&'static str, &'static str, Option<&'static str>, PowerWord, Result<(), NoReset>);
 
-/// File, system, UUID as printed, power, reset. Written down from the recordings by hand.
+/// The expected values, transcribed by hand from the recordings: file, system, UUID, power state, reset.
 const SYSTEMS: [Row; 41] = [
     ("ami-quanta-s74g", "System_0", Some("A0BB615B-3525-11EE-BA99-74D4DDDC05A7"), On, Err(NotOffered)),
     ("asrockrack-genoad8ud", "Self", None, Off, Ok(())),
@@ -62,10 +62,10 @@ const SYSTEMS: [Row; 41] = [
 ];
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
-/// The UUID of partly recorded systems that show none.
+/// The UUID given to systems whose partial recording has none.
 const ADDED_UUID: &str = "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b28";
 
-/// A BMC made of one recording: its collection, its systems, and one answer to a reset.
+/// A stub BMC that replays one recording: its collection, its systems, and one answer to a reset.
 struct Recording {
     body: Value,
     reset: Whole,
@@ -101,9 +101,9 @@ fn recordings() -> Vec<(String, Value)> {
     files.iter().flat_map(|file| complete(&name(file), read_json(file))).collect()
 }
 
-/// Gives each body without a path its own recording, and adds what the public text did not show.
+/// Turns each system that lacks `@odata.id` into a separate recording, and fills in the missing fields.
 ///
-/// Such a body is a part of a real one. It is only used for what it has.
+/// Such systems are published excerpts of real answers. Only their original fields matter to the test.
 fn complete(name: &str, body: Value) -> Vec<(String, Value)> {
     let systems = body["system"].as_array().unwrap().clone();
     if systems.iter().all(|system| system["@odata.id"].is_string()) {
@@ -134,7 +134,7 @@ struct Expected {
     reset: Result<(), NoReset>,
 }
 
-/// The expectations for a recording: those written down here, or those that `scripts/record-bmc` wrote into the file.
+/// The expected values for a recording: from `SYSTEMS`, or as stored in the file by `scripts/record-bmc`.
 fn expected(name: &str, body: &Value) -> Vec<Expected> {
     let systems = body["system"].as_array().unwrap();
     let Some(recorded) = body["expected"].as_array() else {
@@ -211,7 +211,7 @@ pub(crate) async fn replay(name: &str, body: &Value) -> usize {
     all.len()
 }
 
-/// The same system is found by its UUID; one without a UUID never is, and none when a listed system cannot be read.
+/// Checks discovery by UUID. It must fail if the system has no UUID, or if any listed system is unreadable.
 async fn discovered(name: &str, body: &Value, id: &str, uuid: Option<&str>) {
     let server = server(Recording { body: body.clone(), reset: Whole::empty(204) }, TlsVersion::V12);
     let wanted = uuid.unwrap_or("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27").parse().unwrap();
@@ -229,7 +229,7 @@ async fn discovered(name: &str, body: &Value, id: &str, uuid: Option<&str>) {
     }
 }
 
-/// Sends each recorded answer to a reset. It only determines the class of the result, never the power state.
+/// Replays each recorded answer to a reset. The answer determines the result variant, never the power state.
 async fn recorded_resets(name: &str, body: &Value) -> usize {
     let running = json!({
         "@odata.id": SYSTEM, "PowerState": "On",

@@ -38,7 +38,7 @@ async fn each_personality_is_switched_off_and_read_back() {
         assert_eq!(conversation.read(soon()).await.unwrap().power, PowerWord::Off, "{name}");
         assert_eq!((bmc.power(0), bmc.resets()), (Some(Power::Off), 1), "{name}");
         let traffic = conversation.traffic();
-        // A BMC that wants a slash costs one redirect, once.
+        // A BMC that requires a trailing slash causes only one redirect per conversation.
         let redirects = u32::from(name.starts_with("hpe"));
         assert_eq!((traffic.connections, traffic.requests), (1, 4 + redirects), "{name}");
         conversation.close(soon()).await;
@@ -54,7 +54,7 @@ async fn a_reading_allows_one_send_and_only_the_latest_does() {
     let latest = conversation.read(soon()).await.unwrap();
     let refused = |report| matches!(report, SendReport::NotSent(NotSent::NotFresh));
     assert!(refused(conversation.force_off(&old, &mut || true, soon()).await));
-    // Trying with an old one has spent the latest: the caller has lost track and reads again.
+    // The attempt with a stale reading also invalidated the latest one, so the caller has to read again.
     assert!(refused(conversation.force_off(&latest, &mut || true, soon()).await));
 
     let latest = conversation.read(soon()).await.unwrap();
@@ -108,7 +108,7 @@ async fn a_system_that_reads_off_is_switched_off_all_the_same() {
     assert_eq!(server.service().resets(), 1);
 }
 
-/// The answer of a BMC whose system is off already.
+/// The report includes the BMC's own error message, here for a system that is already off.
 #[tokio::test]
 async fn a_refusal_is_told_with_the_bmc_s_own_words() {
     let server = bmc("dell-idrac9-r750");
@@ -126,7 +126,7 @@ async fn a_system_without_a_known_power_state_is_never_sent_anything() {
     for (state, said) in
         [(json!("Error"), "Error"), (json!(null), "null"), (json!("a\u{1b}[31m\nb"), "a [31m b")]
     {
-        let server = server(Odd(state), TlsVersion::V13);
+        let server = server(FixedPowerState(state), TlsVersion::V13);
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
         assert_eq!((reported.power, reported.power_state.as_str()), (PowerWord::Unknown, said));
@@ -137,10 +137,10 @@ async fn a_system_without_a_known_power_state_is_never_sent_anything() {
     }
 }
 
-/// A BMC with this `PowerState`.
-struct Odd(Value);
+/// A stub BMC that reports the given `PowerState`.
+struct FixedPowerState(Value);
 
-impl Service for Odd {
+impl Service for FixedPowerState {
     fn answer(&self, _request: &Seen) -> Reply {
         let target = format!("{DELL}/Actions/ComputerSystem.Reset");
         Reply::Whole(Whole::json(
@@ -150,8 +150,8 @@ impl Service for Odd {
     }
 }
 
-/// The first poll after the last word writes, so a call that is given up then may have sent; the flag stays up when
-/// the call is given up.
+/// The request is written right after `may_start` returns true. If the call is cancelled after that point,
+/// `may_have_sent` must remain true.
 #[tokio::test]
 async fn giving_up_half_way_leaves_the_flag_up() {
     let server = bmc("dell-idrac9-r750");
@@ -174,7 +174,7 @@ async fn giving_up_half_way_leaves_the_flag_up() {
         .await;
     }
     assert!(conversation.may_have_sent());
-    // The connection is not used again; reading goes on over a new one.
+    // The cancelled call's connection is discarded. The next read opens a new one.
     let again = conversation.read(soon()).await.unwrap();
     assert_eq!(conversation.traffic().connections, 2);
     assert!(again.power == PowerWord::On || again.power == PowerWord::Off);
@@ -190,7 +190,7 @@ async fn no_answer_to_a_reset_is_maybe_sent() {
         server.service().set_fault(Some(fault));
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
         match (what, &report) {
-            // The head of the answer had come.
+            // The status arrived before the body exceeded the limit.
             ("bomb", SendReport::MaybeSent(ResetAnswer::Accepted { status: 200 })) => {}
             ("closed" | "headers", SendReport::MaybeSent(ResetAnswer::None(_))) => {}
             _ => panic!("{what}: {report:?}"),
@@ -208,7 +208,7 @@ async fn a_bmc_that_is_gone_is_proven_to_have_been_sent_nothing() {
     server.service().set_fault(Some(Fault::Restarts(Duration::from_secs(60))));
     let reported = conversation.read(soon()).await.unwrap();
     assert!(conversation.force_off(&reported, &mut || true, soon()).await.may_have_been_sent());
-    // It restarts now.
+    // The BMC is now restarting.
     let why = conversation.read(soon()).await.unwrap_err();
     assert!(why.reason() == "bmc_unreachable" && why.is_passing(), "{why}");
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -234,7 +234,7 @@ async fn several_systems_behind_one_bmc() {
     assert_eq!(why.reason(), "uuid_ambiguous");
 }
 
-/// A BMC that closes its connections: with notice, without, or as HTTP/1.0 does.
+/// A BMC that closes its connections: with `Connection: close`, silently, or HTTP/1.0 style.
 pub(crate) struct Closing(pub(crate) Bmc, pub(crate) After);
 
 impl Service for Closing {

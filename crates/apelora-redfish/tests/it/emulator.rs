@@ -19,8 +19,7 @@ use tokio::time::{Instant, sleep};
 use crate::machine::{Ended, fence};
 use crate::support::{json as read_json, path, soon, within};
 
-/// The machine's own figures wherever a BMC is concerned; the cluster around it lives faster, so that a test does not last
-/// as long as a failure does.
+/// The state machine's default limits for BMCs, with shorter cluster timings to keep the tests fast.
 fn limits() -> Limits {
     let millis = Duration::from_millis;
     Limits {
@@ -84,7 +83,7 @@ impl Emulated<'_> {
         conversation.read(soon()).await.unwrap().power
     }
 
-    /// The entry of the BMC map for its `system`th system, with or without the path.
+    /// The BMC map entry for the emulator's `system`th system, with or without the system's path.
     fn mapped(&self, system: usize, with_path: bool) -> Value {
         let mut entry = json!({"provider": "redfish", "address": self.entry()["address"], "user": self.lab.0["user"],
             "secret": "APELORA_BMC_SECRET_S1", "ca_file": self.lab.0["ca"], "uuid": self.uuid(system)});
@@ -95,7 +94,7 @@ impl Emulated<'_> {
     }
 }
 
-/// Lets the protocol machine switch off what the entry names.
+/// Runs the fencing state machine to switch off the system in the BMC map entry `entry`.
 async fn switch_off(lab: &Lab, entry: &Value, dial: Arc<dyn Dial>) -> (Outcome, &'static str) {
     match fence(entry, dial, lab.0["password"].as_str().unwrap(), limits()).await {
         Ended::Record(last) => {
@@ -149,7 +148,7 @@ async fn the_wrong_server_is_refused() {
     let lab = Lab::started();
     let (mapped, other) = (lab.bmc("3"), lab.bmc("4"));
     let refused = |reason| (Outcome::Refused, reason);
-    // The neighbour's UUID is mapped to this BMC: by path, and by discovery.
+    // The BMC map wrongly gives another server's UUID. Test this with a configured path and with discovery.
     let mut entry = mapped.mapped(0, true);
     entry["uuid"] = other.uuid(0).into();
     assert_eq!(switch_off(&lab, &entry, Arc::new(Network)).await, refused("uuid_mismatch"));
@@ -158,7 +157,7 @@ async fn the_wrong_server_is_refused() {
     // The path of a system that this BMC does not have.
     entry["system"] = format!("/redfish/v1/Systems/{}", other.uuid(0)).into();
     assert_eq!(switch_off(&lab, &entry, Arc::new(Network)).await, refused("http_status"));
-    // The emulator redirects a system's name to its id: another path, so not followed.
+    // The emulator redirects a system's name to its id. That changes the path, so the client does not follow.
     let mut by_name = mapped.mapped(0, true);
     by_name["system"] = "/redfish/v1/Systems/bmc3-system1".into();
     assert_eq!(switch_off(&lab, &by_name, Arc::new(Network)).await, refused("redirect"));
@@ -186,8 +185,9 @@ async fn of_two_systems_behind_one_bmc_the_right_one_goes_off() {
     assert_eq!((bmc.power(0).await, bmc.power(1).await), (PowerWord::On, PowerWord::Off));
 }
 
-/// Kills the BMC when it is dialled the third time. The emulator closes every connection: the first one is for the reading,
-/// the second one for the reset, the third one would read back.
+/// Kills the BMC at the third connection attempt, which would verify the power-off.
+///
+/// The emulator closes each connection, so the initial reading and the reset use the first two.
 struct Killing {
     pid: String,
     dials: AtomicU32,

@@ -12,7 +12,7 @@ use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, server};
 
 use Outcome::{Failed, Refused, Success};
 
-/// A fault, how the record ends, and how many resets the BMC saw.
+/// The injected fault, the expected outcome and reason of the power-off, and the expected number of resets.
 type Case = (Option<Fault>, Outcome, &'static str, u32);
 
 fn cases() -> Vec<Case> {
@@ -31,7 +31,7 @@ fn cases() -> Vec<Case> {
         (Some(Fault::Impostor(neighbour())), Refused, "uuid_mismatch", 0),
         (Some(Fault::Gone), Refused, "bmc_unreachable", 0),
         (Some(Fault::Lying(Power::On)), Failed, "never_off", 1),
-        // It says Off, steadily: the server is switched off all the same.
+        // The BMC always reports Off. `ForceOff` is sent anyway.
         (Some(Fault::Lying(Power::Off)), Success, "already_off", 1),
         (Some(Fault::Rejects(400)), Failed, "reset_rejected", 1),
         (Some(Fault::Rejects(409)), Failed, "reset_rejected", 1),

@@ -13,10 +13,10 @@ use crate::support::{PASSWORD, USER, Wire, open, path, server, soon, target, wit
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
 
-/// What an answer may cost at most: head and body limits of the client.
+/// Maximum number of bytes that the client may read per answer: its head limit plus its body limit.
 const BUDGET: u64 = (64 << 10) + (1 << 20);
 
-/// What may be on its way when the client hangs up: the pipe, a TLS record on each side, the piece being written.
+/// Allowance for bytes in flight when the client hangs up: the pipe, two TLS records and the current write.
 const IN_FLIGHT: u64 = 128 << 10;
 
 /// Answers everything with the same bytes.
@@ -31,7 +31,8 @@ impl Service for Bomb {
     }
 }
 
-/// Name, first bytes, bytes without end, reason.
+/// The oversized answers. Each has a name, a prefix and endlessly repeated bytes, and the expected reason
+/// code.
 fn bombs() -> Vec<(&'static str, Bomb, &'static str)> {
     let bomb = |first: &str, again: &[u8]| Bomb { first: first.as_bytes().to_vec(), again: again.to_vec() };
     let many = |piece: &str| piece.repeat(16 * 1024 / piece.len()).into_bytes();
@@ -101,10 +102,10 @@ async fn bombs_are_cut_off() {
     }
 }
 
-/// The variable that makes a test the only one of its process.
+/// The environment variable that marks the child process in which a test runs alone.
 const ALONE: &str = "APELORA_TEST_ALONE";
 
-/// Peak memory of a process belongs to all tests in it, so this one starts itself again, alone.
+/// Peak memory is measured per process, so this test reruns itself alone in a child process.
 #[test]
 fn bombs_do_not_fill_the_memory() {
     #[expect(clippy::disallowed_methods, reason = "how this test knows that it is the second one")]
@@ -150,7 +151,7 @@ fn peak() {
     });
 }
 
-/// `VmHWM` of this process (proc(5)).
+/// The peak resident memory of this process in KiB (`VmHWM` in proc(5)).
 fn peak_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
@@ -176,7 +177,7 @@ async fn a_byte_a_second_ends_at_the_deadline() {
     assert_eq!((why.reason(), began.elapsed()), ("deadline", Duration::from_secs(10)));
 }
 
-/// A peer that sends one byte a second from its first byte on.
+/// A peer that sends everything at one byte per second.
 struct Drip(Vec<u8>);
 
 impl Dial for Drip {
@@ -199,7 +200,7 @@ impl Dial for Drip {
 
 #[tokio::test(start_paused = true)]
 async fn a_byte_a_second_in_the_handshake_ends_at_the_connect_limit() {
-    // The head of a handshake record that announces 16 KiB.
+    // The header of a TLS handshake record that announces 16 KiB.
     let record = b"\x16\x03\x03\x40\x00\x02\x00\x3f\xfc".to_vec();
     for (by, expected) in [(60, 5), (3, 3)] {
         let began = Instant::now();
@@ -212,7 +213,7 @@ async fn a_byte_a_second_in_the_handshake_ends_at_the_connect_limit() {
     }
 }
 
-/// Dials nobody.
+/// A dialler whose connection attempts never complete.
 struct Silent;
 
 impl Dial for Silent {
@@ -262,10 +263,10 @@ async fn redirects_elsewhere_are_not_followed() {
     }
 }
 
-/// A BMC whose every path wants to be another one.
-struct Circle;
+/// A BMC that answers every request with a redirect.
+struct RedirectLoop;
 
-impl Service for Circle {
+impl Service for RedirectLoop {
     fn answer(&self, request: &Seen) -> Reply {
         let to = request.path.strip_suffix('/').map_or_else(|| format!("{}/", request.path), str::to_owned);
         Reply::Whole(Whole::empty(308).with_header("Location", &to))
@@ -274,7 +275,7 @@ impl Service for Circle {
 
 #[tokio::test]
 async fn redirects_in_a_circle_end() {
-    let server = server(Circle, TlsVersion::V13);
+    let server = server(RedirectLoop, TlsVersion::V13);
     let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
     assert_eq!(conversation.read(soon()).await.unwrap_err().reason(), "redirect");
     assert_eq!(server.stats().requests(), 2);
@@ -314,13 +315,13 @@ async fn an_identity_that_changes_is_reported_as_it_is() {
     assert_eq!(after.uuid.text(), Some(impostor));
 }
 
-/// A compressed body that nobody asked for.
+/// A BMC that sends a gzip body although the client did not ask for compression.
 struct Gzip;
 
 impl Service for Gzip {
     fn answer(&self, request: &Seen) -> Reply {
         assert_eq!(request.header("accept-encoding"), Some("identity"));
-        // A gzip member's head (RFC 1952) and one deflate block; what it would unfold to does not matter.
+        // A gzip header (RFC 1952) and one deflate block. The decompressed content does not matter.
         let mut body = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03".to_vec();
         body.resize(64 << 10, 0);
         Reply::Whole(Whole { body, ..Whole::empty(200) }.with_header("Content-Encoding", "gzip"))
@@ -336,7 +337,7 @@ async fn compressed_bodies_are_not_unfolded() {
     assert!(conversation.traffic().received < 65 << 10);
 }
 
-/// Checked when this is compiled.
+/// A compile-time check of the `Send` bounds.
 #[test]
 fn a_conversation_can_be_sent_to_another_task() {
     fn is_send<T: Send>() {}

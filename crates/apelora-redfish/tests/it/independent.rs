@@ -65,7 +65,7 @@ async fn each_personality_is_a_redfish_service() {
     }
 }
 
-/// Whoever asks it anything, it says Off.
+/// A server that reports Off in answer to every request.
 struct Liar;
 
 impl Service for Liar {
@@ -74,7 +74,8 @@ impl Service for Liar {
     }
 }
 
-/// A redirect to another origin, which says Off: the other client reports the mapped server as off, and it runs.
+/// The BMC redirects to another origin that reports Off. `fence_redfish` then reports a running server as
+/// off.
 #[tokio::test]
 #[ignore = "needs fence-agents: scripts/suites/redfish"]
 async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
@@ -95,7 +96,7 @@ async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
     assert_eq!(mapped.service().power(0), Some(Power::On));
 }
 
-/// A recording of a BMC that `scripts/record-bmc` made can be replayed, and has nothing private.
+/// A recording made by `scripts/record-bmc` can be replayed and contains no private data.
 #[tokio::test]
 #[ignore = "needs python3: scripts/suites/redfish"]
 async fn a_bmc_is_recorded_anonymised_and_replayed() {
@@ -124,7 +125,7 @@ async fn a_bmc_is_recorded_anonymised_and_replayed() {
         }
         assert_eq!(server.service().resets(), 0);
 
-        // Another certificate than the pinned one is sent nothing.
+        // The script sends no request if the BMC's certificate does not match the pin.
         let other = format!(r#""certificate_sha256":"{}""#, "00".repeat(32));
         let text = std::fs::read_to_string(&map).unwrap();
         std::fs::write(&map, text.replace(&format!(r#""certificate_sha256":"{pin}""#), &other)).unwrap();

@@ -1,7 +1,7 @@
 //! Runs the real state machine with the client, in a minimal worker.
 //!
-//! A cluster of three, of which one goes Offline; the store is in memory, the clock is tokio's, and nothing else is
-//! simulated: guards, intent, permit, readings, proofs and the final record are the machine's.
+//! One member of a three-member cluster, the victim, goes Offline. The store is in memory and the clock is
+//! tokio's. Everything from the guards to the final record is decided by the real fencing state machine.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -31,21 +31,23 @@ use uuid::Uuid;
 
 const VICTIM: &str = "s1";
 
-/// The cluster's life in passes: all Online at first, so that the victim is known; then Offline, and mapped only when the
-/// grace is over for so many passes, so that nothing but the switch-off talks to the BMC.
+/// The number of initial passes in which all members are Online, so that the victim becomes known.
+///
+/// The victim then goes Offline. It is added to the BMC map only `SPARE_PASSES` passes after its grace
+/// period, so that only the power-off contacts the BMC.
 const ONLINE_PASSES: u32 = 3;
 const SPARE_PASSES: u32 = 3;
 
-/// How it ended.
+/// The result of a fencing run.
 pub(crate) enum Ended {
-    /// A record was closed.
+    /// A power-off was attempted and its record was closed.
     Record(Final),
-    /// No record was ever made; what the guards said.
+    /// No power-off was started. Holds the reason codes of the guards that prevented it.
     NoRecord(Vec<ReasonCode>),
 }
 
-/// A conversation, once it is open, and its latest reading; shared with the task that uses it.
-type Talk = Arc<Mutex<Option<(Conversation, Option<Reported>)>>>;
+/// The open conversation, if any, and its latest reading. Shared with the task that talks to the BMC.
+type SharedConversation = Arc<Mutex<Option<(Conversation, Option<Reported>)>>>;
 
 struct Shell {
     machine: Supervisor,
@@ -56,7 +58,7 @@ struct Shell {
     map: MapState,
     dial: Arc<dyn Dial>,
     password: SecretString,
-    talks: HashMap<Ticket, Talk>,
+    talks: HashMap<Ticket, SharedConversation>,
     permit: Option<Arc<SendPermit>>,
     wake: Option<BootTime>,
     passes: u32,
@@ -64,7 +66,7 @@ struct Shell {
     last: Option<Final>,
 }
 
-/// Runs the machine until the victim's record is closed. `entry` is the victim's in the BMC map.
+/// Runs the state machine until the victim's power-off ends. `entry` is the victim's entry in the BMC map.
 pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, limits: Limits) -> Ended {
     let zero = Instant::now();
     let mut store = MemoryStore::new(&limits);
@@ -108,7 +110,7 @@ pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, li
         if let Some(last) = shell.last {
             return Ended::Record(last);
         }
-        // A decision that has not led to a record after a few passes never will.
+        // If no power-off has started after a few passes, none ever will.
         if shell.passes > shell.mapped_from() + SPARE_PASSES && shell.machine.in_progress().is_none() {
             return Ended::NoRecord(shell.said());
         }
@@ -134,21 +136,21 @@ impl Shell {
         ONLINE_PASSES + grace.ceil() as u32 + SPARE_PASSES
     }
 
-    /// What the guards hold against the victim.
+    /// The reason codes of the guards that block the victim's power-off.
     fn said(&self) -> Vec<ReasonCode> {
         let verdicts = self.machine.decision().map(|decision| &decision.verdicts);
         let mine = verdicts.into_iter().flatten().find(|verdict| verdict.member == MemberName::from(VICTIM));
         mine.map(|verdict| verdict.reasons().into_iter().collect()).unwrap_or_default()
     }
 
-    /// Renews the lease; returns its local deadline.
+    /// Renews the leader lease and returns its expiry time on the local clock.
     fn renew(&mut self) -> BootTime {
         let now = self.now();
         self.store.renew(now.since_boot(), self.me.epoch, self.me.holder).unwrap();
         now + (self.limits.lease_ttl - self.limits.lease_margin)
     }
 
-    /// One event, with a lease that is renewed as often as can be.
+    /// Feeds one event to the state machine, with a freshly renewed leader lease.
     fn take(&mut self, event: Event) {
         let deadline = self.renew();
         let now = self.now();
@@ -223,7 +225,7 @@ impl Shell {
     fn open(&mut self, ticket: Ticket, target: &Mapped, by: BootTime) {
         let (target, by) = (redfish(target), self.at(by));
         let (dial, password, events) = (Arc::clone(&self.dial), self.password.clone(), self.events.clone());
-        let talk = Talk::default();
+        let talk = SharedConversation::default();
         self.talks.insert(ticket, Arc::clone(&talk));
         tokio::spawn(async move {
             let opened = Conversation::open_through(dial, &target, &password, by).await;

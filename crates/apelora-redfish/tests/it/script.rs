@@ -9,9 +9,9 @@ use serde_json::Value;
 
 /// The steps of a case, in order.
 ///
-/// Between two steps the state of the BMC stays as it is: a read that the script does not foresee is answered like the
-/// last one, so a careful caller may read more often than the case was written for. Anything else that is not the next
-/// step is noted as unforeseen.
+/// The BMC's state does not change between steps. An unscripted read gets the same answer as the previous
+/// read, so a client may poll more often than the case expects. Any other unscripted request is recorded as
+/// unforeseen.
 pub(crate) struct Script {
     state: Mutex<State>,
 }
@@ -85,7 +85,7 @@ impl Service for Script {
 }
 
 impl State {
-    /// A caller that remembers where a redirect led need not ask for it again.
+    /// Skips a scripted redirect if the client remembers its target and requests that path directly.
     fn skip_known_redirect(&mut self, what: &str, path: &str) {
         let redirects_here = self.steps.first().is_some_and(|step| step["headers"]["Location"] == path);
         if redirects_here && self.steps.get(1).is_some_and(|step| step["on"] == what) {

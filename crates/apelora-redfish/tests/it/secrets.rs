@@ -1,4 +1,4 @@
-//! Tests a BMC that repeats the request in its answers: errors and logs must not contain the password.
+//! Tests a BMC that echoes the request in its answers: errors and logs must not contain the password.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use crate::support::{PASSWORD, open, path, server, soon, target};
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
 
-/// Where the echo stands in an otherwise good answer.
+/// Where the echoed request appears in an otherwise valid answer.
 #[derive(Clone, Copy, Debug)]
 enum Place {
     Nowhere,
@@ -30,7 +30,7 @@ struct Echo {
     reset: u16,
 }
 
-/// User and password as they are sent, without padding.
+/// User and password in base64, as sent for basic authentication but without padding.
 const ENCODED: &str = "YXBlbG9yYTpTM2NyM3QtIm1hcmtlciI";
 
 impl Service for Echo {

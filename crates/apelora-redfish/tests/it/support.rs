@@ -17,13 +17,13 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::time::Instant;
 
-/// The address in every certificate. It is never dialled: documentation only (RFC 5737).
+/// The address in every test certificate. It is reserved for documentation (RFC 5737) and never dialled.
 pub(crate) const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 10));
 
 pub(crate) const USER: &str = "apelora";
 pub(crate) const PASSWORD: &str = "S3cr3t-\"marker\"";
 
-/// A file or folder of the recorded data: in the folder that `APELORA_TEST_DATA` names, or in the workspace.
+/// The path of recorded data: under `APELORA_TEST_DATA` if that is set, otherwise in the workspace.
 pub(crate) fn data(name: &str) -> PathBuf {
     #[expect(clippy::disallowed_methods, reason = "the one place where these tests read the environment")]
     let named = std::env::var_os("APELORA_TEST_DATA").map(PathBuf::from);
@@ -36,13 +36,13 @@ pub(crate) fn json(path: &Path) -> Value {
     serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
 }
 
-/// The authority that the tests trust.
+/// The CA that the tests trust.
 pub(crate) fn authority() -> &'static Authority {
     static AUTHORITY: OnceLock<Authority> = OnceLock::new();
     AUTHORITY.get_or_init(|| Authority::new("Test authority").unwrap())
 }
 
-/// Writes a CA file of its own for the caller.
+/// Writes `pem` to a new CA file and returns its path.
 pub(crate) fn ca_file(pem: &str) -> PathBuf {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -57,8 +57,8 @@ pub(crate) fn server<S: Service>(service: S, version: TlsVersion) -> Arc<Server<
     Server::new(service, identity.server(version).unwrap())
 }
 
-/// Dials a server in this process. What a client and a server share is one in-memory pipe, so a paused clock moves only
-/// when both of them wait.
+/// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
+/// idle.
 pub(crate) struct Wire<S> {
     server: Arc<Server<S>>,
     /// Everything that clients have written, as an eavesdropper sees it.
@@ -143,7 +143,7 @@ pub(crate) fn path(text: &str) -> SystemChoice {
     SystemChoice::Path(SystemPath::parse(text).unwrap())
 }
 
-/// A BMC at [`ADDRESS`], trusted by the test authority.
+/// The settings for a BMC at [`ADDRESS`] whose certificate comes from the test CA.
 pub(crate) fn target(system: SystemChoice) -> Target {
     Target {
         endpoint: Endpoint::https(&ADDRESS.to_string()).unwrap(),
@@ -157,7 +157,7 @@ pub(crate) fn within(time: Duration) -> Instant {
     Instant::now() + time
 }
 
-/// A deadline that a healthy BMC never meets.
+/// A deadline that never expires with a healthy BMC.
 pub(crate) fn soon() -> Instant {
     within(Duration::from_secs(10))
 }

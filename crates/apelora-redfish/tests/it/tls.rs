@@ -18,8 +18,9 @@ use tokio::time::Instant;
 use crate::conversation::Closing;
 use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, path, server, soon, target};
 
-/// Longest application data record of a refusing client: a TLS 1.3 alert (2 bytes), its type (1) and its tag (16). A
-/// request with credentials is many times that.
+/// The length of an encrypted TLS 1.3 alert: 2 bytes, plus 1 for the type and 16 for the tag.
+///
+/// A client that rejects the certificate sends no longer record. A request with credentials is much longer.
 const ALERT: usize = 19;
 
 fn bmc() -> Bmc {
@@ -148,7 +149,7 @@ async fn good_certificates_are_believed() {
         for (identity, target) in [(&issued(&good()), &at_system()), (&own, &trusted)] {
             let (result, wire) = attempt(identity, target, version).await;
             result.unwrap();
-            // The tap sees a request when there is one.
+            // Control case: a request that is sent does show up in the captured traffic.
             assert!(wire.application_data().into_iter().max().unwrap() > 10 * ALERT);
         }
     }
@@ -216,7 +217,7 @@ async fn a_renewed_authority_needs_no_restart() {
     result.unwrap();
 }
 
-/// A BMC that is replaced while a conversation goes on: the same address and authority, another certificate.
+/// A BMC that is replaced during a conversation. Address and CA stay the same, but the certificate changes.
 struct Swapped {
     first: Arc<dyn Dial>,
     second: Arc<dyn Dial>,
@@ -241,7 +242,7 @@ async fn a_peer_that_changes_during_a_conversation_is_sent_nothing() {
     let mut conversation =
         Conversation::open_through(dial, &at_system(), &PASSWORD.into(), soon()).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
-    // Whoever answers at the address now is trusted as a BMC, but it is another one.
+    // From now on, a different BMC answers at the address. Its certificate is valid too.
     swapped.now.store(true, Ordering::Relaxed);
     match conversation.force_off(&reported, &mut || true, soon()).await {
         SendReport::NotSent(why) => {
@@ -258,7 +259,7 @@ async fn a_peer_that_changes_during_a_conversation_is_sent_nothing() {
     );
 }
 
-/// A peer that answers a TLS greeting with something else.
+/// A peer that answers the TLS ClientHello with the given bytes.
 struct Plain(&'static [u8]);
 
 impl Dial for Plain {
@@ -280,7 +281,7 @@ async fn a_peer_without_usable_tls_is_told_apart() {
             "tls_failed",
             "does not speak TLS",
         ),
-        // A fatal handshake_failure alert (RFC 8446 section 6): nothing in common.
+        // A fatal handshake_failure alert (RFC 8446 section 6): the peers share no TLS parameters.
         (b"\x15\x03\x03\x00\x02\x02\x28".as_slice(), "tls_failed", "no common TLS protocol"),
         (b"".as_slice(), "bmc_unreachable", "connection broke"),
     ] {
@@ -292,7 +293,7 @@ async fn a_peer_without_usable_tls_is_told_apart() {
     }
 }
 
-/// Trusts only these certificates.
+/// A target that pins the given certificates.
 fn pinning(pins: &[&Identity]) -> Target {
     let pins = pins.iter().map(|identity| CertificateSummary::of(identity.der()).sha256).collect();
     Target { trust: Trust::PinnedLeaf(pins), ..at_system() }
@@ -352,7 +353,7 @@ async fn only_the_servers_own_certificate_counts() {
     attempt(&first.followed_by(&pinned), &target, TlsVersion::V13).await.0.unwrap();
 }
 
-/// The private key is in public firmware images, so neither a pin nor an authority makes it good.
+/// The private key is in public firmware images, so the certificate is refused even if pinned or CA-signed.
 #[tokio::test]
 async fn a_factory_key_that_many_devices_share_is_refused() {
     let shared = Identity::with_shared_key(&good()).unwrap();

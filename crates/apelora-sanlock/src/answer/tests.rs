@@ -34,7 +34,7 @@ fn decode(command: &Command, bytes: &[u8]) -> Result<usize, SanlockError> {
     records.map_err(|problem| SanlockError::Garbage { command: command.clone(), problem })
 }
 
-fn problem(command: &Command, bytes: &[u8]) -> Garbage {
+fn problem(command: &Command, bytes: &[u8]) -> DecodeError {
     match decode(command, bytes) {
         Err(SanlockError::Garbage { problem, .. }) => problem,
         other => panic!("{command}: {other:?}"),
@@ -45,10 +45,13 @@ fn problem(command: &Command, bytes: &[u8]) -> Garbage {
 fn recorded_answers() {
     let at = |bytes| header(&Command::Lockspaces, bytes).unwrap();
     let listed = lockspaces(&at(LOCKSPACES), LOCKSPACES).unwrap();
-    assert_eq!(listed, [Listed { name: b"lvm_labvg".to_vec(), host_id: 1, membership: Membership::Joined }]);
+    assert_eq!(
+        listed,
+        [LockspaceEntry { name: b"lvm_labvg".to_vec(), host_id: 1, membership: Membership::Joined }]
+    );
 
     let states = hosts(&header(&Command::Hosts(name()), HOSTS).unwrap(), HOSTS).unwrap();
-    let live = Seen { state: HostState::Live, generation: 1, timestamp: 722, io_timeout: 1 };
+    let live = HostEntry { state: HostState::Live, generation: 1, timestamp: 722, io_timeout: 1 };
     assert_eq!(states, BTreeMap::from([(1, live), (2, live)]));
 
     let rows = host_status(&header(&Command::HostStatus(name()), HOST_STATUS).unwrap(), HOST_STATUS).unwrap();
@@ -111,7 +114,7 @@ fn rows_that_are_lost_are_noticed() {
         change(rows.get_mut(&2).unwrap());
         assert_eq!(joined(&states, rows), None, "change {i}");
     }
-    // A released lease has a row but no state.
+    // A released lease appears in `host_status` but has no state in `get_hosts`.
     let mut rows = all;
     rows.insert(3, Host { host_id: 3, timestamp: 0, ..rows[&2].clone() });
     let hosts = joined(&states, rows).unwrap();
@@ -144,17 +147,17 @@ fn headers_of_something_else() {
         decode(&Command::Hosts(name()), &bytes).unwrap_err()
     };
     let garbage = |problem| SanlockError::Garbage { command: Command::Hosts(name()), problem };
-    assert_eq!(changed(0, 1), garbage(Garbage::Magic));
+    assert_eq!(changed(0, 1), garbage(DecodeError::Magic));
     assert_eq!(changed(4, 0x0002_0001), SanlockError::Version { major: 2, minor: 1 });
-    assert_eq!(changed(8, 22), garbage(Garbage::OtherCommand(22)));
-    assert_eq!(changed(16, 64), garbage(Garbage::Length(64)));
-    assert_eq!(changed(28, 3), garbage(Garbage::Length(96)));
-    assert_eq!(changed(28, u32::MAX), garbage(Garbage::Length(96)));
-    assert_eq!(changed(32, 0), garbage(Garbage::HostId(0)));
-    assert_eq!(changed(32, 2), garbage(Garbage::HostId(2)));
-    assert_eq!(changed(32, 2001), garbage(Garbage::HostId(2001)));
-    assert_eq!(changed(60, 0), garbage(Garbage::State { host_id: 1, state: 0 }));
-    assert_eq!(changed(60, 6), garbage(Garbage::State { host_id: 1, state: 6 }));
+    assert_eq!(changed(8, 22), garbage(DecodeError::OtherCommand(22)));
+    assert_eq!(changed(16, 64), garbage(DecodeError::Length(64)));
+    assert_eq!(changed(28, 3), garbage(DecodeError::Length(96)));
+    assert_eq!(changed(28, u32::MAX), garbage(DecodeError::Length(96)));
+    assert_eq!(changed(32, 0), garbage(DecodeError::HostId(0)));
+    assert_eq!(changed(32, 2), garbage(DecodeError::HostId(2)));
+    assert_eq!(changed(32, 2001), garbage(DecodeError::HostId(2001)));
+    assert_eq!(changed(60, 0), garbage(DecodeError::State { host_id: 1, state: 0 }));
+    assert_eq!(changed(60, 6), garbage(DecodeError::State { host_id: 1, state: 6 }));
 }
 
 #[test]
@@ -170,34 +173,34 @@ fn records_that_contradict_themselves() {
     let row = |from, to| problem(&rows, &replaced(HOST_STATUS, from, to));
     assert_eq!(
         row(" timestamp=722", " timestamp=721"),
-        Garbage::Contradiction("the two timestamps of a host")
+        DecodeError::Contradiction("the two timestamps of a host")
     );
-    assert_eq!(row("owner_id=1", "owner_id=x"), Garbage::Value("owner_id"));
-    assert_eq!(row("last_live=725", "last_check=72"), Garbage::Twice("last_check"));
-    assert_eq!(row("io_timeout=", "io_timeouts"), Garbage::Pairs);
-    assert_eq!(row("owner_name=member-01", "owner-name=member-01"), Garbage::Missing("owner_name"));
-    assert_eq!(row("last_req=0 ", "last_req=0\0"), Garbage::TextEnd);
+    assert_eq!(row("owner_id=1", "owner_id=x"), DecodeError::Value("owner_id"));
+    assert_eq!(row("last_live=725", "last_check=72"), DecodeError::Twice("last_check"));
+    assert_eq!(row("io_timeout=", "io_timeouts"), DecodeError::Pairs);
+    assert_eq!(row("owner_name=member-01", "owner-name=member-01"), DecodeError::Missing("owner_name"));
+    assert_eq!(row("last_req=0 ", "last_req=0\0"), DecodeError::TextEnd);
 
     let status = |from, to| problem(&Command::Status, &replaced(STATUS, from, to));
-    assert_eq!(status("list=spaces", "list=spacex"), Garbage::Value("list"));
+    assert_eq!(status("list=spaces", "list=spacex"), DecodeError::Value("list"));
     assert_eq!(
         status("io_timeout=1 sector_size=512 ", "io_timeout=65536 sector_si=5 "),
-        Garbage::Value("io_timeout")
+        DecodeError::Value("io_timeout")
     );
-    assert_eq!(status("space_dead=0", "space_deaf=0"), Garbage::Missing("space_dead"));
-    assert_eq!(status("lvm_labvg", "lvm_labvh"), Garbage::Contradiction("the two names of a lockspace"));
-    assert_eq!(status("monotime=728", "monotime=7.8"), Garbage::Value("monotime"));
+    assert_eq!(status("space_dead=0", "space_deaf=0"), DecodeError::Missing("space_dead"));
+    assert_eq!(status("lvm_labvg", "lvm_labvh"), DecodeError::Contradiction("the two names of a lockspace"));
+    assert_eq!(status("monotime=728", "monotime=7.8"), DecodeError::Value("monotime"));
 
     let mut other_kind = HOST_STATUS.to_vec();
     other_kind[32] = 4;
-    assert_eq!(problem(&rows, &other_kind), Garbage::Kind(4));
+    assert_eq!(problem(&rows, &other_kind), DecodeError::Kind(4));
     other_kind[32] = 2;
-    assert!(matches!(problem(&rows, &other_kind), Garbage::Contradiction(_)));
+    assert!(matches!(problem(&rows, &other_kind), DecodeError::Contradiction(_)));
     let mut no_text = HOST_STATUS.to_vec();
     no_text[32 + 72..32 + 76].fill(0);
-    assert_eq!(problem(&rows, &no_text), Garbage::TextLength(0));
+    assert_eq!(problem(&rows, &no_text), DecodeError::TextLength(0));
     no_text[32 + 72..32 + 76].fill(0xff);
-    assert_eq!(problem(&rows, &no_text), Garbage::TextLength(0xffff_ffff));
+    assert_eq!(problem(&rows, &no_text), DecodeError::TextLength(0xffff_ffff));
 }
 
 proptest! {

@@ -23,7 +23,7 @@ fn line<'a>(text: &'a str, key: &str) -> &'a str {
     text.lines().find_map(|l| l.trim().strip_prefix(key)?.strip_prefix('=')).unwrap()
 }
 
-/// The runs of one recording that have all three outputs.
+/// The runs in a recording for which the output of all three `sanlock` commands was captured.
 fn runs(commands: &Value) -> Vec<String> {
     let commands = commands.as_object().unwrap();
     let runs = commands.keys().filter_map(|k| k.strip_suffix("-host_status-D"));
@@ -51,7 +51,7 @@ async fn contract_sanlock_recordings() {
             assert_eq!(reading.daemon.version, line(status, "version_str"), "{run}");
             assert!(!reading.daemon.use_watchdog, "{run}");
             let [space] = &reading.lockspaces[..] else {
-                // The daemon that had left the lockspace before it was asked.
+                // In this run, the daemon had already left the lockspace when it was queried.
                 assert!(!output("gets").contains("h "), "{recording} {run}: {:?}", reading.unreadable);
                 unreadable += 1;
                 continue;

@@ -1,10 +1,10 @@
-//! Tests daemons that are absent, stopped, faulty or hostile. They cause an error in time, never a reading.
+//! Tests absent, suspended, faulty and hostile daemons. Each must cause a timely error, never a reading.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use apelora_sanlock::{
-    CALL_LIMIT, Command, Daemon, Garbage, LockspaceName, Membership, Reading, SanlockError,
+    CALL_LIMIT, Command, Daemon, DecodeError, LockspaceName, Membership, Reading, SanlockError,
 };
 use tokio::time::Instant;
 
@@ -35,8 +35,8 @@ fn row(id: u32, timestamp: u64) -> Vec<u8> {
     peer::state(5, id, timestamp, "", &text)
 }
 
-/// What a well daemon says.
-fn well(command: u32) -> Vec<u8> {
+/// A healthy daemon's answer to `command`.
+fn healthy(command: u32) -> Vec<u8> {
     match command {
         LOCKSPACES => peer::counted(command, &[peer::lockspace(SPACE, 1, 0)]),
         HOSTS => peer::counted(command, &[peer::host(1, 1, 500, 10, 3), peer::host(2, 1, 700, 10, 3)]),
@@ -48,16 +48,16 @@ fn well(command: u32) -> Vec<u8> {
     }
 }
 
-/// A daemon that is well but for one command.
-fn ill(command: u32, act: Act) -> Peer {
-    Peer::start(move |asked, _| if asked == command { act.clone() } else { Act::Say(well(asked)) })
+/// A daemon that responds to `command` with `act`, and is otherwise healthy.
+fn faulty(command: u32, act: Act) -> Peer {
+    Peer::start(move |asked, _| if asked == command { act.clone() } else { Act::Say(healthy(asked)) })
 }
 
 async fn read(peer: &Peer) -> Result<Reading, SanlockError> {
     Daemon::new(peer.socket()).read(Instant::now() + Duration::from_secs(60)).await
 }
 
-/// The error about the one lockspace.
+/// Reads from the daemon and returns the error for its only lockspace.
 async fn about_lockspace(peer: &Peer) -> SanlockError {
     let reading = read(peer).await.unwrap();
     assert!(reading.lockspaces.is_empty(), "{reading:?}");
@@ -81,7 +81,7 @@ const ALL: [u32; 4] = [LOCKSPACES, HOSTS, HOST_STATUS, STATUS];
 async fn a_well_daemon_is_read_with_one_connection_for_each_command() {
     let peer = Peer::start(|command, name| {
         assert!(name == if matches!(command, HOSTS | HOST_STATUS) { SPACE.as_bytes() } else { b"" });
-        Act::Say(well(command))
+        Act::Say(healthy(command))
     });
     let reading = read(&peer).await.unwrap();
     assert_eq!(peer.asked(), ALL, "the hosts before the daemon's own state");
@@ -116,14 +116,14 @@ async fn absent_daemons_are_told_apart() {
 
 #[tokio::test]
 async fn a_socket_that_may_not_be_used() {
-    let peer = Peer::start(|command, _| Act::Say(well(command)));
+    let peer = Peer::start(|command, _| Act::Say(healthy(command)));
     std::fs::set_permissions(peer.socket(), std::fs::Permissions::from_mode(0o000)).unwrap();
     match read(&peer).await {
         Err(error) => {
             assert_eq!(error, SanlockError::Permission { socket: peer.socket() });
             assert!(error.to_string().contains("group `sanlock`"));
         }
-        // Root may use every socket.
+        // Root bypasses the socket's permissions, so the read succeeds.
         Ok(reading) => assert_eq!(reading.lockspaces.len(), 1),
     }
 }
@@ -131,9 +131,9 @@ async fn a_socket_that_may_not_be_used() {
 #[tokio::test]
 async fn what_ends_too_early_is_refused() {
     for number in ALL {
-        let whole = well(number);
+        let whole = healthy(number);
         for end in [0, 1, 31, 32, 33, whole.len() - 1] {
-            let peer = ill(number, Act::Say(whole[..end].to_vec()));
+            let peer = faulty(number, Act::Say(whole[..end].to_vec()));
             let reading = read(&peer).await;
             let read = reading.as_ref().is_ok_and(|r| r.lockspaces.len() == 1);
             assert!(!read, "{} cut at {end}: {reading:?}", command(number));
@@ -144,9 +144,9 @@ async fn what_ends_too_early_is_refused() {
 #[tokio::test]
 async fn what_is_no_answer_is_refused_at_once() {
     for number in ALL {
-        // It stays open: the reader does not wait for its end.
-        let peer = ill(number, Act::SayAndHold(b"HTTP/1.1 400 Bad Request\r\n\r\n........".to_vec()));
-        let problem = Garbage::Magic;
+        // The connection stays open. The client must fail without waiting for it to close.
+        let peer = faulty(number, Act::SayAndHold(b"HTTP/1.1 400 Bad Request\r\n\r\n........".to_vec()));
+        let problem = DecodeError::Magic;
         let expected = SanlockError::Garbage { command: command(number), problem };
         let error = match number {
             HOSTS | HOST_STATUS => about_lockspace(&peer).await,
@@ -154,17 +154,18 @@ async fn what_is_no_answer_is_refused_at_once() {
         };
         assert_eq!(error, expected);
     }
-    let mut newer = well(LOCKSPACES);
+    let mut newer = healthy(LOCKSPACES);
     newer[4..8].copy_from_slice(&0x0001_0002_u32.to_ne_bytes());
-    let error = read(&ill(LOCKSPACES, Act::SayAndHold(newer))).await.unwrap_err();
+    let error = read(&faulty(LOCKSPACES, Act::SayAndHold(newer))).await.unwrap_err();
     assert_eq!(error, SanlockError::Version { major: 1, minor: 2 });
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_or_silent_daemon_ends_with_the_call() {
     for number in ALL {
-        for act in [Act::SayAndHold(Vec::new()), Act::SayAndHold(well(number)), Act::Drip(well(number))] {
-            let peer = ill(number, act.clone());
+        for act in [Act::SayAndHold(Vec::new()), Act::SayAndHold(healthy(number)), Act::Drip(healthy(number))]
+        {
+            let peer = faulty(number, act.clone());
             let begun = Instant::now();
             let error = read(&peer).await.unwrap_err();
             assert_eq!(error, SanlockError::Deadline { command: command(number) }, "{act:?}");
@@ -175,7 +176,7 @@ async fn a_slow_or_silent_daemon_ends_with_the_call() {
 
 #[tokio::test(start_paused = true)]
 async fn the_deadline_of_the_caller_ends_it_earlier() {
-    let peer = ill(STATUS, Act::SayAndHold(Vec::new()));
+    let peer = faulty(STATUS, Act::SayAndHold(Vec::new()));
     let begun = Instant::now();
     let by = begun + Duration::from_millis(500);
     let error = Daemon::new(peer.socket()).read(by).await.unwrap_err();
@@ -206,7 +207,7 @@ async fn a_daemon_that_is_stopped_takes_connections_for_a_while_only() {
 #[tokio::test]
 async fn an_endless_answer_is_cut() {
     for number in ALL {
-        let peer = ill(number, Act::Endless(well(number)));
+        let peer = faulty(number, Act::Endless(healthy(number)));
         let error = read(&peer).await.unwrap_err();
         assert!(
             matches!(&error, SanlockError::TooLong { command: c, .. } if *c == command(number)),
@@ -217,16 +218,16 @@ async fn an_endless_answer_is_cut() {
 
 #[tokio::test]
 async fn more_than_was_announced_is_refused() {
-    let mut longer = well(LOCKSPACES);
+    let mut longer = healthy(LOCKSPACES);
     longer.push(0);
-    let error = read(&ill(LOCKSPACES, Act::Say(longer))).await.unwrap_err();
-    assert_eq!(error, SanlockError::Garbage { command: Command::Lockspaces, problem: Garbage::Long(1) });
+    let error = read(&faulty(LOCKSPACES, Act::Say(longer))).await.unwrap_err();
+    assert_eq!(error, SanlockError::Garbage { command: Command::Lockspaces, problem: DecodeError::Long(1) });
 }
 
 #[tokio::test]
 async fn a_lockspace_that_cannot_be_read_is_named() {
     let name = SPACE.to_owned();
-    let refusing = |number: u32, result: i32| ill(number, Act::Say(peer::header(number, 32, result, 0)));
+    let refusing = |number: u32, result: i32| faulty(number, Act::Say(peer::header(number, 32, result, 0)));
     assert_eq!(about_lockspace(&refusing(HOSTS, -11)).await, SanlockError::NotReady { name: name.clone() });
     assert_eq!(about_lockspace(&refusing(HOSTS, -2)).await, SanlockError::NoLockspace { name: name.clone() });
     assert_eq!(
@@ -237,7 +238,8 @@ async fn a_lockspace_that_cannot_be_read_is_named() {
     assert_eq!(error, SanlockError::Refused { command: command(HOSTS), result: -12 });
 
     for (flags, membership) in [(1, Membership::Joining), (2, Membership::Leaving)] {
-        let peer = ill(LOCKSPACES, Act::Say(peer::counted(LOCKSPACES, &[peer::lockspace(SPACE, 1, flags)])));
+        let peer =
+            faulty(LOCKSPACES, Act::Say(peer::counted(LOCKSPACES, &[peer::lockspace(SPACE, 1, flags)])));
         assert_eq!(about_lockspace(&peer).await, SanlockError::NotJoined { name: name.clone(), membership });
         assert_eq!(peer.asked(), [LOCKSPACES, STATUS], "its hosts are not asked for");
     }
@@ -245,42 +247,42 @@ async fn a_lockspace_that_cannot_be_read_is_named() {
     let leaving = peer::streamed(STATUS, &[daemon.clone(), space_state(SPACE, 1, "rem")]);
     let membership = Membership::Leaving;
     assert_eq!(
-        about_lockspace(&ill(STATUS, Act::Say(leaving))).await,
+        about_lockspace(&faulty(STATUS, Act::Say(leaving))).await,
         SanlockError::NotJoined { name: name.clone(), membership }
     );
     let gone = peer::streamed(STATUS, std::slice::from_ref(&daemon));
     assert_eq!(
-        about_lockspace(&ill(STATUS, Act::Say(gone))).await,
+        about_lockspace(&faulty(STATUS, Act::Say(gone))).await,
         SanlockError::NoLockspace { name: name.clone() }
     );
     let other_id = peer::streamed(STATUS, &[daemon.clone(), space_state(SPACE, 9, "spaces")]);
     assert_eq!(
-        about_lockspace(&ill(STATUS, Act::Say(other_id))).await,
+        about_lockspace(&faulty(STATUS, Act::Say(other_id))).await,
         SanlockError::Unsteady { name: name.clone() }
     );
     let twice =
         peer::streamed(STATUS, &[daemon, space_state(SPACE, 1, "spaces"), space_state(SPACE, 1, "rem")]);
     assert_eq!(
-        about_lockspace(&ill(STATUS, Act::Say(twice))).await,
+        about_lockspace(&faulty(STATUS, Act::Say(twice))).await,
         SanlockError::Ambiguous { name: name.clone() }
     );
     let twice = peer::counted(LOCKSPACES, &[peer::lockspace(SPACE, 1, 0), peer::lockspace(SPACE, 1, 2)]);
-    assert_eq!(about_lockspace(&ill(LOCKSPACES, Act::Say(twice))).await, SanlockError::Ambiguous { name });
+    assert_eq!(about_lockspace(&faulty(LOCKSPACES, Act::Say(twice))).await, SanlockError::Ambiguous { name });
 }
 
 #[tokio::test]
 async fn rows_that_do_not_fit_their_states_are_read_again_and_then_refused() {
-    let peer = ill(HOST_STATUS, Act::Say(peer::streamed(HOST_STATUS, &[row(1, 500)])));
+    let peer = faulty(HOST_STATUS, Act::Say(peer::streamed(HOST_STATUS, &[row(1, 500)])));
     assert_eq!(about_lockspace(&peer).await, SanlockError::Unsteady { name: SPACE.into() });
     assert_eq!(peer.asked().iter().filter(|c| **c == HOST_STATUS).count(), 3);
 
-    // A renewal between the two answers, once.
+    // On the first attempt only, a lease is renewed between `get_hosts` and `host_status`.
     let late = std::sync::atomic::AtomicBool::new(true);
     let peer = Peer::start(move |command, _| {
         if command == HOST_STATUS && late.swap(false, std::sync::atomic::Ordering::Relaxed) {
             return Act::Say(peer::streamed(HOST_STATUS, &[row(1, 500), row(2, 720)]));
         }
-        Act::Say(well(command))
+        Act::Say(healthy(command))
     });
     assert_eq!(read(&peer).await.unwrap().lockspaces.len(), 1);
     assert_eq!(peer.asked(), [LOCKSPACES, HOSTS, HOST_STATUS, HOSTS, HOST_STATUS, STATUS]);
@@ -302,7 +304,7 @@ async fn one_lockspace_that_is_ill_hides_no_other() {
             ];
             Act::Say(peer::streamed(STATUS, &records))
         }
-        _ => Act::Say(well(command)),
+        _ => Act::Say(healthy(command)),
     });
     let reading = read(&peer).await.unwrap();
     assert_eq!(reading.lockspaces.iter().map(|l| l.name.as_str()).collect::<Vec<_>>(), [SPACE]);

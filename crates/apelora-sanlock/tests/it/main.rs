@@ -1,4 +1,4 @@
-//! Tests the reader with a scripted daemon.
+//! Tests the sanlock client against a scripted daemon.
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -10,13 +10,13 @@ use tokio::net::{UnixListener, UnixStream};
 /// What a scripted daemon does with one request.
 #[derive(Clone, Debug)]
 pub(crate) enum Act {
-    /// Sends this and closes, as the daemon does.
+    /// Sends these bytes and closes the connection, as the real daemon does.
     Say(Vec<u8>),
-    /// Sends this and keeps the connection open.
+    /// Sends these bytes and keeps the connection open.
     SayAndHold(Vec<u8>),
-    /// Sends this byte by byte, a second apart.
+    /// Sends these bytes at one byte per second.
     Drip(Vec<u8>),
-    /// Sends this, and then zeros without end.
+    /// Sends these bytes, followed by an endless stream of zeros.
     Endless(Vec<u8>),
 }
 
@@ -27,7 +27,7 @@ pub(crate) const HOSTS: u32 = 23;
 
 type Script = dyn Fn(u32, &[u8]) -> Act + Send + Sync;
 
-/// Runs until it is dropped.
+/// A scripted daemon that runs until it is dropped.
 pub(crate) struct Peer {
     folder: tempfile::TempDir,
     task: tokio::task::JoinHandle<()>,
@@ -35,7 +35,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Answers each request, told by its command and its lockspace's name, as `script` says.
+    /// Starts the daemon. For each request, `script` maps the command and the lockspace name to a response.
     pub(crate) fn start(script: impl Fn(u32, &[u8]) -> Act + Send + Sync + 'static) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(folder.path().join("sanlock.sock")).unwrap();
@@ -55,7 +55,7 @@ impl Peer {
         self.folder.path().join("sanlock.sock")
     }
 
-    /// The commands that were asked, in their order.
+    /// The commands received so far, in order.
     pub(crate) fn asked(&self) -> Vec<u32> {
         self.asked.lock().unwrap().clone()
     }
@@ -78,7 +78,7 @@ async fn converse(mut stream: UnixStream, script: Arc<Script>, log: Arc<Mutex<Ve
     stream.read_exact(&mut payload).await.unwrap();
     log.lock().unwrap().push(word(2));
     let name = payload.split(|b| *b == 0).next().unwrap_or_default();
-    // The reader goes away as soon as it has seen enough.
+    // Ignore write errors: the client disconnects as soon as it has read enough.
     let _ = act(&mut stream, script(word(2), name)).await;
 }
 
@@ -105,7 +105,7 @@ async fn act(stream: &mut UnixStream, act: Act) -> std::io::Result<()> {
     }
 }
 
-/// A header as the daemon sends it: `length` counts the header.
+/// Encodes a response header. `length` includes the header itself.
 pub(crate) fn header(command: u32, length: usize, result: i32, count: usize) -> Vec<u8> {
     let length = u32::try_from(length).unwrap();
     let count = u32::try_from(count).unwrap();
@@ -119,7 +119,7 @@ fn name(text: &str) -> Vec<u8> {
     name
 }
 
-/// The description of a lockspace.
+/// Encodes a lockspace description.
 pub(crate) fn lockspace(text: &str, host_id: u64, flags: u32) -> Vec<u8> {
     let mut bytes = name(text);
     bytes.extend(host_id.to_ne_bytes());
@@ -128,7 +128,7 @@ pub(crate) fn lockspace(text: &str, host_id: u64, flags: u32) -> Vec<u8> {
     bytes
 }
 
-/// A state record with its text.
+/// Encodes a state record with its text.
 pub(crate) fn state(kind: u32, data32: u32, data64: u64, name_text: &str, text: &str) -> Vec<u8> {
     let mut bytes: Vec<u8> = [kind, 0, data32, 0].into_iter().flat_map(u32::to_ne_bytes).collect();
     bytes.extend(data64.to_ne_bytes());
@@ -140,7 +140,7 @@ pub(crate) fn state(kind: u32, data32: u32, data64: u64, name_text: &str, text: 
     bytes
 }
 
-/// One host of `get_hosts`.
+/// Encodes one host record of the answer to `get_hosts`.
 pub(crate) fn host(host_id: u64, generation: u64, timestamp: u64, io_timeout: u32, state: u32) -> Vec<u8> {
     let mut bytes: Vec<u8> =
         [host_id, generation, timestamp].into_iter().flat_map(u64::to_ne_bytes).collect();
@@ -149,7 +149,7 @@ pub(crate) fn host(host_id: u64, generation: u64, timestamp: u64, io_timeout: u3
     bytes
 }
 
-/// An answer whose records are counted.
+/// Encodes an answer whose header gives the record count.
 pub(crate) fn counted(command: u32, records: &[Vec<u8>]) -> Vec<u8> {
     let body = records.concat();
     let mut bytes = header(command, 32 + body.len(), 0, records.len());
@@ -157,7 +157,7 @@ pub(crate) fn counted(command: u32, records: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
-/// An answer whose records go on to its end.
+/// Encodes an answer without a record count. The records extend to its end.
 pub(crate) fn streamed(command: u32, records: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = header(command, 32, 0, 0);
     bytes.extend(records.concat());

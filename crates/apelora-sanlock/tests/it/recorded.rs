@@ -1,7 +1,7 @@
 //! Converts the recorded output of `sanlock client` back into the daemon's bytes. Also used by the worker's tests.
 //!
-//! The recordings are tests/data/fencing/recordings (README.md beside them); the printed text is the daemon's own, so
-//! nothing is lost on the way back but padding.
+//! The recordings are in `tests/data/fencing/recordings`; see the accompanying README.md. `sanlock client`
+//! prints the daemon's text verbatim, so the conversion restores everything except padding.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::peer;
 
-/// The recordings' file names without their endings.
+/// The file names of the recordings, without extensions.
 pub(crate) const RECORDINGS: [&str; 2] = ["sanlock-io1", "sanlock-io10"];
 
 pub(crate) fn file(name: &str) -> Value {
@@ -70,7 +70,8 @@ impl Answers {
     }
 }
 
-/// A printed block: its first line, and its `key=value` lines as the text that they were.
+/// Splits output into blocks. Returns each block's heading, and its `key=value` lines as the daemon sent
+/// them.
 fn blocks(output: &str) -> Vec<(&str, String)> {
     let mut blocks: Vec<(&str, Vec<&str>)> = Vec::new();
     for line in output.lines() {
@@ -84,7 +85,7 @@ fn blocks(output: &str) -> Vec<(&str, String)> {
 
 type Row = (u64, u64, u64, u32);
 
-/// Lockspaces and, unless they could not be had, hosts: id, generation, timestamp, state.
+/// Parses the output of `gets` into lockspaces and, if available, hosts (id, generation, timestamp, state).
 fn gets(output: &str) -> (Vec<Vec<u8>>, Option<Vec<Row>>) {
     let mut spaces = Vec::new();
     let mut hosts = Some(Vec::new());

@@ -15,21 +15,21 @@ use tokio::time::{Instant, sleep};
 
 use crate::support::{env, far, token};
 
-/// How long a busy machine may take for what it does at once when it is idle.
+/// A generous timeout for steps that are normally instant but can be slow on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The usual life of a token, in seconds.
-const USUAL_LIFE: u32 = 3600;
+/// The default token lifetime in seconds.
+const DEFAULT_LIFETIME: u32 = 3600;
 
 pub(crate) struct Real {
     folder: PathBuf,
     known: Value,
-    /// The tests stop, restart and freeze the one Keystone, so they take turns; also when each has its own process.
+    /// A file lock that serialises the tests across processes, as they stop and freeze the shared Keystone.
     _turn: File,
 }
 
 impl Real {
-    /// Waits for its turn and starts Keystone if it does not run.
+    /// Acquires the lock, and starts Keystone unless it is already running.
     pub(crate) fn take() -> Self {
         let folder =
             PathBuf::from(env("APELORA_TEST_KEYSTONE").expect("APELORA_TEST_KEYSTONE, as the suite sets it"));
@@ -51,23 +51,23 @@ impl Real {
         assert!(status.unwrap().success(), "keystone.sh {verb}");
     }
 
-    /// Starts it, if it does not run.
+    /// Starts Keystone unless it is already running.
     pub(crate) fn start(&self) {
-        self.script("start", USUAL_LIFE);
+        self.script("start", DEFAULT_LIFETIME);
     }
 
     pub(crate) fn stop(&self) {
-        self.script("stop", USUAL_LIFE);
+        self.script("stop", DEFAULT_LIFETIME);
     }
 
-    /// Restarts it with another life of tokens, in seconds, until the returned value is dropped.
-    pub(crate) fn with_life(&self, secs: u32) -> ShortLived<'_> {
+    /// Restarts Keystone with a token lifetime of `secs` seconds. Dropping the guard restores the default.
+    pub(crate) fn with_token_lifetime(&self, secs: u32) -> ShortLived<'_> {
         self.stop();
         self.script("start", secs);
         ShortLived(self)
     }
 
-    /// Freezes it until the returned value is dropped: connections are taken, and nothing is answered.
+    /// Suspends Keystone until the guard is dropped. Connections still succeed but get no answer.
     pub(crate) fn freeze(&self) -> Frozen {
         let frozen = Frozen(fs::read_to_string(self.folder.join("pid")).unwrap().trim().to_owned());
         frozen.signal("-STOP");
@@ -86,7 +86,7 @@ impl Real {
         self.known[kind][name].as_str().unwrap()
     }
 
-    /// A validator with a persona's account, which remembers nothing.
+    /// Creates a validator that logs in as the test user `persona` and has its cache disabled.
     pub(crate) fn validator(&self, persona: &str) -> Validator {
         let mut config = self.config(persona);
         config.limits.cache = Duration::ZERO;
@@ -113,7 +113,7 @@ impl Real {
         }
     }
 
-    /// A new token of a persona, in its scope.
+    /// Gets a new token for the test user `persona`, with that user's scope.
     pub(crate) async fn token(&self, persona: &str) -> String {
         let one = self.persona(persona);
         let mut auth = json!({"identity": {"methods": ["password"], "password": {
@@ -133,7 +133,7 @@ impl Real {
         answer.headers["x-subject-token"].to_str().unwrap().to_owned()
     }
 
-    /// Does something as the administrator of the system.
+    /// Sends a request to Keystone as the system administrator.
     pub(crate) async fn admin(&self, method: Method, path: &str, body: &Value) {
         let admin = self.token("system-admin").await;
         let answer = self.call(method, path, &[("x-auth-token", &admin)], body).await;
@@ -174,7 +174,7 @@ impl Real {
     }
 }
 
-/// A Keystone whose tokens end soon. Dropping it restores the usual life, also after a failure.
+/// Guard for a shortened token lifetime. Dropping it restores the default, even if the test fails.
 pub(crate) struct ShortLived<'a>(&'a Real);
 
 impl Drop for ShortLived<'_> {
@@ -184,7 +184,7 @@ impl Drop for ShortLived<'_> {
     }
 }
 
-/// A Keystone that hangs.
+/// Guard for a suspended Keystone. Dropping it resumes Keystone.
 pub(crate) struct Frozen(String);
 
 impl Frozen {
@@ -220,7 +220,7 @@ pub(crate) async fn ask_for(
     validator.validate(&question, now(), far()).await
 }
 
-/// Asks until there is a decision: a busy machine, or a Keystone that comes back, may need a while.
+/// Retries until Keystone accepts or rejects the token. That can take a while under load or after a restart.
 pub(crate) async fn decision(validator: &Validator, raw: &str) -> Result<Identity, Refusal> {
     let until = Instant::now() + PATIENCE;
     loop {

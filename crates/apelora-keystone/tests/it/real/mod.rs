@@ -1,11 +1,11 @@
-//! Against a real Keystone, which `scripts/suites/keystone` installs and starts.
+//! Tests against a real Keystone, which `scripts/suites/keystone` installs and starts.
 
 mod lab;
 
 use std::time::Duration;
 
 use apelora_http::Method;
-use apelora_keystone::{Invalid, OwnTrouble, Refusal, Trouble, Validator};
+use apelora_keystone::{AccountError, Invalid, KeystoneError, Refusal, Validator};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::{sleep, timeout};
@@ -14,8 +14,8 @@ use lab::{Real, ask, ask_for, decision, now};
 
 const UNKNOWN: Refusal = Refusal::Invalid(Invalid::Unknown);
 
-/// Time limit for the 503 when Keystone does not answer: five seconds of waiting, and one for the server.
-const AT_LAST: Duration = Duration::from_secs(6);
+/// Time limit for the 503 when Keystone does not answer: the 5 s timeout, plus 1 s for the server.
+const UNAVAILABLE_WITHIN: Duration = Duration::from_secs(6);
 
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
@@ -63,7 +63,7 @@ async fn real_tokens_that_do_not_count_any_more() {
     let validator = real.validator("ironic");
     let token = real.token("outsider-member").await;
     assert!(decision(&validator, &token).await.is_ok());
-    // Some clients keep the padding that Keystone cuts off. How much it was depends on the scope.
+    // Some clients send the base64 padding that Keystone strips. Its length depends on the token's scope.
     let system = real.token("system-reader").await;
     for token in [&token, &system] {
         let padded = format!("{token:=<0$}", token.len().next_multiple_of(4));
@@ -100,13 +100,13 @@ async fn real_tokens_that_do_not_count_any_more() {
     assert_eq!(decision(&validator, &token).await, Err(UNKNOWN), "user disabled");
     real.admin(Method::Patch, &path, &enabled(true)).await;
     assert_eq!(decision(&validator, &token).await, Err(UNKNOWN), "an old token does not come back");
-    // Keystone revokes what was issued up to the end of this second.
+    // A revocation also covers tokens issued later in the same second, so wait for the next one.
     sleep(Duration::from_millis(1_500)).await;
     let token = real.token("outsider-member").await;
     assert!(decision(&validator, &token).await.is_ok());
 }
 
-/// With the cache a revocation counts when the cache time is over (`docs/keystone.md`); without it, at once.
+/// A revocation takes effect when the cache entry expires (`docs/keystone.md`), or at once without a cache.
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_a_remembered_token_outlives_its_revocation() {
@@ -164,7 +164,7 @@ async fn real_an_account_that_does_not_work_is_told_apart() {
     config.credentials.password = "wrong".into();
     let refused = decision(&Validator::new(config).unwrap(), &token).await;
     assert!(
-        matches!(refused, Err(Refusal::OwnCredentials { why: OwnTrouble::Login(401), .. })),
+        matches!(refused, Err(Refusal::OwnCredentials { why: AccountError::Login(401), .. })),
         "wrong password: {refused:?}"
     );
 
@@ -172,13 +172,13 @@ async fn real_an_account_that_does_not_work_is_told_apart() {
     config.credentials.project_name = "owner-a".to_owned();
     let refused = decision(&Validator::new(config).unwrap(), &token).await;
     assert!(
-        matches!(refused, Err(Refusal::OwnCredentials { why: OwnTrouble::Login(401), .. })),
+        matches!(refused, Err(Refusal::OwnCredentials { why: AccountError::Login(401), .. })),
         "no role in the project: {refused:?}"
     );
 
     let refused = decision(&real.validator("outsider-member"), &token).await;
     assert!(
-        matches!(refused, Err(Refusal::OwnCredentials { why: OwnTrouble::Forbidden, .. })),
+        matches!(refused, Err(Refusal::OwnCredentials { why: AccountError::Forbidden, .. })),
         "no right to validate: {refused:?}"
     );
 }
@@ -194,7 +194,7 @@ async fn real_our_own_token_is_replaced_when_it_was_revoked() {
     let path = format!("/v3/users/{}", real.persona("ironic")["user_id"].as_str().unwrap());
     real.admin(Method::Patch, &path, &json!({"user": {"enabled": false}})).await;
     real.admin(Method::Patch, &path, &json!({"user": {"enabled": true}})).await;
-    // Keystone revokes what was issued up to the end of this second.
+    // A revocation also covers tokens issued later in the same second, so wait for the next one.
     sleep(Duration::from_millis(1_500)).await;
     assert!(decision(&validator, &token).await.is_ok());
 }
@@ -205,7 +205,7 @@ async fn real_expired_tokens_and_our_own_short_one() {
     let real = Real::take();
     let validator = real.validator("ironic");
     let (old, expires_at) = short_token(&real, &validator).await;
-    // A real clock cannot be moved; our own token has ended by then, too.
+    // Wait in real time for the token to expire. By then, the validator's own token has expired too.
     while now() <= expires_at {
         sleep(Duration::from_millis(500)).await;
     }
@@ -217,11 +217,12 @@ async fn real_expired_tokens_and_our_own_short_one() {
     assert!(decision(&validator, &fresh).await.is_ok());
 }
 
-/// A token that ends soon, and its end. The validator has known it, and has a token of its own that ends no later.
+/// Returns a short-lived token that `validator` has accepted once, and its expiry time. The validator's own
+/// token expires no later.
 async fn short_token(real: &Real, validator: &Validator) -> (String, OffsetDateTime) {
-    // A busy machine may need longer than the shortest life to log in twice and to validate.
+    // Retry with longer lifetimes: under load, tokens may expire before two logins and a validation finish.
     for life in [10, 30, 90] {
-        let _short_lived = real.with_life(life);
+        let _short_lived = real.with_token_lifetime(life);
         let token = real.token("owner-a-member").await;
         if let Ok(known) = decision(validator, &token).await {
             return (token, known.expires_at);
@@ -230,8 +231,9 @@ async fn short_token(real: &Real, validator: &Validator) -> (String, OffsetDateT
     panic!("no token was known before it had ended");
 }
 
-async fn no_decision_in_time(validator: &Validator, token: &str) -> Trouble {
-    let outcome = timeout(AT_LAST, ask(validator, token)).await.expect("an answer within six seconds");
+async fn no_decision_in_time(validator: &Validator, token: &str) -> KeystoneError {
+    let outcome =
+        timeout(UNAVAILABLE_WITHIN, ask(validator, token)).await.expect("an answer within six seconds");
     match outcome {
         Err(Refusal::Unavailable { why, retry_after }) => {
             assert!(!retry_after.is_zero());
@@ -251,9 +253,9 @@ async fn real_keystone_stopped_and_back() {
     real.stop();
     for _ in 0..3 {
         let why = no_decision_in_time(&validator, &token).await;
-        assert!(matches!(why, Trouble::Unreachable(_) | Trouble::Broken(_)), "{why:?}");
+        assert!(matches!(why, KeystoneError::Unreachable(_) | KeystoneError::Broken(_)), "{why:?}");
     }
-    // One that was never reached yet is no worse off.
+    // A new validator that has never reached Keystone fails and recovers in the same way.
     let another = real.validator("ironic");
     no_decision_in_time(&another, &token).await;
     real.start();
@@ -270,10 +272,10 @@ async fn real_keystone_hung_and_back() {
     assert!(decision(&validator, &token).await.is_ok());
     let frozen = real.freeze();
     for _ in 0..2 {
-        assert_eq!(no_decision_in_time(&validator, &token).await, Trouble::Deadline);
+        assert_eq!(no_decision_in_time(&validator, &token).await, KeystoneError::Deadline);
     }
     let another = real.validator("ironic");
-    assert_eq!(no_decision_in_time(&another, &token).await, Trouble::Deadline);
+    assert_eq!(no_decision_in_time(&another, &token).await, KeystoneError::Deadline);
     drop(frozen);
     assert!(decision(&validator, &token).await.is_ok());
     assert!(decision(&another, &token).await.is_ok());
@@ -293,10 +295,12 @@ async fn real_keystone_slow() {
     });
     sleep(Duration::from_secs(2)).await;
     drop(frozen);
-    // On a machine that is busy enough it comes too late; wrong it never is.
+    // Under heavy load the validation may time out, but it never returns a wrong result.
     match asking.await.unwrap() {
         Ok(identity) => assert_eq!(identity.user_id, real.persona("owner-a-member")["user_id"]),
-        Err(why) => assert!(matches!(why, Refusal::Unavailable { why: Trouble::Deadline, .. }), "{why:?}"),
+        Err(why) => {
+            assert!(matches!(why, Refusal::Unavailable { why: KeystoneError::Deadline, .. }), "{why:?}")
+        }
     }
     assert!(decision(&validator, &token).await.is_ok());
 }

@@ -10,7 +10,7 @@ use crate::operation::OperationId;
 const MIB: usize = 1 << 20;
 
 /// The size limit of the largest answer, a list of instances, in bytes.
-pub(crate) const LARGEST: usize = 64 * MIB;
+pub(crate) const MAX_BODY: usize = 64 * MIB;
 
 /// Maximum length of a name in Incus, in bytes.
 const NAME_LIMIT: usize = 255;
@@ -18,9 +18,9 @@ const NAME_LIMIT: usize = 255;
 /// The characters to encode: all except the unreserved ones of RFC 3986 section 2.3.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// A request. This crate sends no others.
+/// All requests that this crate can send.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Ask<'a> {
+pub(crate) enum ApiRequest<'a> {
     Server,
     Members,
     MemberState {
@@ -60,7 +60,7 @@ pub(crate) enum Ask<'a> {
     },
 }
 
-impl Ask<'_> {
+impl ApiRequest<'_> {
     pub(crate) fn method(self) -> Method {
         match self {
             Self::Move { .. } | Self::Evacuate { .. } | Self::Restore { .. } => Method::Post,
@@ -69,21 +69,22 @@ impl Ask<'_> {
         }
     }
 
-    /// Whether the HTTP status was sent before the result was known (`tests/data/incus/README.md` section 1).
-    pub(crate) fn status_says_nothing(self) -> bool {
+    /// Whether Incus sends the HTTP status before it knows the result (`tests/data/incus/README.md` section
+    /// 1).
+    pub(crate) fn ignores_http_status(self) -> bool {
         matches!(self, Self::Wait { .. })
     }
 
     /// Maximum size of the answer, in bytes.
     fn limit(self) -> usize {
         match self {
-            Self::Instances { .. } => LARGEST,
+            Self::Instances { .. } => MAX_BODY,
             Self::Members | Self::Pools | Self::Resources { .. } => 8 * MIB,
             _ => MIB,
         }
     }
 
-    /// The method and path for messages. Names are encoded as in the request.
+    /// Formats the method and path for error messages. Names are percent-encoded as in the request.
     pub(crate) fn shown(self) -> String {
         let method = match self.method() {
             Method::Post => "POST",
@@ -93,7 +94,7 @@ impl Ask<'_> {
         format!("{method} {}", self.raw_path())
     }
 
-    /// Builds the request. Refuses names that could change its meaning.
+    /// Builds the HTTP request. Rejects names that would address something else, such as `..`.
     pub(crate) fn request(self) -> Result<Request, Problem> {
         for (what, name) in self.names().into_iter().flatten() {
             if let Some(why) = problem_of(what, name) {
@@ -175,13 +176,13 @@ mod tests {
 
     #[test]
     fn names_are_encoded() {
-        let strange = Ask::Move { project: "a&b=c", name: "s/1?x#é", target: "m 1%" };
+        let strange = ApiRequest::Move { project: "a&b=c", name: "s/1?x#é", target: "m 1%" };
         assert_eq!(
             strange.shown(),
             "POST /1.0/instances/s%2F1%3Fx%23%C3%A9?project=a%26b%3Dc&target=m%201%25"
         );
         assert!(strange.request().is_ok());
-        let plain = Ask::Start { project: "default", name: "web-1.a_b~c" };
+        let plain = ApiRequest::Start { project: "default", name: "web-1.a_b~c" };
         assert_eq!(plain.shown(), "PUT /1.0/instances/web-1.a_b~c/state?project=default");
     }
 
@@ -189,23 +190,23 @@ mod tests {
     fn names_that_mean_something_else_are_not_sent() {
         let long = "x".repeat(NAME_LIMIT + 1);
         for (ask, why) in [
-            (Ask::Instance { project: "default", name: "" }, NameProblem::Empty),
-            (Ask::Instance { project: "", name: "s1" }, NameProblem::Empty),
-            (Ask::Instance { project: "default", name: ".." }, NameProblem::Dots),
-            (Ask::Start { project: "default", name: "." }, NameProblem::Dots),
-            (Ask::MemberState { member: &long }, NameProblem::Long),
-            (Ask::Evacuate { member: "" }, NameProblem::Empty),
-            (Ask::Restore { member: ".." }, NameProblem::Dots),
-            (Ask::Resources { member: "" }, NameProblem::Empty),
-            (Ask::Resources { member: "@all" }, NameProblem::Group),
-            (Ask::Move { project: "default", name: "s1", target: "" }, NameProblem::Empty),
-            (Ask::Move { project: "default", name: "s1", target: "@all" }, NameProblem::Group),
+            (ApiRequest::Instance { project: "default", name: "" }, NameProblem::Empty),
+            (ApiRequest::Instance { project: "", name: "s1" }, NameProblem::Empty),
+            (ApiRequest::Instance { project: "default", name: ".." }, NameProblem::Dots),
+            (ApiRequest::Start { project: "default", name: "." }, NameProblem::Dots),
+            (ApiRequest::MemberState { member: &long }, NameProblem::Long),
+            (ApiRequest::Evacuate { member: "" }, NameProblem::Empty),
+            (ApiRequest::Restore { member: ".." }, NameProblem::Dots),
+            (ApiRequest::Resources { member: "" }, NameProblem::Empty),
+            (ApiRequest::Resources { member: "@all" }, NameProblem::Group),
+            (ApiRequest::Move { project: "default", name: "s1", target: "" }, NameProblem::Empty),
+            (ApiRequest::Move { project: "default", name: "s1", target: "@all" }, NameProblem::Group),
         ] {
             match ask.request() {
                 Err(Problem::Name { why: told, .. }) => assert_eq!(told, why, "{ask:?}"),
                 other => panic!("{ask:?}: {other:?}"),
             }
         }
-        assert!(Ask::Instance { project: "default", name: "@s1" }.request().is_ok());
+        assert!(ApiRequest::Instance { project: "default", name: "@s1" }.request().is_ok());
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::check::{Check, Node, What};
+use crate::check::{Check, CheckKind, Node};
 use crate::creds::{Creds, Roles, TokenScope};
 use crate::explain::Trace;
 use crate::limits::{COST_MAX, DEPTH_MAX};
@@ -36,20 +36,20 @@ pub struct Because<'r> {
 /// The decisive part of a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason<'r> {
-    /// A check decided, because it holds or does not hold.
+    /// The result of this check determined the decision.
     Check {
         /// The check's original text.
         text: &'r str,
-        /// Whether it holds.
+        /// The result of the check.
         holds: bool,
     },
     /// The rule gives the same result for everybody.
     Constant,
-    /// The rule does not apply to this kind of token.
+    /// The rule does not accept the scope of the caller's token.
     Scope {
-        /// The kind of the caller's token.
+        /// The scope of the caller's token.
         token: TokenScope,
-        /// The kinds that the rule accepts.
+        /// The token scopes that the rule accepts.
         wanted: ScopeTypes,
     },
     /// A check cannot be evaluated for these values. The request is refused, even if other checks would allow
@@ -67,10 +67,10 @@ pub enum Reason<'r> {
 /// Why a check cannot be evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Undecidable {
-    /// The caller's roles are not a list of texts.
+    /// The caller's roles are not a list of strings.
     #[error("the roles of the caller are no list of texts")]
     Roles,
-    /// A check needs a key of a credential, but the credential is not a mapping.
+    /// A dotted path leads into a credential that is not a mapping.
     #[error("the path leads into a credential that has no fields")]
     Path,
     /// A numeric conversion got a value that is not a number.
@@ -84,7 +84,7 @@ pub enum Undecidable {
     Endless,
 }
 
-/// The name is not one of the service's own rules.
+/// The name does not belong to a built-in rule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a rule of this service; rules that exist only in a file cannot be used here")]
 pub struct NotRegistered(pub String);
@@ -93,15 +93,15 @@ impl Rules {
     /// Evaluates a rule. An unknown name uses the default rule, if there is one.
     ///
     /// A built-in rule takes well under 5 µs and allocates nothing. The function never panics, whatever the
-    /// credentials contain. If a check cannot be evaluated, the request is refused, also below a `not`.
+    /// credentials contain. If a check cannot be evaluated, the request is denied, even under a `not`.
     pub fn enforce<'r>(&'r self, rule: &'r str, creds: &Creds, target: &Target<'_>) -> Decision<'r> {
         self.judge(rule, creds, target, None)
     }
 
-    /// Like [`Rules::enforce`], but only for the service's own rules.
+    /// Like [`Rules::enforce`], but accepts only the names of built-in rules.
     ///
     /// # Errors
-    /// The name is not one of them. That is a programming error, not one of the policy files.
+    /// No built-in rule has this name. That is a bug in the calling code, not a mistake in the policy files.
     pub fn authorize<'r>(
         &'r self,
         rule: &'r str,
@@ -124,14 +124,14 @@ impl Rules {
         let found = self.find(name).or_else(|| self.fallback.and_then(|index| self.rules.get(index)));
         let decide = |allowed, reason| Decision { allowed, because: Because { rule: name, found, reason } };
         let Some(rule) = found else { return decide(false, Reason::NoSuchRule) };
-        // The scope types belong to the requested rule, not to the default rule used for an unknown name.
+        // Skip the scope check if an unknown name fell back to the default rule.
         if let Some(wanted) = rule.scopes.filter(|_| rule.name == name) {
             let token = creds.token_scope();
             if !wanted.admits(token) {
                 return decide(false, Reason::Scope { token, wanted });
             }
         }
-        let mut judge = Judge { rules: self, creds, target, depth: 0, hops: 0, asked: 0, trace };
+        let mut judge = Evaluator { rules: self, creds, target, depth: 0, hops: 0, asked: 0, trace };
         match judge.node(&rule.node) {
             Ok(Verdict { holds, by: Some(by) }) => {
                 decide(holds, Reason::Check { text: &by.check.text, holds: by.holds })
@@ -201,11 +201,11 @@ struct Undecided<'r> {
     why: Undecidable,
 }
 
-struct Judge<'r, 'c> {
+struct Evaluator<'r, 'c> {
     rules: &'r Rules,
     creds: &'c Creds,
     target: &'c Target<'c>,
-    /// The current level, counted through all referring rules.
+    /// The current nesting depth, including that of the rules that led here.
     depth: usize,
     /// The number of references followed to get here.
     hops: usize,
@@ -214,8 +214,8 @@ struct Judge<'r, 'c> {
     trace: Option<&'c mut Trace>,
 }
 
-impl<'r> Judge<'r, '_> {
-    /// Evaluates a node. `and` and `or` stop at the first check that decides them.
+impl<'r> Evaluator<'r, '_> {
+    /// Evaluates a node of the expression tree. `and` and `or` short-circuit.
     fn node(&mut self, node: &'r Node) -> Result<Verdict<'r>, Undecided<'r>> {
         self.depth += 1;
         let verdict = match node {
@@ -244,7 +244,7 @@ impl<'r> Judge<'r, '_> {
     fn check(&mut self, check: &'r Check) -> Result<Verdict<'r>, Undecided<'r>> {
         self.asked += 1;
         let at = self.trace.as_deref_mut().map(|trace| trace.begin(self.hops, &check.text));
-        let verdict = if let What::Rule { rule, .. } = check.what {
+        let verdict = if let CheckKind::Rule { rule, .. } = check.what {
             self.referred(check, rule)?
         } else {
             let holds = self.holds(&check.what).map_err(|why| Undecided { check: &check.text, why })?;
@@ -267,23 +267,23 @@ impl<'r> Judge<'r, '_> {
         self.hops += 1;
         let verdict = self.node(&rule.node)?;
         self.hops -= 1;
-        // A constant rule has no decisive check, so the reference itself counts as one.
+        // If the referenced rule is constant, report the `rule:` reference as the deciding check.
         let by = verdict.by.or(Some(Decisive { check, holds: verdict.holds }));
         Ok(Verdict { by, ..verdict })
     }
 
-    fn holds(&self, what: &'r What) -> Result<bool, Undecidable> {
+    fn holds(&self, what: &'r CheckKind) -> Result<bool, Undecidable> {
         let fill =
             |wanted: &'r crate::format::Format| wanted.fill(self.target).map_err(|_| Undecidable::NotANumber);
         match what {
-            What::Malformed | What::Rule { .. } => Ok(false),
-            What::Unreadable(_) => Err(Undecidable::Unreadable),
-            What::Role { lowered: Some(wanted), .. } => self.has_role(wanted),
-            What::Role { wanted, .. } => {
+            CheckKind::Malformed | CheckKind::Rule { .. } => Ok(false),
+            CheckKind::Unreadable(_) => Err(Undecidable::Unreadable),
+            CheckKind::Role { lowered: Some(wanted), .. } => self.has_role(wanted),
+            CheckKind::Role { wanted, .. } => {
                 fill(wanted)?.map_or(Ok(false), |wanted| self.has_role(&wanted.to_lowercase()))
             }
-            What::Literal { value, wanted } => Ok(fill(wanted)?.is_some_and(|wanted| wanted == *value)),
-            What::Credential { path, wanted } => {
+            CheckKind::Literal { value, wanted } => Ok(fill(wanted)?.is_some_and(|wanted| wanted == *value)),
+            CheckKind::Credential { path, wanted } => {
                 let Some(wanted) = fill(wanted)? else { return Ok(false) };
                 let Some((first, rest)) = path.split_first() else { return Ok(false) };
                 self.creds.value(first).map_or(Ok(false), |value| any_matches(value, rest, &wanted))
@@ -330,16 +330,16 @@ fn note(check: &Check, creds: &Creds, target: &Target<'_>) -> String {
         Err(_) => "nothing, because a value is not a number".to_owned(),
     };
     match &check.what {
-        What::Malformed => "malformed".to_owned(),
-        What::Unreadable(fault) => fault.to_string(),
-        What::Rule { rule: None, .. } => "no such rule".to_owned(),
-        What::Rule { .. } => String::new(),
-        What::Role { wanted, .. } => match creds.value("roles") {
+        CheckKind::Malformed => "malformed".to_owned(),
+        CheckKind::Unreadable(fault) => fault.to_string(),
+        CheckKind::Rule { rule: None, .. } => "no such rule".to_owned(),
+        CheckKind::Rule { .. } => String::new(),
+        CheckKind::Role { wanted, .. } => match creds.value("roles") {
             None => "the caller has no roles".to_owned(),
             Some(roles) => format!("{} in {}", filled(wanted), text::of_value(roles)),
         },
-        What::Literal { value, wanted } => format!("'{value}' against {}", filled(wanted)),
-        What::Credential { path, wanted } => {
+        CheckKind::Literal { value, wanted } => format!("'{value}' against {}", filled(wanted)),
+        CheckKind::Credential { path, wanted } => {
             let value = path.first().and_then(|first| creds.value(first));
             let value = value.map_or(Cow::Borrowed("nothing"), text::of_value);
             format!("the caller has {value}, wanted is {}", filled(wanted))

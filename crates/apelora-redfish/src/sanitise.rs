@@ -1,23 +1,23 @@
-//! Makes a BMC's texts safe to keep: on one line, of limited length, without the credentials.
+//! Sanitises text from a BMC: truncates it to one line and keeps credentials out.
 
 use apelora_http::header::HeaderValue;
 use serde::Deserialize;
 
 use crate::credentials;
 
-/// Maximum length of a kept text in characters.
-const LONGEST: usize = 160;
+/// Maximum length of text quoted from a BMC, in characters.
+const MAX_CHARS: usize = 160;
 
-/// Makes a text of the BMC safe to keep.
+/// Sanitises text from the BMC for logging and storage.
 ///
 /// A BMC may quote the request that it refuses. A text that contains the credentials is dropped.
 pub(crate) fn quote(said: &str, authorization: &HeaderValue) -> String {
-    // More text is checked than is kept, so that credentials are also found if the cut goes through them.
-    let beginning: String = said.trim_start().chars().take(2 * LONGEST).collect();
+    // Scan past the truncation point, to catch credentials that straddle it.
+    let beginning: String = said.trim_start().chars().take(2 * MAX_CHARS).collect();
     if credentials::is_repeated_in(&beginning, authorization) {
         "(left out: it repeats the credential)".to_owned()
     } else {
-        one_line(&beginning, LONGEST)
+        one_line(&beginning, MAX_CHARS)
     }
 }
 
@@ -45,7 +45,7 @@ struct ErrorObject {
 
 #[derive(Deserialize)]
 struct Message {
-    // iLO 4 writes it with a capital D.
+    // iLO 4 spells this property `MessageID`.
     #[serde(rename = "MessageId", alias = "MessageID")]
     id: Option<String>,
     #[serde(rename = "Message")]
@@ -102,7 +102,7 @@ mod tests {
     fn a_text_is_one_bounded_line() {
         let long = "é\u{1b}\r\n".repeat(1000);
         let kept = said(&serde_json::json!({"error": {"message": long}}).to_string()).unwrap();
-        assert_eq!(kept.chars().count(), LONGEST);
+        assert_eq!(kept.chars().count(), MAX_CHARS);
         assert!(kept.ends_with('…') && !kept.chars().any(char::is_control), "{kept}");
         assert_eq!(one_line(" 123 ", 3), "123");
         assert_eq!(one_line("1234", 3), "12…");
@@ -121,8 +121,8 @@ mod tests {
             let kept = said(&serde_json::json!({"error": {"message": repeated}}).to_string()).unwrap();
             assert_eq!(kept, "(left out: it repeats the credential)", "{repeated}");
         }
-        // The cut would leave too little of it to recognise.
-        let through = format!("{}S3cr3t-marker", "x".repeat(LONGEST - 5));
+        // The password straddles the truncation point, and the part before it is too short to be detected.
+        let through = format!("{}S3cr3t-marker", "x".repeat(MAX_CHARS - 5));
         let kept = said(&serde_json::json!({"error": {"message": through}}).to_string()).unwrap();
         assert!(kept.starts_with("(left out"), "{kept}");
         let kept = said(r#"{"error":{"message":"The account apelora is locked."}}"#).unwrap();

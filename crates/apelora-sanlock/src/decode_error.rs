@@ -2,11 +2,11 @@
 
 /// Why an answer is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Garbage {
-    /// The first word is wrong.
+pub enum DecodeError {
+    /// The header's magic number is wrong.
     #[error("it does not begin like an answer of sanlock")]
     Magic,
-    /// It answers another command.
+    /// The answer belongs to a different command.
     #[error("it answers command {0}")]
     OtherCommand(u32),
     /// The length in the header is wrong.
@@ -24,7 +24,7 @@ pub enum Garbage {
     /// A record's text is missing or too long.
     #[error("a record's text has {0} bytes")]
     TextLength(usize),
-    /// A record's text does not end with its only NUL.
+    /// A record's text is not NUL-terminated, or contains an embedded NUL.
     #[error("a record's text does not end where it should")]
     TextEnd,
     /// A record's text is not a list of `key=value`.

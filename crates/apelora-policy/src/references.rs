@@ -1,9 +1,9 @@
-//! Checks the references between rules: cycles, cost, and invalid rules below a `not`.
+//! Checks the references between rules: cycles, cost, and invalid rules under a `not`.
 
 use std::collections::HashMap;
 
-use crate::check::{Check, Node, What};
-use crate::error::{Fault, Problem, Remark, Warning};
+use crate::check::{Check, CheckKind, Node};
+use crate::error::{Fault, Problem, Warning, WarningKind};
 use crate::limits::{COST_MAX, DEPTH_MAX};
 use crate::rules::Rule;
 use crate::{creds, target};
@@ -13,15 +13,15 @@ use crate::{creds, target};
 pub(crate) enum Strictness {
     /// The files are refused.
     Refuse,
-    /// Only a decision that reaches one is undecided.
-    LeaveToJudge,
+    /// The rules are loaded. A decision fails only if its evaluation reaches the faulty check or cycle.
+    DeferToEvaluation,
 }
 
 /// Links every reference to its rule, or to the default rule for unknown names.
 pub(crate) fn resolve(rules: &mut [Rule], by_name: &HashMap<String, usize>, fallback: Option<usize>) {
     for rule in rules {
         rule.node.for_each_check_mut(&mut |check| {
-            if let What::Rule { name, rule } = &mut check.what {
+            if let CheckKind::Rule { name, rule } = &mut check.what {
                 *rule = by_name.get(name).copied().or(fallback);
             }
         });
@@ -34,7 +34,7 @@ pub(crate) fn inspect(rules: &[Rule], strictness: Strictness, problems: &mut Vec
         rules.iter().for_each(|rule| refuse_unreadable(rule, problems));
     }
     let graph: Vec<_> = rules.iter().map(|rule| references(&rule.node)).collect();
-    let mut measure = Measure {
+    let mut measure = CostAnalysis {
         rules,
         graph: &graph,
         strictness,
@@ -49,11 +49,11 @@ pub(crate) fn inspect(rules: &[Rule], strictness: Strictness, problems: &mut Vec
 }
 
 fn refuse_unreadable(rule: &Rule, problems: &mut Vec<Problem>) {
-    if rule.is_elsewhere() {
+    if rule.is_from_older_name() {
         return;
     }
     rule.node.for_each_check(&mut |check, _, _| {
-        if let What::Unreadable(fault) = &check.what {
+        if let CheckKind::Unreadable(fault) = &check.what {
             problems.push(Problem { place: rule.place(), fault: fault.clone().into() });
         }
     });
@@ -76,7 +76,7 @@ fn references(node: &Node) -> References {
     let mut found = References { to: Vec::new(), checks: 1, depth: node.depth() };
     node.for_each_check(&mut |check, negated, level| {
         found.checks += 1;
-        if let What::Rule { rule: Some(to), .. } = check.what {
+        if let CheckKind::Rule { rule: Some(to), .. } = check.what {
             found.to.push(Reference { to, level, negated });
         }
     });
@@ -90,7 +90,7 @@ enum State {
     Done { depth: usize, cost: usize },
 }
 
-struct Measure<'a> {
+struct CostAnalysis<'a> {
     rules: &'a [Rule],
     graph: &'a [References],
     strictness: Strictness,
@@ -99,7 +99,7 @@ struct Measure<'a> {
     problems: &'a mut Vec<Problem>,
 }
 
-impl Measure<'_> {
+impl CostAnalysis<'_> {
     /// Returns the depth and cost of a rule, including its references. `above` limits the recursion.
     fn rule(&mut self, index: usize, above: usize) -> (usize, usize) {
         match self.states[index] {
@@ -139,7 +139,7 @@ impl Measure<'_> {
     }
 
     fn cycle(&mut self, index: usize) {
-        if self.strictness == Strictness::LeaveToJudge {
+        if self.strictness == Strictness::DeferToEvaluation {
             return;
         }
         let from = self.path.iter().position(|on_path| *on_path == index).unwrap_or(0);
@@ -153,10 +153,10 @@ impl Measure<'_> {
     }
 }
 
-/// Refuses invalid rules below a `not`.
+/// Refuses invalid rules under a `not`.
 ///
-/// The `not` may be in the same rule or in one that refers to it. An invalid rule never holds, so the `not`
-/// would let everybody pass.
+/// The `not` may be in the same rule or in one that refers to it. An invalid rule is always false, so
+/// negating it would allow everybody.
 fn refuse_inverted_failures(rules: &[Rule], graph: &[References], problems: &mut Vec<Problem>) {
     let mut inverted = vec![false; rules.len()];
     let mut open: Vec<usize> =
@@ -171,7 +171,7 @@ fn refuse_inverted_failures(rules: &[Rule], graph: &[References], problems: &mut
             problems.push(Problem { place: rule.place(), fault: Fault::BrokenBelowNot(why.to_string()) });
         }
         rule.node.for_each_check(&mut |check, negated, _| {
-            if (negated || inverted) && matches!(check.what, What::Malformed) {
+            if (negated || inverted) && matches!(check.what, CheckKind::Malformed) {
                 problems.push(Problem {
                     place: rule.place(),
                     fault: Fault::MalformedBelowNot(check.text.clone()),
@@ -183,58 +183,58 @@ fn refuse_inverted_failures(rules: &[Rule], graph: &[References], problems: &mut
 
 /// Collects warnings about rules that are allowed but probably a mistake.
 ///
-/// Built-in rules, and rules in files that repeat them, get no warnings.
+/// Built-in rules, and unchanged copies of them in files, get no warnings.
 pub(crate) fn remark(rules: &[Rule], fallback: Option<usize>, warnings: &mut Vec<Warning>) {
     // The default rule is always in use.
     let mut used: Vec<_> = (0..rules.len()).map(|index| Some(index) == fallback).collect();
     for rule in rules {
         rule.node.for_each_check(&mut |check, _, _| {
-            if let What::Rule { rule: Some(to), .. } = check.what {
+            if let CheckKind::Rule { rule: Some(to), .. } = check.what {
                 used[to] = true;
             }
         });
     }
     for (rule, used) in rules.iter().zip(used) {
-        if rule.as_default || rule.is_elsewhere() {
+        if rule.as_default || rule.is_from_older_name() {
             continue;
         }
         let place = rule.place();
         let mut warn = |remark| warnings.push(Warning { place: place.clone(), remark });
         match &rule.node {
-            Node::Always if rule.text.is_empty() => warn(Remark::Empty),
-            Node::Broken(why) => warn(Remark::Broken(why.to_string())),
+            Node::Always if rule.text.is_empty() => warn(WarningKind::Empty),
+            Node::Broken(why) => warn(WarningKind::Broken(why.to_string())),
             _ => {}
         }
         if rule.scopes.is_none() && !used {
-            warn(Remark::Unused);
+            warn(WarningKind::Unused);
         }
         rule.node.for_each_check(&mut |check, _, _| remark_on(check, &mut warn));
     }
 }
 
-fn remark_on(check: &Check, warn: &mut impl FnMut(Remark)) {
+fn remark_on(check: &Check, warn: &mut impl FnMut(WarningKind)) {
     let text = check.text.clone();
     let wanted = match &check.what {
-        What::Unreadable(_) => return,
-        What::Malformed => return warn(Remark::Malformed(text)),
-        What::Rule { name, rule } => {
+        CheckKind::Unreadable(_) => return,
+        CheckKind::Malformed => return warn(WarningKind::Malformed(text)),
+        CheckKind::Rule { name, rule } => {
             if rule.is_none() {
-                warn(Remark::UnknownReference(name.clone()));
+                warn(WarningKind::UnknownReference(name.clone()));
             }
             return;
         }
-        What::Role { wanted, .. } | What::Literal { wanted, .. } => wanted,
-        What::Credential { path, wanted } => {
+        CheckKind::Role { wanted, .. } | CheckKind::Literal { wanted, .. } => wanted,
+        CheckKind::Credential { path, wanted } => {
             let name = path.join(".");
             if !creds::NAMES.contains(&name.as_str()) {
-                warn(Remark::UnknownCredential { check: text.clone(), name });
+                warn(WarningKind::UnknownCredential { check: text.clone(), name });
             }
             wanted
         }
     };
     for key in wanted.keys() {
         if !creds::NAMES.contains(&key) && !target::NAMES.contains(&key) {
-            warn(Remark::UnknownKey { check: text.clone(), name: key.to_owned() });
+            warn(WarningKind::UnknownKey { check: text.clone(), name: key.to_owned() });
         }
     }
 }

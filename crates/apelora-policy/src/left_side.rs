@@ -1,9 +1,11 @@
 //! Parses the left-hand side of a generic check: a literal, or the path of a credential.
 //!
-//! If Python reads it as a literal (`'text'`, `True`, `None`, a number, a list), its text is compared.
-//! Everything else is a dotted path into the credentials. Text that Python cannot parse is refused when the
-//! file is loaded; in oslo.policy it fails only when a request comes. A few valid but pointless expressions
-//! are refused too: calls with keywords, comparisons with words, complex numbers and sets.
+//! A Python literal (`'text'`, `True`, `None`, a number, a list) is compared by its string form. Everything
+//! else is a dotted path into the credentials.
+//!
+//! Invalid Python syntax is rejected when the file is loaded, whereas oslo.policy fails only at request time.
+//! A few valid but pointless expressions are rejected too: calls with keyword arguments, keyword operators
+//! such as `in`, complex numbers and sets.
 
 use crate::literal::{Literal, escape};
 
@@ -12,7 +14,7 @@ const DEPTH_MAX: usize = 32;
 
 /// The parsed left-hand side.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum LeftSide {
     /// The text of a literal.
     Literal(String),
     /// The path into the credentials.
@@ -22,36 +24,36 @@ pub(crate) enum Kind {
 /// Parses a left-hand side.
 ///
 /// # Errors
-/// What is wrong with it.
-pub(crate) fn read(source: &str) -> Result<Kind, &'static str> {
-    let mut reader = Reader { rest: source, depth: 0 };
+/// A description of the syntax error.
+pub(crate) fn read(source: &str) -> Result<LeftSide, &'static str> {
+    let mut reader = PythonParser { rest: source, depth: 0 };
     let value = reader.list("")?;
     // Python ignores a comment at the end.
     if !reader.rest.is_empty() && !reader.rest.starts_with('#') {
         return Err("it is not an expression");
     }
     Ok(match value {
-        Read::Literal(literal) => Kind::Literal(literal.text()),
-        Read::Other => Kind::Path(source.split('.').map(str::to_owned).collect()),
+        PythonExpr::Literal(literal) => LeftSide::Literal(literal.text()),
+        PythonExpr::Other => LeftSide::Path(source.split('.').map(str::to_owned).collect()),
     })
 }
 
-/// The parsed form of a part of the source.
+/// A parsed subexpression.
 #[derive(Debug)]
-enum Read {
+enum PythonExpr {
     Literal(Literal),
     /// An expression that is not a literal: a name, an operator or a call.
     Other,
 }
 
-struct Reader<'a> {
+struct PythonParser<'a> {
     rest: &'a str,
     depth: usize,
 }
 
 /// Python's reserved words, without the three that are literals.
 ///
-/// None of them can be part of an expression without blanks around it.
+/// In an expression they would need surrounding spaces, which a check cannot contain.
 const KEYWORDS: [&str; 32] = [
     "and", "as", "assert", "async", "await", "break", "class", "continue", "def", "del", "elif", "else",
     "except", "finally", "for", "from", "global", "if", "import", "in", "is", "lambda", "nonlocal", "not",
@@ -62,7 +64,7 @@ const KEYWORDS: [&str; 32] = [
 const OPERATORS: [&str; 19] =
     ["**", "//", "<<", ">>", "==", "!=", "<=", ">=", "+", "-", "*", "/", "%", "@", "&", "|", "^", "<", ">"];
 
-impl<'a> Reader<'a> {
+impl<'a> PythonParser<'a> {
     fn eat(&mut self, text: &str) -> bool {
         match self.rest.strip_prefix(text) {
             Some(rest) => {
@@ -74,16 +76,19 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses expressions with commas between them. Stops before the closing bracket.
-    fn list(&mut self, close: &str) -> Result<Read, &'static str> {
+    fn list(&mut self, close: &str) -> Result<PythonExpr, &'static str> {
         let (items, commas) = self.items(close)?;
         match (items.len(), commas) {
             (0, _) => Err("it is empty"),
             (1, 0) => items.into_iter().next().ok_or("it is empty"),
-            _ => Ok(literals(items).map_or(Read::Other, |items| Read::Literal(Literal::Tuple(items)))),
+            _ => {
+                Ok(literals(items)
+                    .map_or(PythonExpr::Other, |items| PythonExpr::Literal(Literal::Tuple(items))))
+            }
         }
     }
 
-    fn items(&mut self, close: &str) -> Result<(Vec<Read>, usize), &'static str> {
+    fn items(&mut self, close: &str) -> Result<(Vec<PythonExpr>, usize), &'static str> {
         let mut items = Vec::new();
         let mut commas = 0;
         loop {
@@ -102,38 +107,40 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses operands with operators between them.
-    fn expression(&mut self) -> Result<Read, &'static str> {
+    fn expression(&mut self) -> Result<PythonExpr, &'static str> {
         let mut value = self.signed()?;
         while let Some(operator) = OPERATORS.iter().find(|operator| self.rest.starts_with(**operator)) {
             self.rest = &self.rest[operator.len()..];
             self.signed()?;
-            value = Read::Other;
+            value = PythonExpr::Other;
         }
         Ok(value)
     }
 
-    /// Parses an operand with its signs. A number with one sign is a literal, with two it is not.
-    fn signed(&mut self) -> Result<Read, &'static str> {
+    /// Parses an operand with its unary signs. As in Python, `-1` is a literal but `--1` is not.
+    fn signed(&mut self) -> Result<PythonExpr, &'static str> {
         let start = self.rest;
         let signs = start.len() - start.trim_start_matches(['+', '-', '~']).len();
         self.rest = &start[signs..];
         let value = self.operand()?;
         Ok(match (&start[..signs], value) {
             ("", value) => value,
-            ("+", Read::Literal(number @ (Literal::Whole(_) | Literal::Fraction(_)))) => {
-                Read::Literal(number)
+            ("+", PythonExpr::Literal(number @ (Literal::Whole(_) | Literal::Fraction(_)))) => {
+                PythonExpr::Literal(number)
             }
-            ("-", Read::Literal(Literal::Whole(digits))) => {
+            ("-", PythonExpr::Literal(Literal::Whole(digits))) => {
                 let zero = digits == "0";
-                Read::Literal(Literal::Whole(if zero { digits } else { format!("-{digits}") }))
+                PythonExpr::Literal(Literal::Whole(if zero { digits } else { format!("-{digits}") }))
             }
-            ("-", Read::Literal(Literal::Fraction(number))) => Read::Literal(Literal::Fraction(-number)),
-            _ => Read::Other,
+            ("-", PythonExpr::Literal(Literal::Fraction(number))) => {
+                PythonExpr::Literal(Literal::Fraction(-number))
+            }
+            _ => PythonExpr::Other,
         })
     }
 
     /// Parses a name, literal or bracket, with its attributes, calls and subscripts.
-    fn operand(&mut self) -> Result<Read, &'static str> {
+    fn operand(&mut self) -> Result<PythonExpr, &'static str> {
         let mut value = self.atom()?;
         loop {
             if self.rest.starts_with('.') {
@@ -154,15 +161,15 @@ impl<'a> Reader<'a> {
             } else {
                 return Ok(value);
             }
-            value = Read::Other;
+            value = PythonExpr::Other;
         }
     }
 
-    fn nested(&mut self, close: &str) -> Result<Vec<Read>, &'static str> {
+    fn nested(&mut self, close: &str) -> Result<Vec<PythonExpr>, &'static str> {
         self.bracket(close).map(|(items, _)| items)
     }
 
-    fn bracket(&mut self, close: &str) -> Result<(Vec<Read>, usize), &'static str> {
+    fn bracket(&mut self, close: &str) -> Result<(Vec<PythonExpr>, usize), &'static str> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err("its brackets nest too deeply");
@@ -175,14 +182,15 @@ impl<'a> Reader<'a> {
         Ok(content)
     }
 
-    fn atom(&mut self) -> Result<Read, &'static str> {
+    fn atom(&mut self) -> Result<PythonExpr, &'static str> {
         let Some(first) = self.rest.chars().next() else { return Err("an operand is missing") };
         match first {
             '\'' | '"' => self.texts(""),
             '[' => {
                 self.rest = &self.rest[1..];
                 let items = self.nested("]")?;
-                Ok(literals(items).map_or(Read::Other, |items| Read::Literal(Literal::List(items))))
+                Ok(literals(items)
+                    .map_or(PythonExpr::Other, |items| PythonExpr::Literal(Literal::List(items))))
             }
             '(' => {
                 self.rest = &self.rest[1..];
@@ -193,16 +201,17 @@ impl<'a> Reader<'a> {
                 if items.is_empty() && commas > 0 {
                     return Err("a comma stands alone");
                 }
-                Ok(literals(items).map_or(Read::Other, |items| Read::Literal(Literal::Tuple(items))))
+                Ok(literals(items)
+                    .map_or(PythonExpr::Other, |items| PythonExpr::Literal(Literal::Tuple(items))))
             }
             '{' => {
                 if self.eat("{}") {
-                    return Ok(Read::Literal(Literal::Mapping));
+                    return Ok(PythonExpr::Literal(Literal::Mapping));
                 }
                 Err("sets are not supported")
             }
-            '.' if self.eat("...") => Ok(Read::Literal(Literal::Word("Ellipsis"))),
-            '0'..='9' | '.' => self.number().map(Read::Literal),
+            '.' if self.eat("...") => Ok(PythonExpr::Literal(Literal::Word("Ellipsis"))),
+            '0'..='9' | '.' => self.number().map(PythonExpr::Literal),
             c if is_name_start(c) => {
                 let name = self.name();
                 if self.rest.starts_with(['\'', '"']) {
@@ -211,7 +220,7 @@ impl<'a> Reader<'a> {
                 if is_keyword(name) {
                     return Err("it is a word that Python reserves");
                 }
-                Ok(constant(name).map_or(Read::Other, |word| Read::Literal(Literal::Word(word))))
+                Ok(constant(name).map_or(PythonExpr::Other, |word| PythonExpr::Literal(Literal::Word(word))))
             }
             _ => Err("it contains a character that has no meaning there"),
         }
@@ -226,8 +235,9 @@ impl<'a> Reader<'a> {
         name
     }
 
-    /// Parses adjacent text literals. The first one has this prefix.
-    fn texts(&mut self, first_prefix: &str) -> Result<Read, &'static str> {
+    /// Parses and concatenates adjacent string literals. `first_prefix` is the prefix of the first, such as
+    /// `r`.
+    fn texts(&mut self, first_prefix: &str) -> Result<PythonExpr, &'static str> {
         let mut prefix = first_prefix.to_ascii_lowercase();
         let mut text = String::new();
         let mut bytes = Vec::new();
@@ -265,13 +275,13 @@ impl<'a> Reader<'a> {
         }
         match byte_parts {
             _ if byte_parts > 0 && byte_parts < parts => Err("bytes and text cannot be joined"),
-            0 if is_template => Ok(Read::Other),
-            0 => Ok(Read::Literal(Literal::Text(text))),
-            _ => Ok(Read::Literal(Literal::Bytes(bytes))),
+            0 if is_template => Ok(PythonExpr::Other),
+            0 => Ok(PythonExpr::Literal(Literal::Text(text))),
+            _ => Ok(PythonExpr::Literal(Literal::Bytes(bytes))),
         }
     }
 
-    /// Parses a quoted text and resolves its escapes.
+    /// Parses a quoted string and resolves its escapes.
     fn quoted(&mut self, raw: bool, bytes: bool) -> Result<String, &'static str> {
         let mut chars = self.rest.chars();
         let Some(mark) = chars.next() else { return Err("a text is not closed") };
@@ -354,12 +364,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn literals(items: Vec<Read>) -> Option<Vec<Literal>> {
+fn literals(items: Vec<PythonExpr>) -> Option<Vec<Literal>> {
     items
         .into_iter()
         .map(|item| match item {
-            Read::Literal(literal) => Some(literal),
-            Read::Other => None,
+            PythonExpr::Literal(literal) => Some(literal),
+            PythonExpr::Other => None,
         })
         .collect()
 }
@@ -434,7 +444,7 @@ mod tests {
             ("1,2", "(1, 2)"),
             ("'x'#y", "x"),
         ] {
-            assert_eq!(read(source), Ok(Kind::Literal(text.to_owned())), "{source}");
+            assert_eq!(read(source), Ok(LeftSide::Literal(text.to_owned())), "{source}");
         }
     }
 
@@ -463,7 +473,7 @@ mod tests {
             "nt",
         ] {
             let path = source.split('.').map(str::to_owned).collect();
-            assert_eq!(read(source), Ok(Kind::Path(path)), "{source}");
+            assert_eq!(read(source), Ok(LeftSide::Path(path)), "{source}");
         }
     }
 

@@ -1,0 +1,123 @@
+//! The token cache, and the validations in flight.
+//!
+//! One lock protects both, so that a token never has two concurrent validations.
+
+use std::collections::HashMap;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use lru::LruCache;
+use time::OffsetDateTime;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::api::ExpiredTokens;
+use crate::token::TokenDigest;
+use crate::{Identity, Invalid, KeystoneError, Limits, Refusal};
+
+/// The cache key: the token's digest, and whether an expired token is accepted.
+pub(crate) type Key = (TokenDigest, ExpiredTokens);
+
+/// The result of a validation.
+pub(crate) type Outcome = Result<Arc<Identity>, Refusal>;
+
+/// Receives the result of a running validation.
+pub(crate) type OutcomeReceiver = watch::Receiver<Option<Outcome>>;
+
+pub(crate) struct TokenCache {
+    limits: Limits,
+    valid: LruCache<Key, (Arc<Identity>, Instant)>,
+    /// Tokens unknown to Keystone. They have their own cache, so that a flood of them cannot evict valid
+    /// tokens.
+    unknown: LruCache<Key, Instant>,
+    in_flight: HashMap<Key, OutcomeReceiver>,
+}
+
+/// The result of a cache lookup.
+pub(crate) enum Lookup {
+    /// The result is available without asking Keystone.
+    Ready(Outcome),
+    /// A validation is running. Wait for its result.
+    Wait(OutcomeReceiver),
+    /// The caller must validate the token, then pass the result to [`TokenCache::complete`] and to the
+    /// sender.
+    Validate(watch::Sender<Option<Outcome>>, OutcomeReceiver),
+}
+
+impl TokenCache {
+    pub(crate) fn new(limits: Limits) -> Self {
+        let entries = |n: usize| NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN);
+        Self {
+            limits,
+            valid: LruCache::new(entries(limits.cache_entries)),
+            unknown: LruCache::new(entries(limits.refusal_cache_entries)),
+            in_flight: HashMap::new(),
+        }
+    }
+
+    /// Looks up a token, or registers a new validation. `now` is the wall clock.
+    pub(crate) fn lookup(&mut self, key: Key, now: OffsetDateTime) -> Lookup {
+        if let Some(outcome) = self.cached(key, now) {
+            return Lookup::Ready(outcome);
+        }
+        if let Some(awaited) = self.in_flight.get(&key) {
+            return Lookup::Wait(awaited.clone());
+        }
+        if self.in_flight.len() >= self.limits.waiting {
+            return Lookup::Ready(Err(Refusal::unavailable(KeystoneError::Overloaded)));
+        }
+        let (sender, awaited) = watch::channel(None);
+        self.in_flight.insert(key, awaited.clone());
+        Lookup::Validate(sender, awaited)
+    }
+
+    fn cached(&mut self, key: Key, now: OffsetDateTime) -> Option<Outcome> {
+        let at = Instant::now();
+        let (digest, expired_tokens) = key;
+        // A lookup that accepts expired tokens can also use the cached result of one that did not.
+        let strict = (digest, ExpiredTokens::Refused);
+        for key in if expired_tokens == ExpiredTokens::Accepted { vec![strict, key] } else { vec![key] } {
+            match self.valid.get(&key) {
+                Some((identity, until)) if at < *until => {
+                    if key.1 == ExpiredTokens::Accepted || now < identity.expires_at {
+                        return Some(Ok(Arc::clone(identity)));
+                    }
+                    if expired_tokens == ExpiredTokens::Refused {
+                        return Some(Err(Refusal::Invalid(Invalid::Expired)));
+                    }
+                }
+                Some(_) => drop(self.valid.pop(&key)),
+                None => {}
+            }
+        }
+        match self.unknown.get(&key) {
+            Some(until) if at < *until => Some(Err(Refusal::Invalid(Invalid::Unknown))),
+            Some(_) => {
+                self.unknown.pop(&key);
+                None
+            }
+            None => None,
+        }
+    }
+
+    /// Forgets a revoked token.
+    pub(crate) fn forget(&mut self, digest: TokenDigest) {
+        self.valid.pop(&(digest, ExpiredTokens::Refused));
+        self.valid.pop(&(digest, ExpiredTokens::Accepted));
+    }
+
+    /// Completes a validation that began at `start`. Caches the result only if Keystone itself gave the
+    /// verdict.
+    pub(crate) fn complete(&mut self, key: Key, outcome: &Outcome, start: Instant) {
+        self.in_flight.remove(&key);
+        match outcome {
+            Ok(identity) if !self.limits.cache.is_zero() => {
+                self.valid.put(key, (Arc::clone(identity), start + self.limits.cache));
+            }
+            Err(Refusal::Invalid(Invalid::Unknown)) if !self.limits.refusal_cache.is_zero() => {
+                self.unknown.put(key, start + self.limits.refusal_cache);
+            }
+            _ => {}
+        }
+    }
+}
