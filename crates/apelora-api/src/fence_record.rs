@@ -28,7 +28,7 @@ pub struct FenceRecord {
     pub member: String,
     /// The member's incarnation.
     pub incarnation: u64,
-    /// The hardware UUID in the BMC map. Null in the lab.
+    /// The hardware UUID in the BMC map. Null for the test provider `lima`.
     pub hardware_uuid: Option<String>,
     /// `intent`, `sent`, `fenced`, `failed`, `refused` or `superseded`.
     #[schema(value_type = String)]

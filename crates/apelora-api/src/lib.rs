@@ -1,7 +1,8 @@
 //! The JSON types of the cluster API below `/apelora/v1`.
 //!
-//! The server writes them, the client reads them, and the document at `/openapi.json` describes them. Fields may be
-//! added, so readers ignore unknown ones. Words that newer versions may extend are a [`Word`].
+//! The server writes them, the client reads them, and the document at `/openapi.json` describes them. Fields
+//! may be added, so readers ignore unknown ones. String enums that newer versions may extend are wrapped in
+//! [`Word`].
 
 // The derived code contains unnecessary qualifications.
 #![allow(unused_qualifications)]

@@ -92,7 +92,7 @@ pub struct MaintainedNode {
     pub lessee: Option<String>,
 }
 
-/// A new maintenance entry. The caller determines its scope and user.
+/// A new maintenance entry. Its scope and user follow from the caller's credentials.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NewMaintenanceEntry {
     /// One of the registered types that are not reserved for the service.

@@ -32,7 +32,8 @@ pub struct Member {
     /// The member's current status in the cluster. Null if it is unknown, or if the cluster does not list the
     /// member.
     pub status: Option<String>,
-    /// What Apelora currently does about the member: `intent`, `watch` or `refuse`. Null if it is unknown.
+    /// What Apelora currently does about the member: `intent` (begin a power-off), `watch` (only read its
+    /// BMC) or `refuse`. Null if it is unknown.
     #[schema(value_type = Option<String>)]
     pub action: Option<Word<Action>>,
     /// The latest decision about the member, whatever its age.
@@ -81,7 +82,7 @@ pub struct Condition {
     pub needs_person: bool,
     /// Whether Apelora will switch the member off without an operator.
     pub will_be_switched_off: bool,
-    /// The reason code, or the code of what restarts wait for.
+    /// The reason code of the condition. If restarts are waiting, the code says what they wait for.
     pub reason: Option<String>,
     /// The condition in one sentence.
     pub sentence: String,
@@ -94,7 +95,7 @@ pub struct Judged {
     pub age_secs: f64,
     /// The member's status in the cluster at that time.
     pub status: Option<String>,
-    /// `intent`, `watch` or `refuse`.
+    /// The decided action: `intent` (begin a power-off), `watch` (only read the BMC) or `refuse`.
     #[schema(value_type = String)]
     pub action: Word<Action>,
     /// The decision in one sentence.
@@ -191,7 +192,7 @@ pub struct PowerLock {
     pub evacuated: bool,
 }
 
-/// Whether a worker leads.
+/// Whether a worker holds the leader lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeaderState {
@@ -199,7 +200,7 @@ pub enum LeaderState {
     Leading,
     /// No worker holds the leader lease.
     None,
-    /// The server's database has no majority, so it cannot know.
+    /// The leader is unknown, because the server's database has lost quorum.
     Unknown,
 }
 
@@ -241,8 +242,8 @@ pub struct Leader {
 /// Whether the BMC map can be used.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct BmcMap {
-    /// `none`: there is no map, and no member is ever switched off. `valid`. `invalid`: no member is switched off
-    /// until the map is corrected.
+    /// `none`: there is no map, and no member is ever switched off. `valid`: the map is in use. `invalid`: no
+    /// member is switched off until the map is corrected.
     #[schema(value_type = String)]
     pub condition: Word<MapCondition>,
     /// SHA-256 digest of the file, in hex.

@@ -44,7 +44,7 @@ pub struct MapEntry {
     pub provider: String,
     /// The address of the BMC.
     pub target: String,
-    /// The hardware UUID of the server. Null in the lab.
+    /// The hardware UUID of the server. Null for the test provider `lima`.
     pub uuid: Option<String>,
     /// The names of the secrets that the entry uses.
     pub secrets: Vec<String>,

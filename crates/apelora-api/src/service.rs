@@ -1,4 +1,4 @@
-//! What the service is: `GET /apelora/v1`.
+//! Service discovery: `GET /apelora/v1`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,7 +17,8 @@ pub struct Service {
 /// How to request the typed maintenance API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MaintenanceApi {
-    /// The first microversion of the Bare Metal API that contains it. Null if only the API's own version requests it.
+    /// The first Bare Metal microversion with typed maintenance. Null if clients must use `service_type`
+    /// instead.
     pub microversion: Option<String>,
     /// The API's own service type, for the header `OpenStack-API-Version`.
     pub service_type: String,

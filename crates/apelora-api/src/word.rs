@@ -1,4 +1,4 @@
-//! Words that newer versions may extend.
+//! String enums to which newer versions may add values.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::de::value::{Error, StrDeserializer};
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 use serde::{Deserialize, Serialize};
 
-/// A word of the API: a known value, or the text of a newer version.
+/// A value of an extensible string enum: a known variant, or a string from a newer version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Word<T> {

@@ -1,6 +1,6 @@
 //! Reads recorded responses of the cluster API into their types, and writes them again, byte for byte.
 
-// Every function here is a test or helps one.
+// This crate contains only tests and their helpers, which may panic.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::path::PathBuf;

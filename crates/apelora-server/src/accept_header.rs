@@ -1,7 +1,8 @@
 //! Parses the `Accept` header.
 //!
-//! Bodies are always JSON, except for pages of the audit trail. A client that accepts no JSON gets a 406 response. The
-//! text of a router error inside that JSON is then HTML or plain text. Source: tests/data/ironic/README.md section 1.3.
+//! Bodies are always JSON, except for pages of the audit trail. A client that accepts no JSON gets a 406
+//! response. The header also decides whether a router error's text, inside the JSON, is HTML or plain text.
+//! Source: tests/data/ironic/README.md section 1.3.
 
 use http::{HeaderMap, header::ACCEPT};
 
@@ -58,7 +59,7 @@ impl Accept {
         }
         let Some(ranges) = &self.ranges else { return ErrorText::Html };
         let json = weight(ranges, "application", "json");
-        // HTML needs a `text` range. `*/*` is what programs send.
+        // Only an explicit `text/…` range selects HTML, because programs send `*/*`.
         let html = ranges.iter().filter(|r| r.main == "text" && (r.sub == "html" || r.sub == "*"));
         match html.map(|r| r.weight).max() {
             Some(html) if html > 0 && html >= json => ErrorText::Html,

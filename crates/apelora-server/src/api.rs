@@ -1,4 +1,4 @@
-//! The part that all requests of both APIs share: credentials, body, admission, version, response, log and metrics.
+//! Request handling shared by both APIs: credentials, body, admission, version, response, log and metrics.
 //!
 //! Clients rely on the order of the checks: credentials, body, version, route, ident, then the checks of the resource.
 //! Source: tests/data/ironic/README.md section 1.4.
@@ -75,7 +75,7 @@ struct RequestMetadata {
 pub(crate) const RESERVATION_TRIES: u32 = 3;
 pub(crate) const RESERVATION_PAUSE: Duration = Duration::from_secs(1);
 
-/// Time limit of a change. Longer than the pause in which a database cluster leaves out a failed host.
+/// Timeout of a change. It is longer than a database cluster stalls while it evicts a failed host.
 const CHANGE_LIMIT: Duration = Duration::from_millis(4_800);
 
 /// The route label of requests that match no route.
@@ -224,7 +224,7 @@ impl Api {
         )
     }
 
-    /// Counts a refused request of a machine account. Reports them once an hour in the log and the audit trail.
+    /// Counts a refused request of a machine account. Refusals are logged and audited at most once an hour.
     fn note_refused_machine(&self, user: &str, refusal: &ApiError) {
         if !self.policy.authority().machine_accounts.iter().any(|account| account == user) {
             return;
@@ -300,7 +300,8 @@ async fn run(
 pub(crate) fn outcome(mut response: Response<Body>) -> Result<Success, ApiError> {
     match response.extensions_mut().remove() {
         Some(Outcome(outcome)) => outcome,
-        // Only Axum itself responds without an outcome: for a wrong method, and for a name that is not UTF-8.
+        // A response without an `Outcome` comes from Axum itself: a wrong method, or a name that is not
+        // UTF-8.
         None if response.status() == StatusCode::METHOD_NOT_ALLOWED => {
             Err(ApiError::method_not_allowed("GET, HEAD"))
         }

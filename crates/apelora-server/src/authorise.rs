@@ -89,7 +89,7 @@ pub(crate) fn authorise(caller: &Caller, rule: Rule, node: Option<&NodeFacts>) -
 
 fn is_allowed(caller: &Caller, rule: Rule, node: Option<&NodeFacts>, entry: Option<&Entry>) -> bool {
     match caller.kind {
-        // There is a single trust domain. Ironic skips all policy checks then.
+        // As in Ironic, policy does not apply with `noauth` and `http_basic`.
         CallerKind::NoAuth | CallerKind::HttpBasic => true,
         CallerKind::Public => false,
         CallerKind::Keystone => {
@@ -180,7 +180,7 @@ pub(crate) enum VisibleNodes {
 /// filters by.
 ///
 /// # Errors
-/// 403.
+/// 403 if the caller may not list these nodes.
 pub(crate) fn visible_nodes(
     caller: &Caller,
     all: Rule,
@@ -201,12 +201,12 @@ pub(crate) fn visible_nodes(
 
 /// Decides the owner of a new node. `rule` allows any owner.
 ///
-/// Callers without system scope who may create nodes for their own project can create them only for that project.
-/// Ironic applies this to callers without a project as well, although they may set the owner afterwards. Source:
-/// tests/data/ironic/README.md section 3.1; tests/data/policy/README.md, rows of `POST /v1/nodes`.
+/// A caller without system scope who passes the rule for self-owned nodes must use their own project as the
+/// owner. Ironic applies this even to callers without a project, although they may set the owner afterwards.
+/// Source: tests/data/ironic/README.md section 3.1; tests/data/policy/README.md, rows of `POST /v1/nodes`.
 ///
 /// # Errors
-/// 403 and 400.
+/// 403 if policy denies the request, 400 if the requested owner is not the caller's project.
 pub(crate) fn owner_at_creation(
     caller: &Caller,
     rule: Rule,

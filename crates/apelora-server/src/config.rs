@@ -101,7 +101,7 @@ pub struct ServerConfig {
     /// The highest version of the Bare Metal API to support. It is lower than [`Microversion::MAX`] if an Ironic or an
     /// older service uses the same database.
     pub max_microversion: Microversion,
-    /// Whether there is a typed maintenance API. It has a version of its own, whatever `max_microversion` is.
+    /// Whether to offer the typed maintenance API. It is versioned independently of `max_microversion`.
     pub typed_maintenance: bool,
     /// The URL for links in responses, without a trailing slash. `None`: the address that the client used.
     pub public_endpoint: Option<String>,
@@ -153,7 +153,7 @@ pub enum StartError {
         "listen: {0} is not a loopback address, and auth_strategy noauth lets everybody in; listen on 127.0.0.1 or ::1, or set auth_strategy to http_basic or keystone"
     )]
     OpenToEverybody(SocketAddr),
-    /// The service's name cannot be stored.
+    /// The service's name is not valid for storing in the database.
     #[error("host: give a name of 1 to 255 printable characters")]
     Host,
     /// Listening on the address failed.

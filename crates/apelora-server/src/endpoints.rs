@@ -243,7 +243,7 @@ pub(crate) fn find(
         },
         Route::Maintenance(_) => match found {
             Some(endpoint) if endpoint.since <= version => Ok(Some(endpoint)),
-            // Routes for typed entries do not exist below their version.
+            // Routes for typed entries do not exist in earlier microversions.
             _ if !typed && ["GET", "HEAD", "POST"].contains(&wanted) => Err(ApiError::no_resource()),
             _ if typed => Err(ApiError::method_not_allowed("DELETE, GET, POST, PUT")),
             _ => Err(ApiError::method_not_allowed("DELETE, PUT")),

@@ -1,4 +1,4 @@
-//! Errors of the Bare Metal API, with its texts and four formats.
+//! Errors of the Bare Metal API, with Ironic's messages and its four error formats.
 //!
 //! Source: tests/data/ironic/README.md section 1.3. An error text names the field and says what to do. It never
 //! contains internals such as SQL statements, paths or backtraces.
@@ -11,28 +11,29 @@ use crate::BadVersion;
 /// An error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ApiError {
-    /// Format 1: an error from a resource. It has all version headers.
+    /// An error from a resource handler, with all version headers (Ironic's error format 1).
     Resource(Refusal),
-    /// 409 in format 1: another service still holds the node's reservation after all retries.
+    /// 409, formatted like `Resource`: another service still reserves the node after all retries.
     Reserved { uuid: String, by: String },
-    /// Format 2: an error from the router. The `Accept` header selects the text format. It has no version headers.
+    /// An error from the router, without version headers (Ironic's error format 2). The `Accept` header
+    /// selects the format of its text.
     Router {
         status: StatusCode,
         description: String,
         /// The `Allow` header of a 405.
         allow: Option<&'static str>,
     },
-    /// 406 for the version header: format 1 at the root, format 2 elsewhere.
+    /// 406 for a bad version header. It is formatted like `Resource` at `/`, and like `Router` elsewhere.
     Version(BadVersion),
     /// 406: the client does not accept JSON.
     NotAcceptable,
-    /// Format 3: authentication failed (401, 400).
+    /// 401 or 400: authentication failed (Ironic's error format 3).
     Authentication { status: StatusCode, message: String },
     /// 401 in Keystone's format: there is no valid token. `uri` is where clients get one.
     TokenRequired { uri: String },
     /// 503 in Keystone's format: the token could not be validated. `retry_after` is in seconds.
     NoDecision { retry_after: u16 },
-    /// Format 4: the body was refused before it was parsed.
+    /// The body was refused before it was parsed (Ironic's error format 4).
     Body { status: StatusCode, message: &'static str },
 }
 
@@ -54,22 +55,22 @@ impl ApiError {
         Self::Resource(Refusal { status, text: text.into(), retry_after: None })
     }
 
-    /// 400.
+    /// Creates a 400 Bad Request error.
     pub(crate) fn bad_request(text: impl Into<String>) -> Self {
         Self::resource(StatusCode::BAD_REQUEST, text)
     }
 
-    /// 403.
+    /// Creates a 403 Forbidden error.
     pub(crate) fn forbidden(text: impl Into<String>) -> Self {
         Self::resource(StatusCode::FORBIDDEN, text)
     }
 
-    /// 404.
+    /// Creates a 404 Not Found error.
     pub(crate) fn not_found(text: impl Into<String>) -> Self {
         Self::resource(StatusCode::NOT_FOUND, text)
     }
 
-    /// 409.
+    /// Creates a 409 Conflict error.
     pub(crate) fn conflict(text: impl Into<String>) -> Self {
         Self::resource(StatusCode::CONFLICT, text)
     }
@@ -85,12 +86,12 @@ impl ApiError {
     }
 
     /// 406 for a feature that needs a higher version.
-    pub(crate) fn newer() -> Self {
+    pub(crate) fn version_too_low() -> Self {
         Self::resource(StatusCode::NOT_ACCEPTABLE, NOT_IN_VERSION)
     }
 
     /// 406 that names the first version with the feature.
-    pub(crate) fn newer_than(since: crate::Microversion) -> Self {
+    pub(crate) fn needs_version(since: crate::Microversion) -> Self {
         let text = format!("{NOT_IN_VERSION} The minimal required API version should be {since}");
         Self::resource(StatusCode::NOT_ACCEPTABLE, text)
     }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::config::Limits;
-use crate::places::{Place, Places};
+use crate::connection_slots::{ConnectionSlot, ConnectionSlots};
 use crate::tls::Tls;
 
 /// Maximum size of a request's head in bytes.
@@ -30,8 +30,8 @@ const HEAD_MAX: usize = 128 << 10;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time limit for the first request of a connection. Between two requests, `head_timeout` applies.
 const FIRST_REQUEST_LIMIT: Duration = Duration::from_secs(10);
-/// How long a connection without any request so far may delay the shutdown.
-const UNASKED_PAUSE: Duration = Duration::from_secs(1);
+/// How long the shutdown waits for a connection that has not sent a request yet.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(1);
 
 /// Serves connections until `shutdown` completes, then waits for running requests.
 pub(crate) async fn serve(
@@ -41,19 +41,19 @@ pub(crate) async fn serve(
     limits: &Limits,
     shutdown: impl Future<Output = ()>,
 ) {
-    let places = Places::new(limits.connections.clamp(1, 65_536));
+    let slots = ConnectionSlots::new(limits.connections.clamp(1, 65_536));
     let (stop, stopping) = watch::channel(false);
     let mut connections = JoinSet::new();
     tokio::pin!(shutdown);
     loop {
-        let accepted = async { (places.free().await, listener.accept().await) };
+        let accepted = async { (slots.free().await, listener.accept().await) };
         tokio::select! {
             () = &mut shutdown => break,
             (permit, accepted) = accepted => match accepted {
                 Ok((stream, peer)) => {
-                    let place = places.take(permit, peer.ip());
+                    let slot = slots.take(permit, peer.ip());
                     let (tls, router, limits) = (tls.clone(), router.clone(), limits.clone());
-                    connections.spawn(connection(stream, peer, place, tls, router, limits, stopping.clone()));
+                    connections.spawn(connection(stream, peer, slot, tls, router, limits, stopping.clone()));
                 }
                 Err(error) => {
                     warn!(%error, "a connection could not be accepted");
@@ -71,7 +71,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// What a handler can know about the connection of its request.
+/// Information about a request's connection, for handlers.
 #[derive(Debug, Clone)]
 pub(crate) struct Connection {
     /// The client's address, or that of a proxy.
@@ -80,9 +80,10 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Completes when the connection is to be closed. Responses without an end must then end.
+    /// Completes when the connection is about to close. Endless responses, such as event streams, must then
+    /// stop.
     pub(crate) async fn is_closing(&mut self) {
-        // An error means that it is closed already.
+        // An error means that the connection is already closed.
         let _ = self.closing.wait_for(|closing| *closing).await;
     }
 }
@@ -90,7 +91,7 @@ impl Connection {
 async fn connection(
     stream: TcpStream,
     peer: SocketAddr,
-    place: Place,
+    slot: ConnectionSlot,
     tls: Option<Arc<Tls>>,
     router: Router,
     limits: Limits,
@@ -101,17 +102,17 @@ async fn connection(
     let served = match tls {
         None => {
             let stream = WriteDeadline::new(stream, limits.write_timeout);
-            requests(stream, peer.ip(), &place, router, &limits, stopping).await
+            requests(stream, peer.ip(), &slot, router, &limits, stopping).await
         }
         Some(tls) => {
             let accepted = tokio::select! {
                 accepted = timeout(first_request_limit(&limits), tls.accept(stream)) => accepted,
-                () = place.is_needed() => return,
+                () = slot.evicted() => return,
             };
             match accepted {
                 Ok(Ok(stream)) => {
                     let stream = WriteDeadline::new(stream, limits.write_timeout);
-                    requests(stream, peer.ip(), &place, router, &limits, stopping).await
+                    requests(stream, peer.ip(), &slot, router, &limits, stopping).await
                 }
                 Ok(Err(error)) => {
                     debug!(%peer, %error, "no TLS connection");
@@ -133,7 +134,7 @@ fn first_request_limit(limits: &Limits) -> Duration {
 async fn requests<S>(
     stream: S,
     peer: IpAddr,
-    place: &Place,
+    slot: &ConnectionSlot,
     router: Router,
     limits: &Limits,
     mut stopping: watch::Receiver<bool>,
@@ -141,17 +142,17 @@ async fn requests<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let asked = AtomicBool::new(false);
+    let has_request = AtomicBool::new(false);
     let router = TowerToHyperService::new(router);
     let (close, closing) = watch::channel(false);
     let answer = service_fn(|mut request: http::Request<_>| {
-        asked.store(true, Ordering::Relaxed);
+        has_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(Connection { peer, closing: closing.clone() });
-        place.request_began();
+        slot.request_began();
         let response = router.call(request);
         async {
             let response = response.await;
-            place.request_ended();
+            slot.request_ended();
             response
         }
     });
@@ -168,28 +169,28 @@ where
     tokio::pin!(connection);
     let first_request = async {
         sleep(first_request_limit(limits)).await;
-        if asked.load(Ordering::Relaxed) {
+        if has_request.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
     };
     let makes_room = tokio::select! {
         served = connection.as_mut() => return served,
         () = first_request => return Ok(()),
-        () = place.is_needed() => true,
+        () = slot.evicted() => true,
         // This cannot fail, because the sender lives as long as the server.
         _ = stopping.wait_for(|stop| *stop) => false,
     };
-    // It ends with the response that is being sent, if there is one.
+    // Close the connection after the response in progress, if there is one.
     connection.as_mut().graceful_shutdown();
     close.send_replace(true);
-    if makes_room && !asked.load(Ordering::Relaxed) {
+    if makes_room && !has_request.load(Ordering::Relaxed) {
         return Ok(());
     }
-    // A client may have connected before it needed to. Its first request is still accepted for a moment.
-    if !asked.load(Ordering::Relaxed) {
-        match timeout(UNASKED_PAUSE, connection.as_mut()).await {
+    // A client may have connected in advance. Wait briefly for its first request.
+    if !has_request.load(Ordering::Relaxed) {
+        match timeout(FIRST_REQUEST_GRACE, connection.as_mut()).await {
             Ok(served) => return served,
-            Err(_) if asked.load(Ordering::Relaxed) => {}
+            Err(_) if has_request.load(Ordering::Relaxed) => {}
             Err(_) => return Ok(()),
         }
     }

@@ -44,10 +44,10 @@ impl Versions {
         Service { name: "Apelora".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned(), maintenance }
     }
 
-    /// Returns the microversion to use if a request asks for one of a later Ironic. `None`: the request is refused.
+    /// Picks a fallback if a request asks for the microversion of a newer Ironic. `None` refuses the request.
     ///
-    /// If an Ironic serves the other routes, clients send its microversions on maintenance routes too. This service
-    /// treats those that it does not know like its own highest one.
+    /// If an Ironic serves the other routes, clients send its microversions on maintenance routes too. This
+    /// service treats unknown microversions as its own highest one.
     pub(crate) fn for_later_ironic(self, request: &Request, refused: &BadVersion) -> Option<Microversion> {
         let BadVersion::Minor { asked, .. } = refused else { return None };
         let minor: u64 = asked.strip_prefix("1.")?.parse().ok()?;
@@ -65,8 +65,8 @@ impl Versions {
 
     /// Returns the microversion that applies to a route.
     ///
-    /// On maintenance routes, a request for the API's own version raises `negotiated` to the first microversion with the
-    /// API. Without a typed API, the request has no effect.
+    /// On maintenance routes, requesting the `baremetal-maintenance` version raises `negotiated` to the first
+    /// microversion with typed entries. It has no effect if the typed API is disabled.
     ///
     /// # Errors
     /// 406 for an unknown version of the API.

@@ -133,7 +133,7 @@ impl GatewayMetrics {
         new
     }
 
-    /// Counts a request that this service did not answer.
+    /// Counts a request that the given upstream service did not answer.
     pub(crate) fn unanswered(&self, service: &'static str) {
         self.unanswered.get_or_create(&ServiceLabels { service }).inc();
     }
@@ -269,7 +269,7 @@ impl Metrics {
         self.undecided.get_or_create(&WhyLabels { why }).inc();
     }
 
-    /// Counts a reload of changed policy files. `in_force`: the new rules are in force.
+    /// Counts a reload of changed policy files. `in_force` says whether the new rules were accepted.
     pub(crate) fn policy_reloaded(&self, in_force: bool) {
         let outcome = if in_force { "swapped" } else { "refused" };
         self.policy_reads.get_or_create(&OutcomeLabels { outcome }).inc();
@@ -293,7 +293,7 @@ impl Metrics {
         self.panics.inc();
     }
 
-    /// Returns all metrics as text. `None` leaves the previous values in place.
+    /// Returns all metrics as text. If an argument is `None`, its gauges keep their previous values.
     pub(crate) async fn text(
         &self,
         counts: Option<Vec<EntryCount>>,
@@ -394,7 +394,7 @@ impl<M: EncodeMetric> DynMetric for M {
     }
 }
 
-/// Other methods share one label, so that clients cannot create labels.
+/// Returns the label of an HTTP method. Uncommon methods share one, so that clients cannot create labels.
 fn method_label(method: &Method) -> &'static str {
     match method.as_str() {
         "GET" => "GET",

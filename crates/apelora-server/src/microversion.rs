@@ -80,14 +80,15 @@ pub enum BadVersion {
 
 impl BadVersion {
     /// Whether the response contains the supported range, which clients need to negotiate.
-    pub fn tells_range(&self) -> bool {
+    pub fn includes_range(&self) -> bool {
         !matches!(self, Self::Malformed)
     }
 }
 
 /// Returns the version for a request. `max` is the highest supported version.
 ///
-/// The shared header takes precedence if it names this service. If a header is repeated, the last one counts.
+/// `OpenStack-API-Version` takes precedence if it names this service. If a header is repeated, the last one
+/// counts.
 ///
 /// # Errors
 /// The response is a 406.
@@ -101,8 +102,8 @@ pub fn negotiate(headers: &HeaderMap, max: Microversion) -> Result<Microversion,
 
 /// Whether the request's version ignores a trailing `.json` in the path.
 ///
-/// This applies if Ironic's own header names a version below 1.91. The shared header and `latest` do not count. Source:
-/// tests/data/ironic/README.md section 1.5.
+/// This applies if Ironic's own header names a version below 1.91. `OpenStack-API-Version` and `latest` do
+/// not count. Source: tests/data/ironic/README.md section 1.5.
 pub fn strips_json_suffix(headers: &HeaderMap) -> bool {
     legacy(headers)
         .filter(|v| !v.trim().is_empty())
@@ -143,7 +144,7 @@ fn legacy(headers: &HeaderMap) -> Option<String> {
         .map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned())
 }
 
-/// Returns the version for a service type in the shared header. The last one counts.
+/// Returns the version for a service type in `OpenStack-API-Version`. If it is repeated, the last one wins.
 pub(crate) fn in_shared_header(headers: &HeaderMap, service_type: &str) -> Option<String> {
     let values = headers.get_all(STANDARD_HEADER);
     values.iter().rev().find_map(|value| {

@@ -1,7 +1,8 @@
 //! The current policy rules, and the files that they come from.
 //!
-//! The files are checked about once a second, independently of requests. New rules replace the old ones as a whole, so
-//! each request uses one set of rules. An invalid file prevents the start. Later, it leaves the current rules in force.
+//! The files are checked about once a second, independently of requests. New rules replace the old ones as a
+//! whole, so each request uses one set of rules. An invalid file is fatal at startup. On a reload, the
+//! current rules stay in force.
 
 use std::fmt;
 use std::fs::File;
@@ -15,7 +16,7 @@ use apelora_policy::{AuthoritySettings, Rules, Settings, Source};
 
 /// The directory next to the policy file. Its files are applied after the policy file.
 const FOLDER: &str = "policy.d";
-/// Maximum number of bytes read from a file. It exceeds the largest file that the rules accept.
+/// Maximum number of bytes read from a file. It exceeds the largest file that the policy parser accepts.
 const READ_MAX: u64 = 2 << 20;
 
 /// The policy files and how to combine them.
@@ -27,7 +28,7 @@ pub struct PolicyFiles {
     pub file: Option<PathBuf>,
     /// How to combine the files with the built-in rules.
     pub settings: Settings,
-    /// Who counts as an operator.
+    /// The settings that define who counts as an operator.
     pub authority: AuthoritySettings,
 }
 
@@ -176,7 +177,7 @@ fn file_versions(files: &PolicyFiles) -> PolicyFileVersions {
             paths.sort();
             paths
         }
-        // An unreadable directory is a state of its own.
+        // Record an unreadable directory too, so that it is detected as a change.
         Err((path, _)) => vec![path],
     };
     let state = |path: &Path| {

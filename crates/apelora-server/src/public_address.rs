@@ -57,7 +57,7 @@ impl Forwarded {
             text.split(',').next().map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned)
         };
         let (scheme, host) = match first(FORWARDED.as_str()) {
-            // The standard header replaces the others. Source: RFC 7239.
+            // The standard `Forwarded` header overrides `X-Forwarded-*`. Source: RFC 7239.
             Some(first) => {
                 let value = |wanted: &str| {
                     let mut pairs = first.split(';').filter_map(|pair| pair.split_once('='));
@@ -126,7 +126,7 @@ mod tests {
                 ],
                 "https://cloud:8443",
             ),
-            // Nonsense is ignored.
+            // Invalid values are ignored.
             (
                 &[
                     ("host", "h:1"),

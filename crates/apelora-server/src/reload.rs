@@ -22,7 +22,7 @@ pub(crate) async fn watch(
         return std::future::pending().await;
     }
     let mut version = file_versions(&files).await;
-    // They may have changed since the server read them at its start.
+    // The files may have changed since the server read them at startup.
     let first = reload();
     if first.is_err() {
         report(setting, first);

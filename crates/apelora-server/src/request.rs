@@ -52,7 +52,7 @@ impl AuthenticatedRequest {
     /// Returns another request of the same caller, with this JSON body and the highest version.
     ///
     /// # Errors
-    /// 400 if it is not a valid path.
+    /// 400 if `path` is invalid.
     pub(crate) fn derive(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Self, ApiError> {
         let uri = path.parse().map_err(|_| ApiError::bad_request("The address is not valid."))?;
         let json = (CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -180,8 +180,8 @@ impl Request {
 
     /// Parses the body as an `application/json` object without duplicate names. An empty body is an empty object.
     ///
-    /// For requests with serious effects. A foreign web page can make a browser send any form content type without a
-    /// preflight request. Parsers disagree on which value of a duplicate name counts.
+    /// Use this for requests with serious effects. Requiring JSON forces a CORS preflight for cross-site
+    /// requests. Duplicate names are rejected because parsers disagree on which value wins.
     ///
     /// # Errors
     /// 415 for another content type, 400 for any other body.

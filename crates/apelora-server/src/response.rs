@@ -38,7 +38,7 @@ pub(crate) struct Success {
     location: Option<String>,
     /// The URL of the next page, for bodies that have no place for it.
     next: Option<String>,
-    /// Without version headers and request ids, as for OPTIONS.
+    /// Whether to omit the version headers and request ids, as for OPTIONS.
     bare: bool,
 }
 
@@ -53,12 +53,12 @@ impl Success {
         Self { body: Some(body.into()), content_type, ..Self::empty(StatusCode::OK) }
     }
 
-    /// 200 with a page for people.
+    /// 200 with an HTML page.
     pub(crate) fn html(page: String) -> Self {
         Self::content(HeaderValue::from_static("text/html; charset=utf-8"), page)
     }
 
-    /// 303: the client continues at this address.
+    /// 303 redirect to this address.
     pub(crate) fn see_other(location: &str) -> Self {
         Self { location: Some(location.to_owned()), ..Self::empty(StatusCode::SEE_OTHER) }
     }
@@ -140,12 +140,12 @@ pub(crate) struct ResponseContext<'a> {
     pub(crate) version: Option<Microversion>,
     /// The highest version that this service supports.
     pub(crate) max: Microversion,
-    /// `req-<uuid>`.
+    /// The request id, in the form `req-<uuid>`.
     pub(crate) request_id: &'a str,
 }
 
 /// Which of the three version headers a response has.
-enum Versions {
+enum VersionHeaders {
     None,
     Range,
     All,
@@ -168,7 +168,7 @@ impl ResponseContext<'_> {
         if success.bare {
             return respond(success.status, headers, Bytes::new());
         }
-        self.put_versions(&mut headers, &Versions::All);
+        self.put_versions(&mut headers, &VersionHeaders::All);
         if let Some(location) = success.location.as_deref().and_then(|l| HeaderValue::from_str(l).ok()) {
             headers.insert(LOCATION, location);
         }
@@ -187,39 +187,41 @@ impl ResponseContext<'_> {
 
     fn error(&self, error: &ApiError) -> Response<Full<Bytes>> {
         let (versions, body) = match error {
-            ApiError::Resource(refusal) => (Versions::All, resource_body(error.status(), &refusal.text)),
+            ApiError::Resource(refusal) => {
+                (VersionHeaders::All, resource_body(error.status(), &refusal.text))
+            }
             ApiError::Reserved { uuid, by } => {
                 let text = format!(
                     "Node {uuid} is locked by host {by}, please retry after the current operation is completed."
                 );
-                (Versions::All, resource_body(error.status(), &text))
+                (VersionHeaders::All, resource_body(error.status(), &text))
             }
             ApiError::Router { status, description, .. } => {
-                (Versions::None, self.router_body(*status, description))
+                (VersionHeaders::None, self.router_body(*status, description))
             }
-            ApiError::NotAcceptable => (Versions::None, self.router_body(error.status(), "")),
+            ApiError::NotAcceptable => (VersionHeaders::None, self.router_body(error.status(), "")),
             ApiError::Version(bad) => {
                 let body = if self.at_root {
                     resource_body(error.status(), &bad.to_string())
                 } else {
                     self.router_body(error.status(), &bad.to_string())
                 };
-                (if bad.tells_range() { Versions::Range } else { Versions::None }, body)
+                (if bad.includes_range() { VersionHeaders::Range } else { VersionHeaders::None }, body)
             }
             ApiError::Authentication { status, message } => (
-                Versions::None,
+                VersionHeaders::None,
                 format!("{{\"error\":{{\"message\":{},\"code\":{}}}}}", text(message), status.as_u16()),
             ),
             ApiError::TokenRequired { .. } => (
-                Versions::None,
+                VersionHeaders::None,
                 keystone_body(error.status(), "The request you have made requires authentication."),
             ),
             ApiError::NoDecision { .. } => (
-                Versions::None,
+                VersionHeaders::None,
                 keystone_body(error.status(), "The Keystone service is temporarily unavailable."),
             ),
             ApiError::Body { message, .. } => {
-                (Versions::None, text(&Fault { faultcode: "Client", faultstring: message }))
+                (VersionHeaders::None, text(&Fault { faultcode: "Client", faultstring: message }))
             }
         };
         let mut headers = HeaderMap::new();
@@ -257,13 +259,13 @@ impl ResponseContext<'_> {
         respond(error.status(), headers, body)
     }
 
-    fn put_versions(&self, headers: &mut HeaderMap, versions: &Versions) {
-        if matches!(versions, Versions::None) {
+    fn put_versions(&self, headers: &mut HeaderMap, versions: &VersionHeaders) {
+        if matches!(versions, VersionHeaders::None) {
             return;
         }
         headers.insert(HeaderName::from_static(MINIMUM_HEADER), version_value(Microversion::MIN));
         headers.insert(HeaderName::from_static(MAXIMUM_HEADER), version_value(self.max));
-        if let (Versions::All, Some(version)) = (versions, self.version) {
+        if let (VersionHeaders::All, Some(version)) = (versions, self.version) {
             headers.insert(HeaderName::from_static(LEGACY_HEADER), version_value(version));
         }
     }
@@ -275,7 +277,7 @@ impl ResponseContext<'_> {
         }
     }
 
-    /// Error format 2: a status page inside `error_message`, in the format that `Accept` asks for.
+    /// Renders a router error: a status page inside `error_message`, in the format that `Accept` asks for.
     fn router_body(&self, status: StatusCode, description: &str) -> String {
         let title = reason(status);
         let code = status.as_u16();
@@ -320,7 +322,7 @@ pub(crate) fn v1_method_not_allowed() -> ApiError {
     ApiError::resource(StatusCode::METHOD_NOT_ALLOWED, MALFORMED)
 }
 
-/// Error format 1: JSON text inside `error_message`.
+/// Renders a resource error: JSON text inside `error_message`.
 pub(crate) fn resource_body(status: StatusCode, faultstring: &str) -> String {
     let faultcode = if status.is_server_error() { "Server" } else { "Client" };
     let fault = text(&FaultWithDebug { faultcode, faultstring, debuginfo: () });
@@ -382,7 +384,7 @@ fn escape(text: &str) -> String {
         .replace('\'', "&#x27;")
 }
 
-/// Ironic's reason phrase. For 413 it differs from the current registry.
+/// Ironic's reason phrase. For 413 it differs from the current IANA registry.
 fn reason(status: StatusCode) -> &'static str {
     match status {
         StatusCode::PAYLOAD_TOO_LARGE => "Request Entity Too Large",

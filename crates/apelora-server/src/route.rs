@@ -1,7 +1,7 @@
 //! Parses paths into typed routes.
 //!
-//! No router library is used, because Ironic's rules are its own: an optional `v1`, one trailing slash, a `.json`
-//! suffix that old clients append, and different errors from the router and from resources. Source:
+//! No router library is used, because Ironic has unusual rules: an optional `v1`, one trailing slash, a
+//! `.json` suffix that old clients append, and different errors from the router and from resources. Source:
 //! tests/data/ironic/README.md section 1.5.
 
 use std::borrow::Cow;
@@ -37,7 +37,7 @@ pub(crate) enum Route {
     StateChange(Ident, String),
     /// A part of a node that only Ironic has: ports, traits and so on.
     NodePart(Ident, String),
-    /// A path below a known route that has nothing below it. Ironic crashes there.
+    /// Extra segments after a route that has no sub-resources. Ironic crashes on these paths.
     TooDeep(Ident),
     /// `/v1/nodes/{ident}/{anything else}`. Ironic looks it up as the node itself.
     NodeRest(Ident),
@@ -52,9 +52,9 @@ pub(crate) enum Route {
 /// A node ident in a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ident {
-    /// The ident, without the suffix.
+    /// The node's name or UUID, without a `.json` suffix.
     pub(crate) text: String,
-    /// Whether a `.json` suffix was removed. The longer name is then looked up as well.
+    /// Whether a `.json` suffix was removed. If so, the name is also looked up with the suffix.
     pub(crate) json_suffix: bool,
 }
 
@@ -177,9 +177,9 @@ fn nodes(segments: &[&str], json_suffix: bool) -> Result<Route, NoRoute> {
 const STATE_CHANGES: [&str; 8] =
     ["boot_mode", "console", "indicators", "power", "provision", "raid", "secure_boot", "service"];
 
-/// Whether Ironic reads `/v1/nodes/{word}` as a part of a node, not as an ident.
+/// Whether Ironic reads `/v1/nodes/{word}` as a sub-resource rather than a node name.
 ///
-/// Reserved names are not included, unless they are such parts.
+/// A name that is reserved but is not a sub-resource gives `false`.
 fn is_part(word: &str) -> bool {
     matches!(word, "history" | "maintenance" | "states" | "volume") || NODE_PARTS.contains(&word)
 }

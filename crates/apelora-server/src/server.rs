@@ -127,15 +127,15 @@ async fn prepare(api: &Api) {
     std::future::pending::<()>().await;
 }
 
-/// Routes the service's own documents, the cluster API and the pages for people. All other paths go to the Bare Metal API, which parses them
-/// itself.
+/// Routes the service's own documents, the cluster API and the web UI. All other paths go to the Bare Metal
+/// API, which parses them itself.
 fn router(api: Arc<Api>) -> Router {
     let (cluster, document) = cluster::routes().split_for_parts();
     let document = openapi::document(document);
     let service = json::to_string(&api.versions.service()).unwrap_or_default();
     let apis = cluster.fallback(baremetal::dispatch).with_state(Arc::clone(&api.app));
     let pages = ui::routes(&api, apis.clone(), &document);
-    let apis = ui::lead_browsers(apis.layer(from_fn_with_state(Arc::clone(&api), api::serve)));
+    let apis = ui::redirect_browsers(apis.layer(from_fn_with_state(Arc::clone(&api), api::serve)));
     Router::new()
         .route("/healthz", get(|| async { (StatusCode::OK, "ok\n") }))
         .route("/readyz", get(ready))

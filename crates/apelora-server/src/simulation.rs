@@ -1,4 +1,4 @@
-//! A simulated cluster whose servers a person can break on the pages.
+//! A simulated cluster, in which users can trigger server failures from the web UI.
 
 use std::fmt::Debug;
 
@@ -6,7 +6,7 @@ pub use apelora_pages::{FAILURES, SimulatedServer};
 
 /// A simulated cluster. Only `apelora demo` has one.
 pub trait Simulation: Debug + Send + Sync {
-    /// Returns the servers, each with whether it is broken now.
+    /// Returns the simulated servers and whether each is currently broken.
     fn servers(&self) -> Vec<SimulatedServer>;
 
     /// Breaks or repairs a server. `event` is one of [`FAILURES`] or `heal`.

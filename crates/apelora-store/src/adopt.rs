@@ -9,7 +9,7 @@ use crate::schema::{self, MAINTENANCE_INDEX, failed};
 use crate::table::RowReader;
 use crate::{Cell, CellKind, ConnectError, Engine, Store, StoreConfig};
 
-/// The rights that Apelora needs on Ironic's database.
+/// The privileges that Apelora needs on Ironic's database.
 const RIGHTS: [&str; 9] =
     ["SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "INDEX", "REFERENCES", "DROP"];
 
@@ -28,11 +28,11 @@ pub struct IronicDatabase {
     pub missing_drivers: Vec<(String, u64)>,
     /// Whether Ironic's tables can store all Unicode characters. Tables with `utf8mb3` cannot store emoji, for example.
     pub stores_all_characters: bool,
-    /// Rights that the account seems to lack. Empty if that cannot be found out.
+    /// Privileges that the database account seems to lack. Empty if they cannot be determined.
     pub missing_rights: Vec<String>,
     /// The time of the database's clock, in UTC.
     pub now: PrimitiveDateTime,
-    /// Whether the guard is installed.
+    /// Whether the flag guard is installed; see [`Store::install_guard`].
     pub has_guard: bool,
     /// The URL of the Ironic, if the database was adopted before.
     pub ironic_url: Option<String>,
@@ -68,7 +68,7 @@ impl Store {
         Ok(())
     }
 
-    /// Installs the guard: triggers that keep a node's flag set while it has a typed entry.
+    /// Installs the flag guard: triggers that keep `nodes.maintenance` set while a node has a typed entry.
     ///
     /// Returns the database's message if the account may not create triggers.
     ///
@@ -94,11 +94,12 @@ impl Store {
 
     /// Removes everything that Apelora added to the database of an Ironic. Can be interrupted and run again.
     ///
-    /// The nodes keep their flags and reasons. `fault` is cleared on nodes with typed entries. Otherwise Ironic's
-    /// conductor would end their maintenance when it can read their power again. Returns the number of these nodes.
+    /// The nodes keep their maintenance flags and reasons. `fault` is cleared on nodes with typed entries;
+    /// otherwise Ironic's conductor would end their maintenance as soon as it can read their power state.
+    /// Returns the number of nodes whose `fault` was cleared.
     ///
     /// # Errors
-    /// If Ironic did not create this database, if a worker still leads, and database errors.
+    /// If Ironic did not create this database, a worker still holds the leader lease, or the database fails.
     pub async fn remove_from_ironic(config: &StoreConfig) -> Result<u64, ConnectError> {
         let database = config.url.to_string();
         let pools = open_for_upgrade(config).await?;
@@ -195,7 +196,7 @@ async fn stores_all_characters(conn: &mut Conn) -> Result<bool, DbError> {
     Ok(texts(conn, query).await?.iter().all(|charset| charset == "utf8mb4"))
 }
 
-/// Returns the rights of the account on the database. Rights that come from a role are not visible here.
+/// Returns the account's privileges on the database, except those granted through a role.
 async fn rights(conn: &mut Conn) -> Result<Vec<String>, DbError> {
     let account = "concat('''', replace(current_user(), '@', '''@'''), '''')";
     let query = format!(
@@ -219,9 +220,9 @@ async fn missing_rights(conn: &mut Conn) -> Result<Vec<String>, DbError> {
     Ok(RIGHTS.iter().filter(|right| !granted.iter().any(|g| g == *right)).map(ToString::to_string).collect())
 }
 
-/// The first trigger of the guard.
+/// The name of the trigger that keeps the maintenance flag set.
 const GUARD: &str = "apelora_flag_guard";
-/// The second trigger of the guard, on SQLite.
+/// The name of the flag guard's second trigger, which only SQLite needs.
 const GUARD_SET: &str = "apelora_flag_guard_set";
 
 async fn has_guard(conn: &mut Conn) -> Result<bool, DbError> {
@@ -238,11 +239,11 @@ async fn has_guard(conn: &mut Conn) -> Result<bool, DbError> {
     Ok(!texts(conn, &query).await?.is_empty())
 }
 
-/// Returns the statements that create the guard. They can run again.
+/// Returns idempotent statements that create the triggers of the flag guard.
 ///
-/// If another service clears the flag of a node with a typed entry, the flag and its reason stay. The entries get a
-/// mark, so that the next repair ends the `legacy` and `fault` entries as if the flag were cleared. If the service then
-/// sets the flag again with another reason, the mark is removed, because the new reason counts.
+/// If another service clears the flag of a node with a typed entry, the trigger keeps the flag and its
+/// reason. It also sets `flag_cleared` on the entries, so that the next repair ends the `legacy` and `fault`
+/// entries. If the service sets the flag with a new reason before that repair, `flag_cleared` is reset.
 ///
 /// The triggers run in Ironic's transactions. So they contain nothing that can fail, and nothing that an old SQLite
 /// library cannot read. Ironic does not run on PostgreSQL.
@@ -287,7 +288,7 @@ fn guard(engine: Engine) -> Vec<String> {
     }
 }
 
-/// Returns the host of the worker that leads.
+/// Returns the host name of the worker that holds the leader lease.
 async fn leader(conn: &mut Conn, tables: &[String]) -> Result<Option<String>, DbError> {
     if !tables.iter().any(|table| table == "apelora_leader_lease") {
         return Ok(None);
@@ -310,8 +311,8 @@ async fn remove_triggers(conn: &mut Conn) -> Result<(), DbError> {
             let Err(error) = conn.run_text(format!("DROP TRIGGER IF EXISTS {GUARD}")).await else {
                 return Ok(());
             };
-            // With a binary log, the database refuses this to most accounts even if there is no such trigger. An
-            // account sees triggers only with the right TRIGGER.
+            // With binary logging, most accounts may not drop a trigger, even a missing one. Ignore that
+            // error if the trigger is known to be missing. Listing triggers takes the TRIGGER privilege.
             let sees_triggers = rights(conn).await?.iter().any(|right| right == "TRIGGER");
             if error.class != ErrorClass::Forbidden || !sees_triggers || has_guard(conn).await? {
                 return Err(error);
@@ -328,7 +329,7 @@ async fn remove(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbError> {
         conn.begin().await?;
     }
     let has = |name: &str| tables.iter().any(|table| table == name);
-    // The triggers use tables that are removed below. If one stayed, the database would refuse all changes of nodes.
+    // Drop the triggers first. Without the tables that they use, every update of a node would fail.
     remove_triggers(&mut conn).await?;
     let mut emptied = 0;
     if has("node_maintenance") {
@@ -341,7 +342,7 @@ async fn remove(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbError> {
     }
     let on_table = if engine == Engine::MariaDb { " ON nodes" } else { "" };
     conn.run_text(format!("DROP INDEX IF EXISTS {MAINTENANCE_INDEX}{on_table}")).await?;
-    // Without the list of migrations, the next `apelora adopt` creates whatever is missing.
+    // Drop the migration table first: after an interruption, `apelora adopt` then recreates what is missing.
     let mut own: Vec<_> =
         tables.iter().filter(|t| *t == "node_maintenance" || t.starts_with("apelora_")).collect();
     own.sort_by_key(|table| *table != "apelora_migration");

@@ -7,13 +7,13 @@ use uuid::Uuid;
 
 use crate::engine::{Conn, DbError, ErrorClass};
 use crate::node_write::write_plan;
-use crate::repair::Repeats;
+use crate::repair::RepairCounts;
 use crate::retry::{Abort, RetryableWrite};
 use crate::table::microversion_pin::{self, Pin};
 use crate::table::{RowReader, change_feed, entry, node};
 use crate::{CellKind, Contradictions, NodePatch, NodeRow, NodeSample};
 
-/// Maximum number of nodes that are named for a contradiction.
+/// Maximum number of example nodes listed for each kind of mismatch between flag and entries.
 const SAMPLE_SIZE: u64 = 5;
 
 /// Progress of a running backfill.
@@ -42,21 +42,21 @@ pub struct BackfillReport {
     pub fault_ended: u64,
     /// Flags set again because typed entries were still active.
     pub flags_raised: u64,
-    /// Entries that received the node's reason or fault kind.
+    /// Entries that were updated to match the node's reason or fault kind.
     pub amended: u64,
-    /// Nodes where only `maintenance_reason` or `fault` was written again.
+    /// Nodes where only `maintenance_reason` or `fault` was rewritten.
     pub refreshed: u64,
 }
 
-/// Updates the pin row, which says whether a backfill is due.
+/// An update of the row in `apelora_pin`, which records whether a backfill is due.
 ///
-/// Each update has the same effect when it runs twice, so there is no change id.
+/// The updates are idempotent, so they need no change id.
 pub(crate) enum UpdatePin {
     /// The server started, with or without a pinned microversion.
     Start { pinned: bool },
     /// Only reads the row.
     Read,
-    /// A backfill finished. `wanted` is the value that the row had when it began.
+    /// A backfill finished. `wanted` is the number of requested backfills, as read when this one began.
     Backfilled { wanted: i64 },
 }
 
@@ -101,12 +101,12 @@ fn has_entry() -> Expr {
     Expr::exists(entries)
 }
 
-/// Counts the nodes that count as in service although they have an entry.
+/// Counts the nodes that have an entry although their maintenance flag is cleared.
 pub(crate) async fn holds_without_flag(conn: &mut Conn) -> Result<u64, DbError> {
-    count(conn, Cond::all().add(flag_is_down()).add(has_entry())).await
+    count(conn, Cond::all().add(flag_is_cleared()).add(has_entry())).await
 }
 
-fn flag_is_down() -> Cond {
+fn flag_is_cleared() -> Cond {
     let flag = Expr::col("maintenance");
     Cond::any().add(flag.clone().is_null()).add(flag.eq(false))
 }
@@ -115,7 +115,7 @@ fn flag_is_down() -> Cond {
 pub(crate) async fn contradictions(conn: &mut Conn) -> Result<Contradictions, DbError> {
     let is_up = Expr::col("maintenance").eq(true);
     Ok(Contradictions {
-        entries_without_flag: sample(conn, Cond::all().add(flag_is_down()).add(has_entry())).await?,
+        entries_without_flag: sample(conn, Cond::all().add(flag_is_cleared()).add(has_entry())).await?,
         flag_without_entries: sample(conn, Cond::all().add(is_up).add(has_entry().not())).await?,
     })
 }
@@ -163,19 +163,19 @@ pub(crate) async fn next(conn: &mut Conn, after: i64, batch: u32) -> Result<Vec<
     rows.into_iter().map(|row| RowReader::new("nodes", row).int()).collect()
 }
 
-/// A batch of nodes, each with the stamp of its own change.
+/// A batch of nodes to reconcile, each with the stamp (ids and time) of its change.
 pub(crate) struct Batch<'a> {
     pub(crate) nodes: Vec<(i64, Stamp)>,
-    /// Limits the records of repeated repairs. `None` for a backfill. If set, locked nodes are skipped, because the
-    /// next search finds them again.
-    pub(crate) repeats: Option<&'a Repeats>,
+    /// Limits the history and audit rows of repeated repairs; `None` for a backfill. If set, locked nodes are
+    /// skipped and left to the next repair run.
+    pub(crate) repeats: Option<&'a RepairCounts>,
 }
 
 /// The changes of a batch.
 #[derive(Debug, Default)]
 pub(crate) struct BatchResult {
     pub(crate) report: BackfillReport,
-    /// The repairs in one sentence each, with their times.
+    /// A one-sentence description and the time of each repair.
     pub(crate) repairs: Vec<(String, PrimitiveDateTime)>,
 }
 

@@ -73,7 +73,7 @@ impl DatabaseUrl {
                 format!("{scheme}://{user}{at}{host}")
             }
         };
-        // The driver knows one scheme for each engine.
+        // The driver accepts only one URL scheme for each engine.
         let url = match engine {
             Engine::Sqlite => rest.to_owned(),
             Engine::Postgres => format!("postgresql://{rest}"),
@@ -130,7 +130,7 @@ pub struct StoreConfig {
     pub acquire_timeout: Duration,
     /// Timeout of one statement, including its wait for a lock.
     pub statement_timeout: Duration,
-    /// How long to look for the result of an unanswered commit.
+    /// How long to try to determine the outcome of a COMMIT whose response was lost.
     pub commit_budget: Duration,
 }
 

@@ -1,7 +1,7 @@
 //! The deadline of a client's request.
 //!
-//! A client waits for an answer while a database is slow, or has lost its majority. Each single wait has a limit, but several
-//! of them would add up.
+//! If the database is slow or has lost quorum, a request may run into several timeouts in a row. The deadline
+//! limits the total time that the client waits.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ tokio::task_local! {
     static DEADLINE: Instant;
 }
 
-/// Runs `work`. Each access to a database in it ends by `deadline`, if necessary with an error.
+/// Runs `work` with a deadline. A database access that is still pending at the deadline fails.
 ///
-/// It does not apply to tasks that `work` spawns.
+/// The deadline does not apply to tasks that `work` spawns.
 pub async fn with_deadline<T>(deadline: Instant, work: impl Future<Output = T>) -> T {
     DEADLINE.scope(deadline, work).await
 }

@@ -1,4 +1,4 @@
-//! Error types. Their own texts may be shown to anyone; causes belong in the log.
+//! Error types. Their messages are safe to show to anyone; their sources are only for the log.
 
 use std::error::Error;
 use std::fmt;
@@ -34,7 +34,7 @@ impl Error for Cause {
     }
 }
 
-/// A read or a maintenance task failed.
+/// A read or a housekeeping task failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The database cannot be reached or is overloaded. Retrying later helps.
@@ -43,7 +43,7 @@ pub enum StoreError {
     /// The database refused a statement or contains invalid data. Retrying does not help.
     #[error("The database could not answer. The service's log has the cause")]
     Failed(#[source] Cause),
-    /// The marker of the page names no row.
+    /// The pagination marker matches no row.
     #[error("Marker {0} could not be found")]
     UnknownMarker(String),
 }
@@ -60,7 +60,7 @@ pub enum ChangeError<E> {
     /// Another service holds the node's `reservation`.
     #[error("The node is locked by host {by}")]
     Reserved {
-        /// The holder.
+        /// The service that holds the reservation.
         by: String,
     },
     /// The caller's function refused the change.
@@ -75,7 +75,7 @@ pub enum ChangeError<E> {
     /// Nothing was changed. Retrying does not help.
     #[error("The database could not make the change. The service's log has the cause")]
     Failed(#[source] Cause),
-    /// The commit was unanswered, so the change is either complete or missing. Read the node before retrying.
+    /// The response to the COMMIT was lost, so the change may have been made. Read the node before retrying.
     #[error(
         "The database did not confirm the change. It was made completely or not at all: read the node before you retry"
     )]
@@ -135,7 +135,7 @@ pub enum Unstorable {
         /// The column.
         column: NodeColumn,
     },
-    /// The tables of an adopted database store only 3-byte characters.
+    /// A text has a 4-byte UTF-8 character, which Ironic's `utf8mb3` tables cannot store.
     #[error(
         "a text contains a character outside the basic plane, which the tables of this adopted database cannot store: \
          remove it, or convert the tables to utf8mb4"

@@ -222,7 +222,7 @@ impl NodeRow {
     }
 }
 
-/// Columns that a patch cannot set. The store, the maintenance plan or the stamp sets them.
+/// Columns that a patch cannot set, because the store derives their values itself.
 const OWN: [NodeColumn; 7] = [
     NodeColumn::Id,
     NodeColumn::Maintenance,
@@ -235,8 +235,8 @@ const OWN: [NodeColumn; 7] = [
 
 /// New values for some columns of a node.
 ///
-/// A patch cannot set the maintenance flag, its reason or the fault, which follow from a plan. The row's times follow
-/// from the stamp.
+/// A patch cannot set the maintenance flag, its reason or the fault; these come from the maintenance plan.
+/// Timestamps come from the stamp of the change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodePatch {
     cells: Vec<(NodeColumn, Cell)>,

@@ -168,7 +168,7 @@ fn changed(row: NodeRow, plan: Option<&Plan>, entries: Vec<Entry>) -> ChangedNod
 
 fn taken<E>(error: DbError, fields: &NodePatch) -> Abort<NodeRefusal<E>> {
     match node::conflict(&error, fields) {
-        Some(conflict) => Abort::Taken(NodeRefusal::Conflict(conflict)),
+        Some(conflict) => Abort::Duplicate(NodeRefusal::Conflict(conflict)),
         None => Abort::Database(error),
     }
 }
@@ -191,8 +191,8 @@ impl RetryableWrite for CreateNode<'_> {
         self.stamp.change
     }
 
-    /// Locks nothing, because the row does not exist yet. If a previous attempt is still in progress, it holds the
-    /// uuid, and the insert waits for it.
+    /// Locks nothing, because the row does not exist yet. The unique uuid makes the insert wait for any
+    /// previous attempt that is still in progress.
     async fn lock(&mut self, _tx: &mut Conn) -> Result<(), DbError> {
         Ok(())
     }

@@ -14,7 +14,7 @@ pub(crate) fn holder_id() -> String {
 
 /// Returns the delay before retry number `retry`, counted from 1.
 ///
-/// Half of it is random, so that two transactions that collided do not collide again.
+/// Half of the delay is random, so that two transactions that collided do not collide again.
 pub(crate) fn retry_delay(retry: u32) -> Duration {
     let longest = (5_u64 << retry.min(6)).max(2);
     Duration::from_millis(longest / 2 + number() % (longest / 2 + 1))

@@ -15,9 +15,9 @@ pub(crate) const BATCH: usize = 100;
 
 /// Returns the query for the next nodes that contradict their entries, ordered by row number.
 ///
-/// It finds what the planner would change. The first half reads the active entries, which are few, and their nodes by
-/// key. The second half uses the index on `nodes.maintenance`. Long reasons are compared by their beginnings, because
-/// the column is cut by bytes.
+/// It finds the nodes that reconciling would change. The first half of the query scans the few active entries
+/// and looks up their nodes by key. The second half uses the index on `nodes.maintenance`. Long reasons are
+/// compared by prefix, because the node's column is truncated to a byte limit.
 fn contradictions(engine: Engine, after: i64) -> Sql {
     let reasons = match engine {
         Engine::Sqlite => "group_concat(type || coalesce(': ' || reason, ''), '; ' ORDER BY asserted_at, id)",
@@ -77,38 +77,38 @@ const PERIOD: Duration = Duration::DAY;
 ///
 /// The key is the sentence that describes the repair. It names the node.
 #[derive(Debug, Default)]
-pub(crate) struct Repeats(Mutex<HashMap<String, Repeat>>);
+pub(crate) struct RepairCounts(Mutex<HashMap<String, RepairCount>>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Repeat {
+struct RepairCount {
     since: PrimitiveDateTime,
-    /// The number of repairs since then.
+    /// The number of repairs in the current period.
     made: u32,
-    /// The number of repairs in the previous period that have no row.
+    /// The number of repairs in the previous period that got no history or audit row.
     unrecorded_before: u32,
 }
 
-impl Repeats {
+impl RepairCounts {
     /// Returns the counts after one more repair.
-    fn after(repeats: &HashMap<String, Repeat>, repair: &str, at: PrimitiveDateTime) -> Repeat {
+    fn after(repeats: &HashMap<String, RepairCount>, repair: &str, at: PrimitiveDateTime) -> RepairCount {
         match repeats.get(repair) {
             Some(repeat) if at < repeat.since + PERIOD => {
-                Repeat { made: repeat.made.saturating_add(1), ..*repeat }
+                RepairCount { made: repeat.made.saturating_add(1), ..*repeat }
             }
             before => {
                 let unrecorded_before = before.map_or(0, |repeat| repeat.made.saturating_sub(MAX_RECORDED));
-                Repeat { since: at, made: 1, unrecorded_before }
+                RepairCount { since: at, made: 1, unrecorded_before }
             }
         }
     }
 
-    /// Removes the records from a plan if the same repair was recorded too often.
+    /// Removes the history and audit rows from a plan if the same repair was recorded too often.
     pub(crate) fn limit(&self, plan: Plan, at: PrimitiveDateTime) -> Plan {
         let Some(repair) = plan.repair() else { return plan };
         let repeats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match Self::after(&repeats, repair, at) {
-            Repeat { made: 1, unrecorded_before, .. } => plan.after_unrecorded(unrecorded_before),
-            Repeat { made: ..=MAX_RECORDED, .. } => plan,
+            RepairCount { made: 1, unrecorded_before, .. } => plan.after_unrecorded(unrecorded_before),
+            RepairCount { made: ..=MAX_RECORDED, .. } => plan,
             _ => plan.without_records(),
         }
     }
@@ -139,10 +139,10 @@ mod tests {
 
     #[test]
     fn equal_repairs_are_recorded_ten_times_a_day_and_counted() {
-        let repeats = Repeats::default();
+        let repeats = RepairCounts::default();
         let mut at = datetime!(2026-11-30 04:00:00);
         let recorded = |at| {
-            let repeat = Repeats::after(&repeats.0.lock().unwrap(), "a", at);
+            let repeat = RepairCounts::after(&repeats.0.lock().unwrap(), "a", at);
             (repeat.made <= MAX_RECORDED).then_some(repeat.unrecorded_before)
         };
         for _ in 0..10 {

@@ -10,8 +10,8 @@
 //! The id is unique, so no change is stored twice. This also holds between the nodes of a Galera cluster, where the lock
 //! does not wait for the previous attempt.
 //!
-//! A client's request has a deadline ([`crate::with_deadline`]). An attempt must reach its COMMIT a second before, so that the
-//! client rarely has to be told that the result is unknown.
+//! A client's request has a deadline ([`crate::with_deadline`]). An attempt must reach its COMMIT one second
+//! before the deadline, so that the outcome is rarely unknown to the client.
 //!
 //! The leader's transactions ([`RetryableWrite::HAS_LEASE`]) differ in two ways, because a lease leaves little time:
 //!
@@ -30,10 +30,10 @@ use crate::{Cause, Retries, StoreError, deadline, random};
 
 /// Maximum number of attempts; [`RetryLimits::total`] may end them earlier.
 const MAX_ATTEMPTS: u32 = 6;
-/// Time for the COMMIT before the deadline of a request.
+/// Time reserved for the COMMIT before the deadline of a request.
 const COMMIT_TIME: Duration = Duration::from_secs(1);
 
-/// A write transaction that can run again.
+/// A write transaction that is safe to retry.
 pub(crate) trait RetryableWrite: Send {
     /// Whether [`Self::lock`] waits for a previous attempt.
     const LOCKS: bool = true;
@@ -51,7 +51,7 @@ pub(crate) trait RetryableWrite: Send {
         Uuid::nil()
     }
 
-    /// Takes the lock that all transactions on the same rows take.
+    /// Takes the lock that serializes transactions on the same rows.
     ///
     /// Once it is granted, a previous attempt of this transaction has ended. If there is nothing to lock, `LOCKS` is false.
     fn lock(&mut self, tx: &mut Conn) -> impl Future<Output = Result<Self::Locked, DbError>> + Send;
@@ -70,7 +70,7 @@ pub(crate) enum Abort<R> {
     /// The transaction decided to write nothing.
     Refused(R),
     /// A unique value already exists, perhaps from a previous attempt whose commit was unanswered.
-    Taken(R),
+    Duplicate(R),
     /// Another transaction inserted the same row after this one had looked for it. Running again finds the row.
     Stale(DbError),
     /// A statement failed.
@@ -87,7 +87,7 @@ impl<R> From<DbError> for Abort<R> {
 #[derive(Debug)]
 pub(crate) enum WriteError<R> {
     Refused(R),
-    /// An adopted table cannot store one of the characters.
+    /// One of Ironic's tables cannot store a character of the text.
     Charset,
     Unavailable(Cause),
     Failed(Cause),
@@ -109,11 +109,11 @@ impl From<WriteError<std::convert::Infallible>> for StoreError {
 /// Time limits of a transaction and its retries.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RetryLimits {
-    /// Limit of one statement.
+    /// Timeout of one statement.
     pub(crate) statement: Duration,
-    /// Limit of all attempts together.
+    /// Timeout of all attempts together.
     pub(crate) total: Duration,
-    /// How long to look for the result of an unanswered commit.
+    /// How long to try to determine the outcome of a COMMIT whose response was lost.
     pub(crate) commit_budget: Duration,
 }
 
@@ -167,11 +167,11 @@ fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-/// An unanswered commit whose result is being looked for.
+/// A COMMIT whose response was lost and whose outcome is still being determined.
 struct UnansweredCommit<T> {
     /// The output of the transaction, valid if the commit succeeded.
     output: T,
-    /// When to stop looking.
+    /// When to give up determining the outcome.
     until: Instant,
     /// Whether the commit is known to have failed.
     failed: bool,
@@ -198,11 +198,13 @@ pub(crate) async fn transact<W: RetryableWrite>(
         let (error, may_retry) = match attempt.await {
             Ok(output) => return Ok(output),
             Err(Abort::Refused(refusal)) => return Err(WriteError::Refused(refusal)),
-            Err(Abort::Taken(refusal)) => match find_committed(pools, limits, write, &mut unanswered).await {
-                Ok(Some(output)) => return Ok(output),
-                Ok(None) => return Err(WriteError::Refused(refusal)),
-                Err(error) => (error, true),
-            },
+            Err(Abort::Duplicate(refusal)) => {
+                match find_committed(pools, limits, write, &mut unanswered).await {
+                    Ok(Some(output)) => return Ok(output),
+                    Ok(None) => return Err(WriteError::Refused(refusal)),
+                    Err(error) => (error, true),
+                }
+            }
             Err(Abort::Stale(error)) => (error, true),
             Err(Abort::Database(error)) => {
                 let may_retry = error.is_transient();
@@ -263,7 +265,7 @@ async fn attempt<W: RetryableWrite>(
     write: &mut W,
     unanswered: &mut Option<UnansweredCommit<W::Output>>,
 ) -> Result<W::Output, Abort<W::Refusal>> {
-    // Whether an earlier commit succeeded may still be found out after the deadline for new attempts.
+    // The deadline for new attempts does not limit the check whether an earlier commit succeeded.
     let is_limited = W::HAS_LEASE || (deadline::current().is_some() && unanswered.is_none());
     let prepared = prepare(pools, limits, write, unanswered);
     let prepared = if is_limited {
@@ -296,7 +298,7 @@ async fn attempt<W: RetryableWrite>(
 
 /// A transaction before its commit.
 enum Prepared<T> {
-    /// Everything is written.
+    /// All statements have run; only the COMMIT remains.
     Open(Conn, T),
     /// There is nothing to do, because an unanswered commit succeeded.
     Committed(T),
@@ -338,7 +340,7 @@ async fn prepare<W: RetryableWrite>(
         Ok(output) => Ok(Prepared::Open(tx, output)),
         Err(abort) => {
             match &abort {
-                Abort::Refused(_) | Abort::Taken(_) => tx.rollback().await,
+                Abort::Refused(_) | Abort::Duplicate(_) => tx.rollback().await,
                 Abort::Stale(error) | Abort::Database(error) => tx.abandon(error).await,
             }
             Err(abort)

@@ -17,13 +17,13 @@ pub struct SchemaStatus {
 
 /// The nodes whose maintenance flag contradicts their entries.
 ///
-/// A service that does not know entries changed the flag. The next change of the node through Apelora or a backfill
-/// repairs it.
+/// This happens when a service without typed entries, such as Ironic, changes the flag. A backfill repairs
+/// the node, as does its next change through Apelora.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Contradictions {
     /// Nodes that have entries although their flag is cleared. They count as in service.
     pub entries_without_flag: NodeSample,
-    /// Nodes whose flag is up without an entry.
+    /// Nodes whose flag is set without an entry.
     pub flag_without_entries: NodeSample,
 }
 

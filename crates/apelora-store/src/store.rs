@@ -12,7 +12,7 @@ use crate::backfill::UpdatePin;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, Pools, Sql, open, open_for_upgrade};
 use crate::node_write::{ChangeNode, CreateNode};
-use crate::repair::{self, Repeats};
+use crate::repair::{self, RepairCounts};
 use crate::retention::{DeleteHistory, DeleteOldRows, LogTable};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
 use crate::schema::{self, AdoptedTables, failed};
@@ -24,7 +24,7 @@ use crate::{
     SchemaStatus, StoreConfig, StoreError, Unstorable, backfill,
 };
 
-/// Extra time that the client waits for a statement. The server's timeout then comes first.
+/// Added to the client-side statement timeout, so that the server's timeout fires first.
 const CLIENT_EXTRA: Duration = Duration::from_secs(2);
 
 /// An open database. Clones are cheap and share the connections.
@@ -38,7 +38,7 @@ struct Inner {
     pools: Pools,
     limits: RetryLimits,
     counters: RetryCounters,
-    repeats: Repeats,
+    repeats: RepairCounts,
     /// Number of flags that [`Store::repair`] set again.
     flags_raised: AtomicU64,
     /// Whether Ironic created the `nodes` table.
@@ -48,7 +48,7 @@ struct Inner {
     version: String,
     /// Offset of the database's clock in microseconds, for tests; normally 0.
     clock_offset: AtomicI64,
-    /// Reads the data of a Galera node that has no majority.
+    /// A read-only store for stale reads from a Galera node that has lost quorum.
     last_known: Option<Store>,
 }
 
@@ -85,7 +85,7 @@ impl Store {
                 pools,
                 limits,
                 counters: RetryCounters::default(),
-                repeats: Repeats::default(),
+                repeats: RepairCounts::default(),
                 flags_raised: AtomicU64::new(0),
                 is_ironics: status.adopted,
                 ironic_url: ironic_url.clone(),
@@ -99,9 +99,9 @@ impl Store {
         Ok(store(pools, last_known))
     }
 
-    /// Returns a store for the last known data, if this is a Galera node that has no majority.
+    /// Returns a read-only store with the last known data, if the database is a Galera node without quorum.
     ///
-    /// Such a node refuses everything else. The other nodes may have newer data, and the returned store cannot write.
+    /// A node without quorum refuses normal reads and all writes. The other nodes may have newer data.
     ///
     /// # Errors
     /// Only database errors.
@@ -347,7 +347,7 @@ impl Store {
         Ok(audit::explain(&mut self.reader().await?, query).await?)
     }
 
-    /// Records a start and whether its microversion is pinned. Returns whether a backfill is due.
+    /// Records a server start and whether its microversion is pinned. Returns whether a backfill is due.
     ///
     /// A backfill is due on a new database, and on the first start without a pin after a start with one.
     ///
@@ -389,11 +389,11 @@ impl Store {
         Ok(report)
     }
 
-    /// Finds the nodes that another service changed so that they contradict their entries, and reconciles them.
+    /// Reconciles the nodes that no longer match their entries after a change by another service.
     ///
-    /// If there are none, this costs one short query. Several servers can do it at once, because each skips the nodes
-    /// that another one has locked. If another service keeps undoing a repair, it is made each time, but gets at most
-    /// ten history and audit rows a day.
+    /// If there are none, this costs one short query. Several servers can do it at once, because each skips
+    /// the nodes that another one has locked. If another service keeps undoing a repair, the repair is
+    /// repeated each time, but writes at most ten history and audit rows a day.
     ///
     /// # Errors
     /// Only database errors. Committed repairs stay.
@@ -429,7 +429,7 @@ impl Store {
         Ok(repair::explain(&mut self.reader().await?).await?)
     }
 
-    /// Counts the nodes that count as in service although they have an entry.
+    /// Counts the nodes that have an entry although their maintenance flag is cleared.
     ///
     /// # Errors
     /// Only database errors.
@@ -509,7 +509,7 @@ impl Store {
 
     /// Deletes old rows of the change feed and returns their number.
     ///
-    /// `before` should be at least 10 minutes ago, because unanswered commits are looked up there.
+    /// `before` should be at least 10 minutes ago, because unanswered commits are looked up in the feed.
     ///
     /// # Errors
     /// Only database errors.

@@ -9,7 +9,7 @@ use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, VisibleNodes};
 use crate::error::ApiError;
 
-/// Number of entries per read after the first page, when most may be filtered out.
+/// Batch size of further reads, if filtering leaves too few entries of the first read to fill the page.
 const STEP: u32 = 1_000;
 
 /// A page of entries, filtered for the reader.

@@ -14,7 +14,7 @@ pub(crate) struct HistoryPage {
     pub(crate) records: Vec<RedactedRecord>,
 }
 
-/// A history record without what the reader may not see.
+/// A history record, redacted for one reader.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct RedactedRecord(HistoryRecord);
 
@@ -25,7 +25,7 @@ impl RedactedRecord {
 }
 
 impl App {
-    /// GET …/history.
+    /// Lists a node's history (GET …/history).
     pub(crate) async fn history(
         &self,
         cx: Context<'_>,
@@ -46,7 +46,7 @@ impl App {
         Ok(HistoryPage { node_uuid: node.uuid, records })
     }
 
-    /// GET …/history/{record}.
+    /// Reads one history record (GET …/history/{record}).
     pub(crate) async fn history_record(
         &self,
         cx: Context<'_>,
@@ -55,7 +55,7 @@ impl App {
     ) -> Result<HistoryPage, ApiError> {
         let row = self.find(cx, ident, cx.rule, &[]).await?;
         let node = row.facts();
-        // Other texts cannot be record ids, and some databases reject certain texts.
+        // Do not query for a text that is not a UUID: it cannot match, and some databases would reject it.
         let known = crate::node_ident::canonical_uuid(uuid).ok_or_else(|| no_record(uuid))?;
         let found = self.store.history_record(&node.uuid, &known).await.map_err(store_error)?;
         let record = found.ok_or_else(|| no_record(uuid))?;
@@ -107,7 +107,7 @@ mod tests {
             redacted.record().user.is_some()
         };
         for reader in Scope::ALL {
-            // Records of other services hide nothing.
+            // Records written by other services are never redacted.
             assert!(shown(None, Some(reader)));
             for from in Scope::ALL {
                 assert_eq!(shown(Some(from), Some(reader)), reader >= from, "{from} {reader}");

@@ -31,7 +31,7 @@ pub(crate) struct NodeEntries {
 /// An entry, filtered for one reader.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct RedactedEntry {
-    /// Without user and project if they are hidden.
+    /// The entry. Its user and project are removed if the reader may not see them.
     pub(crate) entry: Entry,
     /// Whether the reader may not see who asserted the entry.
     pub(crate) asserter_hidden: bool,
@@ -62,9 +62,9 @@ impl App {
             && authorise::authorise(caller, authorise::ENTRY_ADD, Some(&on.node)).is_ok();
         let stamp = self.stamp();
         let may_release = |entry: &Entry| {
-            // A power lock of another person is released with a note only.
+            // Releasing another person's power lock requires a note.
             let operation = Operation::Release { entry: entry.uuid, note: Some("preview".to_owned()) };
-            let governed_by = governing(&operation, cx.rule);
+            let governed_by = release_rule(&operation, cx.rule);
             plan_operation(cx, &operation, &on, &authority, governed_by, &stamp).is_ok()
         };
         Ok(PermittedChanges {
@@ -76,7 +76,7 @@ impl App {
         })
     }
 
-    /// PUT …/maintenance.
+    /// Sets a node's maintenance flag (PUT …/maintenance).
     pub(crate) async fn set_maintenance(
         &self,
         cx: Context<'_>,
@@ -87,7 +87,7 @@ impl App {
         self.change_entries(cx, ident, cx.rule, &operation).await.map(drop)
     }
 
-    /// DELETE …/maintenance.
+    /// Releases all entries of a node, which clears its flag (DELETE …/maintenance).
     pub(crate) async fn clear_maintenance(&self, cx: Context<'_>, ident: &Ident) -> Result<(), ApiError> {
         self.change_entries(cx, ident, cx.rule, &Operation::ReleaseAll).await.map(drop)
     }
@@ -111,7 +111,7 @@ impl App {
         ))
     }
 
-    /// DELETE …/maintenance/{entry}.
+    /// Releases one entry (DELETE …/maintenance/{entry}).
     pub(crate) async fn release_entry(
         &self,
         cx: Context<'_>,
@@ -141,7 +141,7 @@ impl App {
         plan_operation(cx, &Operation::ReleaseAll, &on, &authority, cx.rule, &self.stamp()).map(drop)
     }
 
-    /// GET …/maintenance.
+    /// Lists a node's active entries (GET …/maintenance).
     pub(crate) async fn entries(&self, cx: Context<'_>, ident: &Ident) -> Result<NodeEntries, ApiError> {
         let row = self.find(cx, ident, cx.rule, &[]).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
@@ -155,7 +155,7 @@ impl App {
         })
     }
 
-    /// GET …/maintenance/{entry}.
+    /// Reads one entry (GET …/maintenance/{entry}).
     pub(crate) async fn entry(
         &self,
         cx: Context<'_>,
@@ -179,7 +179,7 @@ impl App {
         let row = self.find(cx, ident, rule, &[]).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let stamp = self.stamp();
-        let governed_by = governing(operation, rule);
+        let governed_by = release_rule(operation, rule);
         if cx.caller.kind == CallerKind::Keystone && may_be_blocked(operation) {
             // Callers who may not release the current entries never take the lock.
             let read = self.store.entries(&NodeKey::Uuid(uuid.to_owned())).await.map_err(store_error)?;
@@ -201,8 +201,9 @@ impl App {
     }
 }
 
-/// Returns the rule that allows releasing legacy and fault entries. For a release by id, it is the rule of the flag.
-fn governing(operation: &Operation, rule: Rule) -> Rule {
+/// Returns the policy rule for releasing legacy and fault entries. A release by id uses the rule for clearing
+/// the maintenance flag; other operations use their own `rule`.
+fn release_rule(operation: &Operation, rule: Rule) -> Rule {
     match operation {
         Operation::Release { .. } => authorise::MAINTENANCE_CLEAR,
         _ => rule,

@@ -54,7 +54,7 @@ impl App {
         Self { store, sources, host, settings, has_majority: true }
     }
 
-    /// Returns an application that shows the last known data, if the database has no majority.
+    /// Returns a read-only `App` with the last known data, if the database has lost quorum.
     pub(crate) async fn last_known(&self) -> Option<Self> {
         let store = self.store.last_known().await.ok()??;
         let Self { sources, host, settings, .. } = self;
@@ -235,7 +235,7 @@ fn change_error<E>(failure: ChangeError<E>, uuid: &str) -> ApiError {
     }
 }
 
-/// 409 with Ironic's text.
+/// Converts a uniqueness conflict to a 409 with Ironic's message.
 fn conflict_error(conflict: &Conflict, uuid: &str) -> ApiError {
     let Conflict { column, value } = conflict;
     ApiError::conflict(match column {

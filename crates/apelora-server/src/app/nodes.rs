@@ -32,7 +32,7 @@ impl App {
         asked: Option<&str>,
     ) -> Result<Vec<NodeRow>, ApiError> {
         let visible_nodes = authorise::visible_nodes(cx.caller, cx.rule, authorise::NODE_LIST, asked)?;
-        // They decide which fields the caller may see.
+        // Owner and lessee determine which fields the caller may see.
         query.columns.extend([NodeColumn::Owner, NodeColumn::Lessee]);
         if let VisibleNodes::Project(project) = visible_nodes {
             if let Some(marker) = &query.marker {
@@ -45,7 +45,7 @@ impl App {
         self.store.nodes(&query).await.map_err(store_error)
     }
 
-    /// POST /v1/nodes.
+    /// Creates a node (POST /v1/nodes).
     pub(crate) async fn create_node(&self, cx: Context<'_>, new: &NewNode) -> Result<NodeRow, ApiError> {
         if let Some(ironic) = self.store.ironic_url() {
             return Err(ApiError::conflict(format!(
@@ -75,7 +75,7 @@ impl App {
         }
     }
 
-    /// PATCH /v1/nodes/{ident}.
+    /// Updates a node (PATCH /v1/nodes/{ident}).
     pub(crate) async fn update_node(
         &self,
         cx: Context<'_>,
@@ -116,7 +116,7 @@ impl App {
         Ok(changed.row)
     }
 
-    /// DELETE /v1/nodes/{ident}.
+    /// Deletes a node (DELETE /v1/nodes/{ident}).
     pub(crate) async fn delete_node(&self, cx: Context<'_>, ident: &Ident) -> Result<(), ApiError> {
         let needs = RequiredRules::Either(cx.rule, authorise::NODE_DELETE_OWN);
         let row = self.find(cx, ident, needs, &[]).await?;
@@ -133,8 +133,9 @@ impl App {
 
     /// Returns the filter for nodes of this conductor.
     ///
-    /// This service manages all nodes. `None` means all nodes, and the filter for any other name matches no node.
-    pub(crate) fn not_served_by(&self, conductor: &str) -> Option<NodeFilter> {
+    /// This service manages all nodes. So its own name needs no filter (`None`), and any other name gets a
+    /// filter that matches nothing.
+    pub(crate) fn conductor_filter(&self, conductor: &str) -> Option<NodeFilter> {
         (self.host != conductor).then(|| NodeFilter::Any(Vec::new()))
     }
 
@@ -153,7 +154,7 @@ impl App {
 
 /// Checks whether the node's owner may be changed. While an instance runs on the node, this needs its own rule.
 ///
-/// Source: Ironic's PATCH.
+/// Source: Ironic's handler for PATCH of a node.
 fn check_new_owner(cx: Context<'_>, locked: &LockedRow) -> Result<(), ApiError> {
     let state = locked.row.text(NodeColumn::ProvisionState).unwrap_or_default();
     if state != rules::IN_USE {

@@ -26,9 +26,9 @@ use crate::error::ApiError;
 
 /// Maximum length of a password in bytes. bcrypt ignores the rest, so longer ones are refused.
 const PASSWORD_MAX: usize = 72;
-/// Maximum number of parallel checks.
+/// Maximum number of concurrent password checks.
 const CHECKS: usize = 4;
-/// How long a check may wait for its turn.
+/// How long a password check may wait for a free slot.
 const CHECK_WAIT: Duration = Duration::from_secs(5);
 /// How long a correct password is cached.
 const CACHE_TIME: Duration = Duration::from_secs(60);

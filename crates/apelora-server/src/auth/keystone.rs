@@ -57,7 +57,7 @@ impl TokenAuth {
         self.validator.log_in_as(account, deadline()).await
     }
 
-    /// Revokes a token. The validator logs errors. The token then lives until it expires.
+    /// Revokes a token. If that fails, the error is logged and the token stays valid until it expires.
     pub(crate) async fn revoke(&self, token: &Token) {
         let _ = self.validator.revoke(token, deadline()).await;
     }

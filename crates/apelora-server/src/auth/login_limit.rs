@@ -10,22 +10,22 @@ use tokio::time::Instant;
 
 use crate::listener::Connection;
 
-/// Wrong passwords that one client may send for one user in quick succession.
-const QUICK: u32 = 10;
-/// After that, one attempt is allowed in this time.
+/// Number of wrong passwords that a client may send for one user before it is throttled.
+const BURST: u32 = 10;
+/// The interval between the attempts of a throttled client.
 const PAUSE: Duration = Duration::from_secs(6);
-/// Number of counters. Users and clients that share one by chance only have to wait earlier.
+/// Number of counters in the hash table. A collision only causes earlier throttling.
 const COUNTERS: usize = 4_096;
 
 /// Counts wrong passwords for each user name and client address.
 ///
-/// The address counts too, so that nobody can lock a person out from elsewhere. The memory does not grow.
+/// Including the address keeps an attacker on another host from locking a user out. Memory use is constant.
 #[derive(Debug)]
 pub(crate) struct LoginLimit {
     /// Whether `X-Forwarded-For` of a proxy names the client.
     proxy_headers: bool,
     hasher: RandomState,
-    /// For each counter, when all its wrong passwords are forgotten.
+    /// For each counter, the time at which it will have decayed to zero.
     forgotten_at: Mutex<Vec<Option<Instant>>>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct LoginLimit {
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
 impl LoginLimit {
-    /// Creates a limit that has not counted anything.
+    /// Creates a rate limiter with all counters at zero.
     pub(crate) fn new(proxy_headers: bool) -> Self {
         Self { proxy_headers, hasher: RandomState::new(), forgotten_at: Mutex::new(vec![None; COUNTERS]) }
     }
@@ -44,7 +44,7 @@ impl LoginLimit {
         if !self.proxy_headers {
             return peer();
         }
-        // The nearest proxy has added the last address. The client can have sent the others itself.
+        // Use the last address, which the nearest proxy added. The client may have forged the others.
         let last = parts.headers.get_all(FORWARDED_FOR).iter().next_back();
         let last = last.and_then(|value| value.to_str().ok()?.rsplit(',').next()?.trim().parse().ok());
         last.or_else(peer)
@@ -57,7 +57,7 @@ impl LoginLimit {
     pub(crate) fn check(&self, client: Option<IpAddr>, user: &str) -> Result<(), Duration> {
         let now = Instant::now();
         let left = self.with_counter(client, user, |at| at.map_or(Duration::ZERO, |at| at - now));
-        match left.checked_sub(PAUSE * (QUICK - 1)) {
+        match left.checked_sub(PAUSE * (BURST - 1)) {
             Some(wait) if !wait.is_zero() => Err(wait),
             _ => Ok(()),
         }
@@ -93,7 +93,7 @@ mod tests {
     async fn ten_quick_attempts_then_one_in_six_seconds() {
         let limit = LoginLimit::new(false);
         let client = Some(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        for _ in 0..QUICK {
+        for _ in 0..BURST {
             limit.check(client, "ada").unwrap();
             limit.count(client, "ada");
         }
@@ -107,8 +107,8 @@ mod tests {
         limit.check(client, "ada").unwrap();
         limit.count(client, "ada");
         assert_eq!(limit.check(client, "ada"), Err(PAUSE));
-        advance(PAUSE * QUICK).await;
-        for _ in 0..QUICK {
+        advance(PAUSE * BURST).await;
+        for _ in 0..BURST {
             limit.check(client, "ada").unwrap();
             limit.count(client, "ada");
         }

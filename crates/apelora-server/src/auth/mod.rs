@@ -26,7 +26,7 @@ pub(crate) use origin::{check_origin, has_own_origin};
 pub(crate) struct Caller {
     /// The user, as stored in `asserted_by` and in the history.
     pub(crate) user: String,
-    /// The user's name for people. Equal to `user` if there is no other.
+    /// The user's display name. Equal to `user` if there is none.
     pub(crate) name: String,
     /// The user's project. Empty if there is none.
     pub(crate) project: String,
@@ -35,7 +35,7 @@ pub(crate) struct Caller {
     /// The credentials that policy rules evaluate.
     pub(crate) creds: Creds,
     pub(crate) rules: Arc<Rules>,
-    /// Who counts as an operator.
+    /// The settings that define who counts as an operator.
     pub(crate) operators: Arc<AuthoritySettings>,
 }
 
@@ -199,8 +199,8 @@ impl Authenticator {
 
 /// Converts an identity from Keystone for the policy rules.
 fn identity(who: apelora_keystone::Identity) -> Identity {
-    // Keystone returns no roles for tokens without a scope. If it ever did, they would count on nodes without an owner,
-    // because a missing project equals a missing owner in the rule language.
+    // Ignore the roles of an unscoped token, although Keystone returns none. They would apply to nodes
+    // without an owner, because policy rules treat a missing project as equal to a missing owner.
     let scoped = who.system_scope.is_some() || who.domain_id.is_some() || who.project_id.is_some();
     let service = who.service;
     let of_service = |field: fn(&ServiceIdentity) -> Option<String>| service.as_ref().and_then(field);

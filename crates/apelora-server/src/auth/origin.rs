@@ -1,4 +1,4 @@
-//! Refuses requests that foreign web pages send through a person's browser.
+//! Protects against cross-site request forgery (CSRF).
 
 use std::net::IpAddr;
 
@@ -9,16 +9,15 @@ use http::{HeaderMap, request};
 use super::{Caller, CallerKind};
 use crate::error::ApiError;
 
-/// Refuses requests that a foreign web page sends through a person's browser.
+/// Refuses cross-site requests from browsers.
 ///
-/// Browsers attach passwords to such requests by themselves, and without authentication none are needed. Tokens are
-/// only sent by programs.
+/// Browsers attach Basic credentials to these requests automatically, and `noauth` needs no credentials.
+/// Token authentication is not at risk, because only programs send tokens.
 ///
 /// # Errors
-/// 403.
+/// 403 for a cross-site request.
 pub(crate) fn check_origin(caller: &Caller, parts: &request::Parts) -> Result<(), ApiError> {
-    // A foreign site can give its own name the address 127.0.0.1 (DNS rebinding). Its pages could then also read
-    // everything.
+    // Another site can make its name resolve to 127.0.0.1 (DNS rebinding), and could then read all responses.
     if caller.kind == CallerKind::NoAuth && !has_safe_host(&parts.headers) {
         return Err(ApiError::forbidden(
             "Without authentication, this server answers only at localhost or an IP address, for example \
@@ -41,7 +40,7 @@ pub(crate) fn has_own_origin(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Whether no foreign site can own the name in the `Host` header.
+/// Whether the `Host` header is safe from DNS rebinding.
 ///
 /// True for `localhost` and IP addresses. Also true without the header, which all browsers send.
 fn has_safe_host(headers: &HeaderMap) -> bool {

@@ -14,7 +14,7 @@ const KIND_SINCE: Microversion = Microversion::new(30);
 /// The first version with links to a driver's properties.
 const PROPERTIES_SINCE: Microversion = Microversion::new(14);
 
-/// GET /v1/drivers.
+/// Handles `GET /v1/drivers`.
 pub(super) fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     authorise(call.cx.caller, call.cx.rule, None)?;
     let args = call.request.query();
@@ -22,7 +22,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     let kind = args.text("type")?;
     let detail = args.bool("detail")?;
     if (kind.is_some() || detail.is_some()) && call.cx.version < KIND_SINCE {
-        return Err(ApiError::newer_than(KIND_SINCE));
+        return Err(ApiError::needs_version(KIND_SINCE));
     }
     let detail = detail.unwrap_or(false);
     let drivers: Vec<_> = match kind {
@@ -37,7 +37,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     json_text(&json!({"drivers": drivers})).map(Success::json)
 }
 
-/// GET /v1/drivers/{name}.
+/// Handles `GET /v1/drivers/{name}`.
 pub(super) fn show(call: &Call<'_>) -> Result<Success, ApiError> {
     authorise(call.cx.caller, call.cx.rule, None)?;
     call.request.query().only(&[])?;

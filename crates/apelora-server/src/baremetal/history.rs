@@ -18,7 +18,7 @@ const STATE_SINCE: Microversion = Microversion::new(115);
 const EVENT_MAX: usize = 255;
 const EVENT_CUT: usize = 251;
 
-/// GET …/history.
+/// Handles `GET …/history`.
 pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     let args = call.request.query();
     args.only(&["detail", "limit", "marker", "sort_dir", "sort_key"])?;
@@ -40,13 +40,13 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
         write_record(&mut out, call, &page.node_uuid, redacted, detail);
     }
     out.push(b']');
-    // Ironic's link does not work. This one does.
+    // Unlike Ironic's `next` link for the history, this link can be followed.
     if let Some(last) = page.records.last().filter(|_| page.records.len() == limit as usize) {
         let link = format!(
             "{}/v1/nodes/{}/history?sort_key={key}&sort_dir={}{}&limit={limit}&marker={}",
             call.base,
             ident.text,
-            node_list::direction_word(direction),
+            node_list::direction_str(direction),
             if detail { "&detail=True" } else { "" },
             last.record().uuid,
         );
@@ -57,7 +57,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     Ok(Success::json(out))
 }
 
-/// GET …/history/{record}.
+/// Handles `GET …/history/{record}`.
 pub(super) async fn show(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.query().only(&[])?;
     let page = call.app.history_record(call.cx, call.ident()?, call.tail()).await?;

@@ -14,7 +14,7 @@ use crate::args::{self, Args};
 use crate::error::ApiError;
 use crate::response::{Success, json_text};
 
-/// PUT …/maintenance.
+/// Handles `PUT …/maintenance`.
 pub(super) async fn set(call: &Call<'_>) -> Result<Success, ApiError> {
     let args = call.request.arguments()?;
     args.only(&["reason"])?;
@@ -23,7 +23,7 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Success, ApiError> {
     Ok(Success::empty(StatusCode::ACCEPTED))
 }
 
-/// DELETE …/maintenance.
+/// Handles `DELETE …/maintenance`.
 pub(super) async fn clear(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.arguments()?.only(&[])?;
     call.app.clear_maintenance(call.cx, call.ident()?).await?;
@@ -35,7 +35,7 @@ pub(super) async fn clear(call: &Call<'_>) -> Result<Success, ApiError> {
     Ok(Success::empty(status))
 }
 
-/// GET …/maintenance.
+/// Handles `GET …/maintenance`.
 pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.query().only(&[])?;
     let NodeEntries { node_uuid, entries } = call.app.entries(call.cx, call.ident()?).await?;
@@ -44,14 +44,14 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     json_text(&MaintenanceEntries { maintenance }).map(Success::json)
 }
 
-/// GET …/maintenance/{entry}.
+/// Handles `GET …/maintenance/{entry}`.
 pub(super) async fn show(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.query().only(&[])?;
     let read = call.app.entry(call.cx, call.ident()?, call.tail()).await?;
     single(call, read).map(|(_, body)| Success::json(body))
 }
 
-/// POST …/maintenance.
+/// Handles `POST …/maintenance`.
 pub(super) async fn add(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.query().only(&[])?;
     let new = match call.request.json()? {
@@ -68,7 +68,7 @@ pub(super) async fn add(call: &Call<'_>) -> Result<Success, ApiError> {
     Ok(if is_new { Success::created(location, body) } else { Success::json(body) })
 }
 
-/// DELETE …/maintenance/{entry}.
+/// Handles `DELETE …/maintenance/{entry}`.
 pub(super) async fn release(call: &Call<'_>) -> Result<Success, ApiError> {
     let args = call.request.arguments()?;
     args.only(&["note"])?;

@@ -55,7 +55,7 @@ async fn answer(app: &App, sent: &AuthenticatedRequest, route: &Route) -> Result
     if !matches!(route, Route::Root) && !sent.accept.json() {
         return Err(ApiError::NotAcceptable);
     }
-    // Refused routes need the right to see the node.
+    // Even a route that is always refused requires permission to see the node.
     let rule = endpoint.and_then(|endpoint| endpoint.rule).unwrap_or(authorise::NODE_GET);
     let cx = Context { caller: &sent.caller, rule, version };
     let call = Call { app, cx, request: &sent.request, route, base: &sent.base, max: sent.versions.max };

@@ -72,7 +72,7 @@ const ARGUMENTS: [&str; 26] = [
     "fields",
 ];
 
-/// GET /v1/nodes.
+/// Handles `GET /v1/nodes`.
 pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     let args = call.request.query();
     args.only(&ARGUMENTS)?;
@@ -104,7 +104,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     page(call, &arguments, sort_and_filters, &selection, &next, args.text("project")?).await
 }
 
-/// GET /v1/nodes/detail.
+/// Handles `GET /v1/nodes/detail`.
 pub(super) async fn list_in_detail(call: &Call<'_>) -> Result<Success, ApiError> {
     let args = call.request.query();
     let known: Vec<_> = ARGUMENTS.into_iter().filter(|a| !matches!(*a, "detail" | "fields")).collect();
@@ -122,7 +122,7 @@ pub(super) async fn list_in_detail(call: &Call<'_>) -> Result<Success, ApiError>
 /// 406 if the version lacks a field or the argument itself, 400 for unknown fields.
 pub(super) fn selected(names: &[String], version: Microversion) -> Result<Vec<&'static Field>, ApiError> {
     if version < FIELDS_SINCE {
-        return Err(ApiError::newer());
+        return Err(ApiError::version_too_low());
     }
     let mut selected = Vec::with_capacity(names.len());
     for name in names {
@@ -132,7 +132,7 @@ pub(super) fn selected(names: &[String], version: Microversion) -> Result<Vec<&'
         }
     }
     if selected.iter().any(|f| f.since > version) {
-        return Err(ApiError::newer());
+        return Err(ApiError::version_too_low());
     }
     Ok(selected)
 }
@@ -173,13 +173,13 @@ impl ListArguments {
     fn sort_and_filters(&self, call: &Call<'_>, args: &Args) -> Result<SortAndFilters, ApiError> {
         let version = call.cx.version;
         let since = |minimum: Microversion| {
-            if version < minimum { Err(ApiError::newer_than(minimum)) } else { Ok(()) }
+            if version < minimum { Err(ApiError::needs_version(minimum)) } else { Ok(()) }
         };
         let sort = sort_column(&self.sort_key, version)?;
         let mut filters = Vec::new();
         if let Some(state) = args.text("provision_state")? {
             if version < PROVISION_STATE_SINCE {
-                return Err(ApiError::newer());
+                return Err(ApiError::version_too_low());
             }
             if !rules::PROVISION_STATES.contains(&state) {
                 return Err(ApiError::bad_request(format!("Provision state \"{state}\" is not valid")));
@@ -202,7 +202,7 @@ impl ListArguments {
         }
         if let Some(conductor) = args.text("conductor")? {
             since(CONDUCTOR_SINCE)?;
-            filters.extend(call.app.not_served_by(conductor));
+            filters.extend(call.app.conductor_filter(conductor));
         }
         if let Some(shards) = args.text("shard")? {
             since(SHARD_SINCE)?;
@@ -293,7 +293,7 @@ fn sort_column(key: &str, version: Microversion) -> Result<NodeColumn, ApiError>
     };
     let Some(field) = fields::find(key) else { return Err(invalid(format!("\"{key}\""))) };
     if field.since > version {
-        return Err(ApiError::newer());
+        return Err(ApiError::version_too_low());
     }
     match field.column() {
         Some(column) if field.sortable() => Ok(column),
@@ -302,7 +302,7 @@ fn sort_column(key: &str, version: Microversion) -> Result<NodeColumn, ApiError>
     }
 }
 
-/// The specific parts of the link to the next page.
+/// The parts of the `next` link that differ between the node lists.
 struct NextLink {
     path: &'static str,
     detail: bool,
@@ -351,7 +351,7 @@ fn next_link(base: &str, arguments: &ListArguments, next: &NextLink, marker: &st
         "{base}/v1/{}?sort_key={}&sort_dir={}",
         next.path,
         arguments.sort_key,
-        direction_word(arguments.direction)
+        direction_str(arguments.direction)
     );
     for (name, set) in [
         ("associated", arguments.associated == Some(true)),
@@ -371,7 +371,7 @@ fn next_link(base: &str, arguments: &ListArguments, next: &NextLink, marker: &st
 }
 
 /// Returns the value of `sort_dir` in links.
-pub(super) fn direction_word(direction: Direction) -> &'static str {
+pub(super) fn direction_str(direction: Direction) -> &'static str {
     match direction {
         Direction::Ascending => "asc",
         Direction::Descending => "desc",

@@ -13,7 +13,7 @@ use crate::python_format;
 use crate::response::Success;
 use crate::route::Route;
 
-/// POST /v1/nodes.
+/// Handles `POST /v1/nodes`.
 pub(super) async fn create(call: &Call<'_>) -> Result<Success, ApiError> {
     let body = call.request.json()?;
     no_arguments(call)?;
@@ -27,7 +27,7 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Success, ApiError> {
     ))
 }
 
-/// GET /v1/nodes/{ident}.
+/// Handles `GET /v1/nodes/{ident}`.
 pub(super) async fn show(call: &Call<'_>) -> Result<Success, ApiError> {
     let args = call.request.query();
     args.only(&["fields"])?;
@@ -39,7 +39,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<Success, ApiError> {
     Ok(Success::json(render::node(&row, &selection, &call.render_context())))
 }
 
-/// PATCH /v1/nodes/{ident}.
+/// Handles `PATCH /v1/nodes/{ident}`.
 pub(super) async fn update(call: &Call<'_>) -> Result<Success, ApiError> {
     let body = call.request.json()?;
     let args = call.request.query();
@@ -50,14 +50,14 @@ pub(super) async fn update(call: &Call<'_>) -> Result<Success, ApiError> {
     Ok(Success::json(render::node(&row, &Selection::all(call.cx.version), &render_context)))
 }
 
-/// DELETE /v1/nodes/{ident}.
+/// Handles `DELETE /v1/nodes/{ident}`.
 pub(super) async fn delete(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.arguments()?.only(&[])?;
     call.app.delete_node(call.cx, call.ident()?).await?;
     Ok(Success::empty(StatusCode::NO_CONTENT))
 }
 
-/// GET /v1/nodes/{ident}/states.
+/// Handles `GET /v1/nodes/{ident}/states`.
 pub(super) async fn states(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.query().only(&[])?;
     let selection = Selection::states(call.cx.version);
@@ -65,7 +65,7 @@ pub(super) async fn states(call: &Call<'_>) -> Result<Success, ApiError> {
     Ok(Success::json(render::node(&row, &selection, &call.render_context())))
 }
 
-/// PUT /v1/nodes/{ident}/states/{state}.
+/// Handles `PUT /v1/nodes/{ident}/states/{state}`.
 pub(super) async fn refuse_state(call: &Call<'_>) -> Result<Success, ApiError> {
     call.app.node(call.cx, call.ident()?, rule_of_state(call.tail()).unwrap_or(call.cx.rule), &[]).await?;
     Err(ApiError::bad_request(format!(
@@ -94,7 +94,7 @@ pub(super) async fn refuse(call: &Call<'_>) -> Result<Success, ApiError> {
         Route::Nodes | Route::MissingIdent => {
             Err(ApiError::bad_request("Missing mandatory parameter: node_ident"))
         }
-        // Ironic treats the ident as the body.
+        // For a POST to a node, Ironic mistakes the node's name or UUID for the request body.
         Route::Node(ident) if call.request.method == Method::POST => Err(ApiError::bad_request(format!(
             "Schema error for node: {} is not of type 'object'",
             python_format::repr(&Value::from(ident.text.as_str()))
@@ -112,7 +112,7 @@ pub(super) async fn refuse(call: &Call<'_>) -> Result<Success, ApiError> {
     }
 }
 
-/// 404 that says which service to ask.
+/// Returns a 404 that refers the client to the service that has this resource.
 fn elsewhere(resource: &str) -> ApiError {
     ApiError::not_found(format!(
         "This service, Apelora, keeps nodes, their maintenance and their history, and no {resource}: ask the service \

@@ -24,7 +24,7 @@ const LATER_RESOURCES: [(&str, u16); 12] = [
     ("continue_inspection", 84),
 ];
 
-/// `/`
+/// Returns the root document at `/`.
 pub(super) fn root(call: &Call<'_>) -> Success {
     let version = version_entry(call);
     body(&json!({
@@ -36,7 +36,7 @@ pub(super) fn root(call: &Call<'_>) -> Success {
     }))
 }
 
-/// `/v1`
+/// Returns the version document at `/v1`.
 pub(super) fn version(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.query().only(&[]).map_err(|_| ApiError::no_resource())?;
     let base = call.base;

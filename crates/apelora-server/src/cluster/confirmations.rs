@@ -195,7 +195,7 @@ fn incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError> {
     let value = body
         .get("incarnation")
         .ok_or_else(|| ApiError::bad_request("Missing mandatory parameter: incarnation"))?;
-    // Databases store the incarnation as a signed number, so a larger one cannot have been shown.
+    // Incarnations are stored as `i64`, so a larger number cannot be valid.
     let shown = value.as_u64().filter(|number| i64::try_from(*number).is_ok());
     shown.map(Incarnation).ok_or_else(|| {
         ApiError::bad_request(

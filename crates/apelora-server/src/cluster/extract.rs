@@ -1,4 +1,4 @@
-//! What handlers of the cluster API take and return.
+//! Extractors and response types for the handlers of the cluster API.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -47,7 +47,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<PlacedMaintenanceE
 
 /// Checks whether the caller may release all maintenance entries of a node.
 ///
-/// A service in front of an Ironic asks this before that Ironic deletes the node or clears its flag.
+/// A proxy in front of Ironic calls this before it lets Ironic delete the node or clear its flag.
 #[utoipa::path(
     get,
     path = "/apelora/v1/nodes/{node_ident}/release-check",
@@ -59,7 +59,7 @@ pub(super) async fn check_release(
     call: AllowedRequest,
 ) -> Result<Success, ApiError> {
     call.request.query().only(&[])?;
-    // Nodes have names in this version.
+    // Use a microversion in which nodes can be addressed by name.
     let cx = Context { caller: &call.caller, rule: authorise::ENTRY_GET, version: Microversion::MAX };
     call.app.check_release(cx, &Ident { text: node, json_suffix: false }).await?;
     Ok(Success::empty(StatusCode::NO_CONTENT))

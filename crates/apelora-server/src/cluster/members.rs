@@ -1,4 +1,4 @@
-//! Handlers for members: the list, a single member, and the world as last judged.
+//! Handlers for members: the list, a single member, and the latest decision with its input.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Members>, ApiError
 }
 
 impl App {
-    /// Returns a number that changes with the state of the members, but not with ages alone.
+    /// Returns a fingerprint of the members' state. The mere passing of time does not change it.
     ///
     /// # Errors
     /// Database errors.

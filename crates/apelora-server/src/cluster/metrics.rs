@@ -81,7 +81,7 @@ struct NoLabels {}
 #[derive(Debug, Default)]
 pub(crate) struct ClusterGauges {
     leads: Gauge,
-    /// Missing before the first report.
+    /// The age of the leader's report. Absent before the first report.
     status_age: Family<NoLabels, Gauge<f64, AtomicU64>>,
     unproven: Gauge,
     locked_offline: Gauge,

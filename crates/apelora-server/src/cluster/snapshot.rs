@@ -17,17 +17,17 @@ use time::PrimitiveDateTime;
 use crate::app::{App, store_error};
 use crate::error::ApiError;
 
-/// Maximum age of the latest pass in a current report.
+/// A report counts as current if the leader's latest pass over the members is at most this old.
 ///
 /// It equals the lifetime of the leader lease, after which another worker can take over.
 const CURRENT: Duration = Duration::from_secs(30);
 
-/// The report. The judged world stays as JSON.
+/// The leader's report. The input of its decisions (the world) is kept as untyped JSON.
 type Report = Status<Value>;
 
-/// The snapshot.
+/// The stored state of the cluster, with the leader's last report.
 pub(super) struct ClusterSnapshot {
-    /// The current time. Only set if planned work has an end.
+    /// The current time. Only set if a power lock has a planned end.
     now: Option<PrimitiveDateTime>,
     stored: BTreeMap<MemberName, MemberDetails>,
     nodes: BTreeMap<MemberName, MemberNode>,
@@ -43,7 +43,8 @@ pub(super) struct ClusterSnapshot {
 }
 
 impl App {
-    /// Reads a snapshot. Its parts are read one after another, so they can be one pass apart.
+    /// Reads a snapshot. Its parts are read one after another, so they may come from consecutive passes of
+    /// the leader.
     ///
     /// # Errors
     /// Database errors.
@@ -102,7 +103,7 @@ impl ClusterSnapshot {
         self.row.as_ref().map(|row| row.age)
     }
 
-    /// Returns the time since the latest pass was judged.
+    /// Returns the time since the leader last evaluated the members.
     pub(super) fn pass_age(&self) -> Option<Duration> {
         Some(self.report_age()?.saturating_add(Duration::from_millis(self.pass()?.age_ms)))
     }
@@ -112,7 +113,7 @@ impl ClusterSnapshot {
         self.has_majority && self.pass_age().is_some_and(|age| age <= CURRENT)
     }
 
-    /// Returns the judged world, as the leader wrote it.
+    /// Returns the input of the leader's latest decision, as JSON.
     pub(super) fn world(&self) -> Option<&Value> {
         self.pass().map(|pass| &pass.world)
     }
@@ -151,7 +152,7 @@ impl ClusterSnapshot {
         self.open.as_ref().filter(|open| open.member == *member)
     }
 
-    /// Returns all members that are stored, judged or mapped.
+    /// Returns all members that appear in the database, the leader's verdicts or the BMC map.
     pub(super) fn names(&self) -> BTreeSet<MemberName> {
         let report = self.report.iter();
         let judged = report.clone().flat_map(|report| report.members.iter().map(|known| &known.member));

@@ -9,14 +9,14 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::routing::{NodePatch, split};
-use super::{Away, Refused, Services, failure, passed_on, with_json};
+use super::routing::{SplitPatch, split};
+use super::{ApeloraUnavailable, Refused, Services, failure, with_json, with_path};
 use crate::microversion::{LEGACY_HEADER, STANDARD_HEADER};
 use crate::request::Request;
 
-/// Maximum size of a node in bytes.
+/// Maximum size of a node's JSON in bytes.
 const NODE_MAX: usize = 64 << 20;
-/// How long the body of an answer may take after its head.
+/// Timeout for reading a response body, counted from the arrival of its headers.
 const BODY_WAIT: Duration = Duration::from_secs(30);
 
 /// A node as Ironic shows it to the caller.
@@ -37,7 +37,7 @@ impl Services {
     pub(super) async fn delete_node(&self, request: &Request) -> Result<Response<Body>, Refused> {
         let node = self.node(request).await?;
         self.check_release(request, &node.shown.uuid).await?;
-        self.ask_ironic(passed_on(request, &request.uri.to_string())?).await
+        self.ask_ironic(with_path(request, &request.uri.to_string())?).await
     }
 
     /// Changes the maintenance flag of a node through Apelora, and its other fields through Ironic.
@@ -57,9 +57,14 @@ impl Services {
     }
 
     /// Takes a node out of service, then changes its other fields.
-    async fn set(&self, request: &Request, uuid: &str, patch: &NodePatch) -> Result<Response<Body>, Refused> {
+    async fn set(
+        &self,
+        request: &Request,
+        uuid: &str,
+        patch: &SplitPatch,
+    ) -> Result<Response<Body>, Refused> {
         match self.ask_apelora(with_json(request, Method::PUT, &maintenance_of(uuid), "{}")?).await {
-            Err(Away(_)) => return self.set_by_ironic(request).await,
+            Err(ApeloraUnavailable(_)) => return self.set_by_ironic(request).await,
             Ok(answer) if !answer.status().is_success() => return Err(Box::new(answer)),
             Ok(_) => {}
         }
@@ -75,14 +80,14 @@ impl Services {
         &self,
         request: &Request,
         uuid: &str,
-        patch: &NodePatch,
+        patch: &SplitPatch,
     ) -> Result<Response<Body>, Refused> {
         let release = with_json(request, Method::DELETE, &maintenance_of(uuid), "")?;
         let released = async {
             match self.ask_apelora(release).await {
                 Ok(answer) if answer.status().is_success() => Ok(answer),
                 Ok(refused) => Err(Box::new(refused)),
-                Err(Away(refused)) => Err(refused),
+                Err(ApeloraUnavailable(refused)) => Err(refused),
             }
         };
         if patch.others.is_empty() {
@@ -102,14 +107,14 @@ impl Services {
     async fn check_release(&self, request: &Request, uuid: &str) -> Result<(), Refused> {
         let path = format!("/apelora/v1/nodes/{uuid}/release-check");
         let mut question = with_json(request, Method::GET, &path, "")?;
-        // Without a version, because Apelora would refuse those of a later Ironic.
+        // Send no version, because Apelora would refuse the microversions of a newer Ironic.
         for header in [LEGACY_HEADER, STANDARD_HEADER] {
             question.headers_mut().remove(header);
         }
         match self.ask_apelora(question).await {
             Ok(answer) if answer.status() == StatusCode::NO_CONTENT => Ok(()),
             Ok(refused) => Err(Box::new(refused)),
-            Err(Away(refused)) => Err(refused),
+            Err(ApeloraUnavailable(refused)) => Err(refused),
         }
     }
 
@@ -127,7 +132,7 @@ impl Services {
     }
 
     /// Sends the changes of the other fields to Ironic.
-    async fn change_others(&self, request: &Request, patch: &NodePatch) -> Result<Response<Body>, Refused> {
+    async fn change_others(&self, request: &Request, patch: &SplitPatch) -> Result<Response<Body>, Refused> {
         let body = serde_json::to_vec(&patch.others)
             .map_err(|_| failure(StatusCode::BAD_REQUEST, "The request body is not valid JSON."))?;
         self.ask_ironic(with_json(request, Method::PATCH, &request.uri.to_string(), body)?).await
@@ -145,7 +150,7 @@ async fn read(body: Body) -> Result<bytes::Bytes, Refused> {
     collected.map(Collected::to_bytes).map_err(|_| broken())
 }
 
-/// Adds to an error which part of the request was carried out.
+/// Extends an error message to say which part of the request was carried out.
 async fn explain(outcome: Result<Response<Body>, Refused>, done: &str) -> Result<Response<Body>, Refused> {
     let refused = match outcome {
         Ok(answer) if answer.status().is_success() => return Ok(answer),

@@ -33,11 +33,12 @@ use crate::{app, listener, response};
 use routing::Destination;
 use upstream::{Upstream, remove_identity_headers};
 
-/// How long Ironic may take: its API waits a minute for a conductor by default, and large bodies need time.
+/// Timeout for Ironic's response. Its API waits a minute for a conductor by default, and large bodies need
+/// time.
 const IRONIC_WAIT: Duration = Duration::from_secs(600);
-/// How long Apelora may take: it waits for a node that a conductor has reserved, and for a slow Keystone.
+/// Timeout for Apelora's response. Apelora may have to wait for a reserved node or a slow Keystone.
 const APELORA_WAIT: Duration = Duration::from_secs(20);
-/// How long a connection may take.
+/// Timeout for connecting to a service.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// How long an unused connection is kept. Ironic closes it after 10 s.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
@@ -45,8 +46,8 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 const READY_WAIT: Duration = Duration::from_secs(2);
 
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-/// Marks requests that a gateway has passed on.
-const PASSED: &str = "1.1 apelora-gateway";
+/// The `Via` value that the gateway adds to forwarded requests, to detect loops.
+const VIA_VALUE: &str = "1.1 apelora-gateway";
 const REQUEST_ID: &str = "openstack-request-id";
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -123,7 +124,7 @@ impl Gateway {
         self.address
     }
 
-    /// Passes requests on until `shutdown` completes. Running requests may then finish within `stop_timeout`.
+    /// Forwards requests until `shutdown` completes. Running requests may then finish within `stop_timeout`.
     pub async fn serve(self, shutdown: impl Future<Output = ()>) {
         let Self { listener, address, tls, limits, services } = self;
         let (ironic, apelora) = (services.ironic.url(), services.apelora.url());
@@ -158,19 +159,19 @@ type Refused = Box<Response<Body>>;
 
 /// Apelora did not answer, or answered 503. Contains the error response for the client.
 #[derive(Debug)]
-struct Away(Refused);
+struct ApeloraUnavailable(Refused);
 
-/// Passes a request on, then logs and counts it.
+/// Forwards a request, then logs and counts it.
 async fn pass(State(services): State<Arc<Services>>, mut request: Request<Body>) -> Response<Body> {
     let began = Instant::now();
     let method = request.method().clone();
-    let has_passed = |via: &HeaderValue| via.to_str().is_ok_and(|via| via.contains(PASSED));
+    let has_passed = |via: &HeaderValue| via.to_str().is_ok_and(|via| via.contains(VIA_VALUE));
     if request.headers().get_all(VIA).iter().any(has_passed) {
         error!("gateway_ironic_url leads back to this gateway; give the address of Ironic itself");
         let text = "The gateway's address of Ironic leads back to the gateway.";
         return *failure(StatusCode::LOOP_DETECTED, text);
     }
-    request.headers_mut().append(VIA, HeaderValue::from_static(PASSED));
+    request.headers_mut().append(VIA, HeaderValue::from_static(VIA_VALUE));
     remove_identity_headers(request.headers_mut());
     request.headers_mut().entry(FORWARDED_PROTO).or_insert_with(|| services.scheme.clone());
     let destination = routing::route(&method, request.uri().path());
@@ -206,8 +207,8 @@ async fn pass(State(services): State<Arc<Services>>, mut request: Request<Body>)
 }
 
 impl Services {
-    /// Reads the body, then handles a request for which Apelora is needed. `path`: the path at Apelora; `None` for a
-    /// DELETE or PATCH of a node.
+    /// Reads the body, then handles a request that involves Apelora. `path` is the path to request from
+    /// Apelora, or `None` for a DELETE or PATCH of a node.
     async fn with_body(
         self: Arc<Self>,
         request: Request<Body>,
@@ -221,8 +222,8 @@ impl Services {
                 failure(StatusCode::BAD_REQUEST, "The request body could not be read.")
             }
         })?;
-        // A task of its own completes even if the client disconnects. Otherwise only one of the two services could have
-        // made its change.
+        // A separate task completes even if the client disconnects. Otherwise the change might be made in
+        // only one of the two services.
         let task = tokio::spawn(async move {
             match path {
                 Some(path) => self.maintenance(&request, &path).await,
@@ -236,21 +237,20 @@ impl Services {
         })
     }
 
-    /// Passes a request about maintenance to Apelora. If it does not answer, Ironic can still take a node out of
-    /// service.
+    /// Forwards a maintenance request to Apelora. If Apelora is unavailable, a PUT falls back to Ironic.
     async fn maintenance(&self, request: &request::Request, path: &str) -> Result<Response<Body>, Refused> {
         let query = request.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-        match self.ask_apelora(passed_on(request, &format!("{path}{query}"))?).await {
+        match self.ask_apelora(with_path(request, &format!("{path}{query}"))?).await {
             Ok(answer) => Ok(answer),
-            Err(Away(_)) if request.method == Method::PUT => self.set_by_ironic(request).await,
-            Err(Away(refused)) => Err(refused),
+            Err(ApeloraUnavailable(_)) if request.method == Method::PUT => self.set_by_ironic(request).await,
+            Err(ApeloraUnavailable(refused)) => Err(refused),
         }
     }
 
     /// Lets Ironic set the flag, because Apelora does not answer. This is safe: it only takes the node out of service.
     async fn set_by_ironic(&self, request: &request::Request) -> Result<Response<Body>, Refused> {
         warn!(path = request.uri.path(), "Ironic sets maintenance itself, because Apelora does not answer");
-        self.ask_ironic(passed_on(request, &request.uri.to_string())?).await
+        self.ask_ironic(with_path(request, &request.uri.to_string())?).await
     }
 
     /// Sends a request to Ironic.
@@ -273,30 +273,30 @@ impl Services {
     }
 
     /// Sends a request to Apelora.
-    async fn ask_apelora(&self, request: Request<Body>) -> Result<Response<Body>, Away> {
+    async fn ask_apelora(&self, request: Request<Body>) -> Result<Response<Body>, ApeloraUnavailable> {
         let changes = !request.method().is_safe();
         let (why, refused) = match self.apelora.send(request).await {
             // These answers come from a proxy between gateway and Apelora.
             Ok(answer)
                 if [StatusCode::BAD_GATEWAY, StatusCode::GATEWAY_TIMEOUT].contains(&answer.status()) =>
             {
-                (format!("a proxy answered {}", answer.status()), away(changes))
+                (format!("a proxy answered {}", answer.status()), apelora_unavailable(changes))
             }
-            // Its text says whether something was changed.
+            // Keep Apelora's own error message, which says whether anything was changed.
             Ok(answer) if answer.status().is_server_error() => {
                 (format!("it answered {}", answer.status()), Box::new(answer))
             }
             Ok(answer) => return Ok(answer),
-            Err(why) => (why.to_string(), away(changes && why.may_have_been_sent())),
+            Err(why) => (why.to_string(), apelora_unavailable(changes && why.may_have_been_sent())),
         };
         self.metrics.unanswered("apelora");
         warn!(why, "Apelora does not answer");
-        Err(Away(refused))
+        Err(ApeloraUnavailable(refused))
     }
 }
 
 /// Returns the client's request with another path, or a 400 if the path is invalid.
-fn passed_on(client: &request::Request, path: &str) -> Result<Request<Body>, Refused> {
+fn with_path(client: &request::Request, path: &str) -> Result<Request<Body>, Refused> {
     let uri = Uri::try_from(path).map_err(|_| failure(StatusCode::BAD_REQUEST, "The path is not valid."))?;
     let mut request = Request::new(Body::from(client.body().clone()));
     *request.method_mut() = client.method.clone();
@@ -307,7 +307,8 @@ fn passed_on(client: &request::Request, path: &str) -> Result<Request<Body>, Ref
 
 /// Returns a request with the client's headers and this JSON body.
 ///
-/// It replaces the client's content type, because its charset could make a service read another text than the gateway.
+/// The client's content type is replaced, because its charset could make a service decode the body
+/// differently from the gateway.
 fn with_json(
     client: &request::Request,
     method: Method,
@@ -315,11 +316,11 @@ fn with_json(
     body: impl Into<Bytes>,
 ) -> Result<Request<Body>, Refused> {
     let body = body.into();
-    let mut request = passed_on(client, path)?;
+    let mut request = with_path(client, path)?;
     *request.method_mut() = method;
     request.headers_mut().remove(CONTENT_LENGTH);
     request.headers_mut().remove(CONTENT_TYPE);
-    // The gateway may read the answer.
+    // Ask for an uncompressed response, because the gateway may have to parse it.
     request.headers_mut().remove(ACCEPT_ENCODING);
     if !body.is_empty() {
         request.headers_mut().insert(CONTENT_TYPE, JSON);
@@ -343,8 +344,8 @@ fn unavailable(text: &str) -> Refused {
     response
 }
 
-/// 503 for requests that need Apelora. `may_be_done`: it may have received the request.
-fn away(may_be_done: bool) -> Refused {
+/// Creates the 503 for an unavailable Apelora. `may_be_done` means that the request may have reached it.
+fn apelora_unavailable(may_be_done: bool) -> Refused {
     if may_be_done {
         return failure(
             StatusCode::SERVICE_UNAVAILABLE,

@@ -22,13 +22,13 @@ pub(super) enum Destination {
     Apelora(String),
     /// Ironic, after a check: a DELETE or PATCH of a node can end its maintenance.
     Node,
-    /// None. Ironic could read the path as maintenance or as a node, but no client uses such paths.
+    /// Neither service: Ironic might read this unusual path as maintenance or as a node. No client uses it.
     Nowhere,
 }
 
 /// Finds the destination of a request. `path` is as the client wrote it.
 pub(super) fn route(method: &Method, path: &str) -> Destination {
-    // Ironic may understand it nevertheless.
+    // Ironic might accept a method name that contains lower-case letters.
     if method.as_str().bytes().any(|letter| letter.is_ascii_lowercase()) {
         return Destination::Nowhere;
     }
@@ -37,12 +37,11 @@ pub(super) fn route(method: &Method, path: &str) -> Destination {
     if parts.len() > 1 && parts.last() == Some(&"") {
         parts.pop();
     }
-    // Some web servers in front of Ironic resolve the first two, and Ironic removes the third. So Ironic would get another
-    // path.
+    // These segments change the path: some web servers resolve `.` and `..`, and Ironic strips `.json`.
     if parts.iter().any(|part| [".", "..", ".json"].contains(part)) {
         return Destination::Nowhere;
     }
-    // How clients find the typed API, and all entries. Nothing else of Apelora is for the clients of Ironic.
+    // Of the cluster API, only the discovery document and the list of entries are for Ironic's clients.
     if let ["apelora", "v1"] | ["apelora", "v1", "maintenance"] = parts[..] {
         return Destination::Apelora(format!("/{}", parts.join("/")));
     }
@@ -58,7 +57,7 @@ pub(super) fn route(method: &Method, path: &str) -> Destination {
         let encoded = parts.iter().map(|part| format!("/{}", utf8_percent_encode(part, SEGMENT)));
         return Destination::Apelora(format!("/v1{}", encoded.collect::<String>()));
     }
-    // Ironic skips empty parts in many places.
+    // Ironic often ignores empty path segments.
     let mut named: Vec<&str> = parts.iter().copied().filter(|part| !part.is_empty()).collect();
     if named.first() == Some(&"v1") {
         named.remove(0);
@@ -78,7 +77,7 @@ pub(super) fn route(method: &Method, path: &str) -> Destination {
 
 /// What a PATCH of a node changes.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct NodePatch {
+pub(super) struct SplitPatch {
     /// The new value of the maintenance flag. `None`: the PATCH does not change it.
     pub(super) flag: Option<bool>,
     /// The operations on other fields.
@@ -88,12 +87,12 @@ pub(super) struct NodePatch {
 /// Separates the maintenance flag from the other changes of a PATCH.
 ///
 /// # Errors
-/// The text for a 400. Ironic would accept some of these bodies, but it could read another value than this function.
-pub(super) fn split(body: &[u8]) -> Result<NodePatch, String> {
+/// The text for a 400. Ironic would accept some of these bodies, but might interpret them differently.
+pub(super) fn split(body: &[u8]) -> Result<SplitPatch, String> {
     let body =
         serde_json::from_slice(body).map_err(|why| format!("The request body is not valid JSON: {why}"))?;
-    let mut patch = NodePatch { flag: None, others: Vec::new() };
-    // Ironic refuses everything else with its own text.
+    let mut patch = SplitPatch { flag: None, others: Vec::new() };
+    // Ironic itself rejects a body that is not an array.
     let Value::Array(operations) = body else { return Ok(patch) };
     for operation in operations {
         if operation["path"] == "/maintenance" {
@@ -107,7 +106,7 @@ pub(super) fn split(body: &[u8]) -> Result<NodePatch, String> {
     Ok(patch)
 }
 
-/// Returns the value of an operation on the flag. Accepts the same words as Ironic.
+/// Returns the value of an operation on the flag. Accepts the same spellings of booleans as Ironic.
 fn flag(operation: &Value) -> Option<bool> {
     if !["add", "replace"].contains(&operation["op"].as_str()?) {
         return None;
@@ -152,7 +151,7 @@ mod tests {
             assert!(split(format!("[{flag}, {other}]").as_bytes()).is_err(), "{other}");
         }
         assert!(split(b"\xff\xfe[\0]\0").is_err());
-        // The last of two equal names counts, as in Python.
+        // If a JSON key is repeated, the last value wins, as in Python.
         let twice = br#"[{"op": "replace", "path": "/name", "path": "/maintenance", "value": false}]"#;
         assert_eq!(split(twice).unwrap().flag, Some(false));
     }

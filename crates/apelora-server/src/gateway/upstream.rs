@@ -14,7 +14,7 @@ use http::{HeaderMap, Request, Response, Uri, Version};
 use hyper::body::{Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep};
 
-/// How long the body of an answer may pause.
+/// Maximum time between two chunks of a response body.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// A service behind the gateway.
@@ -43,17 +43,18 @@ impl Upstream {
         *request.version_mut() = Version::HTTP_11;
         let mut answer = self.forwarder.send(request, Instant::now() + self.wait).await?;
         remove_connection_headers(answer.headers_mut());
-        Ok(answer.map(|body| Body::new(Watched { body, pause: None })))
+        Ok(answer.map(|body| Body::new(TimeoutBody { body, pause: None })))
     }
 }
 
-/// A body that fails after a pause of [`PAUSE_MAX`]. A peer that lost its power never closes its connections.
-struct Watched<B> {
+/// A body that fails after [`PAUSE_MAX`] without data. Needed because a peer that loses power never closes
+/// its connections.
+struct TimeoutBody<B> {
     body: B,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-impl<B> hyper::body::Body for Watched<B>
+impl<B> hyper::body::Body for TimeoutBody<B>
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
@@ -82,8 +83,8 @@ where
     }
 }
 
-/// Headers that belong to one connection. Source: RFC 9110, section 7.6.1.
-static OF_CONNECTION: [HeaderName; 9] = [
+/// Hop-by-hop headers, which a proxy must not forward. Source: RFC 9110, section 7.6.1.
+static HOP_BY_HOP: [HeaderName; 9] = [
     CONNECTION,
     TE,
     TRAILER,
@@ -92,7 +93,7 @@ static OF_CONNECTION: [HeaderName; 9] = [
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
     HeaderName::from_static("proxy-authorization"),
-    // The gateway's HTTP server has already answered it.
+    // The gateway's own HTTP server has already handled `Expect`.
     HeaderName::from_static("expect"),
 ];
 
@@ -104,15 +105,14 @@ fn remove_connection_headers(headers: &mut HeaderMap) {
         .flat_map(|value| value.split(','))
         .filter_map(|name| name.trim().parse().ok())
         .collect();
-    for name in named.iter().chain(&OF_CONNECTION) {
+    for name in named.iter().chain(&HOP_BY_HOP) {
         headers.remove(name);
     }
 }
 
-/// Removes the headers in which a service's authentication describes the caller. If a client sends them, they are
-/// forged.
+/// Removes the identity headers that only authentication middleware may set. From a client, they are forged.
 ///
-/// Ironic believes these headers if it runs without Keystone. Source: keystonemiddleware, `auth_token`.
+/// Ironic trusts these headers if it runs without Keystone. Source: keystonemiddleware, `auth_token`.
 pub(super) fn remove_identity_headers(headers: &mut HeaderMap) {
     let forged: Vec<HeaderName> = headers.keys().filter(|name| is_identity(name.as_str())).cloned().collect();
     for name in forged {
@@ -141,9 +141,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_body_that_never_ends_fails() {
         let body = Full::new(Bytes::from_static(b"[")).with_trailers(std::future::pending());
-        let mut watched = Watched { body, pause: None };
+        let mut watched = TimeoutBody { body, pause: None };
         assert!(watched.frame().await.unwrap().is_ok());
-        // A client that reads slowly is no pause of the peer.
+        // Time spent waiting for a slow client does not count towards the timeout.
         sleep(PAUSE_MAX * 2).await;
         let began = Instant::now();
         assert!(watched.frame().await.unwrap().is_err());

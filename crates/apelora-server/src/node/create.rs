@@ -30,7 +30,7 @@ pub(crate) struct NewNode {
 /// Parses the body.
 ///
 /// # Errors
-/// 400 and 406. The checks have Ironic's order: schema, version, values, name.
+/// 400 and 406. The checks run in Ironic's order: schema, version, values, name.
 pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiError> {
     let schema = |text: String| ApiError::bad_request(format!("Schema error for node: {text}"));
     let Value::Object(members) = body else {
@@ -74,7 +74,7 @@ pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiE
         }
     }
     if given().any(|(field, value)| field.since > version && is_given(field.name, value)) {
-        return Err(ApiError::newer());
+        return Err(ApiError::version_too_low());
     }
     let text = |name: &str| members.get(name).and_then(Value::as_str);
     if let Some(name) = text("name") {

@@ -1,8 +1,8 @@
 //! The supported hardware types and their interfaces.
 //!
-//! This service drives no hardware. It stores nodes for services that do, so it accepts their interfaces and computes
-//! the same defaults: the first one in each list. Source: tests/data/ironic/README.md sections 3.1, 3.2; Ironic's
-//! default configuration.
+//! This service drives no hardware. It stores nodes for services that do, so it accepts their interfaces and
+//! computes the same defaults. The first name in each list is the default. Source:
+//! tests/data/ironic/README.md sections 3.1, 3.2; Ironic's default configuration.
 
 use apelora_store::NodeColumn;
 

@@ -94,7 +94,7 @@ pub(crate) fn empty_object() -> Cell {
 /// Checks the name of a node.
 ///
 /// # Errors
-/// 400 whose text starts with `invalid`, or names the reserved words.
+/// 400. The message starts with the text in `invalid`, or lists the reserved names.
 pub(crate) fn check_name(name: &str, version: Microversion, invalid: &str) -> Result<(), ApiError> {
     if node_ident::RESERVED.contains(&name) {
         return Err(ApiError::bad_request(format!(

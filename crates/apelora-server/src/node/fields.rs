@@ -124,7 +124,7 @@ impl Field {
         matches!(self.format, Object | SecretObject | InstanceInfo)
     }
 
-    /// Returns the replacement for readers who may not see the field.
+    /// Returns the placeholder for readers who may not see the field.
     pub(crate) fn redacted(&self) -> Option<&'static Redacted> {
         REDACTED.iter().find(|redacted| redacted.field == self.name)
     }
@@ -241,17 +241,18 @@ pub(crate) static FIELDS: &[Field] = &[
     computed("volume", 32, PartLinks("volume")),
 ];
 
-/// The replacement for a field that needs its own policy rule.
+/// The placeholder for a field that a policy rule hides from some readers.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Redacted {
     field: &'static str,
     /// The rule that allows seeing the field.
     pub(crate) rule: &'static str,
-    /// The JSON text for other readers.
+    /// The JSON text shown to readers who fail the rule.
     pub(crate) json: &'static str,
 }
 
-/// Source: tests/data/policy/README.md section 2.3. The texts are Ironic's.
+/// The fields that policy can hide, with Ironic's placeholders. Source: tests/data/policy/README.md section
+/// 2.3.
 static REDACTED: &[Redacted] = &[
     Redacted {
         field: "last_error",

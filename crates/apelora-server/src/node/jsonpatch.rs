@@ -114,7 +114,7 @@ fn operation(members: &Map<String, Value>, source: &Value) -> Result<PatchOperat
     })
 }
 
-/// `^(/[\w-]+)+$`
+/// Whether the text is a valid patch path, matching `^(/[\w-]+)+$`.
 fn is_path(text: &str) -> bool {
     text.strip_prefix('/').is_some_and(|rest| {
         rest.split('/')

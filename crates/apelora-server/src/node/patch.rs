@@ -1,7 +1,7 @@
 //! Parses the body of PATCH /v1/nodes/{ident} and applies it to a node.
 //!
-//! The checks have Ironic's order, because clients see only the first error: body, fields, version, then the node
-//! itself. Source: tests/data/ironic/README.md section 3.6.
+//! The checks run in Ironic's order, because clients see only the first error: body, fields, version, then
+//! the node itself. Source: tests/data/ironic/README.md section 3.6.
 
 use apelora_store::{Cell, NodeColumn, NodePatch, NodeRow};
 use serde_json::{Map, Value};
@@ -38,7 +38,7 @@ pub(crate) struct Effect {
 /// Parses the body.
 ///
 /// # Errors
-/// 400 and 406.
+/// 400 for an invalid patch, 406 if it needs a higher microversion.
 pub(crate) fn parse(
     body: &Value,
     reset_interfaces: Option<bool>,
@@ -49,7 +49,7 @@ pub(crate) fn parse(
     }
     let operations = jsonpatch::parse(body).map_err(schema)?;
     if reset_interfaces.is_some() && version < RESET_INTERFACES_SINCE {
-        return Err(ApiError::newer());
+        return Err(ApiError::version_too_low());
     }
     for operation in &operations {
         if fields::find(operation.field()).is_none_or(|f| !f.patchable()) {
@@ -63,12 +63,12 @@ pub(crate) fn parse(
     let gives =
         |field: &Field| operations.iter().any(|o| o.action != PatchAction::Remove && o.is_whole(field.name));
     if FIELDS.iter().any(|field| field.since > version && gives(field)) {
-        return Err(ApiError::newer());
+        return Err(ApiError::version_too_low());
     }
     let whole = |name: &str| operations.iter().filter(|o| o.is_whole(name)).collect::<Vec<_>>();
     if version < REMOVE_CHASSIS_SINCE && whole("chassis_uuid").iter().any(|o| o.action == PatchAction::Remove)
     {
-        return Err(ApiError::newer());
+        return Err(ApiError::version_too_low());
     }
     let reset_interfaces = reset_interfaces.unwrap_or(false);
     if reset_interfaces && !whole("driver").iter().any(|o| o.action != PatchAction::Remove) {
@@ -87,7 +87,7 @@ pub(crate) fn parse(
 }
 
 impl Patch {
-    /// Returns the policy rules that the patch needs. A field with its own rule needs only that one, others `rule`.
+    /// Returns the policy rules that the patch needs: for each field its own rule if it has one, else `rule`.
     ///
     /// They are evaluated for the node before the change. Source: Ironic's PATCH.
     pub(crate) fn rules(&self, rule: Rule) -> Vec<Rule> {
@@ -107,7 +107,7 @@ impl Patch {
     /// Applies the patch to a node and returns the changes.
     ///
     /// # Errors
-    /// 400 and 409.
+    /// 400 or 409 if the patch cannot be applied to this node.
     pub(crate) fn apply(&self, row: &NodeRow, ident: &str) -> Result<Effect, ApiError> {
         rules::check_updatable(row, ident, self.only_frees_instance(), self.version)?;
         for name in self.operations.iter().filter(|o| o.action != PatchAction::Remove && o.is_whole("name")) {

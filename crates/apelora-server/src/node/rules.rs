@@ -76,7 +76,7 @@ pub(crate) const FAULTS: [&str; 4] =
 /// `only_frees_instance`: the patch only removes the instance. This is always allowed in maintenance.
 ///
 /// # Errors
-/// 409.
+/// 409 if the node's state forbids the update.
 pub(crate) fn check_updatable(
     row: &NodeRow,
     ident: &str,
@@ -106,7 +106,7 @@ pub(crate) fn check_updatable(
 /// Checks whether a node can be deleted now. Its maintenance entries are checked elsewhere.
 ///
 /// # Errors
-/// 409 and 403.
+/// 409 or 403 if the node's state forbids the deletion.
 pub(crate) fn check_deletable(row: &NodeRow) -> Result<(), ApiError> {
     let uuid = uuid(row);
     if row.bool(NodeColumn::Protected) == Some(true) {
@@ -134,7 +134,7 @@ pub(crate) fn check_deletable(row: &NodeRow) -> Result<(), ApiError> {
 /// Checks new values against the node and each other, and adds dependent changes.
 ///
 /// # Errors
-/// 400 and 409.
+/// 400 or 409 if a new value is not allowed.
 pub(crate) fn complete_update(
     row: &NodeRow,
     changes: &mut NodePatch,
@@ -198,7 +198,8 @@ fn check_retirement(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiErr
 
 /// Validates driver, conductor group and interfaces together, and fills in defaults.
 ///
-/// Without such a change, nothing is validated. A node with an unknown hardware type therefore stays as it is.
+/// If none of these fields changes, nothing is validated. A node with an unknown hardware type therefore
+/// stays as it is.
 fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: bool) -> Result<(), ApiError> {
     let columns = || changes.cells().iter().map(|(column, _)| *column);
     let hardware: Vec<_> = columns().filter(|c| *c == NodeColumn::Driver || is_interface(*c)).collect();
@@ -244,10 +245,10 @@ fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: b
     Ok(())
 }
 
-/// Finds the hardware type. This service has no conductor groups, so a group has none.
+/// Finds the hardware type. Fails for any non-empty `group`, because this service has no conductor groups.
 ///
 /// # Errors
-/// 400.
+/// 400 for an unknown hardware type or conductor group.
 pub(crate) fn known_driver(name: &str, group: &str) -> Result<&'static Driver, ApiError> {
     drivers::find(name).filter(|_| group.is_empty()).ok_or_else(|| {
         ApiError::bad_request(format!(
@@ -260,7 +261,7 @@ pub(crate) fn known_driver(name: &str, group: &str) -> Result<&'static Driver, A
 /// Checks that the hardware type supports this interface.
 ///
 /// # Errors
-/// 400.
+/// 400 for an unsupported interface.
 pub(crate) fn check_interface(interface: &drivers::Interface, value: &str) -> Result<(), ApiError> {
     if interface.valid.contains(&value) {
         return Ok(());

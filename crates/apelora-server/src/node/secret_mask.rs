@@ -6,7 +6,7 @@
 use apelora_maintenance::json;
 use serde_json::{Map, Value};
 
-/// The replacement for a secret.
+/// The placeholder shown instead of a secret.
 const MASK: &str = "******";
 
 /// A field whose name contains one of these words is a secret. Case is ignored.
@@ -52,7 +52,7 @@ pub(crate) fn instance_info(text: &str) -> String {
 /// Masks a JSON object. The text is returned unchanged if it cannot contain a secret, which is the usual case.
 fn masked(text: &str, words: &[&str], mask: impl FnOnce(&mut Map<String, Value>)) -> String {
     let lower = text.to_ascii_lowercase();
-    // Escape sequences can hide a word.
+    // JSON escape sequences could hide a keyword, so a text with a backslash is always parsed.
     if !lower.contains('\\') && !words.iter().any(|word| lower.contains(word)) {
         return text.to_owned();
     }

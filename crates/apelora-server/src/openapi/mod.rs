@@ -83,7 +83,7 @@ fn build() -> OpenApi {
         .build()
 }
 
-/// The service's own pages. They need no authentication.
+/// The service's operational endpoints, such as `/healthz`. They need no authentication.
 const OWN_PAGES: &[(&str, &str, &[ResponseSpec])] = &[
     ("/healthz", "Whether the process is alive", &[without_body("200", "Done")]),
     (
@@ -140,7 +140,7 @@ fn operation(endpoint: &Endpoint) -> Operation {
     operation
 }
 
-/// Adds the errors of all requests, as references. What the operation says itself about a status stays.
+/// Adds references to the common error responses, except for statuses that the operation describes itself.
 fn add_common_errors(operation: &mut Operation) {
     let of_body = operation.request_body.is_some().then_some(&BODY_ERRORS).into_iter().flatten();
     for error in COMMON_ERRORS.iter().chain(of_body) {
@@ -155,7 +155,7 @@ fn common_name(status: &str) -> String {
     format!("Error{status}")
 }
 
-/// Content that this schema describes.
+/// Returns JSON content that refers to the named schema.
 fn json_content(schema: &str) -> Content {
     ContentBuilder::new().schema(Some(Ref::from_schema_name(schema))).build()
 }
@@ -182,7 +182,7 @@ fn common_parameters(template: &str) -> Vec<Parameter> {
     std::iter::once(version).chain(in_path).collect()
 }
 
-/// Adds what all operations of the cluster API have in common to the description of one.
+/// Completes the description of a cluster API operation with the parts that all operations share.
 pub(crate) fn complete(operation: &mut Operation, path: &str, rule: Rule) {
     operation.description = Some(description(Microversion::MIN, Some(rule)));
     let own = operation.parameters.take().unwrap_or_default();
@@ -240,7 +240,7 @@ const fn with_body(status: &'static str, meaning: &'static str, schema: &'static
     ResponseSpec { status, meaning, schema: Some(schema) }
 }
 
-/// Errors with which every request can end. The document describes them once.
+/// Errors that any request can return. The document describes them once.
 const COMMON_ERRORS: [ResponseSpec; 6] = [
     with_body("400", "The request is malformed; the text says why", "Error"),
     without_body("401", "The credentials are missing, wrong or expired"),
@@ -257,7 +257,7 @@ const COMMON_ERRORS: [ResponseSpec; 6] = [
         "Error",
     ),
 ];
-/// Errors with which every request that has a body can end, too.
+/// Additional errors that any request with a body can return.
 const BODY_ERRORS: [ResponseSpec; 3] = [
     with_body("408", "The body did not arrive in time", "Error"),
     with_body("413", "The body is too large", "Error"),

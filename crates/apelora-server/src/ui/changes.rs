@@ -1,4 +1,4 @@
-//! The forms of the pages. Each one calls the API's own route as the same caller, so policy and errors are the same.
+//! Form handlers of the web UI. Each calls the API as the same user, so policy and errors match the API's.
 
 use std::time::Duration;
 
@@ -19,10 +19,10 @@ use crate::response::Success;
 /// The longest planned work that the form accepts, in hours.
 const WORK_HOURS_MAX: i64 = 24 * 7;
 
-/// What a change ended with. `Some`: it was made, and the reader must know more about it.
-type Changed = Result<Option<Notice>, ApiError>;
+/// The result of a form's change. `Ok(Some(_))` is a success with a notice for the user.
+type FormResult = Result<Option<Notice>, ApiError>;
 
-/// The demo's form on the Servers page. Other clusters have none.
+/// Handles the simulation form on the Servers page, which only the demo has.
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     let Some(simulation) = page.pages.simulation.clone() else {
         return Err(ApiError::method_not_allowed("GET, HEAD"));
@@ -36,21 +36,21 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     answer(page, form, changed, pages::servers).await
 }
 
-/// A form of a server's page.
+/// Handles a form submitted from a server's page.
 pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
     let form = page.sent_form();
     let changed = change_server(&page, &form).await;
     answer(page, form, changed, pages::server).await
 }
 
-/// A form of a node's page.
+/// Handles a form submitted from a node's page.
 pub(super) async fn node(page: PageRequest) -> Result<Success, ApiError> {
     let form = page.sent_form();
     let changed = change_node(&page, &form).await;
     answer(page, form, changed, pages::node).await
 }
 
-/// The release of several holds.
+/// Handles the form that releases several holds.
 pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
     let form = page.sent_form();
     let changed = release_chosen(&page, &form).await;
@@ -60,7 +60,7 @@ pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
     answer(page, form, changed, pages::release).await
 }
 
-/// The hold for several nodes.
+/// Handles the form that adds a hold to several nodes.
 pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
     let form = page.sent_form();
     let changed = hold_chosen(&page, &form).await;
@@ -70,11 +70,12 @@ pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
     answer(page, form, changed, pages::add_holds).await
 }
 
-/// Answers a form: after success with a redirect to its page, otherwise with the page, the reason and the typed texts.
+/// Responds to a form. On success it redirects to the page. On failure it shows the page again, with the
+/// error and the user's input.
 async fn answer<F>(
     mut page: PageRequest,
     form: Form,
-    changed: Changed,
+    changed: FormResult,
     show: impl FnOnce(PageRequest) -> F,
 ) -> Result<Success, ApiError>
 where
@@ -97,7 +98,7 @@ where
     }
 }
 
-/// Says to a person why a change was refused.
+/// Rewords an API error for the web UI.
 fn refusal(error: &ApiError) -> String {
     if let ApiError::Reserved { by, .. } = error {
         return format!(
@@ -105,7 +106,8 @@ fn refusal(error: &ApiError) -> String {
         );
     }
     let text = error.text().unwrap_or(advice(error.status()));
-    // Programs compare the reason code at the beginning. The page has a box to tick instead of an argument.
+    // Strip the leading reason code, which is meant for programs. Refer to the checkbox instead of the API
+    // argument.
     let is_code = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     let text = text.split_once(": ").filter(|(code, _)| is_code(code)).map_or(text, |(_, text)| text);
     text.split_once(", say so with \"although_it_reads_on\"")
@@ -123,7 +125,7 @@ impl PageRequest {
 
     /// Sends a change to a route of the API, for the same caller.
     ///
-    /// It is repeated while another service holds the node's reservation, like every other request.
+    /// The change is retried while another service holds the node's reservation, like every other request.
     async fn change(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Success, ApiError> {
         for _ in 1..RESERVATION_TRIES {
             match self.call(method.clone(), path, body).await {
@@ -144,7 +146,7 @@ impl PageRequest {
     }
 }
 
-async fn change_node(page: &PageRequest, form: &Form) -> Changed {
+async fn change_node(page: &PageRequest, form: &Form) -> FormResult {
     match form.action() {
         Some(Action::Add) => {
             let path = format!("/v1/nodes/{}/maintenance", page.name());
@@ -157,8 +159,8 @@ async fn change_node(page: &PageRequest, form: &Form) -> Changed {
     Ok(None)
 }
 
-/// Adds a hold to the nodes that the page's address names. After an error, it goes on with the next one.
-async fn hold_chosen(page: &PageRequest, form: &Form) -> Changed {
+/// Adds a hold to each node listed in the page's URL. An error on one node does not stop the others.
+async fn hold_chosen(page: &PageRequest, form: &Form) -> FormResult {
     if form.action() != Some(Action::Add) {
         return Err(unknown_action());
     }
@@ -168,7 +170,7 @@ async fn hold_chosen(page: &PageRequest, form: &Form) -> Changed {
     for node in &nodes {
         match page.change(Method::POST, &format!("/v1/nodes/{node}/maintenance"), Some(&new)).await {
             Ok(_) => {}
-            // The node has such a hold, perhaps from the attempt before.
+            // The node already has this hold, perhaps from a previous attempt.
             Err(ApiError::Resource(why)) if why.status == StatusCode::CONFLICT => {}
             Err(error) => refused.push(error),
         }
@@ -181,8 +183,8 @@ async fn hold_chosen(page: &PageRequest, form: &Form) -> Changed {
     ))
 }
 
-/// Releases the holds that the page's address names. After an error, it goes on with the next one.
-async fn release_chosen(page: &PageRequest, form: &Form) -> Changed {
+/// Releases each hold listed in the page's URL. An error on one hold does not stop the others.
+async fn release_chosen(page: &PageRequest, form: &Form) -> FormResult {
     if form.action() != Some(Action::Release) {
         return Err(unknown_action());
     }
@@ -206,7 +208,7 @@ async fn release_chosen(page: &PageRequest, form: &Form) -> Changed {
     ))
 }
 
-async fn change_server(page: &PageRequest, form: &Form) -> Changed {
+async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
     let address = format!("/apelora/v1/members/{}", page.name());
     let reason = json!({"reason": form.get("reason")});
     match form.action() {
@@ -246,7 +248,7 @@ async fn change_server(page: &PageRequest, form: &Form) -> Changed {
 }
 
 /// Adds a power lock to the server's node, as `apelora member work start` does.
-async fn start_work(page: &PageRequest, form: &Form, address: &str) -> Changed {
+async fn start_work(page: &PageRequest, form: &Form, address: &str) -> FormResult {
     let reason = form.get("reason");
     if !reason.chars().any(char::is_alphanumeric) {
         return Err(ApiError::bad_request("Describe the work. Others will read it at night."));

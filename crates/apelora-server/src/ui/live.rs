@@ -1,6 +1,6 @@
-//! Tells open pages by server-sent events that something changed.
+//! Notifies open pages of changes, using server-sent events.
 //!
-//! An event contains no data. The page then requests itself again, with the same checks as always.
+//! An event carries no data. The page reacts by fetching itself again, with the usual access checks.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,22 +22,22 @@ use crate::error::ApiError;
 use crate::listener::Connection;
 
 /// How often the database is checked while pages are open.
-const CHECK_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Open pages are updated at least this often, even if nothing has changed.
 const QUIET_MAX: Duration = Duration::from_secs(60);
-/// The pause between two pages that are told about a change. It limits the load if many are open.
+/// The delay between notifying one page and the next. It limits the load if many pages are open.
 const PACE: Duration = Duration::from_millis(25);
-/// How often a page hears from the server. Browsers do not notice a lost connection themselves.
-const ALIVE_PAUSE: Duration = Duration::from_secs(10);
+/// The interval of keep-alive events. Without them, a browser would not notice a lost connection.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 const CHANGED: Bytes = Bytes::from_static(b"data: changed\n\n");
-/// Browsers ignore events without data.
+/// The keep-alive event. It has dummy data, because browsers ignore events without any.
 const ALIVE: Bytes = Bytes::from_static(b"event: alive\ndata: -\n\n");
 
 /// The open pages of all readers.
 #[derive(Debug)]
 pub(crate) struct OpenPages {
-    /// Grows with every change.
+    /// A counter that is incremented on every change.
     version: watch::Sender<u64>,
     pace: Mutex<Interval>,
 }
@@ -49,12 +49,12 @@ impl OpenPages {
         Arc::new(Self { version: watch::Sender::new(0), pace: Mutex::new(pace) })
     }
 
-    /// Notices changes for all open pages. Never returns.
+    /// Polls the database for changes on behalf of all open pages. Never returns.
     pub(crate) async fn watch(&self, app: &App) {
         let mut last = None;
-        let mut told_at = Instant::now();
+        let mut notified_at = Instant::now();
         loop {
-            sleep(CHECK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
             if self.version.receiver_count() == 0 {
                 continue;
             }
@@ -63,18 +63,18 @@ impl OpenPages {
                 Ok(change) => app.members_fingerprint().await.ok().map(|members| (change, members)),
                 Err(_) => None,
             };
-            if state != last || told_at.elapsed() >= QUIET_MAX {
+            if state != last || notified_at.elapsed() >= QUIET_MAX {
                 last = state;
-                told_at = Instant::now();
+                notified_at = Instant::now();
                 self.version.send_modify(|version| *version += 1);
             }
         }
     }
 
     /// Sends events to one page until its connection ends.
-    async fn tell(self: Arc<Self>, mut events: Sender<Bytes, Infallible>, mut connection: Connection) {
+    async fn send_events(self: Arc<Self>, mut events: Sender<Bytes, Infallible>, mut connection: Connection) {
         let mut version = self.version.subscribe();
-        // The page may be older than this connection.
+        // Send an event at once: something may have changed since the page was rendered.
         version.mark_changed();
         loop {
             let event = tokio::select! {
@@ -83,7 +83,7 @@ impl OpenPages {
                     version.mark_unchanged();
                     CHANGED
                 }
-                () = sleep(ALIVE_PAUSE) => ALIVE,
+                () = sleep(KEEP_ALIVE_INTERVAL) => ALIVE,
                 () = connection.is_closing() => return,
             };
             if events.send_data(event).await.is_err() {
@@ -104,7 +104,7 @@ pub(super) async fn events(State(api): State<Arc<Api>>, request: Request) -> Res
         return ApiError::internal().status().into_response();
     };
     let (events, body) = Channel::new(1);
-    tokio::spawn(Arc::clone(&api.open_pages).tell(events, connection));
+    tokio::spawn(Arc::clone(&api.open_pages).send_events(events, connection));
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     ([(CONTENT_TYPE, "text/event-stream"), (unbuffered, "no")], Body::new(body)).into_response()
 }

@@ -23,7 +23,7 @@ use crate::auth::{TOKEN, TokenAuth};
 
 /// The name of the cookie.
 const SESSION: &str = "apelora_session";
-/// Only pages get the cookie, not the API.
+/// The cookie's attributes. Its path makes browsers send it only to the web UI, not to the API.
 const ATTRIBUTES: &str = "Path=/ui/; HttpOnly; SameSite=Strict";
 /// Maximum size of a cookie in bytes. Browsers drop larger ones.
 const COOKIE_MAX: usize = 4_000;
@@ -114,7 +114,7 @@ async fn log_in(State(api): State<Arc<Api>>, request: Request) -> Response {
     }
 }
 
-/// Revokes the token, so that a copy of the cookie is worth nothing.
+/// Logs out and revokes the token, so that a copy of the cookie cannot be used.
 async fn log_out(State(api): State<Arc<Api>>, request: Request) -> Response {
     if let Some(tokens) = api.authenticator.tokens() {
         end_session(tokens, request.headers()).await;

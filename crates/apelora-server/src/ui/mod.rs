@@ -1,7 +1,7 @@
-//! The pages for people below `/ui/`.
+//! The web UI below `/ui/`.
 //!
-//! A page is rendered from responses of the API's own routes to the same caller. It therefore shows exactly what the API
-//! would show this person. Its forms call those routes too.
+//! A page calls the API as the requesting user and renders the responses. It therefore shows exactly what the
+//! API would show that user. Forms call the API too.
 
 mod changes;
 mod documents;
@@ -22,7 +22,7 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use crate::api::{self, Api};
 pub(crate) use live::OpenPages;
 
-/// The address of the first page.
+/// The path of the start page.
 pub(crate) const START: &str = "/ui/";
 
 /// How long browsers may keep the style sheet, the script and the icon.
@@ -48,7 +48,7 @@ pub(crate) fn routes(api: &Arc<Api>, apis: Router, document: &[u8]) -> Router {
         .layer(from_fn_with_state(Arc::clone(api), protection::protect))
 }
 
-/// Adds the redirect that leads browsers from `/` to the pages.
-pub(crate) fn lead_browsers(router: Router) -> Router {
-    router.layer(from_fn(protection::lead_browsers))
+/// Adds the layer that redirects browsers from `/` to the web UI.
+pub(crate) fn redirect_browsers(router: Router) -> Router {
+    router.layer(from_fn(protection::redirect_browsers))
 }

@@ -51,7 +51,7 @@ const NODE_REQUESTS: usize = 20;
 /// Maximum number of nodes that get a hold at once.
 const CHOSEN_NODES: usize = 100;
 
-/// What all pages need.
+/// The state shared by all page handlers.
 #[derive(Clone)]
 pub(super) struct Pages {
     app: Arc<App>,
@@ -139,7 +139,7 @@ impl PageRequest {
         })
     }
 
-    /// Returns the holds that the reader may see, oldest first. There can be more than it returns.
+    /// Returns the holds that the reader may see, oldest first. The list may be truncated.
     pub(super) async fn holds(&self) -> Result<PlacedMaintenanceEntries, ApiError> {
         let mut entries: PlacedMaintenanceEntries = self.get(HOLDS).await?;
         for _ in 1..HOLD_REQUESTS {
@@ -147,7 +147,7 @@ impl PageRequest {
             let newer = self.get(&format!("{HOLDS}?marker={}", last.entry.uuid)).await;
             let newer: PlacedMaintenanceEntries = match newer {
                 Ok(newer) => newer,
-                // The last hold was released since it was read.
+                // The hold that serves as the marker has been released in the meantime.
                 Err(error) if error.status() == StatusCode::BAD_REQUEST => break,
                 Err(error) => return Err(error),
             };
@@ -164,7 +164,7 @@ impl PageRequest {
         Ok(HoldChanges { add, release: release.iter().map(ToString::to_string).collect() })
     }
 
-    /// Returns the nodes that the page's address names, encoded for a path.
+    /// Returns the nodes listed in the page's URL, percent-encoded for use in a path.
     pub(super) fn chosen_nodes(&self) -> Vec<String> {
         let query = Form::parse(self.query().as_bytes());
         let encoded = |node| utf8_percent_encode(node, NON_ALPHANUMERIC).to_string();
@@ -212,7 +212,7 @@ impl PageRequest {
     }
 }
 
-/// `/ui/`. Readers who may not see the servers get their first other page.
+/// Shows the Servers page at `/ui/`. Users without access are redirected to the first page they may see.
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     let reader = page.reader();
     if let Some(first) = reader.sections.first().filter(|first| **first != Section::Servers) {
@@ -288,7 +288,7 @@ async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
     Ok(Success::html(apelora_pages::nodes(&page.reader(), &found, &filter, may_add)))
 }
 
-/// The page that adds a hold to the nodes that its address names.
+/// Shows the form for adding a hold to the nodes listed in the URL.
 pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
     let mut nodes: Vec<Node> = Vec::new();
     for uuid in page.chosen_nodes() {
@@ -357,7 +357,7 @@ pub(super) const fn title(status: StatusCode) -> &'static str {
     }
 }
 
-/// What the reader can do about an error without a text of its own.
+/// Returns generic advice for an error that has no message.
 pub(super) const fn advice(status: StatusCode) -> &'static str {
     match status {
         StatusCode::UNAUTHORIZED => "Reload the page and enter your user name and password.",

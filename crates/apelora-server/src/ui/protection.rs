@@ -1,4 +1,4 @@
-//! Adds security headers to the pages, and shows early errors as pages.
+//! Adds security headers to the web UI, and renders errors from before the page handler as HTML.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ const HEADERS: [(HeaderName, HeaderValue); 3] = [
 
 /// Middleware around all pages: adds the security headers, and shows errors as pages.
 pub(super) async fn protect(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
-    let wanted = Wanted::of(&request);
+    let wanted = RequestedPage::of(&request);
     if api.authenticator.tokens().is_some() {
         login::add_token(request.headers_mut());
     }
@@ -56,9 +56,10 @@ pub(super) async fn protect(State(api): State<Arc<Api>>, mut request: Request, n
     response
 }
 
-/// Whether a request that may change something comes from one of these pages.
+/// Whether a state-changing request comes from the web UI itself (CSRF check).
 ///
-/// Browsers say so in `Sec-Fetch-Site`. They leave it out at plain HTTP addresses, but send `Origin` with every form.
+/// Browsers say so in `Sec-Fetch-Site`. They omit that header over plain HTTP, but send `Origin` with every
+/// form.
 fn comes_from_own_page(request: &Request) -> bool {
     let headers = request.headers();
     request.method().is_safe()
@@ -68,7 +69,7 @@ fn comes_from_own_page(request: &Request) -> bool {
         }
 }
 
-/// Whether the API answered before a page could, for example because the reader is not logged in.
+/// Whether the request failed before it reached a page handler, for example for lack of a login.
 fn is_error_without_page(response: &Response) -> bool {
     let content_type = response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let status = response.status();
@@ -77,14 +78,14 @@ fn is_error_without_page(response: &Response) -> bool {
 }
 
 /// The page that a request is about.
-struct Wanted {
+struct RequestedPage {
     address: String,
     is_form: bool,
-    /// Whether a link of another site led here. Browsers do not send the session then.
+    /// Whether the user followed a link on another site. Browsers then omit the session cookie.
     is_from_elsewhere: bool,
 }
 
-impl Wanted {
+impl RequestedPage {
     fn of(request: &Request) -> Self {
         let site = request.headers().get("sec-fetch-site");
         Self {
@@ -96,11 +97,11 @@ impl Wanted {
 }
 
 /// Replaces the body of an error by a page. The headers stay, so that browsers ask for the password.
-fn replace_error(api: &Api, response: Response, wanted: &Wanted) -> Response {
+fn replace_error(api: &Api, response: Response, wanted: &RequestedPage) -> Response {
     let (mut parts, _) = response.into_parts();
     let page = if parts.status == StatusCode::UNAUTHORIZED && api.authenticator.tokens().is_some() {
         if wanted.is_from_elsewhere {
-            // Requests of the page itself have the session, if there is one.
+            // Reload at once. The reload is same-site, so the browser sends the session cookie if it has one.
             parts.headers.insert(REFRESH, HeaderValue::from_static("0"));
         }
         let problem = if wanted.is_form { "You are no longer logged in. Nothing was changed." } else { "" };
@@ -119,8 +120,8 @@ fn message(api: &Api, status: StatusCode, title: &str, text: &str) -> Response {
     (status, [(CONTENT_TYPE, "text/html; charset=utf-8")], Body::from(page)).into_response()
 }
 
-/// Middleware that leads browsers from `/` to the pages. Programs get the root document.
-pub(super) async fn lead_browsers(request: Request, next: Next) -> Response {
+/// Middleware that redirects browsers from `/` to the pages. Programs get the root document.
+pub(super) async fn redirect_browsers(request: Request, next: Next) -> Response {
     let accept = Accept::of(request.headers());
     let wants_html = accept.weight("text", "html") > accept.weight("application", "json");
     if request.uri().path() == "/" && request.method() == Method::GET && wants_html {

@@ -1,4 +1,4 @@
-//! The entries of all nodes.
+//! Tests the list of the maintenance entries of all nodes.
 
 use serde_json::{Value, json};
 
@@ -35,7 +35,7 @@ async fn everybody_sees_the_entries_of_their_nodes_masked_like_those_of_one_node
         ("owner-a-reader", vec!["leased", "leased", "owned"]),
         ("lessee-a-reader", vec!["leased", "leased"]),
         ("outsider-member", vec![]),
-        // It passes the rule of the list, and may see no node.
+        // This persona may request the list, but may not see any node.
         ("lessee-a-service", vec![]),
     ] {
         let token = cloud.persona(persona);
@@ -71,7 +71,7 @@ async fn everybody_sees_the_entries_of_their_nodes_masked_like_those_of_one_node
 #[tokio::test]
 async fn pages_hold_what_their_reader_may_see_and_miss_nothing() {
     for (engine, lab) in engines().await {
-        // Times tie, so that the order among equals shows.
+        // Use equal timestamps, to test how ties are ordered.
         for node in 0..7 {
             let name = format!("n{node}");
             lab.node(&name).await;

@@ -71,7 +71,7 @@ async fn the_user_stands_in_entries_and_history_whatever_headers_say() {
     let history =
         basic.call("bob:b", "GET", "/v1/nodes/n1/history?detail=True", None, &[]).await.expect(200).json();
     assert_eq!(history["history"][0]["user"], "alice");
-    // One trust domain: the other user may release it.
+    // With Basic authentication all users have the same authority, so another user may release the entry.
     let path = format!("/v1/nodes/n1/maintenance/{}", made["uuid"].as_str().unwrap());
     basic.call("bob:b", "DELETE", &path, None, &[]).await.expect(204);
     // An owner cannot be forged at creation either.
@@ -109,7 +109,7 @@ async fn passwords() {
 async fn a_changed_file_of_users_counts_without_a_restart_and_a_broken_one_does_not() {
     let basic = Basic::start().await;
     basic.call("bob:b", "GET", "/v1/nodes", None, &[]).await.expect(200);
-    // Also a password that was right a moment ago is asked for anew.
+    // Changing the user file also invalidates cached passwords.
     std::fs::write(&basic.file, user_line("bob", "changed-it")).unwrap();
     while basic.call("bob:changed-it", "GET", "/v1/nodes", None, &[]).await.status != 200 {
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -154,7 +154,7 @@ async fn what_does_not_start() {
     .unwrap();
 }
 
-/// Measured requests of a strategy: `tests/data/policy`, or the folder that `APELORA_TEST_DATA` names.
+/// Loads the recorded requests of an auth strategy from `tests/data/policy`, or from `APELORA_TEST_DATA`.
 fn measured(file: &str) -> Vec<Value> {
     let data =
         lab::variable_of("APELORA_TEST_DATA").map_or_else(|| lab::root().join("tests/data"), Into::into);
@@ -163,8 +163,8 @@ fn measured(file: &str) -> Vec<Value> {
     document["rows"].as_array().unwrap().clone()
 }
 
-/// Sends the request of a row and compares what the row has of the answer.
-async fn judge(lab: &Lab, row: &Value, overruled: Option<u16>) {
+/// Replays a recorded request, and compares the response with the parts that were recorded.
+async fn judge(lab: &Lab, row: &Value, deviation: Option<u16>) {
     let case = row["case"].as_str().unwrap();
     let text = |key: &str| row[key].as_str().unwrap();
     let headers: Vec<(&str, &str)> = row["request_headers"]
@@ -174,7 +174,7 @@ async fn judge(lab: &Lab, row: &Value, overruled: Option<u16>) {
         .map(|(k, v)| (k.as_str(), v.as_str().unwrap()))
         .collect();
     let answer = client::send(lab.address, text("method"), text("path"), &headers, None).await;
-    if let Some(status) = overruled {
+    if let Some(status) = deviation {
         assert_eq!(answer.status, status, "{case}: {}", answer.body);
         return;
     }
@@ -190,8 +190,8 @@ async fn judge(lab: &Lab, row: &Value, overruled: Option<u16>) {
     }
 }
 
-/// Cases that the design overrules, with the status that it wants and why.
-const OVERRULED: [(&str, u16, &str); 8] = [
+/// Intentional deviations from Ironic: the case, the expected status and the reason.
+const DEVIATIONS: [(&str, u16, &str); 8] = [
     ("password-73-bytes", 401, "a password that bcrypt would cut is refused, and crashes nothing"),
     ("md5-entry-login", 401, "a file with such a line is not taken, so the user is unknown"),
     ("file-gone", 200, "the users that were read last stay"),
@@ -202,8 +202,8 @@ const OVERRULED: [(&str, u16, &str); 8] = [
     ("create-with-project-header", 201, "an error of the measuring set-up"),
 ];
 
-fn overruled(row: &Value) -> Option<u16> {
-    OVERRULED.iter().find(|(case, ..)| row["case"] == *case).map(|(_, status, _)| *status)
+fn deviation(row: &Value) -> Option<u16> {
+    DEVIATIONS.iter().find(|(case, ..)| row["case"] == *case).map(|(_, status, _)| *status)
 }
 
 #[tokio::test]
@@ -233,9 +233,9 @@ async fn contract_http_basic() {
     let rows = measured("http-basic.json");
     for row in &rows {
         let mut row = row.clone();
-        // The rows name no version; names of nodes begin with 1.5.
+        // The recordings have no version header, but node names need at least 1.5.
         row["request_headers"]["X-OpenStack-Ironic-API-Version"] = json!("1.115");
-        judge(&lab, &row, overruled(&row)).await;
+        judge(&lab, &row, deviation(&row)).await;
     }
     println!("{} cases", rows.len());
     assert!(!rows.is_empty());
@@ -252,7 +252,7 @@ async fn contract_noauth() {
         let mut row = row.clone();
         row["request_headers"]["X-OpenStack-Ironic-API-Version"] = json!("1.115");
         if row["method"] == "POST" {
-            // The rows do not tell the body.
+            // The recordings do not include the request body.
             row["request_headers"]["Content-Type"] = json!("application/json");
             let headers: Vec<_> = row["request_headers"]
                 .as_object()
@@ -262,11 +262,11 @@ async fn contract_noauth() {
                 .collect();
             let body = json!({"driver": "fake-hardware"}).to_string();
             let made = client::send(lab.address, "POST", "/v1/nodes", &headers, Some(body.as_bytes())).await;
-            assert_eq!(Some(made.status), overruled(&row), "{}", made.body);
-            // Whatever project a header names: nobody owns it.
+            assert_eq!(Some(made.status), deviation(&row), "{}", made.body);
+            // The new node has no owner, regardless of any project in the headers.
             assert!(made.json()["owner"].is_null());
         } else {
-            judge(&lab, &row, overruled(&row)).await;
+            judge(&lab, &row, deviation(&row)).await;
         }
     }
     println!("{} cases", rows.len());

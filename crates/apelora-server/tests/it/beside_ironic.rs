@@ -20,7 +20,7 @@ async fn nodes_are_created_through_the_ironic_that_manages_them() {
 
 #[tokio::test]
 async fn a_program_releases_only_legacy_entries() {
-    // With noauth, every caller is this one.
+    // With `noauth`, every caller has this user name.
     let account = vec!["noauth".to_owned()];
     let lab = Lab::configured(|config| config.policy.authority.machine_accounts = account).await;
     lab.node("n1").await;
@@ -48,7 +48,7 @@ async fn a_program_releases_only_legacy_entries() {
     let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
     assert!(metrics.contains("apelora_machine_accounts_refused_total 4\n"), "{metrics}");
     assert!(metrics.contains("apelora_maintenance_holds_without_flag 0\n"), "{metrics}");
-    // People find it in the audit trail, once an hour.
+    // Refusals are recorded in the audit trail, at most once an hour.
     let query = AuditQuery { outcome: Some("refused".to_owned()), limit: 10, ..AuditQuery::default() };
     let rows = loop {
         let rows = lab.store.audit(&query).await.unwrap();

@@ -7,10 +7,10 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// A bound on every exchange, so that a hanging server fails a test instead of stopping it. Nothing waits for it.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout of every request, so that a test fails instead of hanging if the server does not respond.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What came back.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -20,7 +20,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// Reads a response; `None` when there is none, as after a closed connection.
+    /// Parses a response. Returns `None` if there is none, for example because the connection was closed.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let at = bytes.windows(4).position(|w| w == b"\r\n\r\n")?;
         let head = String::from_utf8_lossy(&bytes[..at]).into_owned();
@@ -44,7 +44,7 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|e| panic!("{e} in {}", self.body))
     }
 
-    /// The text of a refusal of shape 1.
+    /// Returns the `faultstring` of an error response.
     pub(crate) fn fault(&self) -> String {
         let inner = self.json()["error_message"].as_str().expect("a refusal").to_owned();
         let inner: Value = serde_json::from_str(&inner).unwrap();
@@ -58,7 +58,7 @@ impl Answer {
     }
 }
 
-/// Sends these bytes on a connection of their own and reads until the server closes it.
+/// Sends these bytes on a new connection and reads until the server closes it.
 pub(crate) async fn raw(to: SocketAddr, bytes: &[u8]) -> Option<Answer> {
     let exchange = async {
         let mut stream = TcpStream::connect(to).await.unwrap();
@@ -68,10 +68,10 @@ pub(crate) async fn raw(to: SocketAddr, bytes: &[u8]) -> Option<Answer> {
         let _ = stream.read_to_end(&mut answer).await;
         Answer::read(&answer)
     };
-    tokio::time::timeout(PATIENCE, exchange).await.expect("the server does not answer")
+    tokio::time::timeout(TIMEOUT, exchange).await.expect("the server does not answer")
 }
 
-/// As [`raw`], and then says that nothing more will come, for a server that would wait for more.
+/// Like [`raw`], but closes the sending side afterwards, so that the server does not wait for more.
 pub(crate) async fn raw_then_close(to: SocketAddr, bytes: &[u8]) -> Option<Answer> {
     let exchange = async {
         let mut stream = TcpStream::connect(to).await.unwrap();
@@ -81,7 +81,7 @@ pub(crate) async fn raw_then_close(to: SocketAddr, bytes: &[u8]) -> Option<Answe
         let _ = stream.read_to_end(&mut answer).await;
         Answer::read(&answer)
     };
-    tokio::time::timeout(PATIENCE, exchange).await.expect("the server does not let go")
+    tokio::time::timeout(TIMEOUT, exchange).await.expect("the server does not let go")
 }
 
 /// Sends one request; `Host`, `Content-Length` and `Connection: close` are added.
@@ -104,7 +104,7 @@ pub(crate) async fn send(
     raw(to, &bytes).await.unwrap_or_else(|| panic!("no answer to {method} {path}"))
 }
 
-/// [`send`] without headers and body, for a task of its own.
+/// Like [`send`], without headers and body. The future is `'static`, so it can be spawned.
 pub(crate) async fn send_owned(to: SocketAddr, method: &'static str, path: &'static str) -> Answer {
     send(to, method, path, &[("X-OpenStack-Ironic-API-Version", "latest")], None).await
 }

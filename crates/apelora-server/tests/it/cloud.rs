@@ -1,4 +1,4 @@
-//! A server with a simulated Keystone, which gives recorded answers of a real one.
+//! A test server with a simulated Keystone that replays responses recorded from a real one.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ pub(crate) struct Cloud {
     _folder: tempfile::TempDir,
 }
 
-/// A file of the recorded data of policy.
+/// Loads a file of the recorded policy data.
 pub(crate) fn data(name: &str) -> Value {
     let folder =
         lab::variable_of("APELORA_TEST_DATA").map_or_else(|| lab::root().join("tests/data"), PathBuf::from);
@@ -35,7 +35,7 @@ pub(crate) fn data(name: &str) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// What the real Keystone answered about this persona's token.
+/// Returns the recorded Keystone response for the token of a persona (a test user).
 pub(crate) fn recorded(persona: &str) -> Value {
     data(&format!("keystone/token-{persona}.json"))["validate"]["response"]["body"].clone()
 }
@@ -50,7 +50,7 @@ pub(crate) fn user(persona: &str) -> String {
     recorded(persona)["token"]["user"]["id"].as_str().unwrap().to_owned()
 }
 
-/// The recorded answer, for somebody of another name, project and roles.
+/// Returns a persona's recorded Keystone response, with user, project and roles replaced.
 pub(crate) fn varied(persona: &str, user: &str, project: Option<(&str, &str)>, roles: &[&str]) -> Value {
     let mut body = recorded(persona);
     let token = &mut body["token"];
@@ -69,12 +69,12 @@ fn authority() -> &'static Authority {
 }
 
 impl Cloud {
-    /// With the usual configuration.
+    /// Starts the server and Keystone with the default configuration.
     pub(crate) async fn start() -> Self {
         Self::configured(|_| {}, |_| {}).await
     }
 
-    /// With changed limits of the validation, and a changed configuration of the server.
+    /// Starts the server and Keystone with custom token validation limits and server configuration.
     pub(crate) async fn configured(
         limits: impl FnOnce(&mut Limits),
         change: impl FnOnce(&mut ServerConfig),
@@ -111,7 +111,7 @@ impl Cloud {
         Self { lab, keystone, url, _listening: listening, _folder: folder }
     }
 
-    /// Makes a token with this answer known; the token.
+    /// Registers a new token for which Keystone gives this response. Returns the token.
     pub(crate) fn know(&self, body: Value) -> String {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let token = format!("token-{}", NEXT.fetch_add(1, Ordering::Relaxed));
@@ -119,12 +119,12 @@ impl Cloud {
         token
     }
 
-    /// A token of a recorded persona.
+    /// Returns a valid token for a recorded persona.
     pub(crate) fn persona(&self, name: &str) -> String {
         self.know(recorded(name))
     }
 
-    /// A request at 1.116 with these headers.
+    /// Sends a request at microversion 1.116 with these headers.
     pub(crate) async fn send(
         &self,
         headers: &[(&str, &str)],
@@ -149,12 +149,12 @@ impl Cloud {
         client::send(self.lab.address, method, path, &all, body.as_deref().map(str::as_bytes)).await
     }
 
-    /// A request at 1.116 with this token.
+    /// Sends a request at microversion 1.116 with this token.
     pub(crate) async fn call(&self, token: &str, method: &str, path: &str, body: Option<Value>) -> Answer {
         self.send(&[("X-Auth-Token", token)], method, path, body.as_ref()).await
     }
 
-    /// Makes a node as an operator; its uuid.
+    /// Creates a node as an operator and returns its uuid.
     pub(crate) async fn node(
         &self,
         operator: &str,

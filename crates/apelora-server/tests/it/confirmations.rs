@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::client;
 use crate::lab::{Lab, engines};
 use crate::members::{MEMBERS, ONE_OF_THREE, named, night};
-use crate::night::{Night, report};
+use crate::night::{FakeWorker, report};
 
 fn confirm(incarnation: u64) -> Value {
     json!({"member": "s2", "incarnation": incarnation, "reason": "both power cables pulled"})
@@ -52,7 +52,7 @@ async fn a_persons_word_is_taken_once_it_is_whole() {
         lab.call("POST", &format!("{path}?force=1"), Some(confirm(1))).await.expect(400);
         lab.call("POST", &path, None).await.expect(400);
 
-        // A wrong incarnation, and a member that is Online.
+        // A confirmation is refused for a wrong incarnation, and for a member that is Online.
         let fault = lab.call("POST", &path, Some(confirm(7))).await.expect(409).fault();
         assert!(fault.starts_with("back_online: ") && fault.contains("incarnation 7"), "{engine} {fault}");
         let online = json!({"member": "s1", "incarnation": 1, "reason": "r"});
@@ -122,7 +122,7 @@ async fn a_word_that_the_bmc_contradicts_needs_a_flag() {
         ] {
             assert!(fault.contains(part), "{engine} {part} in {fault}");
         }
-        // If a request has several problems, it is refused for the one that `although_it_reads_on` does not solve.
+        // Of several problems, the error reports the one that `although_it_reads_on` cannot override.
         let fault = lab.call("POST", &path, Some(confirm(7))).await.expect(409).fault();
         assert!(fault.starts_with("back_online: "), "{engine} {fault}");
         let online = json!({"member": "s1", "incarnation": 1, "reason": "r"});
@@ -192,7 +192,7 @@ async fn a_word_comes_from_a_program_and_means_one_thing() {
             let path = path.clone();
             async move { client::send(lab_address, "POST", &path, &headers, Some(body.as_bytes())).await }
         };
-        // A browser sends these types for a page of another site without asking the server first (CORS).
+        // Browsers send these content types cross-site without a CORS preflight.
         for kind in [
             "text/plain",
             "text/plain;application/json",
@@ -203,7 +203,8 @@ async fn a_word_comes_from_a_program_and_means_one_thing() {
             assert!(fault.contains("application/json"), "{kind}: {fault}");
         }
         send(vec![], word.clone()).await.expect(415);
-        // With DNS rebinding, a browser takes the server for the page's own site. Only `Origin` shows the difference.
+        // With DNS rebinding, the browser treats the request as same-origin. Only `Origin` reveals the
+        // attack.
         send(vec![JSON, ("Origin", "http://elsewhere.example:6385")], word.clone()).await.expect(403);
         let twice = word.replacen('{', r#"{"reason": "another", "#, 1);
         let fault = send(vec![JSON], twice).await.expect(400).fault();
@@ -225,7 +226,7 @@ async fn a_word_counts_while_no_worker_leads() {
     first.resign().await;
     lab.store.shift_clock(Duration::from_secs(3_600));
     lab.call("POST", &format!("{MEMBERS}/s2/confirm-off"), Some(confirm(1))).await.expect(200);
-    let _next = Night::begin(&lab.store).await;
+    let _next = FakeWorker::begin(&lab.store).await;
     assert_eq!(named(&lab.get(MEMBERS).await, "s2")["fenced"], true);
 }
 

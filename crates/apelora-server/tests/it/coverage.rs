@@ -1,6 +1,6 @@
-//! Tests all endpoints in the OpenAPI document. Each has a policy rule or is on the short list of public ones, refuses
-//! callers without permission, and writes an audit row if it changes something. A new endpoint fails here until it has
-//! a line.
+//! Tests all endpoints in the OpenAPI document. Unless it is public, an endpoint must have a policy rule and
+//! refuse callers without permission. If it changes something, it must write an audit row and be listed in
+//! [`test_call`].
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::record::BootSign;
@@ -11,24 +11,24 @@ use serde_json::{Value, json};
 
 use crate::client;
 use crate::cloud::{Cloud, varied};
-use crate::night::Night;
+use crate::night::FakeWorker;
 use crate::policies::{SWAPPED, until, with_file};
 
-/// What is open to all: the documents that every client reads before it has a token.
+/// The public endpoints: discovery documents that clients read before they have a token.
 const OPEN: [(&str, &str); 2] = [("GET", "/"), ("GET", "/v1")];
-/// The pages of the service itself, which tell nothing about nodes or callers.
+/// The service's operational endpoints, which reveal nothing about nodes or callers.
 const PAGES: [&str; 5] = ["/healthz", "/readyz", "/metrics", "/openapi.json", "/apelora/v1"];
 
-/// How an endpoint is called.
-struct Walk {
+/// The request body for testing an endpoint, and the expected audit actions.
+struct TestCall {
     body: Value,
-    /// The audit trace of a call that is allowed: its actions; none for one that changes nothing.
+    /// The audit actions that a permitted call must record. Empty if the call changes nothing.
     actions: &'static [&'static str],
 }
 
-/// An endpoint that changes something needs a line here.
-fn walk(method: &str, operation: &str) -> Walk {
-    let changes = |body: Value, actions| Walk { body, actions };
+/// Returns the test call for an endpoint. Every endpoint that changes something must be listed here.
+fn test_call(method: &str, operation: &str) -> TestCall {
+    let changes = |body: Value, actions| TestCall { body, actions };
     match operation {
         _ if method == "GET" => changes(Value::Null, &[]),
         "ConfirmMemberOff" => {
@@ -37,8 +37,8 @@ fn walk(method: &str, operation: &str) -> Walk {
         }
         "EndMemberBoot" => changes(json!({"reason": "r"}), &["cluster.member.boot_ended"]),
         "TrustMember" => changes(json!({"reason": "r"}), &["cluster.bmc.trusted"]),
-        // Refused to everybody, after policy.
-        "ChangeState" => Walk { body: json!({"target": "power on"}), actions: &[] },
+        // This operation is always refused, but only after the policy check.
+        "ChangeState" => TestCall { body: json!({"target": "power on"}), actions: &[] },
         "CreateNode" => {
             changes(json!({"driver": "fake-hardware", "maintenance": true}), &["maintenance.asserted"])
         }
@@ -87,7 +87,7 @@ async fn endpoints(cloud: &Cloud) -> Vec<Endpoint> {
     endpoints
 }
 
-/// A node with an entry and a record of history, and the path of an endpoint on it.
+/// Creates a node with an entry and a history record. Returns the path template, filled in for that node.
 async fn place(cloud: &Cloud, operator: &str, template: &str, fenced: &str) -> String {
     let name = format!("n{}", crate::lab::new_id());
     let node = cloud.node(operator, &name, None, None).await;
@@ -112,9 +112,9 @@ async fn audited(cloud: &Cloud) -> Vec<String> {
     rows.into_iter().map(|row| row.action).collect()
 }
 
-/// A member that was lost, and the id of a fence record of it.
+/// Stores a failed member with a fence record. Returns the record's id.
 async fn scene(cloud: &Cloud) -> String {
-    let night = Night::begin(&cloud.lab.store).await;
+    let night = FakeWorker::begin(&cloud.lab.store).await;
     night.lose(&["s2"]).await;
     let fenced = night.refuse("s2", ReasonCode::BmcUnreachable).await;
     night.checked("s2", Found::Contradiction).await;
@@ -127,26 +127,26 @@ async fn scene(cloud: &Cloud) -> String {
 async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
     let cloud = Cloud::start().await;
     let operator = cloud.persona("system-admin");
-    // Somebody whom Keystone knows and nothing allows anything.
+    // A user with a valid token but no permissions.
     let nobody = cloud.know(varied("outsider-member", "nobody", None, &[]));
     let fenced = scene(&cloud).await;
     let endpoints = endpoints(&cloud).await;
     assert!(endpoints.len() >= 30, "only {} endpoints", endpoints.len());
     for Endpoint { method, template, operation, description } in &endpoints {
         let at = format!("{method} {template}");
-        let Walk { body, actions } = walk(method, operation);
+        let TestCall { body, actions } = test_call(method, operation);
         let body = Some(&body).filter(|body| !body.is_null());
         let path = place(&cloud, &operator, template, &fenced).await;
         let before = audited(&cloud).await;
 
-        // Governed by a rule that exists, or on the short list.
+        // Each endpoint must either have a registered policy rule or be listed as public.
         let open = OPEN.contains(&(method.as_str(), template.as_str()));
         let rule = description.split('`').nth(1);
         assert_eq!(rule.is_none(), open, "{at}: {description}");
         if let Some(rule) = rule {
             let registered = defaults::all().find(|known| known.name == rule);
             let Some(registered) = registered else { panic!("{at}: {rule} is not registered") };
-            // The Bare Metal API keeps Ironic's lists.
+            // A rule must list its cluster API operations. For the Bare Metal API, Ironic's lists are kept.
             assert!(
                 !template.starts_with("/apelora/")
                     || registered.operations.contains(&(method.as_str(), template.as_str())),
@@ -154,7 +154,7 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
             );
         }
 
-        // Refused without a token, and with one that nothing is allowed to.
+        // The call is refused without a token, and with a token that has no permissions.
         let status = cloud.send(&[], method, &path, body).await.status;
         assert_eq!(status, if open { 200 } else { 401 }, "{at}");
         let answer = cloud.send(&[("X-Auth-Token", &nobody)], method, &path, body).await;
@@ -162,7 +162,7 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
         assert_eq!(refused, !open, "{at}: {} {}", answer.status, answer.body);
         assert_eq!(audited(&cloud).await, before, "{at}: a refused call left a trace");
 
-        // Allowed to an operator, and written down if something changed.
+        // An operator may make the call, and any change is audited.
         let answer = cloud.send(&[("X-Auth-Token", &operator)], method, &path, body).await;
         let fits = if operation == "ChangeState" { answer.status == 400 } else { answer.status < 300 };
         assert!(fits, "{at}: {} {}", answer.status, answer.body);
@@ -181,7 +181,7 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
     }
 }
 
-/// The rule in the document is the one that is enforced: without it, even an operator is refused.
+/// The documented policy rule is the enforced one: if it denies, even an operator is refused.
 #[tokio::test]
 async fn no_endpoint_runs_without_its_rule() {
     let folder = tempfile::tempdir().unwrap();
@@ -193,11 +193,11 @@ async fn no_endpoint_runs_without_its_rule() {
     let mut reloads = 0;
     for Endpoint { method, template, operation, description } in &endpoints(&cloud).await {
         let Some(rule) = description.split('`').nth(1) else { continue };
-        // Some rules have a second one, which allows the same for nodes of the caller's project.
+        // Some rules have a variant that allows the same for nodes of the caller's project.
         let own = format!("{rule}:self_owned_node");
         let rules = defaults::all().map(|known| known.name).filter(|name| [rule, &own].contains(name));
         let denying: String = rules.map(|name| format!("\"{name}\": \"!\"\n")).collect();
-        let body = walk(method, operation).body;
+        let body = test_call(method, operation).body;
         let path = place(&cloud, &operator, template, &fenced).await;
         for denied in [true, false] {
             let new = folder.path().join("new");

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use crate::lab::Lab;
 
-/// Every key of a node in its order with its first version, as the contract lists them. Kept apart from the server's
-/// own table, which is judged by it.
+/// The keys of a node in response order, each with its first microversion. This list is independent of the
+/// server's field table, so that it can verify that table.
 const KEYS: &str = "uuid created_at updated_at automated_clean(47) bios_interface(40) boot_interface(31) boot_mode(75) \
     clean_step(7) conductor_group(46) console_enabled console_interface(31) disable_power_off(95) deploy_interface(31) \
     deploy_step(44) description(51) driver driver_info driver_internal_info(3) extra fault(42) firmware_interface(86) \
@@ -18,7 +18,7 @@ const KEYS: &str = "uuid created_at updated_at automated_clean(47) bios_interfac
     target_raid_config(12) traits(37) vendor_interface(31) links conductor(49) allocation_uuid(52) chassis_uuid ports \
     states(14) portgroups(24) volume(32)";
 
-/// The paths that PATCH takes. Source: the recorded refusal of others.
+/// The fields that PATCH accepts. Source: Ironic's recorded error message for other fields.
 const PATCHABLE: &str = "automated_clean, bios_interface, boot_interface, chassis_uuid, conductor_group, \
     console_interface, deploy_interface, description, disable_power_off, driver, driver_info, extra, inspect_interface, \
     instance_info, instance_name, instance_uuid, lessee, maintenance, management_interface, name, network_data, \
@@ -50,7 +50,7 @@ async fn every_field_at_every_version() {
             let found: Vec<_> = shown.as_object().unwrap().keys().map(String::as_str).collect();
             assert_eq!(found, expected, "{version} {path}");
         }
-        // One by one.
+        // Check each field on its own.
         for (name, since) in keys() {
             let answer = lab.at(&version, "GET", &format!("/v1/nodes/{node}?fields={name}"), None).await;
             let whole = ["created_at", "updated_at", "links", "ports", "states", "portgroups", "volume"];
@@ -104,7 +104,7 @@ fn is_bool(name: &str) -> bool {
     ["automated_clean", "disable_power_off", "maintenance", "protected", "retired"].contains(&name)
 }
 
-/// A value that a field takes, and that the node of the test has already where another one would be refused.
+/// Returns a valid value for a field. If a change would be refused, this is the test node's current value.
 fn value(name: &str) -> Value {
     match name {
         name if is_object(name) => json!({"a": 1}),
@@ -146,7 +146,7 @@ async fn every_path_of_patch_with_every_operation() {
         for op in ["add", "replace"] {
             let (status, body) = patch(116, op, &whole, Some(value(name))).await;
             assert_eq!(status, 200, "{op} {name} {body}");
-            // A value of another type.
+            // Try a value of the wrong type.
             let (status, body) = patch(116, op, &whole, Some(json!([1]))).await;
             assert_eq!(status, 400, "{op} {name}");
             assert!(body.contains("Schema error for patch: [1] is not of type"), "{body}");
@@ -161,7 +161,7 @@ async fn every_path_of_patch_with_every_operation() {
         let (status, body) = patch(116, "remove", &whole, None).await;
         let expected = if matches!(name, "driver" | "maintenance") { 400 } else { 200 };
         assert_eq!(status, expected, "remove {name} {body}");
-        // Below its version a field may be taken away all the same; nodes have names from 1.5 on.
+        // A field can be removed even in a version that predates it. Skip versions without node names.
         if since > 5 && expected == 200 {
             let (status, body) = patch(since - 1, "remove", &whole, None).await;
             assert_eq!(status, 200, "remove {name} 1.{} {body}", since - 1);
@@ -193,7 +193,7 @@ async fn every_field_at_creation() {
         let answer = lab.at("1.116", "POST", "/v1/nodes", Some(body.clone())).await;
         let settable = name == "uuid" || (patchable.contains(&name) && !not_settable.contains(&name));
         let status = match name {
-            // Without a project nobody creates for an owner.
+            // A caller without a project cannot set the owner of a new node.
             "owner" => 400,
             _ if settable => 201,
             _ => 400,

@@ -22,8 +22,8 @@ use crate::lab::{Lab, root};
 
 const UUID: &str = "1be26c0b-03f2-4d2e-ae87-c02d7f33c781";
 
-/// A gateway between these two services.
-struct Door {
+/// A running gateway under test.
+struct TestGateway {
     address: SocketAddr,
     _stop: oneshot::Sender<()>,
 }
@@ -35,7 +35,7 @@ fn service(address: SocketAddr, prefix: &str) -> ServiceAddress {
     }
 }
 
-async fn door(ironic: ServiceAddress, apelora: ServiceAddress) -> Door {
+async fn door(ironic: ServiceAddress, apelora: ServiceAddress) -> TestGateway {
     let config = GatewayConfig {
         listen: "127.0.0.1:0".parse().unwrap(),
         tls: None,
@@ -50,7 +50,7 @@ async fn door(ironic: ServiceAddress, apelora: ServiceAddress) -> Door {
     tokio::spawn(gateway.serve(async {
         let _ = stopped.await;
     }));
-    Door { address, _stop: stop }
+    TestGateway { address, _stop: stop }
 }
 
 /// Serves every request with this function.
@@ -69,15 +69,15 @@ where
     address
 }
 
-/// An address at which nobody listens.
+/// Returns an address on which nothing listens.
 async fn nobody() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
 }
 
-/// The requests of both services, in their order.
-type Asked = Arc<Mutex<Vec<Value>>>;
+/// The requests that the two services received, in order.
+type RequestLog = Arc<Mutex<Vec<Value>>>;
 
-async fn note(asked: &Asked, service: &str, request: Request) {
+async fn note(asked: &RequestLog, service: &str, request: Request) {
     let (head, body) = request.into_parts();
     let path = head.uri.to_string().replace(UUID, "{uuid}");
     let mut entry = vec![json!(service), json!(head.method.as_str()), json!(path)];
@@ -97,7 +97,7 @@ async fn requests_go_where_the_shared_cases_say() {
     let cases: Vec<Value> = serde_json::from_str(&cases).unwrap();
     assert!(cases.len() > 50);
     let case = Arc::new(Mutex::new(Value::Null));
-    let asked = Asked::default();
+    let asked = RequestLog::default();
     let ironic = {
         let (case, asked) = (Arc::clone(&case), Arc::clone(&asked));
         serve(move |request| {
@@ -259,7 +259,7 @@ async fn bodies_are_streamed_and_may_be_large() {
     );
     stream.write_all(head.as_bytes()).await.unwrap();
     stream.write_all(&half).await.unwrap();
-    // Ironic has the first part before the client sends the second one.
+    // The body is streamed: Ironic receives the first part before the client sends the second.
     first.notified().await;
     stream.write_all(&half).await.unwrap();
     let mut answer = Vec::new();
@@ -310,7 +310,7 @@ async fn what_ironic_has_read_is_not_sent_again() {
     assert_eq!(seen.lock().unwrap().len(), 3);
 }
 
-/// As if a load balancer passed the gateway's requests back to it.
+/// Simulates a load balancer that routes the gateway's requests back to the gateway.
 #[tokio::test]
 async fn a_request_that_comes_back_is_refused() {
     let echo = serve(|request: Request| async move {
@@ -338,7 +338,7 @@ async fn a_connection_is_not_used_again_after_an_error() {
                 let mut head = [0; 4096];
                 let _ = stream.read(&mut head).await.unwrap();
                 stream.write_all(FAILED).await.unwrap();
-                // Whatever comes next is lost.
+                // Discard any further request on this connection.
                 let _ = stream.read(&mut head).await;
             });
         }
@@ -354,7 +354,7 @@ async fn a_service_that_is_gone_is_named() {
     let ironic = serve(|request| async move { request.method().to_string().into_response() }).await;
     let without_apelora = door(service(ironic, ""), service(nobody().await, "")).await;
     let path = "/v1/nodes/n1/maintenance";
-    let ask = async |door: &Door, method: &str, path: &str| {
+    let ask = async |door: &TestGateway, method: &str, path: &str| {
         client::send(door.address, method, path, &[], None).await
     };
     let refused = ask(&without_apelora, "DELETE", path).await.expect(503);
@@ -389,7 +389,8 @@ async fn a_release_that_apelora_may_have_received_is_not_called_undone() {
     assert_eq!(seen.lock().unwrap().len(), 2);
 }
 
-/// With the real Apelora: a client of the flag cannot release another person's power lock.
+/// Against a real Apelora server: a client that knows only the flag cannot release somebody else's power
+/// lock.
 #[tokio::test]
 async fn a_hold_survives_the_deletion_of_its_node() {
     let lab = Lab::sqlite().await;

@@ -1,4 +1,4 @@
-//! Repeats the recorded requests to Ironic, and compares the answers byte for byte.
+//! Replays requests recorded from Ironic, and compares the responses byte for byte.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use tokio::process::Command;
 
 use crate::lab::{self, Lab};
 
-/// A line of a file of users, with a cheap hash.
+/// Returns an htpasswd line with a low-cost bcrypt hash.
 pub(crate) fn user_line(user: &str, password: &str) -> String {
     let hash = bcrypt::hash_with_result(password, 4).unwrap().format_for_version(bcrypt::Version::TwoY);
     format!("{user}:{hash}\n")
@@ -24,14 +24,14 @@ fn data() -> PathBuf {
         .join("ironic/golden")
 }
 
-/// Answers the judge's request for a fresh server: an empty database, and the auth strategy of the scenario.
-struct Fresh {
+/// Restarts the server when the replay tool asks, with an empty database and the scenario's auth strategy.
+struct Restarter {
     address: SocketAddr,
     folder: tempfile::TempDir,
     running: Option<(Lab, Store)>,
 }
 
-impl Fresh {
+impl Restarter {
     fn database(&self) -> PathBuf {
         self.folder.path().join("a.db")
     }
@@ -39,7 +39,8 @@ impl Fresh {
     async fn start(&mut self, basic: bool) {
         if let Some((running, store)) = self.running.take() {
             running.stop().await;
-            // SQLite deletes the journal when the last connection closes: it must not be the next server's.
+            // SQLite deletes the journal on close. Wait for that, or it could delete the next server's
+            // journal.
             store.close().await;
         }
         for suffix in ["", "-wal", "-shm"] {
@@ -60,10 +61,10 @@ impl Fresh {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs python3: scripts/suites/goldens"]
 async fn contract_ironic_goldens() {
-    // A free port, kept by taking it again at once.
+    // Find a free port. The server binds it again right away.
     let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let control = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut fresh = Fresh { address, folder: tempfile::tempdir().unwrap(), running: None };
+    let mut fresh = Restarter { address, folder: tempfile::tempdir().unwrap(), running: None };
     let reset = format!(
         "python3 -c \"import os, socket; s = socket.create_connection(('127.0.0.1', {})); \
          s.sendall(os.environ['GOLDEN_AUTH'].encode()); s.shutdown(1); assert s.recv(9) == b'ready'\"",

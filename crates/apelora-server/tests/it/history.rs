@@ -1,4 +1,4 @@
-//! Node history over HTTP.
+//! Tests node history over HTTP.
 
 use serde_json::{Value, json};
 

@@ -8,10 +8,10 @@ use serde_json::json;
 use crate::client::{self, Answer};
 use crate::lab::{Lab, engines};
 
-/// What an answer may never be or hold.
+/// Asserts that a response is not an internal error and leaks no internals.
 #[track_caller]
 fn harmless(answer: Option<&Answer>, to: &str) {
-    // A connection may end without an answer where what came was no request.
+    // The server may close the connection without a response if the input was not valid HTTP.
     let Some(answer) = answer else { return };
     assert!(answer.status < 500, "{to}: {} {}", answer.status, answer.body);
     let text = answer.body.to_lowercase();
@@ -22,7 +22,7 @@ fn harmless(answer: Option<&Answer>, to: &str) {
     }
 }
 
-/// The same cases on every run.
+/// Generates test cases deterministically.
 fn cases<S: Strategy>(strategy: &S, count: usize) -> Vec<S::Value> {
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]);
     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
@@ -88,7 +88,7 @@ async fn paths() {
             }
         }
         assert!(silent.is_empty(), "{} requests without an answer: {:?}", silent.len(), silent.first());
-        // Whatever was deleted, the server serves.
+        // The server still works, whatever the requests have deleted.
         lab.call("GET", "/v1/nodes", None).await.expect(200);
     }
 }
@@ -120,7 +120,7 @@ async fn heads() {
         let answer = client::raw_then_close(lab.address, &request).await;
         harmless(answer.as_ref(), &format!("{name}: {}", String::from_utf8_lossy(&value)));
     }
-    // No request at all.
+    // Send random bytes instead of a request.
     for bytes in cases(&prop::collection::vec(any::<u8>(), 0..200), 300) {
         harmless(client::raw_then_close(lab.address, &bytes).await.as_ref(), "noise");
     }
@@ -213,7 +213,7 @@ async fn bodies() {
                 harmless(Some(&answer), &format!("{engine} {method} {path} {body}"));
             }
             let shown = lab.call("GET", "/v1/nodes/n1", None).await;
-            // The request may have changed the name. Then the node is not read again.
+            // The request may have renamed the node. If so, it cannot be read back.
             if shown.status != 200 {
                 lab.node("n1").await;
             }

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::client::{self, Answer};
 
-/// The name of every server under test, which is that of the recordings.
+/// The host name of every test server. It matches the name in the Ironic recordings.
 pub(crate) const HOST: &str = "lab-conductor";
 
 /// A server with a database of its own.
@@ -29,7 +29,7 @@ pub(crate) struct Lab {
     _folder: Option<tempfile::TempDir>,
 }
 
-/// The engines that are there, each with its name for messages.
+/// Starts a server on each configured database engine. Returns them with the engines' names.
 pub(crate) async fn engines() -> Vec<(&'static str, Lab)> {
     let mut labs = Vec::new();
     for name in ["SQLite", "PostgreSQL", "MariaDB"] {
@@ -38,7 +38,7 @@ pub(crate) async fn engines() -> Vec<(&'static str, Lab)> {
     labs
 }
 
-/// A server on the engine of this name, if that is there.
+/// Starts a server on the named database engine, if that engine is configured.
 pub(crate) async fn on(engine: &str) -> Option<Lab> {
     let variable = match engine {
         "PostgreSQL" => "APELORA_TEST_POSTGRES_URL",
@@ -51,13 +51,13 @@ pub(crate) async fn on(engine: &str) -> Option<Lab> {
     }
 }
 
-/// The environment, read in this one place.
+/// Reads an environment variable. Tests read the environment nowhere else.
 pub(crate) fn variable_of(name: &str) -> Option<String> {
     #[expect(clippy::disallowed_methods, reason = "the one place where these tests read the environment")]
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// A clock that moves on by a second with every look, and ids that nobody has had.
+/// Returns a clock that advances by one second on every read, and a generator of unique ids.
 pub(crate) fn sources() -> Sources {
     let ticks = AtomicU64::new(0);
     let now = move || -> PrimitiveDateTime {
@@ -67,7 +67,7 @@ pub(crate) fn sources() -> Sources {
     Sources::new(now, new_id)
 }
 
-/// An id that nobody has had.
+/// Returns a unique id.
 pub(crate) fn new_id() -> Uuid {
     #[expect(clippy::disallowed_methods, reason = "the one place where these tests make ids")]
     Uuid::new_v4()
@@ -79,12 +79,12 @@ pub(crate) async fn sqlite_store(path: &Path) -> Store {
 }
 
 impl Lab {
-    /// On SQLite with the usual configuration.
+    /// Starts a server on SQLite with the default configuration.
     pub(crate) async fn sqlite() -> Self {
         Self::configured(|_| {}).await
     }
 
-    /// On SQLite with a changed configuration.
+    /// Starts a server on SQLite with a custom configuration.
     pub(crate) async fn configured(change: impl FnOnce(&mut ServerConfig)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.db");
@@ -95,7 +95,7 @@ impl Lab {
         lab
     }
 
-    /// In a fresh database of a server whose URL names one to start from.
+    /// Starts a server on a new database, which is created through the connection URL `admin`.
     async fn on_server(admin: &str) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let name = format!("server_{}_{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -110,7 +110,7 @@ impl Lab {
         lab
     }
 
-    /// Changes the database past the server, as another service would.
+    /// Runs SQL directly on the database, as another service would.
     pub(crate) async fn sql(&self, statement: &str) {
         execute(&self.url, statement).await;
     }
@@ -140,13 +140,13 @@ impl Lab {
         Self { address, store, url: String::new(), stop: Some(stop), serving, _folder: None }
     }
 
-    /// Stops the server and waits until it has.
+    /// Stops the server and waits for it to exit.
     pub(crate) async fn stop(mut self) {
         drop(self.stop.take());
         self.serving.await.unwrap();
     }
 
-    /// A request at a version, with a JSON body.
+    /// Sends a request at this microversion, with an optional JSON body.
     pub(crate) async fn at(&self, version: &str, method: &str, path: &str, body: Option<Value>) -> Answer {
         let body = body.map(|b| b.to_string());
         let mut headers = vec![("X-OpenStack-Ironic-API-Version", version), ("Accept", "application/json")];
@@ -156,7 +156,7 @@ impl Lab {
         client::send(self.address, method, path, &headers, body.as_deref().map(str::as_bytes)).await
     }
 
-    /// At the highest version.
+    /// Sends a request at the highest microversion.
     pub(crate) async fn call(&self, method: &str, path: &str, body: Option<Value>) -> Answer {
         self.at("latest", method, path, body).await
     }
@@ -165,19 +165,19 @@ impl Lab {
         self.call("GET", path, None).await.expect(200).json()
     }
 
-    /// Makes a node of this name; its uuid.
+    /// Creates a node with this name and returns its uuid.
     pub(crate) async fn node(&self, name: &str) -> String {
         let body = serde_json::json!({"driver": "fake-hardware", "name": name});
         let node = self.call("POST", "/v1/nodes", Some(body)).await.expect(201).json();
         node["uuid"].as_str().unwrap().to_owned()
     }
 
-    /// Binds a member that a worker has seen to a node, as the BMC map does.
+    /// Binds a stored member to a node, as the BMC map would.
     pub(crate) async fn bind(&self, member: &str, node: &str) {
         self.sql(&format!("UPDATE apelora_member SET node_uuid = '{node}' WHERE member = '{member}'")).await;
     }
 
-    /// Asserts an entry; its uuid.
+    /// Creates a maintenance entry and returns its uuid.
     pub(crate) async fn entry(&self, node: &str, entry_type: &str, reason: &str) -> String {
         let body = serde_json::json!({"type": entry_type, "reason": reason});
         let path = format!("/v1/nodes/{node}/maintenance");
@@ -186,7 +186,7 @@ impl Lab {
     }
 }
 
-/// Runs a statement past the server and its store, as another service would.
+/// Runs a statement directly on the database at `url`, bypassing the server and its store.
 pub(crate) async fn execute(url: &str, statement: &str) {
     let sql = sqlx::raw_sql(sqlx::AssertSqlSafe(statement.to_owned()));
     let done = if url.starts_with("sqlite") {

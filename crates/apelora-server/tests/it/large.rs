@@ -1,4 +1,4 @@
-//! Tests large sets, and prints what they cost: lists of a hundred thousand nodes, the pages of a large fleet, and many
+//! Scale tests that print their resource use: lists of 100,000 nodes, the web UI of a large fleet, and many
 //! open pages.
 
 use std::fs;
@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::client;
 use crate::lab::{Lab, on};
-use crate::night::{Night, report};
+use crate::night::{FakeWorker, report};
 use crate::ui_live::Listener;
 
 const NODES: usize = 100_000;
@@ -60,7 +60,7 @@ async fn seed(engine: &str, lab: &Lab) {
     lab.sql(analyse).await;
 }
 
-/// The whole list in pages of a thousand: how many nodes, and how long the first and the last pages took.
+/// Lists all nodes in pages of 1,000. Returns the node count and the durations of the first and last pages.
 async fn walk(lab: &Lab, order: &str) -> (usize, Duration, Duration) {
     let mut path = format!("/v1/nodes?fields=uuid,name,extra&limit=1000{order}");
     let mut seen = std::collections::HashSet::new();
@@ -115,8 +115,8 @@ async fn a_hundred_thousand_nodes_on_mariadb() {
     hundred_thousand("MariaDB").await;
 }
 
-/// 5,000 nodes, every tenth with a hold, and 200 servers with ten instances each.
-async fn fleet() -> (Lab, Night) {
+/// Creates 5,000 nodes, every tenth with a hold, and 200 servers with ten instances each.
+async fn fleet() -> (Lab, FakeWorker) {
     let lab = Lab::sqlite().await;
     lab.sql(
         "WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 5000) \
@@ -130,7 +130,7 @@ async fn fleet() -> (Lab, Night) {
     .await;
     let names: Vec<String> = (1..=200).map(|i| format!("server-{i}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let night = Night::begin(&lab.store).await;
+    let night = FakeWorker::begin(&lab.store).await;
     night.see(&names, &Seen::Online(Details::default())).await;
     night.see(&names[..2], &Seen::Away(None)).await;
     let status = |i| if i < 2 { "Offline" } else { "Online" };
@@ -218,7 +218,7 @@ async fn large_number_of_open_pages() {
             }
         });
     }
-    // Each page updates itself when it begins to listen.
+    // Each page reloads once when it subscribes to the event stream.
     let mut before = usize::MAX;
     while updates.load(Relaxed) != before {
         before = updates.load(Relaxed);

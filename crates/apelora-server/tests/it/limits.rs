@@ -52,7 +52,7 @@ async fn slow_clients_are_cut_off() {
         stream.read_to_end(&mut answer).await.unwrap();
         Answer::read(&answer)
     };
-    // Half a head: the connection ends. Half a body: an answer, then the connection ends. Nothing at all: it ends.
+    // Incomplete headers or silence close the connection. An incomplete body gets a response first.
     assert!(begin(b"GET /v1/nodes HTTP/1.1\r\nHost: localhost\r\n").await.is_none_or(|a| a.status == 408));
     let slow =
         begin(b"PUT /v1/nodes/n/maintenance HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{\"re")
@@ -64,7 +64,7 @@ async fn slow_clients_are_cut_off() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn when_there_is_too_much_to_do_the_rest_is_told_to_come_again() {
-    // A clock that keeps whoever looks at it, until it is let go.
+    // This clock blocks every caller until the test opens the gate.
     let gate = Arc::new((Mutex::new(true), Condvar::new()));
     let arrived = Arc::new(Notify::new());
     let (at_gate, arrival) = (Arc::clone(&gate), Arc::clone(&arrived));
@@ -86,7 +86,7 @@ async fn when_there_is_too_much_to_do_the_rest_is_told_to_come_again() {
     let (held, refused) = tokio::join!(lab.call("POST", "/v1/nodes", Some(body)), async {
         arrived.notified().await;
         let refused = lab.call("GET", "/v1/nodes", None).await;
-        // The service's own pages are answered all the time.
+        // Operational endpoints such as `/metrics` still respond.
         let figures = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
         assert!(figures.contains("apelora_http_requests_in_flight 1\n"), "{figures}");
         assert!(figures.contains("apelora_http_turned_away_total{why=\"queue_full\"} 1\n"), "{figures}");
@@ -111,7 +111,7 @@ async fn whoever_waits_for_another_service_takes_nobodys_turn() {
     let node = lab.node("n1").await;
     lab.sql(&format!("UPDATE nodes SET reservation='other' WHERE uuid='{node}'")).await;
     let waiting = tokio::spawn(client::send_owned(lab.address, "PUT", "/v1/nodes/n1/maintenance"));
-    // While it waits, others are served one after the other.
+    // While that request waits, the server handles other requests one after another.
     let mut served = 0;
     while !waiting.is_finished() {
         lab.call("GET", "/v1/nodes", None).await.expect(200);
@@ -129,7 +129,7 @@ async fn a_stop_lets_what_is_at_work_finish() {
     let address = lab.address;
     let idle = TcpStream::connect(address).await.unwrap();
     let working = tokio::spawn(client::send_owned(address, "PUT", "/v1/nodes/n1/maintenance"));
-    // At work: the request has been counted as such.
+    // Wait until the metrics show the request as in flight.
     while !client::send(address, "GET", "/metrics", &[], None).await.body.contains("requests_in_flight 1") {
         tokio::task::yield_now().await;
     }
@@ -187,7 +187,7 @@ async fn idle_connections_lock_nobody_out() {
         idle.push(TcpStream::connect(lab.address).await.unwrap());
         lab.call("GET", "/v1/nodes", None).await.expect(200);
     }
-    // The oldest ones made room. The newest one is still served.
+    // The oldest connections were closed to make room. The newest one is still served.
     let mut rest = Vec::new();
     assert_eq!(idle[0].read_to_end(&mut rest).await.unwrap_or(0), 0);
     assert_eq!(&ask(idle.last_mut().unwrap()).await.unwrap(), b"HTTP/1.1 200");

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::client;
 use crate::cloud::{Cloud, project, user, varied};
 use crate::lab::Lab;
-use crate::night::{Night, report};
+use crate::night::{FakeWorker, report};
 
 const MEMBERS: &str = "/apelora/v1/members";
 
@@ -29,7 +29,7 @@ async fn an_operators_lock_is_released_by_the_operator_or_with_a_note() {
     assert!(refused.contains("extra.until must be a time"), "{refused}");
 
     let made = cloud.call(&anna, "POST", &path, Some(lock("2026-07-02"))).await.expect(201).json();
-    // Once more is the same entry with a later end.
+    // Repeating the request extends the existing entry.
     let again = cloud.call(&anna, "POST", &path, Some(lock("2026-07-03"))).await.expect(200).json();
     assert_eq!((&again["uuid"], &again["asserted_at"]), (&made["uuid"], &made["asserted_at"]));
     assert_eq!(again["extra"], json!({"until": "2026-07-03"}));
@@ -50,7 +50,7 @@ async fn an_operators_lock_is_released_by_the_operator_or_with_a_note() {
             assert!(fault.contains(part), "{method} {door}: {part} in {fault}");
         }
     }
-    // A note is no way around the scopes, and belongs to one entry.
+    // A note does not bypass the scope check, and is only accepted for releasing a single entry.
     let fault = cloud.call(&tenant, "DELETE", &format!("{entry}?note=mine"), None).await.expect(403).fault();
     assert!(!fault.contains(&user("system-admin")), "{fault}");
     cloud.call(&ben, "DELETE", &format!("{path}?note=all%20of%20them"), None).await.expect(400);
@@ -67,7 +67,7 @@ async fn an_operators_lock_is_released_by_the_operator_or_with_a_note() {
 async fn a_locked_member_says_for_whom_and_until_when() {
     let lab = Lab::sqlite().await;
     let node = lab.node("n1").await;
-    let night = Night::begin(&lab.store).await;
+    let night = FakeWorker::begin(&lab.store).await;
     night.lose(&["s2"]).await;
     let figures = async || client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
     let has = |figures: &str, name: &str, count: u32| {
@@ -76,7 +76,7 @@ async fn a_locked_member_says_for_whom_and_until_when() {
     };
     let path = format!("/v1/nodes/{node}/maintenance");
     lab.call("POST", &path, Some(lock("2026-07-01"))).await.expect(201);
-    // Of the same name or not: nothing binds the member to this node yet.
+    // The member is not bound to this node yet. An equal name does not bind it.
     let s2 = lab.get(&format!("{MEMBERS}/s2")).await;
     assert_eq!((&s2["member"]["held"], &s2["member"]["power_locks"]), (&json!(false), &json!([])));
     assert_eq!((&s2["node_uuid"], &s2["member"]["node_uuid"]), (&Value::Null, &Value::Null));
@@ -101,14 +101,14 @@ async fn a_locked_member_says_for_whom_and_until_when() {
     has(&silent, "work_overdue", 0);
 }
 
-/// The owner and the lessee of a server that is a member learn that it failed, and nothing of the cluster.
+/// The owner and the lessee of a member's node see that the server failed, but no cluster details.
 #[tokio::test]
 async fn tenants_see_nothing_of_the_fencing_of_their_server() {
     let cloud = Cloud::start().await;
     let operator = cloud.persona("system-admin");
     let (owner, lessee) = (project("owner-a-member"), project("lessee-a-admin"));
     let node = cloud.node(&operator, "n1", Some(&owner), Some(&lessee)).await;
-    let night = Night::begin(&cloud.lab.store).await;
+    let night = FakeWorker::begin(&cloud.lab.store).await;
     night.lose(&["rack7-big3"]).await;
     cloud.lab.bind("rack7-big3", &node).await;
     let word = json!({"member": "rack7-big3", "incarnation": 1, "reason": "seen dark"});

@@ -1,8 +1,9 @@
 //! Tests the server over HTTP, with a real database.
 //!
-//! SQLite always; PostgreSQL and MariaDB when `APELORA_TEST_POSTGRES_URL` and `APELORA_TEST_MARIADB_URL` name servers.
+//! The tests always run on SQLite. They also run on PostgreSQL and MariaDB if `APELORA_TEST_POSTGRES_URL` and
+//! `APELORA_TEST_MARIADB_URL` are set.
 
-// Every function here is a test or helps one.
+// This crate contains only tests and their helpers, which may panic.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
 mod all_entries;

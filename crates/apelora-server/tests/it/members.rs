@@ -10,15 +10,15 @@ use serde_json::{Value, json};
 
 use crate::client;
 use crate::lab::{Lab, engines};
-use crate::night::{Night, WORKER, report};
+use crate::night::{FakeWorker, WORKER, report};
 
 pub const MEMBERS: &str = "/apelora/v1/members";
 
 /// Three members, of which s2 is Offline.
 pub const ONE_OF_THREE: [(&str, &str); 3] = [("s1", "Online"), ("s2", "Offline"), ("s3", "Online")];
 
-pub async fn night(lab: &Lab) -> Night {
-    let night = Night::begin(&lab.store).await;
+pub async fn night(lab: &Lab) -> FakeWorker {
+    let night = FakeWorker::begin(&lab.store).await;
     night.see(&["s1", "s2", "s3"], &Seen::Online(Details::default())).await;
     night.see(&["s2"], &Seen::Away(None)).await;
     night.publish(&report(&ONE_OF_THREE)).await;
@@ -73,7 +73,7 @@ async fn what_is_old_is_never_shown_as_current() {
         assert_eq!((&list["leader"]["state"], &list["members"]), (&json!("none"), &json!([])), "{engine}");
         assert!(list["leader"]["sentence"].as_str().unwrap().contains("No worker has ever led"), "{list}");
 
-        let night = Night::begin(&lab.store).await;
+        let night = FakeWorker::begin(&lab.store).await;
         let sentence = lab.get(MEMBERS).await["leader"]["sentence"].clone();
         assert!(sentence.as_str().unwrap().contains("has not reported yet"), "{sentence}");
 
@@ -91,7 +91,7 @@ async fn what_is_old_is_never_shown_as_current() {
             let begin =
                 if current { "silent for 65 s" } else { "not known: nobody has looked for 31 s; before" };
             assert!(sentence.starts_with(begin), "{engine} {sentence}");
-            // What was known last, with its age.
+            // The last known status is still shown, with its age.
             assert_eq!(s2["last_judged"]["status"], "Offline", "{engine} {s2}");
             assert!(
                 s2["last_judged"]["age_secs"].as_f64().unwrap() >= if current { 11.0 } else { 31.0 },
@@ -103,7 +103,7 @@ async fn what_is_old_is_never_shown_as_current() {
         let leader = lab.get(MEMBERS).await["leader"].clone();
         assert_eq!((&leader["state"], &leader["epoch"]), (&json!("none"), &Value::Null), "{engine} {leader}");
         assert!(leader["sentence"].as_str().unwrap().contains("what is shown is old"), "{leader}");
-        // A person is shown it, too, and so is whoever scrapes.
+        // The member's details and the metrics show the same state.
         let detail = lab.get(&format!("{MEMBERS}/s2")).await;
         assert_eq!(
             (&detail["leader"]["sentence"], &detail["member"]["status"]),
@@ -125,7 +125,7 @@ async fn a_leader_that_gives_up_is_told_apart_from_one_that_is_gone() {
     let leader = lab.get(MEMBERS).await["leader"].clone();
     assert_eq!((&leader["state"], &leader["current"]), (&json!("none"), &json!(true)), "{leader}");
     assert!(leader["sentence"].as_str().unwrap().starts_with("No worker leads at the moment"), "{leader}");
-    let next = Night::begin(&lab.store).await;
+    let next = FakeWorker::begin(&lab.store).await;
     let leader = lab.get(MEMBERS).await["leader"].clone();
     assert_eq!((&leader["epoch"], &leader["status_epoch"]), (&json!(2), &json!(1)), "{leader}");
     assert!(leader["sentence"].as_str().unwrap().contains("has not reported yet"), "{leader}");
@@ -143,7 +143,7 @@ async fn a_member_is_shown_whole() {
         lab.bind("s2", &uuid).await;
         let record = night.refuse("s2", ReasonCode::BmcUnreachable).await;
         let detail = lab.get(&format!("{MEMBERS}/s2")).await;
-        // As in the list, but for the ages.
+        // The details match the member's item in the list, except for the ages.
         let listed = named(&lab.get(MEMBERS).await, "s2").clone();
         let fields = |member: &Value| member.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
         assert_eq!(fields(&detail["member"]), fields(&listed), "{engine}");
@@ -167,7 +167,7 @@ async fn a_member_is_shown_whole() {
             ReasonCode::BmcUnreachable.sentence(),
             "{shown}"
         );
-        // The same by its id, and without evidence in the list.
+        // The same record can be read by id. The list shows it without evidence.
         assert_eq!(lab.get(&format!("/apelora/v1/fence/records/{record}")).await, *shown, "{engine}");
         let listed = lab.get("/apelora/v1/fence/records?member=s2").await;
         assert_eq!(
@@ -175,7 +175,7 @@ async fn a_member_is_shown_whole() {
             (&json!(record), &Value::Null)
         );
         assert_eq!(lab.get("/apelora/v1/fence/records?member=s1").await["records"], json!([]));
-        // One that is in progress.
+        // Add a record of a power-off that is still in progress.
         let open = night.intend("s2").await.0.to_string();
         let s2 = lab.get(&format!("{MEMBERS}/s2")).await["member"].clone();
         assert_eq!(s2["in_progress"], json!({"id": open, "status": "intent"}), "{engine}");
@@ -215,7 +215,7 @@ async fn what_was_judged_can_be_judged_again() {
 #[tokio::test]
 async fn every_reason_has_its_sentence_and_its_remedy() {
     let lab = Lab::sqlite().await;
-    let night = Night::begin(&lab.store).await;
+    let night = FakeWorker::begin(&lab.store).await;
     let names: Vec<String> = ReasonCode::ALL.iter().map(|reason| format!("m-{}", reason.as_str())).collect();
     let members: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "Offline")).collect();
     let mut told = report(&members);
@@ -228,7 +228,7 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
         }];
         member.check.as_mut().unwrap().reason = Some(reason.as_str().to_owned());
     }
-    // One of a newer worker.
+    // A newer worker may report a reason code that this server does not know.
     told.members[0].check.as_mut().unwrap().reason = Some("of_tomorrow".to_owned());
     night.publish(&told).await;
     for (reason, name) in ReasonCode::ALL.iter().zip(&names) {
@@ -256,7 +256,7 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
 #[tokio::test]
 async fn a_report_of_another_version_is_read_as_far_as_it_goes() {
     let lab = Lab::sqlite().await;
-    let night = Night::begin(&lab.store).await;
+    let night = FakeWorker::begin(&lab.store).await;
     let mut text = serde_json::to_value(report(&ONE_OF_THREE)).unwrap();
     text["of_tomorrow"] = json!({"a": 1});
     text["pass"]["world"]["of_tomorrow"] = json!(true);
@@ -264,7 +264,7 @@ async fn a_report_of_another_version_is_read_as_far_as_it_goes() {
     let list = lab.get(MEMBERS).await;
     assert_eq!(named(&list, "s2")["status"], "Offline", "{list}");
     assert_eq!(lab.get(&format!("{MEMBERS}/s2/explain")).await["world"]["of_tomorrow"], true);
-    // What cannot be read at all is said, and nothing is made up.
+    // An unparsable report is shown as a problem, and no values are guessed.
     for broken in ["{}", "not JSON", "[]"] {
         night.publish_text(broken).await;
         let list = lab.get(MEMBERS).await;
@@ -296,7 +296,7 @@ async fn what_waits_for_a_person_is_counted() {
 #[tokio::test]
 async fn names_of_every_kind_reach_their_member_or_none() {
     let lab = Lab::sqlite().await;
-    let night = Night::begin(&lab.store).await;
+    let night = FakeWorker::begin(&lab.store).await;
     let long = "n".repeat(255);
     let odd = ["a/b", "..", "s 1", "s%1", "é", "s1.json", "\u{202e}x", "explain", "a\"b", long.as_str()];
     night.lose(&odd).await;

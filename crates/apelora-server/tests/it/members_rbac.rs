@@ -6,47 +6,47 @@ use serde_json::{Value, json};
 
 use crate::cloud::{Cloud, project};
 use crate::lab;
-use crate::night::{Night, report};
+use crate::night::{FakeWorker, report};
 
 /// What a persona may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum May {
+enum Access {
     Nothing,
     Read,
     Speak,
 }
 
 /// Every recorded persona.
-const PERSONAS: [(&str, May); 24] = [
-    ("system-admin", May::Speak),
-    ("system-manager", May::Read),
-    ("system-member", May::Read),
-    ("system-reader", May::Read),
-    ("system-service", May::Read),
-    ("domain-admin", May::Nothing),
-    ("cloud-admin", May::Nothing),
-    ("unscoped", May::Nothing),
-    ("owner-a-admin", May::Nothing),
-    ("owner-a-manager", May::Nothing),
-    ("owner-a-member", May::Nothing),
-    ("owner-a-member2", May::Nothing),
-    ("owner-a-reader", May::Nothing),
-    ("owner-a-service", May::Nothing),
-    ("owner-a-appcred", May::Nothing),
-    ("lessee-a-admin", May::Nothing),
-    ("lessee-a-manager", May::Nothing),
-    ("lessee-a-member", May::Nothing),
-    ("lessee-a-reader", May::Nothing),
-    ("lessee-a-service", May::Nothing),
-    ("both-member", May::Nothing),
-    ("outsider-member", May::Nothing),
-    ("ironic", May::Nothing),
-    ("nova", May::Nothing),
+const PERSONAS: [(&str, Access); 24] = [
+    ("system-admin", Access::Speak),
+    ("system-manager", Access::Read),
+    ("system-member", Access::Read),
+    ("system-reader", Access::Read),
+    ("system-service", Access::Read),
+    ("domain-admin", Access::Nothing),
+    ("cloud-admin", Access::Nothing),
+    ("unscoped", Access::Nothing),
+    ("owner-a-admin", Access::Nothing),
+    ("owner-a-manager", Access::Nothing),
+    ("owner-a-member", Access::Nothing),
+    ("owner-a-member2", Access::Nothing),
+    ("owner-a-reader", Access::Nothing),
+    ("owner-a-service", Access::Nothing),
+    ("owner-a-appcred", Access::Nothing),
+    ("lessee-a-admin", Access::Nothing),
+    ("lessee-a-manager", Access::Nothing),
+    ("lessee-a-member", Access::Nothing),
+    ("lessee-a-reader", Access::Nothing),
+    ("lessee-a-service", Access::Nothing),
+    ("both-member", Access::Nothing),
+    ("outsider-member", Access::Nothing),
+    ("ironic", Access::Nothing),
+    ("nova", Access::Nothing),
 ];
 
-/// Every route: method, path, body, rule, and what it takes.
-fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, May)> {
-    let get = |path: &str, rule| ("GET", format!("/apelora/v1/{path}"), Value::Null, rule, May::Read);
+/// Returns each route's method, path, body, policy rule and required access level.
+fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, Access)> {
+    let get = |path: &str, rule| ("GET", format!("/apelora/v1/{path}"), Value::Null, rule, Access::Read);
     vec![
         get("members", "apelora:member:get"),
         get("members/s2", "apelora:member:get"),
@@ -61,21 +61,21 @@ fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, May)>
             "/apelora/v1/members/s2/confirm-off".to_owned(),
             json!({"member": "s2", "incarnation": 1, "reason": "r"}),
             "apelora:member:confirm_off",
-            May::Speak,
+            Access::Speak,
         ),
         (
             "POST",
             "/apelora/v1/members/s2/trust".to_owned(),
             json!({"reason": "r"}),
             "apelora:member:trust",
-            May::Speak,
+            Access::Speak,
         ),
         (
             "POST",
             "/apelora/v1/members/s2/end-boot".to_owned(),
             json!({"reason": "r"}),
             "apelora:member:end_boot",
-            May::Speak,
+            Access::Speak,
         ),
     ]
 }
@@ -85,7 +85,7 @@ async fn scene(cloud: &Cloud) -> String {
     let operator = cloud.persona("system-admin");
     let (owner, lessee) = (project("owner-a-member"), project("lessee-a-admin"));
     cloud.node(&operator, "s2", Some(&owner), Some(&lessee)).await;
-    let night = Night::begin(&cloud.lab.store).await;
+    let night = FakeWorker::begin(&cloud.lab.store).await;
     night.lose(&["s2"]).await;
     let record = night.refuse("s2", apelora_fencing::ReasonCode::BmcUnreachable).await;
     night.publish(&report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")])).await;
@@ -112,7 +112,7 @@ async fn every_route_for_every_persona() {
     let record = scene(&cloud).await;
     let before = audit_rows(&cloud).await;
     let mut cases = 0;
-    for (persona, may) in PERSONAS.iter().filter(|(_, may)| *may != May::Speak) {
+    for (persona, may) in PERSONAS.iter().filter(|(_, may)| *may != Access::Speak) {
         let token = cloud.persona(persona);
         for (method, path, body, rule, takes) in routes(&record) {
             let answer = cloud.call(&token, method, &path, Some(body).filter(|body| !body.is_null())).await;
@@ -126,7 +126,7 @@ async fn every_route_for_every_persona() {
                     format!("Access was denied to the following resource: {rule}"),
                     "{at}"
                 );
-                // Whether there is such a member is not told either.
+                // The response does not reveal whether the member exists.
                 let other = path.replace("s2", "s9").replace(&record, "x");
                 let other = cloud.call(&token, method, &other, None).await;
                 assert_eq!((other.status, other.fault()), (403, answer.fault()), "{at}");
@@ -145,7 +145,7 @@ async fn every_route_for_every_persona() {
         assert_eq!(answer.status, 401, "{method} {path}");
         cases += 3;
     }
-    // What the operator said stands under the operator's name.
+    // The audit trail attributes the confirmation to the operator.
     let rows =
         cloud.call(&operator, "GET", "/apelora/v1/audit?action=cluster.member.confirmed_off", None).await;
     assert_eq!(rows.expect(200).json()["audit"][0]["user"], crate::cloud::user("system-admin"));

@@ -25,12 +25,12 @@ use crate::lab::new_id;
 /// The worker's name.
 pub(crate) const WORKER: &str = "w1";
 
-/// A worker that leads.
-pub(crate) struct Night {
+/// A fake worker that holds the leader lease.
+pub(crate) struct FakeWorker {
     leader: Leader,
 }
 
-/// A clock that stands still: nothing here waits.
+/// A clock that never advances. These tests do not depend on elapsed time.
 struct Frozen;
 
 impl Clock for Frozen {
@@ -39,8 +39,8 @@ impl Clock for Frozen {
     }
 }
 
-impl Night {
-    /// Takes the lead.
+impl FakeWorker {
+    /// Takes the leader lease.
     pub(crate) async fn begin(store: &Store) -> Self {
         let config = LeaderConfig::new(Limits::PRODUCTION, WORKER);
         let leader = store.campaign(&config, HolderId(new_id()), Arc::new(Frozen)).await.unwrap();
@@ -51,7 +51,7 @@ impl Night {
         self.leader.commit(write).await.result.unwrap();
     }
 
-    /// These members were seen Online, and then not Online any more: the first life of each.
+    /// Records that these members were Online and then failed, each in its first incarnation.
     pub(crate) async fn lose(&self, members: &[&str]) {
         self.see(members, &Seen::Online(Details::default())).await;
         self.see(members, &Seen::Away(None)).await;
@@ -69,7 +69,7 @@ impl Night {
         self.write(Write::Checked(vec![Check { member: member.into(), found }])).await;
     }
 
-    /// A record that ends before anything is sent; its id.
+    /// Stores a fence record that was closed before a power-off was sent. Returns its id.
     pub(crate) async fn refuse(&self, member: &str, reason: ReasonCode) -> String {
         let record = self.intend(member).await;
         self.write(Write::Final(Final {
@@ -100,7 +100,7 @@ impl Night {
         record.0.to_string()
     }
 
-    /// Begins a record.
+    /// Opens a fence record.
     pub(crate) async fn intend(&self, member: &str) -> RecordId {
         let record = RecordId(new_id());
         self.write(Write::Intent(Intent {
@@ -136,7 +136,7 @@ impl Night {
     }
 }
 
-/// A world in which the guards find nothing but what these statuses say.
+/// Returns a decision input with these member statuses, and nothing else that could prevent a power-off.
 pub(crate) fn world(members: &[(&str, &str)]) -> World {
     let facts = |(name, word): &(&str, &str)| MemberFacts {
         offline_for: (*word == "Offline").then_some(Duration::from_secs(65)),
@@ -164,7 +164,7 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
     }
 }
 
-/// The report about it, as a worker writes it.
+/// Returns the report that a worker would publish for these member statuses.
 pub(crate) fn report(members: &[(&str, &str)]) -> Status {
     let world = world(members);
     let decision = decide(&world, &Limits::PRODUCTION);

@@ -25,7 +25,7 @@ async fn a_node_from_its_creation_to_its_end() {
             {"op": "remove", "path": "/lessee"},
             {"op": "replace", "path": "/driver", "value": "ipmi"},
         ]);
-        // Another hardware type has other interfaces.
+        // A different hardware type supports different interfaces.
         let refused = lab.call("PATCH", "/v1/nodes/n1", Some(patch.clone())).await.expect(400).fault();
         assert!(refused.starts_with("Could not find the following interface"), "{refused}");
         let shown =
@@ -96,7 +96,7 @@ async fn pages_of_a_list_hold_every_node_once() {
             let page = lab.get(&format!("/v1/nodes?fields=name&{query}")).await;
             page["nodes"].as_array().unwrap().iter().map(|n| n["name"].clone()).collect()
         };
-        // Nulls come first when ascending, everywhere.
+        // Nulls come first when ascending, on every engine.
         assert_eq!(names("sort_key=resource_class").await[..3], ["n1", "n3", "n5"], "{engine}");
         assert_eq!(names("sort_key=resource_class&sort_dir=desc").await[..2], ["n6", "n4"], "{engine}");
         let missing =
@@ -167,7 +167,7 @@ async fn what_this_service_does_not_do_is_said_clearly() {
         drivers["drivers"].as_array().unwrap().iter().map(|d| d["name"].as_str().unwrap()).collect();
     assert_eq!(names, ["fake-hardware", "ipmi", "redfish"]);
     assert_eq!(lab.get("/v1/drivers/redfish").await["default_power_interface"], "redfish");
-    // Nothing was changed by what only looks like a change.
+    // A DELETE or PATCH of an unsupported sub-resource must not change the node itself.
     for (method, path) in
         [("DELETE", "/v1/nodes/n1/nope"), ("PATCH", "/v1/nodes/n1/nope"), ("DELETE", "/v1/nodes/n1/ports")]
     {
@@ -182,7 +182,7 @@ async fn a_reservation_of_another_service_is_waited_for_a_little() {
     let node = lab.node("n1").await;
     lab.sql(&format!("UPDATE nodes SET reservation='other' WHERE uuid='{node}'")).await;
     let path = "/v1/nodes/n1/maintenance";
-    // Released between two tries.
+    // The reservation is released between two attempts.
     let (answer, ()) = tokio::join!(lab.call("PUT", path, Some(json!({"reason": "r"}))), async {
         lab.sql(&format!("UPDATE nodes SET reservation=NULL WHERE uuid='{node}'")).await;
     });
@@ -196,6 +196,6 @@ async fn a_reservation_of_another_service_is_waited_for_a_little() {
             "Node {node} is locked by host other, please retry after the current operation is completed."
         )
     );
-    // Readers do not wait.
+    // Reads do not wait for the reservation.
     assert_eq!(lab.get("/v1/nodes/n1").await["reservation"], "other");
 }

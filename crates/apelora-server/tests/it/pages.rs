@@ -45,7 +45,7 @@ async fn the_document() {
     let lab = Lab::sqlite().await;
     let document = client::send(lab.address, "GET", "/openapi.json", &[], None).await.expect(200).json();
     let entry = &document["components"]["schemas"]["MaintenanceEntry"]["properties"];
-    // What the document says of an entry is what an entry has.
+    // The OpenAPI schema of an entry matches a real entry.
     lab.node("n1").await;
     lab.entry("n1", "operator_hold", "x").await;
     let shown = lab.get("/v1/nodes/n1/maintenance").await["maintenance"][0].clone();
@@ -121,7 +121,7 @@ async fn beside_an_ironic_typed_maintenance_has_only_its_own_version() {
         ("GET", path, &[(SHARED, "compute 2.1, BareMetal-Maintenance 1.0, baremetal 1.115")], 200),
         ("GET", path, &[(LEGACY, "latest")], 404),
         ("GET", path, &[(LEGACY, "1.116")], 406),
-        // A later Ironic has more versions. They change neither typed maintenance nor the flag.
+        // The microversions of a newer Ironic affect neither typed maintenance nor the flag.
         ("GET", path, &[(SHARED, "baremetal 1.130, baremetal-maintenance 1.0")], 200),
         ("GET", path, &[(LEGACY, "1.130"), (SHARED, own)], 200),
         ("PUT", path, &[(LEGACY, "1.130")], 202),
@@ -141,7 +141,7 @@ async fn beside_an_ironic_typed_maintenance_has_only_its_own_version() {
 }
 
 thread_local! {
-    /// What is logged on the thread of a test, with the server on the same one.
+    /// The log output of this test's thread, on which the server runs too.
     static LOGGED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -157,7 +157,7 @@ impl Write for Log {
     }
 }
 
-// On one thread, so that the log of the test's own thread is the server's.
+// Single-threaded, so that the thread-local log captures the server's output.
 #[tokio::test(flavor = "current_thread")]
 async fn one_line_for_each_request_without_bodies_and_secrets() {
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log).finish();

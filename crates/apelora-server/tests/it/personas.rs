@@ -1,4 +1,5 @@
-//! Tests authority, release floors and hidden authors on the running server, with a policy that permits everything.
+//! Tests authority, the minimum authority for releases, and hidden authors on the running server, with a
+//! policy that permits everything.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use crate::cloud::{Cloud, data, varied};
 use crate::lab::new_id;
 
-/// Lets everybody pass, so that what is left is the floor.
+/// A policy that allows everything, so that only the built-in minimum authority restricts releases.
 const OPEN: &str = r#"
 "baremetal:node:get": "@"
 "baremetal:node:clear_maintenance": "@"
@@ -17,7 +18,7 @@ const OPEN: &str = r#"
 "baremetal:node:history:get": "@"
 "#;
 
-/// Whom nothing below a rule's scope helps: a token of a domain sees no node at all.
+/// Whether the case has a domain-scoped token. Such a token sees no node, whatever the policy allows.
 fn is_domain(case: &Value) -> bool {
     case["creds"]["domain_id"].is_string()
 }
@@ -174,7 +175,7 @@ async fn contract_release_cases() {
             other => panic!("{other}"),
         };
         match reason {
-            // All of them at once, and one by its id: the same words.
+            // Releasing one entry by id and releasing all entries fail with the same message.
             Some(reason) => {
                 for target in [&single, &path] {
                     let refused = cloud.call(&token, "DELETE", target, None).await.expect(403);
@@ -185,7 +186,7 @@ async fn contract_release_cases() {
             }
             None => drop(cloud.call(&token, "DELETE", &single, None).await.expect(204)),
         }
-        // The record of the release: its author is hidden from whom the entry or the author outranks.
+        // The history hides who released the entry from readers who rank below the entry or the releaser.
         let releaser = if case["floor"].as_str().unwrap().starts_with("deny") { "system" } else { rank };
         let order = ["none", "lessee", "owner", "system"];
         let place = |word: &str| order.iter().position(|other| *other == word).unwrap();

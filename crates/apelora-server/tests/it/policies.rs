@@ -10,7 +10,7 @@ use crate::client;
 use crate::cloud::{Cloud, project, user, varied};
 use crate::lab;
 
-/// A cloud whose server looks at this policy file all the time.
+/// Starts a server with Keystone that polls this policy file at a short interval.
 pub(crate) async fn with_file(file: &Path) -> Cloud {
     Cloud::configured(
         |_| {},
@@ -22,17 +22,17 @@ pub(crate) async fn with_file(file: &Path) -> Cloud {
     .await
 }
 
-/// A figure of the server.
-async fn figure(cloud: &Cloud, name: &str) -> String {
+/// Returns the value of one of the server's metrics.
+async fn metric(cloud: &Cloud, name: &str) -> String {
     let figures = client::send(cloud.lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
     let line = figures.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.unwrap_or_else(|| panic!("no figure {name} in {figures}")).to_owned()
 }
 
-/// Waits until a figure has a value; the bound only ends a run that hangs.
+/// Waits until a metric has this value. The timeout only keeps the test from hanging.
 pub(crate) async fn until(cloud: &Cloud, name: &str, value: &str) {
     for _ in 0..12_000 {
-        if figure(cloud, name).await == value {
+        if metric(cloud, name).await == value {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -49,7 +49,7 @@ async fn a_changed_file_takes_effect_and_a_broken_one_does_not() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("policy.yaml");
     let write = |text: &str| {
-        // As an editor does it: whole, by renaming.
+        // Replace the file atomically by renaming, as an editor does.
         let new = folder.path().join("new");
         std::fs::write(&new, text).unwrap();
         std::fs::rename(&new, &file).unwrap();
@@ -59,31 +59,31 @@ async fn a_changed_file_takes_effect_and_a_broken_one_does_not() {
     let operator = cloud.persona("system-admin");
     let list = || cloud.call(&operator, "GET", "/v1/nodes", None);
     list().await.expect(403);
-    assert_eq!((figure(&cloud, SWAPPED).await, figure(&cloud, IN_FORCE).await), ("0".into(), "1".into()));
+    assert_eq!((metric(&cloud, SWAPPED).await, metric(&cloud, IN_FORCE).await), ("0".into(), "1".into()));
 
     write("\"baremetal:node:list_all\": \"role:admin and system_scope:all\"\n");
     until(&cloud, SWAPPED, "1").await;
     list().await.expect(200);
 
-    // A null would be "always" in the original.
+    // In oslo.policy, a null rule would allow everybody.
     write("\"baremetal:node:list_all\":\n");
     until(&cloud, REFUSED, "1").await;
     list().await.expect(200);
     let reader = cloud.persona("system-reader");
     cloud.call(&reader, "GET", "/v1/nodes", None).await.expect(403);
-    assert_eq!(figure(&cloud, IN_FORCE).await, "0");
+    assert_eq!(metric(&cloud, IN_FORCE).await, "0");
 
-    // A file that is gone is no policy either: what it forbade stays forbidden.
+    // Deleting the file does not reset the policy: the previous rules stay in force.
     std::fs::remove_file(&file).unwrap();
     until(&cloud, REFUSED, "2").await;
     cloud.call(&reader, "GET", "/v1/nodes", None).await.expect(403);
 
     write("{}\n");
     until(&cloud, SWAPPED, "2").await;
-    assert_eq!(figure(&cloud, IN_FORCE).await, "1");
+    assert_eq!(metric(&cloud, IN_FORCE).await, "1");
     cloud.call(&reader, "GET", "/v1/nodes", None).await.expect(200);
-    // Looked at again and again, and counted once for each change.
-    assert_eq!(figure(&cloud, REFUSED).await, "2");
+    // The file is polled repeatedly, but each change is counted only once.
+    assert_eq!(metric(&cloud, REFUSED).await, "2");
 
     // Files in the policy directory override the policy file.
     std::fs::create_dir(folder.path().join("policy.d")).unwrap();
@@ -136,7 +136,7 @@ async fn release_can_be_left_to_the_person_who_asserted() {
     let new = Some(json!({"type": "operator_hold", "reason": "my hands are in it"}));
     let entry = cloud.call(&first, "POST", path, new).await.expect(201).json();
     let single = format!("{path}/{}", entry["uuid"].as_str().unwrap());
-    // Neither a team mate nor an operator, by whichever door.
+    // Neither a teammate nor an operator can release the entry, through any endpoint.
     let patch = json!([{"op": "replace", "path": "/maintenance", "value": false}]);
     for other in [&second, &operator] {
         for (method, path, body) in [
@@ -154,7 +154,7 @@ async fn release_can_be_left_to_the_person_who_asserted() {
         }
     }
     cloud.call(&operator, "DELETE", "/v1/nodes/n1", None).await.expect(403);
-    // What the boolean set is still released by whoever passes the boolean's policy.
+    // A legacy entry can still be released by anybody who may clear the maintenance flag.
     cloud.call(&second, "PUT", path, Some(json!({"reason": "legacy"}))).await.expect(202);
     let listed = cloud.call(&second, "GET", path, None).await.expect(200).json();
     let legacy = listed["maintenance"].as_array().unwrap().iter().find(|e| e["type"] == "legacy").unwrap();
@@ -192,7 +192,7 @@ async fn policy_cannot_lift_the_floor_and_can_give_a_right_without_standing() {
     for (method, path) in [("DELETE", path), ("DELETE", "/v1/nodes/n1")] {
         cloud.call(&outsider, method, path, None).await.expect(403);
     }
-    // The boolean is the policy's alone. Whom it lets without standing is written down with the lowest rank.
+    // Only policy decides who may set the flag. A caller without authority on the node gets the lowest scope.
     cloud.call(&outsider, "PUT", path, Some(json!({"reason": "x"}))).await.expect(202);
     let listed = cloud.call(&operator, "GET", path, None).await.expect(200).json();
     let legacy =

@@ -1,4 +1,4 @@
-//! Compares the answers to 26 personas with Ironic's recorded ones.
+//! Compares the responses for 26 personas (test users) with those recorded from Ironic.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,13 +9,13 @@ use crate::cloud::{Cloud, data, recorded, varied};
 const OWNER: &str = "70e5e25a-2ca2-4cb1-8ae8-7d8739cee205";
 const LESSEE: &str = "f11853c7-fa9c-4db3-a477-c9d8e0dbbf13";
 const OTHER: &str = "ae64129e-b188-4662-b014-4127f4366ee6";
-/// The owner of the node that none of the personas has to do with.
+/// The project that owns the node to which no persona is related.
 const STRANGER: &str = "0b1c39c3f4e64f0ba5a1b9c4d7f0a911";
 const MISSING: &str = "00000000-0000-4000-8000-00000000dead";
 const NODES: [&str; 5] = ["unowned", "owned", "leased", "same", "other"];
 
-/// Where this service answers otherwise on purpose: what is expected instead, and why.
-fn overruled(row: &Value) -> Option<(u16, &'static str)> {
+/// Returns the expected status and the reason, if Apelora intentionally deviates from this recording.
+fn deviation(row: &Value) -> Option<(u16, &'static str)> {
     let (method, path) = (row["method"].as_str()?, row["path"].as_str()?);
     let status = row["expected_status"].as_u64()?;
     if path == "/v1/conductors" {
@@ -32,7 +32,7 @@ fn overruled(row: &Value) -> Option<(u16, &'static str)> {
     }
 }
 
-/// What the recorded answer of the reference's Keystone would be for a row's caller.
+/// Builds Keystone's token validation response for the caller of a recorded request.
 fn body(row: &Value) -> Value {
     let roles: Vec<_> = row["roles"].as_array().unwrap().iter().map(|role| role.as_str().unwrap()).collect();
     let user = row["persona"].as_str().unwrap();
@@ -51,7 +51,7 @@ fn body(row: &Value) -> Value {
     varied("owner-a-member", user, Some((project, row["project_name"].as_str().unwrap_or("none"))), &roles)
 }
 
-/// The nodes of the matrix, each with a record of history.
+/// The nodes that the recorded requests use, each with a history record.
 struct Fleet<'a> {
     cloud: &'a Cloud,
     operator: String,
@@ -87,7 +87,7 @@ impl<'a> Fleet<'a> {
         self.nodes.insert(name, (uuid, record));
     }
 
-    /// Puts a node back after a row has changed it.
+    /// Restores a node after a request has changed it.
     async fn again(&mut self, name: &'static str) {
         let path = format!("/v1/nodes/{}", self.nodes[name].0);
         let gone = self.cloud.call(&self.operator, "DELETE", &path, None).await;
@@ -96,7 +96,7 @@ impl<'a> Fleet<'a> {
     }
 }
 
-/// The fields that are shown redacted.
+/// Returns the names of the node's redacted fields.
 fn redacted(node: &Value) -> Vec<String> {
     let is_redacted = |value: &Value| value.to_string().contains("edacted");
     let mut fields: Vec<_> =
@@ -109,7 +109,7 @@ fn texts(value: &Value) -> Vec<String> {
     value.as_array().into_iter().flatten().map(|text| text.as_str().unwrap().to_owned()).collect()
 }
 
-/// What is wrong with the answer to a row.
+/// Replays a recorded request. Returns the status and any differences from the recorded response.
 async fn judge(cloud: &Cloud, fleet: &Fleet<'_>, token: &str, row: &Value) -> (u16, Vec<String>) {
     let name = row["node"].as_str().unwrap_or("none");
     let (node, record) = match fleet.nodes.get(name) {
@@ -124,11 +124,11 @@ async fn judge(cloud: &Cloud, fleet: &Fleet<'_>, token: &str, row: &Value) -> (u
     let answer = cloud.at("1.115", &[("X-Auth-Token", token)], method, &path, body).await;
     let mut wrong = Vec::new();
     let recorded = u16::try_from(row["expected_status"].as_u64().unwrap()).unwrap();
-    let overruled = overruled(row);
-    let wanted = overruled.map_or(recorded, |(status, _)| status);
+    let deviation = deviation(row);
+    let wanted = deviation.map_or(recorded, |(status, _)| status);
     if answer.status != wanted {
         wrong.push(format!("{} instead of {wanted}: {}", answer.status, answer.body));
-    } else if let (None, Some(text), 400..) = (overruled, row["faultstring"].as_str(), answer.status) {
+    } else if let (None, Some(text), 400..) = (deviation, row["faultstring"].as_str(), answer.status) {
         let wanted = text.replace(&format!("{{{name}}}"), node);
         // Long texts were cut when they were recorded.
         let said = answer.fault();
@@ -166,7 +166,7 @@ async fn judge(cloud: &Cloud, fleet: &Fleet<'_>, token: &str, row: &Value) -> (u
     (answer.status, wrong)
 }
 
-/// Runs the measured rows of one configuration.
+/// Replays the requests that were recorded with one configuration.
 async fn run(cloud: &Cloud, rows: &[&Value]) -> (usize, Vec<String>) {
     let mut fleet = Fleet::new(cloud).await;
     let mut tokens: HashMap<String, String> = HashMap::new();
@@ -211,7 +211,7 @@ async fn contract_rbac_matrix() {
     });
     let (ran, failed): (Vec<_>, Vec<_>) = futures_util::future::join_all(runs).await.into_iter().unzip();
     let (ran, failed) = (ran.into_iter().sum::<usize>(), failed.concat());
-    let why: BTreeMap<_, usize> = by_config.values().flatten().filter_map(|row| overruled(row)).fold(
+    let why: BTreeMap<_, usize> = by_config.values().flatten().filter_map(|row| deviation(row)).fold(
         BTreeMap::new(),
         |mut counts, (_, why)| {
             *counts.entry(why).or_default() += 1;

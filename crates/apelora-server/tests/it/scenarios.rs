@@ -87,7 +87,7 @@ async fn scenarios_2_and_3_two_holds_released_one_at_a_time() {
         let refused =
             lab.call("DELETE", &format!("/v1/nodes/myNode/maintenance/{power}"), None).await.expect(404);
         assert_eq!(refused.fault(), format!("Maintenance entry {power} could not be found."));
-        // Who released what, and why it had been there.
+        // The history shows who released each entry, and the entry's reason.
         let history = lab.get("/v1/nodes/myNode/history?detail=True").await;
         let events = history["history"].as_array().unwrap();
         assert_eq!(events.len(), 3, "{engine} {history}");
@@ -119,7 +119,7 @@ async fn scenario_4_everything_at_once() {
             "{engine}"
         );
         assert_eq!(lab.get("/v1/nodes/myNode/maintenance").await, json!({"maintenance": []}), "{engine}");
-        // Again, with nothing to release.
+        // Repeating the request succeeds although there is nothing to release.
         lab.call("DELETE", "/v1/nodes/myNode/maintenance", None).await.expect(204);
     }
 }
@@ -172,18 +172,18 @@ async fn the_others_stay_byte_for_byte_when_one_of_three_is_released() {
 async fn a_fault_counts_in_the_figures_and_reads_zero_afterwards() {
     for (engine, lab) in engines().await {
         let node = lab.node("n1").await;
-        let figure = async || {
+        let metric = async || {
             let text = lab.call("GET", "/metrics", None).await.expect(200).body;
             let line = r#"apelora_maintenance_entries{type="fault",scope="system"} "#;
             text.lines().find_map(|l| l.strip_prefix(line)).map(str::to_owned)
         };
-        assert_eq!(figure().await.as_deref(), Some("0"), "{engine}");
+        assert_eq!(metric().await.as_deref(), Some("0"), "{engine}");
         crate::typed::assert_fault(&lab, &node).await;
-        assert_eq!(figure().await.as_deref(), Some("1"), "{engine}");
+        assert_eq!(metric().await.as_deref(), Some("1"), "{engine}");
         let shown = lab.get("/v1/nodes/n1").await;
         assert_eq!(shown["fault"], "power failure", "{engine}");
         lab.call("DELETE", "/v1/nodes/n1/maintenance", None).await.expect(204);
-        assert_eq!(figure().await.as_deref(), Some("0"), "{engine}");
+        assert_eq!(metric().await.as_deref(), Some("0"), "{engine}");
         assert!(lab.get("/v1/nodes/n1").await["fault"].is_null(), "{engine}");
     }
 }

@@ -7,7 +7,7 @@ use crate::cloud::{Cloud, project, user, varied};
 
 const PATH: &str = "/v1/nodes/myNode/maintenance";
 
-/// The people of the scenarios around one leased node.
+/// The users in the scenarios about one leased node.
 struct People {
     cloud: Cloud,
     operator: String,
@@ -68,7 +68,7 @@ fn id(entry: &Value) -> &str {
 async fn a_release_check_answers_as_the_release_would_and_changes_nothing() {
     let people = People::new().await;
     let check = "/apelora/v1/nodes/myNode/release-check";
-    // Without a version. Nodes have names all the same.
+    // This endpoint accepts node names even without a version header.
     let ask = async |who: &str| {
         client::send(people.cloud.lab.address, "GET", check, &[("X-Auth-Token", who)], None).await
     };
@@ -98,7 +98,7 @@ async fn scenario_5_scoped_holds_and_denials() {
             id(&system)
         )
     );
-    // Nothing was released, at an older version neither, and an older client reads the same sentence.
+    // Nothing was released. A client with an older microversion is refused with the same message.
     let old = people
         .cloud
         .at("1.115", &[("X-Auth-Token", &people.lessee_a)], "DELETE", PATH, None)
@@ -106,7 +106,7 @@ async fn scenario_5_scoped_holds_and_denials() {
         .expect(403);
     assert_eq!(old.fault(), refused);
     assert_eq!(people.entries(&people.lessee_a).await.len(), 2);
-    // The lessee sees that the operator's hold is there and why, and not whose it is.
+    // The lessee sees the operator's hold and its reason, but not who created it.
     let seen = people.entries(&people.lessee_a).await;
     assert_eq!(seen[0]["reason"], "r");
     assert_eq!((&seen[0]["asserted_by"], &seen[0]["asserted_by_project"]), (&Value::Null, &Value::Null));
@@ -126,7 +126,7 @@ async fn scenario_6_holds_across_a_lease_change() {
     let lessee_a = project("lessee-a-admin");
     let hold = people.add(&people.lessee_a, "operator_hold").await.expect(201).json();
     people.lease_to(Some(LESSEE_B)).await;
-    // The former lessee's standing has ended with the lease.
+    // The former lessee lost all authority over the node when the lease ended.
     people.release(&people.lessee_a, &hold).await.expect(404);
     let refused = people.cloud.call(&people.lessee_b, "DELETE", PATH, None).await.expect(403).fault();
     assert_eq!(
@@ -138,9 +138,9 @@ async fn scenario_6_holds_across_a_lease_change() {
         )
     );
     people.release(&people.lessee_b, &hold).await.expect(403);
-    // At equal scope the project is no secret.
+    // A reader with the same scope sees which project created the entry.
     assert_eq!(people.entries(&people.lessee_b).await[0]["asserted_by_project"], lessee_a.as_str());
-    // The runbook's list names it, to those who can do something about it.
+    // The list of all entries shows the stale hold to the operator, the owner and the new lessee.
     for (who, sees) in [
         (&people.operator, true),
         (&people.owner, true),
@@ -155,7 +155,7 @@ async fn scenario_6_holds_across_a_lease_change() {
         assert!(found.iter().all(|placed| placed["entry"]["uuid"] == id(&hold) && placed["stale"] == true));
     }
     people.release(&people.owner, &hold).await.expect(204);
-    // One rank up: an owner's hold after a transfer is the operators' to release.
+    // Likewise for owners: after a transfer, only operators can release the previous owner's hold.
     let hold = people.add(&people.owner, "operator_hold").await.expect(201).json();
     let patch = json!([{"op": "replace", "path": "/owner", "value": LESSEE_B}]);
     people.cloud.call(&people.owner, "PATCH", "/v1/nodes/myNode", Some(patch.clone())).await.expect(403);
@@ -187,7 +187,7 @@ async fn every_blocking_entry_is_named_in_order() {
     );
     assert!(parts[2].ends_with("not asserted by your project"), "{refused}");
     assert_eq!(people.entries(&people.operator).await.len(), 5);
-    // By the other doors of the boolean and of the node, too.
+    // Clearing the flag by PATCH is refused with the same message.
     let patch = json!([{"op": "replace", "path": "/maintenance", "value": false}]);
     let by_patch =
         people.cloud.call(&people.lessee_b, "PATCH", "/v1/nodes/myNode", Some(patch)).await.expect(403);
@@ -236,14 +236,14 @@ async fn a_project_has_one_hold_of_a_type_and_so_have_all_operators() {
         assert!(refused.contains(id(&entry)) && refused.contains(&format!("by {asserter}")), "{refused}");
         assert_eq!(refused.contains("of project"), project.is_some(), "{refused}");
         assert_eq!(people.add(first, "operator_hold").await.expect(409).fault(), refused);
-        // A team mate may release it.
+        // Another user of the same project may release the entry.
         people.release(second, &entry).await.expect(204);
     }
 }
 
 #[tokio::test]
 async fn history_never_shows_an_operator_to_those_below() {
-    // Let lessees read the history, to see what they would see.
+    // Allow lessees to read the history, to test what is hidden from them.
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("policy.yaml");
     std::fs::write(&file, "\"baremetal:node:history:get\": \"role:reader\"\n").unwrap();
@@ -253,7 +253,7 @@ async fn history_never_shows_an_operator_to_those_below() {
     cloud.node(&operator, "myNode", Some(&project("owner-a-member")), Some(&project("lessee-a-admin"))).await;
     let people = [("system", &operator), ("owner", &owner), ("lessee", &lessee)];
     let rank = |who: usize| 2 - who;
-    // Everybody asserts, and everybody who can releases.
+    // Test every pair of users in which the second may release the first one's hold.
     let mut expected = Vec::new();
     for (asserter, (_, token)) in people.iter().enumerate() {
         for (releaser, (_, other)) in people.iter().enumerate() {
@@ -295,20 +295,20 @@ async fn the_flag_of_others_by_patch_and_at_creation() {
     let people = People::new().await;
     let cloud = &people.cloud;
     let member = cloud.persona("lessee-a-member");
-    // As in the reference: whoever may update the node may set the flag this way.
+    // As in Ironic: whoever may update the node may set the flag this way.
     let flag = |value: bool| Some(json!([{"op": "replace", "path": "/maintenance", "value": value}]));
     cloud.call(&member, "PUT", PATH, None).await.expect(403);
     cloud.call(&member, "PATCH", "/v1/nodes/myNode", flag(true)).await.expect(200);
     let legacy = &people.entries(&people.operator).await[0];
     assert_eq!((&legacy["type"], &legacy["scope"]), (&json!("legacy"), &json!("lessee")));
     cloud.call(&member, "PATCH", "/v1/nodes/myNode", flag(false)).await.expect(200);
-    // A typed entry needs the policy of typed entries, which a lessee's member does not pass.
+    // Typed entries have their own policy rule, which the `member` role of a lessee does not pass.
     let hold = people.add(&people.lessee_a, "operator_hold").await.expect(201).json();
     let refused = cloud.call(&member, "PATCH", "/v1/nodes/myNode", flag(false)).await.expect(403).fault();
     assert!(refused.contains(id(&hold)) && refused.ends_with("not permitted by policy"), "{refused}");
     people.release(&people.lessee_a, &hold).await.expect(204);
 
-    // An administrator of a project creates for it alone.
+    // A project's administrator can create nodes only for that project.
     let admin = cloud.persona("owner-a-admin");
     let own = project("owner-a-admin");
     let new = |owner: Value| Some(json!({"driver": "fake-hardware", "owner": owner, "maintenance": true}));
@@ -353,7 +353,7 @@ async fn unknown_entries_and_those_of_other_nodes() {
         (&people.owner, format!("/v1/nodes/other/maintenance/{}", id(&hold)), 404),
         (&people.owner, format!("{PATH}/{nothing}"), 404),
         (&people.owner, format!("{PATH}/nonsense"), 404),
-        // The node is hidden, and with it whether the entry exists.
+        // A caller who may not see the node does not learn whether the entry exists.
         (&people.outsider, format!("{PATH}/{}", id(&hold)), 404),
         (&people.outsider, format!("{PATH}/{nothing}"), 404),
     ] {

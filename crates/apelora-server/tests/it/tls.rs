@@ -1,4 +1,4 @@
-//! HTTPS.
+//! Tests the server over HTTPS.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use crate::client::Answer;
 use crate::lab::{self, Lab};
 
-/// Writes a certificate for `localhost` and its key; the certificate.
+/// Writes a certificate for `localhost` and its key. Returns the certificate.
 fn certificate(files: &TlsFiles) -> CertificateDer<'static> {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     std::fs::write(&files.key, made.signing_key.serialize_pem()).unwrap();
@@ -23,7 +23,7 @@ fn certificate(files: &TlsFiles) -> CertificateDer<'static> {
     made.cert.der().clone()
 }
 
-/// Asks for the root document, trusting this certificate alone.
+/// Requests the root document, trusting only this certificate.
 async fn ask(lab: &Lab, trusted: &CertificateDer<'static>) -> Option<Answer> {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();
@@ -65,7 +65,7 @@ async fn https_with_a_certificate_that_is_replaced_while_it_runs() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(ask(&lab, &first).await.is_none());
-    // A certificate that cannot be used leaves the last one in use.
+    // If the new certificate is invalid, the previous one stays in use.
     std::fs::write(&files.cert, "no certificate").unwrap();
     for _ in 0..10 {
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::client::{self, Answer};
 use crate::cloud::{Cloud, project, recorded, user, varied};
 
-/// Headers by which a client might pass for somebody else.
+/// Headers with which a client might try to impersonate another user.
 const FORGED: [(&str, &str); 9] = [
     ("X-User-Id", "root"),
     ("X-User-Name", "root"),
@@ -53,7 +53,7 @@ async fn without_a_token_that_counts_there_is_a_challenge() {
         vec![("X-Auth-Token", revoked.as_str())],
         vec![("X-Auth-Token", long.as_str())],
         vec![("X-Auth-Token", "two words")],
-        // Which of two would count is nobody's to guess.
+        // Two tokens are ambiguous, so the request is refused.
         vec![("X-Auth-Token", good.as_str()), ("X-Auth-Token", "garbage")],
         vec![("X-Auth-Token", good.as_str()), ("X-Service-Token", "garbage")],
         vec![("X-Auth-Token", good.as_str()), ("X-Service-Token", long.as_str())],
@@ -65,7 +65,7 @@ async fn without_a_token_that_counts_there_is_a_challenge() {
         is_challenge(&answer, &cloud.url);
         assert!(!answer.body.contains("garbage"));
     }
-    // Refused before anything of the request is looked at.
+    // Authentication fails before the route or the body is checked.
     for (method, path) in [("GET", "/nope"), ("POST", "/v1/nodes"), ("GET", "/apelora/v1/maintenance")] {
         is_challenge(&cloud.send(&[], method, path, None).await, &cloud.url);
     }
@@ -94,7 +94,7 @@ async fn the_documents_are_open_to_all_and_nothing_else_is() {
     {
         is_challenge(&cloud.send(&[], "GET", path, None).await, &cloud.url);
     }
-    // The agents' paths are open in the reference; there is nothing behind them here.
+    // Ironic's agent endpoints need no token. Apelora does not implement them.
     for path in ["/v1/lookup", "/v1/heartbeat/abc"] {
         cloud.send(&[], "GET", path, None).await.expect(404);
     }
@@ -140,14 +140,14 @@ async fn a_service_token_gives_the_user_neither_scope_nor_role() {
         assert_eq!(names(&listed), Vec::<String>::new());
         cloud.send(&headers, "GET", "/v1/nodes/n1", None).await.expect(404);
     }
-    // What is asserted through a service is the user's.
+    // An entry created through a service is attributed to the user, not to the service.
     let member = cloud.persona("owner-a-member");
     let headers = [("X-Auth-Token", member.as_str()), ("X-Service-Token", services[0].as_str())];
     let new = json!({"type": "operator_hold"});
     let entry = cloud.send(&headers, "POST", "/v1/nodes/n1/maintenance", Some(&new)).await.expect(201).json();
     assert_eq!(entry["asserted_by"], user("owner-a-member").as_str());
     assert_eq!(entry["scope"], "owner");
-    // A token of nobody's service is none.
+    // A service token is rejected if it does not belong to a service account.
     let reader = cloud.persona("system-reader");
     let headers = [("X-Auth-Token", member.as_str()), ("X-Service-Token", reader.as_str())];
     is_challenge(&cloud.send(&headers, "GET", "/v1/nodes", None).await, &cloud.url);
@@ -165,7 +165,7 @@ async fn roles_are_compared_without_regard_to_case_and_projects_with_it() {
     cloud.call(&shouting, "POST", "/v1/nodes/n1/maintenance", new()).await.expect(201);
     let other = cloud.know(varied("owner-a-member", "u", Some(("projecta", "a")), &["member", "reader"]));
     cloud.call(&other, "GET", "/v1/nodes/n1", None).await.expect(404);
-    // No owner is nobody's project, and a caller without a project is no owner, whatever roles its token names.
+    // A caller without a project never counts as the owner, not even of unowned nodes, whatever the roles.
     let unscoped = cloud.know(varied("unscoped", "u", None, &["admin", "member", "reader"]));
     for node in ["unowned", "none", "n1"] {
         let path = format!("/v1/nodes/{node}/maintenance");
@@ -173,7 +173,7 @@ async fn roles_are_compared_without_regard_to_case_and_projects_with_it() {
             cloud.call(&unscoped, method, &path, body).await.expect(404);
         }
     }
-    // In the language of rules null has the text `None`; it gives no standing.
+    // Policy rules render null as `None`. A project with that id must not gain authority from this.
     let none = cloud.know(varied("owner-a-member", "u", Some(("None", "a")), &["member", "reader"]));
     let refused = cloud.call(&none, "POST", "/v1/nodes/unowned/maintenance", new()).await.expect(403);
     assert!(refused.fault().starts_with("Cannot add a maintenance entry"), "{}", refused.body);
@@ -251,7 +251,7 @@ async fn access_rules_are_about_the_path_that_is_served() {
     for (method, path) in [
         ("GET", "/v1/nodes"),
         ("GET", "/v1/nodes/n1/maintenance"),
-        // Served as the path above it.
+        // The encoded slash is decoded, so this is the maintenance route too.
         ("GET", "/v1/nodes/n1%2Fmaintenance"),
         ("GET", "/nodes/n1"),
         ("DELETE", "/v1/nodes/n1"),

@@ -1,4 +1,4 @@
-//! The audit trail over HTTP.
+//! Tests the audit trail over HTTP.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::lab::{Lab, engines};
 
 const AUDIT: &str = "/apelora/v1/audit";
 
-/// Rows of every kind, as if they had been written over a year.
+/// Inserts audit rows of every kind, spread over a year.
 async fn fill(engine: &str, lab: &Lab, rows: u32) {
     let user = if engine == "MariaDB" { "`user`" } else { "\"user\"" };
     let rows: Vec<u32> = (0..rows).collect();
@@ -40,7 +40,7 @@ fn rows(page: &Value) -> &Vec<Value> {
     page["audit"].as_array().unwrap()
 }
 
-/// Every row, page by page, by the addresses that the server gives.
+/// Reads all rows by following the server's `next` links.
 async fn all(lab: &Lab, query: &str) -> Vec<Value> {
     let mut path = format!("{AUDIT}{query}");
     let mut read = Vec::new();
@@ -64,7 +64,7 @@ async fn ten_thousand_rows_are_read_whole_in_both_orders() {
         let mut newest = all(&lab, "?sort_dir=desc&limit=777").await;
         newest.reverse();
         assert!(newest == oldest, "{engine}");
-        // A filter stays over the pages.
+        // The `next` links keep the filter.
         let some = all(&lab, "?member=s3&outcome=failed&limit=100").await;
         let wanted = |row: &&Value| row["member"] == "s3" && row["outcome"] == "failed";
         assert!(some == oldest.iter().filter(wanted).cloned().collect::<Vec<_>>(), "{engine}");
@@ -150,12 +150,12 @@ async fn a_page_comes_in_the_form_that_is_wanted() {
         );
         assert!(csv.header("link").is_some());
     }
-    // The last page names no other.
+    // The last page has no link to a next page.
     let last = asked(&lab, "?limit=3&marker=3", "text/csv").await.expect(200);
     assert_eq!(last.header("link"), None);
     asked(&lab, "", "text/html").await.expect(406);
     asked(&lab, "?format=xml", "*/*").await.expect(400);
-    // Other addresses go on to have JSON only.
+    // Other endpoints still offer only JSON.
     let other =
         client::send(lab.address, "GET", "/apelora/v1/members", &[("Accept", "text/csv")], None).await;
     other.expect(406);
@@ -181,7 +181,7 @@ async fn no_text_of_others_breaks_out_of_its_cell() {
         assert_eq!(serde_json::from_str::<Value>(line).unwrap()["summary"], text);
     }
     let csv = asked(&lab, "", "text/csv").await.expect(200).body;
-    // As a reader of CSV takes it apart.
+    // Split the text into cells as a CSV parser would.
     let mut cells = Vec::new();
     let (mut cell, mut quoted) = (String::new(), false);
     let mut chars = csv.chars().peekable();

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::lab::{HOST, Lab, engines};
 
-/// What the worker does when it finds a fault.
+/// Creates a `fault` entry, as the worker would.
 pub(crate) async fn assert_fault(lab: &Lab, node: &str) {
     let id = |n: u128| Uuid::from_u128(0xfa_0000 + n);
     let stamp =
@@ -75,7 +75,7 @@ async fn bodies_that_are_refused() {
         assert_eq!(refused, "Unexpected arguments: type");
         assert_eq!(lab.get(PATH).await, json!({"maintenance": []}), "{engine}");
         assert_eq!(lab.get("/v1/nodes/n1").await["maintenance"], false, "{engine}");
-        // The longest that fits.
+        // A reason of maximum length is accepted.
         let body = json!({"type": "operator_hold", "reason": "x".repeat(65_535)});
         lab.call("POST", PATH, Some(body)).await.expect(201);
     }
@@ -128,7 +128,7 @@ async fn who_is_not_found() {
     let body = json!({"type": "operator_hold"});
     let refused = lab.call("POST", "/v1/nodes/nosuch/maintenance", Some(body)).await.expect(404).fault();
     assert_eq!(refused, "Node nosuch could not be found.");
-    // By uuid in capital letters as well.
+    // Upper-case UUIDs work too.
     lab.call("GET", &format!("/v1/nodes/{}/maintenance/{}", n1.to_uppercase(), entry.to_uppercase()), None)
         .await
         .expect(200);
@@ -188,18 +188,18 @@ async fn the_flag_by_every_door_is_the_legacy_entry() {
         let made = legacy("n1").await;
         assert_eq!(made.len(), 1, "{engine}");
         assert!(made[0]["reason"].is_null());
-        // PUT changes the reason, and neither author nor time nor id.
+        // PUT changes only the entry's reason, not its author, time or id.
         lab.call("PUT", PATH, Some(json!({"reason": "r"}))).await.expect(202);
         let after = legacy("n1").await;
         assert_eq!(after[0]["reason"], "r", "{engine}");
         for key in ["uuid", "asserted_by", "asserted_at", "scope"] {
             assert_eq!(after[0][key], made[0][key], "{engine} {key}");
         }
-        // PATCH true keeps an existing one as it is.
+        // Setting the flag by PATCH leaves an existing legacy entry unchanged.
         let patch = |value: bool| Some(json!([{"op": "replace", "path": "/maintenance", "value": value}]));
         lab.call("PATCH", "/v1/nodes/n1", patch(true)).await.expect(200);
         assert_eq!(legacy("n1").await, after, "{engine}");
-        // PATCH false ends everything.
+        // Clearing the flag by PATCH releases all entries.
         lab.entry("n1", "operator_hold", "x").await;
         let shown = lab.call("PATCH", "/v1/nodes/n1", patch(false)).await.expect(200).json();
         assert_eq!(
@@ -208,7 +208,7 @@ async fn the_flag_by_every_door_is_the_legacy_entry() {
             "{engine}"
         );
         assert_eq!(lab.get(PATH).await, json!({"maintenance": []}), "{engine}");
-        // PATCH true with a change of another field, in one step.
+        // One PATCH can set the flag and change another field.
         let both = json!([
             {"op": "add", "path": "/extra/a", "value": 1},
             {"op": "replace", "path": "/maintenance", "value": true},
@@ -236,7 +236,7 @@ async fn an_older_service_changes_the_flag() {
         assert_eq!(listed["maintenance"][0]["asserted_by"], "migration", "{engine}");
         lab.sql(&format!("UPDATE nodes SET maintenance={off}, maintenance_reason=NULL WHERE uuid='{node}'"))
             .await;
-        // Typed entries put the flag back with the next change; the legacy one is gone.
+        // The next change restores the flag, because typed entries remain. The legacy entry has ended.
         lab.entry("n1", "hardware_failure", "disk").await;
         let shown = lab.get("/v1/nodes/n1").await;
         assert_eq!(shown["maintenance"], true, "{engine}");
@@ -288,7 +288,7 @@ async fn deleting_a_node_ends_its_entries() {
         lab.entry("n1", "operator_hold", "x").await;
         lab.call("DELETE", "/v1/nodes/n1", None).await.expect(204);
         lab.call("GET", "/v1/nodes/n1", None).await.expect(404);
-        // A new node of the same name starts without them.
+        // A new node with the same name does not inherit the entries.
         lab.node("n1").await;
         assert_eq!(lab.get(PATH).await, json!({"maintenance": []}), "{engine}");
         assert_eq!(lab.get("/v1/nodes/n1/history").await, json!({"history": []}), "{engine}");

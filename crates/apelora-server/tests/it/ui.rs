@@ -1,4 +1,4 @@
-//! Tests the pages for people: their content, and who may see them.
+//! Tests the pages of the web UI: their content, and who may see them.
 
 use apelora_fencing::write::{Details, Seen};
 use apelora_server::AuthStrategy;
@@ -10,15 +10,15 @@ use crate::client::{self, Answer};
 use crate::cloud::{Cloud, project};
 use crate::goldens::user_line;
 use crate::lab::Lab;
-use crate::night::{Night, report};
+use crate::night::{FakeWorker, report};
 
-/// What Chromium sends when a person opens an address.
+/// The header that Chromium sends when a user navigates to a page.
 const BROWSER: (&str, &str) = (
     "Accept",
     "text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8,application/signed-exchange;v=b3;q=0.7",
 );
 
-/// Name of a member that a page must escape, as text and in addresses.
+/// A member name that pages must escape, both in text and in URLs.
 const HOSTILE: &str = "<b>s9/\"?&";
 
 async fn open(lab: &Lab, path: &str) -> Answer {
@@ -36,8 +36,8 @@ fn is_page(answer: &Answer, status: u16, title: &str) {
     assert!(answer.body.contains(&format!("<h1>{title}")), "{title} in {}", answer.body);
 }
 
-async fn cluster(store: &apelora_store::Store) -> Night {
-    let night = Night::begin(store).await;
+async fn cluster(store: &apelora_store::Store) -> FakeWorker {
+    let night = FakeWorker::begin(store).await;
     night.see(&["s1", "s2", "s3", HOSTILE], &Seen::Online(Details::default())).await;
     night.see(&["s2"], &Seen::Away(None)).await;
     let members = [("s1", "Online"), ("s2", "Offline"), ("s3", "Online"), (HOSTILE, "Online")];
@@ -157,7 +157,7 @@ async fn without_authentication_foreign_sites_can_neither_read_nor_change() {
         let request = format!("GET {path} HTTP/1.1\r\n{host}Connection: close\r\n\r\n");
         client::raw(lab.address, request.as_bytes()).await.unwrap()
     };
-    // A site whose name leads to this machine.
+    // Another site's name that resolves to this machine (DNS rebinding).
     let foreign = format!("Host: site.example:{port}\r\n");
     is_page(&get("/ui/", &foreign).await, 403, "You may not see this.");
     for path in ["/v1/nodes", "/apelora/v1/members", "/apelora/v1/audit?format=csv", "/v1"] {
@@ -183,7 +183,7 @@ async fn without_authentication_foreign_sites_can_neither_read_nor_change() {
     }
     assert_eq!(lab.get("/v1/nodes/n1").await["maintenance"], false);
     put(&own).await.expect(202);
-    // The page's address and the foreign site's name are the same after such a site changed its address.
+    // After DNS rebinding, `Origin` and `Host` both name the other site.
     let rebound = format!(
         "DELETE /v1/nodes/n1/maintenance HTTP/1.1\r\nHost: site.example:{port}\r\nOrigin: \
          http://site.example:{port}\r\nConnection: close\r\n\r\n"
@@ -206,7 +206,7 @@ async fn browsers_ask_for_the_password() {
     let page = client::send(lab.address, "GET", "/ui/", &known, None).await;
     is_page(&page, 200, "No server is known yet.");
     assert!(page.body.contains(">alice<"), "{}", page.body);
-    // A browser adds the password to what a foreign page sends.
+    // Browsers attach Basic credentials to cross-site requests too.
     let foreign = [("Authorization", credentials.as_str()), ("Origin", "https://site.example")];
     let body = json!({"driver": "fake-hardware", "name": "n1"}).to_string();
     client::send(lab.address, "POST", "/v1/nodes", &foreign, Some(body.as_bytes())).await.expect(403);
@@ -230,7 +230,7 @@ async fn pages_show_what_policy_lets_the_reader_see() {
     let all = open("system-reader", "/ui/holds").await;
     assert!(all.body.contains(">own</a>") && all.body.contains(">foreign</a>"), "{}", all.body);
 
-    // An owner gets to the first page that is theirs, and sees their own node there.
+    // Owners are redirected to the first page that they may see, which shows their node.
     let led = open("owner-a-member", "/ui/").await.expect(303);
     assert_eq!(led.header("location"), Some("/ui/holds"));
     let holds = open("owner-a-member", "/ui/holds").await;

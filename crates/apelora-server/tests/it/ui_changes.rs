@@ -1,4 +1,4 @@
-//! What people change on the pages: each form, its refusals, and who cannot send one.
+//! Tests the forms of the web UI: their effects, their errors, and who may submit them.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::client::{self, Answer};
 use crate::cloud::{Cloud, project, varied};
 use crate::lab::Lab;
-use crate::night::{Night, report};
+use crate::night::{FakeWorker, report};
 
 const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
 const OWN_PAGE: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
@@ -30,7 +30,7 @@ async fn open(lab: &Lab, path: &str) -> String {
     client::send(lab.address, "GET", path, &[], None).await.expect(200).body
 }
 
-/// The action was carried out: the browser is led to the page, which says so.
+/// Asserts that the action succeeded: the browser is redirected to the page, which confirms it.
 #[track_caller]
 fn is_done(answer: &Answer, page: &str) {
     assert_eq!((answer.status, answer.header("location")), (303, Some(page)), "{}", answer.body);
@@ -56,7 +56,7 @@ async fn holds_are_added_and_released_on_the_page_of_their_node() {
         &["The hold was added.", "n1 is out of service. You can release it.", "disk &lt;3&gt;, HW-1"],
     );
 
-    // A refusal leaves what was typed.
+    // A rejected form keeps the user's input.
     let refused = send(&lab, path, &add).await.expect(409);
     shows(
         &refused.body,
@@ -167,11 +167,11 @@ async fn nodes_are_found_and_get_a_hold_together() {
     send(&lab, "/ui/holds/add?node=n9", &add("operator_hold")).await.expect(404);
 }
 
-/// A cluster with one server that can be broken.
+/// A stub simulation with one server that can be made to fail.
 #[derive(Debug, Default)]
-struct Toy(Mutex<Vec<String>>);
+struct StubSimulation(Mutex<Vec<String>>);
 
-impl Simulation for Toy {
+impl Simulation for StubSimulation {
     fn servers(&self) -> Vec<SimulatedServer> {
         vec![SimulatedServer { name: "s1".to_owned(), is_broken: !self.0.lock().unwrap().is_empty() }]
     }
@@ -189,7 +189,7 @@ impl Simulation for Toy {
 async fn servers_of_the_demo_are_broken_on_the_page() {
     let real = Lab::sqlite().await;
     assert!(!open(&real, "/ui/").await.contains("demo"));
-    let toy = Arc::new(Toy::default());
+    let toy = Arc::new(StubSimulation::default());
     let lab = Lab::configured(|config| config.simulation = Some(toy.clone())).await;
     shows(&open(&lab, "/ui/").await, &["Break s1"]);
     let action = ("action", "simulate");
@@ -206,7 +206,7 @@ async fn servers_of_the_demo_are_broken_on_the_page() {
 #[tokio::test]
 async fn a_person_confirms_a_server_off() {
     let lab = Lab::sqlite().await;
-    let night = Night::begin(&lab.store).await;
+    let night = FakeWorker::begin(&lab.store).await;
     night.see(&["s1", "s2", "s3"], &Seen::Online(Details::default())).await;
     night.see(&["s2"], &Seen::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
@@ -248,7 +248,7 @@ async fn a_person_confirms_a_server_off() {
     assert!(!contradicted.body.contains("reads_on: ") && !contradicted.body.contains("--although"));
     assert_eq!(lab.get("/apelora/v1/members/s2").await["member"]["fenced"], false);
 
-    // It was done, and the reader must know what is missing.
+    // The confirmation succeeds, but the page shows a warning.
     let confirmed = send(&lab, path, &confirm("s2", true)).await.expect(200);
     shows(&confirmed.body, &["The server counts as off.", "no node is bound to member s2"]);
     assert_eq!(lab.get("/apelora/v1/members/s2").await["member"]["fenced"], true);
@@ -259,7 +259,7 @@ async fn a_person_confirms_a_server_off() {
 #[tokio::test]
 async fn a_person_trusts_a_controller_and_ends_a_boot() {
     let lab = Lab::sqlite().await;
-    let night = Night::begin(&lab.store).await;
+    let night = FakeWorker::begin(&lab.store).await;
     night.see(&["s1", "s2", "s3"], &Seen::Online(Details::default())).await;
     night.see(&["s2"], &Seen::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
@@ -288,7 +288,7 @@ async fn a_person_trusts_a_controller_and_ends_a_boot() {
 #[tokio::test]
 async fn planned_work_begins_and_ends_on_the_page_of_the_server() {
     let lab = Lab::sqlite().await;
-    let night = Night::begin(&lab.store).await;
+    let night = FakeWorker::begin(&lab.store).await;
     night.see(&["s1", "s2", "s3"], &Seen::Online(Details::default())).await;
     night.publish(&report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online")])).await;
     let begin = |reason| [("action", "start-work"), ("reason", reason), ("hours", "2")];
@@ -305,7 +305,7 @@ async fn planned_work_begins_and_ends_on_the_page_of_the_server() {
     assert_eq!((&lock["reason"], &lock["overdue"]), (&json!("new disk"), &json!(false)), "{lock}");
     assert!(lock["until"].is_string(), "{lock}");
 
-    // While it does not answer, the end of the work would switch it off.
+    // While the server is Offline, ending the planned work would get it switched off.
     night.see(&["s2"], &Seen::Away(None)).await;
     night.publish(&report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")])).await;
     let hold = lock["entry_uuid"].as_str().unwrap();
@@ -351,7 +351,7 @@ async fn forms_stand_where_policy_lets_the_reader_send_them() {
             client::send(address, "POST", "/ui/nodes/n1", &headers, Some(body.as_bytes())).await.expect(403);
         }
     }
-    // Another person's power lock is released with a note.
+    // Releasing another person's power lock requires a note.
     let headers = [("X-Auth-Token", ben.as_str())];
     let page = cloud.send(&headers, "GET", "/ui/nodes/n1", None).await.expect(200).body;
     shows(&page, &["may be working there.", "name=\"note\""]);

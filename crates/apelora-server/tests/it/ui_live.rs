@@ -10,8 +10,8 @@ use crate::client;
 use crate::cloud::Cloud;
 use crate::lab::Lab;
 
-/// Only ends a test that hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// A timeout that only keeps a failing test from hanging.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An open page that listens for changes.
 pub(crate) struct Listener {
@@ -29,11 +29,11 @@ impl Listener {
         listener
     }
 
-    /// Waits until this text arrives. False if the connection ends before.
+    /// Waits until this text arrives. Returns false if the connection closes first.
     pub(crate) async fn hear(&mut self, wanted: &str) -> bool {
         let mut buffer = [0; 1_024];
         while !self.text.contains(wanted) {
-            match timeout(PATIENCE, self.stream.read(&mut buffer)).await.expect("no event comes") {
+            match timeout(TIMEOUT, self.stream.read(&mut buffer)).await.expect("no event comes") {
                 Ok(0) | Err(_) => return false,
                 Ok(read) => self.text.push_str(&String::from_utf8_lossy(&buffer[..read])),
             }
@@ -47,7 +47,7 @@ impl Listener {
 async fn a_change_is_told_and_the_server_still_stops_at_once() {
     let lab = Lab::sqlite().await;
     let mut listener = Listener::open(&lab).await;
-    // The first look at the database counts as a change.
+    // The first poll of the database counts as a change.
     assert!(listener.hear("data: changed").await);
     lab.node("n1").await;
     assert!(listener.hear("data: changed").await);

@@ -14,14 +14,14 @@ use crate::lab::Lab;
 const OWN_PAGE: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
 const TOKEN: &str = "gAAAAAB-person_token==";
 
-/// A server with a person in its Keystone, who is an operator of the whole system.
+/// Starts a server whose Keystone has one user, a system-scoped operator.
 async fn with_person() -> Cloud {
     let cloud = Cloud::start().await;
     admit(&cloud, " s3cret&+", TOKEN);
     cloud
 }
 
-/// Keystone answers this password with this token.
+/// Makes Keystone issue this token for a login with this password.
 fn admit(cloud: &Cloud, password: &str, token: &str) {
     let mut auth = Keystone::account("ada", password, "", "Default");
     auth["scope"] = json!({"system": {"all": true}});
@@ -45,7 +45,7 @@ async fn a_session_begins_with_the_form_and_ends_with_the_token() {
     let asked = open(&cloud, "/ui/holds?type=x", &[]).await.expect(401);
     assert!(asked.body.contains("name=\"next\" value=\"/ui/holds?type=x\""), "{}", asked.body);
     assert_eq!(asked.header("refresh"), None);
-    // Browsers do not send the session when a link of another site leads here. The page then loads itself again.
+    // Browsers omit the session cookie after a link from another site. The page then reloads itself.
     let from_chat = open(&cloud, "/ui/holds", &[("Sec-Fetch-Site", "cross-site")]).await.expect(401);
     assert_eq!(from_chat.header("refresh"), Some("0"));
 
@@ -65,7 +65,7 @@ async fn a_session_begins_with_the_form_and_ends_with_the_token() {
     let session = [("Cookie", cookie.as_str())];
     let page = open(&cloud, "/ui/nodes", &[("Cookie", &format!("a=b; {cookie}; c=d"))]).await.expect(200);
     assert!(page.body.contains("Log out") && page.body.contains("system-admin"), "{}", page.body);
-    // Another site could make the browser send it to the API.
+    // The API ignores the session cookie, because another site could make the browser send it.
     open(&cloud, "/v1/nodes", &session).await.expect(401);
     let foreign = [("Cookie", cookie.as_str()), ("Sec-Fetch-Site", "cross-site")];
     client::send(cloud.lab.address, "POST", "/ui/logout", &foreign, None).await.expect(403);
@@ -113,7 +113,7 @@ async fn nobody_can_try_passwords_quickly() {
     let limited = log_in(&cloud, " s3cret&+", "", &[]).await.expect(429);
     assert!(limited.header("retry-after").is_some() && limited.body.contains("Too many wrong passwords."));
 
-    // With user name and password in each request, those who are known already are not held up.
+    // With Basic authentication, a user whose correct password is cached is not throttled.
     let folder = tempfile::tempdir().unwrap();
     let user_file = folder.path().join("users");
     std::fs::write(&user_file, [user_line("ada", "p"), user_line("bob", "q")].concat()).unwrap();

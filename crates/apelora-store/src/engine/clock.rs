@@ -1,4 +1,4 @@
-//! The database's clock. All times of the leader come from it, never from a worker.
+//! The database's clock. It supplies all timestamps that the leader writes.
 
 use std::time::Duration;
 
@@ -61,9 +61,9 @@ pub(crate) fn micros(d: Duration) -> i64 {
 impl Engine {
     /// Returns an expression for the current time plus `offset` microseconds. Only tests use an offset.
     ///
-    /// The functions return the time of evaluation, not the start of the transaction or statement. A long wait for a
-    /// lock may lie between them (tests/data/fencing/lease.md section 2). MariaDB's function depends on the session's
-    /// time zone, which is UTC.
+    /// The SQL functions used here return the time of evaluation, not the start of the transaction or
+    /// statement, which may precede a long lock wait (tests/data/fencing/lease.md section 2). MariaDB's
+    /// function depends on the session's time zone, which is UTC.
     pub(crate) fn now(self, offset: i64) -> SimpleExpr {
         Expr::cust_with_values(
             match self {

@@ -16,8 +16,8 @@ pub(super) enum DriverConn {
 
 /// A connection from a pool.
 ///
-/// It returns to the pool only when it is idle. If it is dropped during a transaction or a statement, because the
-/// caller went away or the server timed out, it is closed, and the server rolls back.
+/// It returns to the pool only when it is idle. If it is dropped during a transaction or a statement, for
+/// example after a cancellation or timeout, it is closed and the server rolls back.
 pub(crate) struct Conn {
     driver_conn: DriverConn,
     /// Timeout of one statement; `None` for schema changes.
@@ -120,7 +120,7 @@ impl Conn {
         match self.engine() {
             Engine::Sqlite => self.run("BEGIN IMMEDIATE").await?,
             Engine::Postgres => self.run("BEGIN ISOLATION LEVEL READ COMMITTED").await?,
-            // The session's level is READ COMMITTED.
+            // The session's isolation level is READ COMMITTED.
             Engine::MariaDb => self.run("START TRANSACTION").await?,
         }
         self.is_idle = false;

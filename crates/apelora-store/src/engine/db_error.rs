@@ -27,7 +27,7 @@ pub(crate) enum ErrorClass {
     Connection,
     /// No connection was free, or the server accepts no writes at the moment.
     Unavailable,
-    /// The account lacks a right.
+    /// The account lacks a privilege.
     Forbidden,
     /// Any other error: a bug, or a damaged database.
     Other,
@@ -142,7 +142,7 @@ fn mariadb(number: u16, message: &str) -> ErrorClass {
         1969 => ErrorClass::Timeout,
         1062 => ErrorClass::Unique(mariadb_key(message).to_owned()),
         1366 => ErrorClass::Charset,
-        // No right on the database, table or column; no right to create a trigger while there is a binary log.
+        // Missing privilege on a database, table or column, or for creating a trigger with binary logging.
         1044 | 1142 | 1143 | 1227 | 1419 => ErrorClass::Forbidden,
         // Shutting down, killed, idle for too long in a transaction, aborted.
         1053 | 1077 | 1152 | 1184 | 1317 | 1927 | 4031 => ErrorClass::Connection,

@@ -52,10 +52,10 @@ impl Engine {
 
     /// Filters by a column whose index also gives the order of the page.
     ///
-    /// The index holds the column and the row number. PostgreSQL and MariaDB often scan by row number instead,
-    /// because they assume evenly spread values. If the value is rare, they then read the whole table. A range of one
-    /// value avoids this: the planner no longer knows that the row number alone gives the order. SQLite uses the
-    /// index by itself, but only for an equality.
+    /// The index covers the column and the row number. PostgreSQL and MariaDB often scan by row number
+    /// instead, and so read the whole table if the value is rare. Writing the filter as a one-value range
+    /// prevents this: the planner no longer sees that the row number alone gives the order. SQLite gets a
+    /// plain equality, because only then does it use the index.
     pub(crate) fn primary_filter(
         self,
         select: &mut SelectStatement,

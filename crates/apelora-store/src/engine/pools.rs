@@ -23,7 +23,7 @@ const LOCK_WAIT_SECS: u64 = 5;
 /// Seconds after which the server ends an idle transaction and frees its locks.
 const IDLE_IN_TRANSACTION_SECS: u64 = 10;
 const SQLITE_READERS: u32 = 4;
-/// Maximum number of connections that read the last known data.
+/// Maximum number of connections for stale reads from a Galera node that has lost quorum.
 const LAST_KNOWN_CONNECTIONS: u32 = 2;
 /// Number of rows that the SQLite driver reads ahead: a whole page.
 const SQLITE_ROWS_AHEAD: usize = 1_000;
@@ -31,7 +31,7 @@ const SQLITE_ROWS_AHEAD: usize = 1_000;
 /// The connection pools of one database.
 #[derive(Debug, Clone)]
 pub(crate) enum Pools {
-    /// One writer, given out in the order of requests. SQLite's own lock queue is unfair.
+    /// SQLite has one writer connection, handed out in FIFO order, because its own locking is not fair.
     Sqlite {
         writer: SqlitePool,
         readers: SqlitePool,
@@ -114,7 +114,7 @@ impl Pools {
         }
     }
 
-    /// Creates a pool with one connection for lease renewals. They then wait for no other statements.
+    /// Creates a one-connection pool for lease renewals, so that they do not queue behind other statements.
     ///
     /// The connection opens on first use, and again after it broke. `limit` is the timeout for connecting, for each
     /// statement and for each lock.
@@ -136,7 +136,7 @@ impl Pools {
         }
     }
 
-    /// Creates a pool that reads the last known data of a Galera node without a majority. `None` for other databases.
+    /// Creates a pool for stale reads from a Galera node that has lost quorum. `None` for other databases.
     ///
     /// `statement` is the timeout of a statement.
     pub(crate) fn last_known(&self, statement: Duration) -> Option<Self> {
@@ -229,7 +229,7 @@ struct Session {
     statement: Duration,
     /// Lock timeout.
     lock: Duration,
-    /// Whether a Galera node also answers without a majority, with the data that it had before.
+    /// Whether to allow stale reads from a Galera node that has lost quorum.
     last_known: bool,
 }
 
@@ -249,8 +249,8 @@ impl Session {
 
     /// Settings of a MariaDB session.
     ///
-    /// * READ COMMITTED: at MariaDB's default level, a read after the wait for a lock returns data from before it.
-    /// * Strict mode: a value that does not fit causes an error and is not cut.
+    /// * READ COMMITTED: at MariaDB's default level, a read after a lock wait could return stale data.
+    /// * Strict mode: a value that does not fit causes an error instead of being truncated.
     /// * UTC: the function for the current time uses the session's time zone.
     fn mariadb(self) -> String {
         let last_known =
@@ -262,7 +262,7 @@ impl Session {
              max_statement_time = {}, lock_wait_timeout = {}, group_concat_max_len = 1048576{last_known}",
             self.lock.as_secs().max(1),
             self.statement.as_secs_f64(),
-            // The wait for a table that another transaction uses. Longer waits would also stop everybody after them.
+            // Timeout for table locks. A waiting statement also blocks all those queued behind it.
             self.lock.as_secs().max(1),
         )
     }
@@ -360,7 +360,8 @@ async fn sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
         .synchronous(SqliteSynchronous::Full)
         .foreign_keys(true);
     let hint = || "check that it is a SQLite database which this user may write".to_owned();
-    // Two processes that open a new file at once may collide while they switch it to WAL. SQLite does not wait there.
+    // Two processes that open a new file at once may collide while they switch it to WAL. SQLite's busy
+    // timeout does not cover this, so retry.
     let mut tries = 0;
     loop {
         match writing.connect().await.map_err(DbError::from) {

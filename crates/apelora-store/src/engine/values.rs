@@ -12,14 +12,14 @@ use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
 use super::{DbError, ErrorClass};
 use crate::{Cell, CellKind};
 
-/// The time format of SQLAlchemy on SQLite. Times of both services then sort as text.
+/// SQLAlchemy's time format on SQLite. Sharing it with Ironic lets all times sort correctly as text.
 const SQLITE_TIME: StaticFormatDescription =
     format_description!("[year]-[month]-[day] [hour]:[minute]:[second].[subsecond digits:6]");
 const SQLITE_TIME_READ: StaticFormatDescription = format_description!(
     version = 2,
     "[year]-[month]-[day][first [ ] [T]][hour]:[minute]:[second][optional [.[subsecond]]]"
 );
-/// Someone who repaired a row by hand may have added a time zone.
+/// A time format with a zone offset, accepted because a row may have been edited by hand.
 const SQLITE_ZONED_TIME_READ: StaticFormatDescription = format_description!(
     version = 2,
     "[year]-[month]-[day][first [ ] [T]][hour]:[minute]:[second][optional [.[subsecond]]][offset_hour sign:mandatory]:[offset_minute]"

@@ -46,14 +46,14 @@ pub(super) struct AuditDetails {
 }
 
 impl AuditDetails {
-    /// Details of an event, with the usual summary.
+    /// Creates the details of an event, with its default summary.
     pub(super) fn new(event: &AuditRow, evidence: Value) -> Self {
         Self { summary: summary(event), evidence, ..Self::default() }
     }
 }
 
 impl LeaderIdentity {
-    /// Epoch and holder.
+    /// Returns the leader's epoch and holder id.
     pub(super) fn author(&self) -> (Epoch, HolderId) {
         (self.epoch, self.holder)
     }
@@ -115,7 +115,7 @@ impl LeaderIdentity {
     }
 }
 
-/// Converts a time for evidence.
+/// Converts a time to JSON, for the evidence of an audit row.
 pub(super) fn time_json(at: Option<DbTime>) -> Value {
     at.map_or(Value::Null, |at| iso(at.utc()).into())
 }
@@ -133,7 +133,7 @@ fn guards(numbers: &Numbers) -> Value {
     })
 }
 
-/// Details of a refusal without a fence record.
+/// Returns the audit details of a power-off that was refused before a fence record was opened.
 pub(super) fn refusal_details(refusal: &Refusal) -> AuditDetails {
     let reasons: Vec<Value> = refusal
         .reasons
@@ -150,8 +150,9 @@ pub(super) fn refusal_details(refusal: &Refusal) -> AuditDetails {
 
 /// Returns the start time of a record's evidence, on the database's clock.
 ///
-/// Evidence has offsets from the decision, which is shortly before the commit of the intent or the adoption. So the
-/// start time is moved back until no observation is later than `now`, the end of the record.
+/// Evidence is timed relative to the decision, which precedes the commit that opened or took over the record.
+/// Counting from that commit could date an observation after `now`, the end of the record. In that case the
+/// start time is moved back far enough.
 pub(super) fn evidence_base(record: &StoredRecord, last: &Final, now: DbTime) -> DbTime {
     let base = record.times.adopted.unwrap_or(record.times.intent);
     let took = last.evidence.iter().map(|seen| seen.offset).max().unwrap_or_default();
@@ -239,7 +240,7 @@ fn leader_json((epoch, holder): (Epoch, HolderId)) -> Value {
     json!({ "epoch": epoch.0, "holder": holder.0.to_string() })
 }
 
-/// Evidence of a proof by the BMC.
+/// Returns the evidence of a proof that is based on BMC readings, as JSON.
 pub(super) fn power_off_json(proof: &PowerOffProof) -> Value {
     let (first, second) = proof.readings();
     json!({

@@ -6,16 +6,16 @@ use apelora_maintenance::registry;
 /// Settings of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderConfig {
-    /// Lease lifetime, safety margin, statement timeout and loop guard.
+    /// Lease lifetime, safety margin, statement timeout, and the limit on repeated power-offs.
     pub limits: Limits,
     /// The host name of this service (`APELORA_HOST`), for history, audit and the lease.
     pub host: String,
-    /// The entry types that lock a node's power.
+    /// The entry types that prevent a power-off of the node's member.
     pub power_locking_types: Vec<String>,
 }
 
 impl LeaderConfig {
-    /// Creates settings with the power-locking types of the registry.
+    /// Creates settings in which all registered power-locking entry types apply.
     pub fn new(limits: Limits, host: impl Into<String>) -> Self {
         let locking = registry::TYPES.iter().filter(|t| t.locks_power).map(|t| t.name.to_owned()).collect();
         Self { limits, host: host.into(), power_locking_types: locking }

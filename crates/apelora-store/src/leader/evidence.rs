@@ -38,7 +38,7 @@ pub(super) struct NewEvidence {
 }
 
 impl NewEvidence {
-    /// The cluster state on which an intent is based.
+    /// Creates the row with the cluster state that led to the power-off decision.
     pub(super) fn of_intent(intent: &Intent) -> Self {
         let numbers = &intent.numbers;
         let second = intent.witnesses.1.as_ref().map_or("nobody", |second| second.as_str());
@@ -68,7 +68,7 @@ impl NewEvidence {
     }
 }
 
-/// The evidence kind of an error. Wrong hardware UUIDs concern the identity, all others the power state.
+/// Returns the evidence kind of an error: `identity` for a wrong hardware UUID, otherwise `power`.
 fn error_kind(reason: ReasonCode) -> &'static str {
     match reason {
         ReasonCode::UuidMissing

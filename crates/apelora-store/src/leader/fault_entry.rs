@@ -1,8 +1,9 @@
 //! Asserts and releases the `fault` entry on the node of a failed member.
 //!
-//! The entry is changed like any other: lock the node, plan, write the plan. If the node is busy, because another service
-//! holds its `reservation` or another transaction its row, the proof is committed without the entry. The member's row then
-//! says what is pending. The leader retries it each time it publishes its status.
+//! The entry is changed like any other: lock the node, plan, write the plan. The node may be busy, that is,
+//! reserved by another service or locked by another transaction. The proof is then committed without the
+//! entry, and the member's row records the pending change. The leader retries that change each time it
+//! publishes its status.
 
 use std::time::Duration;
 
@@ -26,8 +27,8 @@ use crate::{NodeColumn, NodeKey, NodePatch, NodeRow};
 /// `extra`, which tenants cannot read.
 const FAULT_REASON: &str = "the server failed and is out of service";
 
-/// Maximum number of attempts to lock a busy node, and the pause between them. Together they are longer than a normal
-/// request holds the lock. A proof waits no longer than that.
+/// Maximum number of attempts to lock a busy node before a proof is committed without its entry. With the
+/// pauses between them, the attempts outlast the lock of a normal request.
 const LOCK_ATTEMPTS: u32 = 10;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -109,7 +110,7 @@ struct NodeUpdate {
 /// The result of planning a task.
 enum Planned {
     Update(Box<NodeUpdate>),
-    /// The entry already is as it should be.
+    /// The entry is already in the desired state.
     Unchanged,
     /// The node is busy. Retry later.
     Busy(Warning),
@@ -163,7 +164,7 @@ impl PlannedFaultEntry {
             write_plan::<std::convert::Infallible>(conn, node::id(row), plan, stamp).await.map_err(
                 |abort| match abort {
                     Abort::Stale(error) | Abort::Database(error) => error,
-                    Abort::Refused(never) | Abort::Taken(never) => match never {},
+                    Abort::Refused(never) | Abort::Duplicate(never) => match never {},
                 },
             )?;
             node::update(conn, row, &NodePatch::new(), Some(plan), stamp.at).await?;
@@ -184,7 +185,7 @@ async fn plan_task(
     let row = match task.find_node(tx.conn(), before).await? {
         None => None,
         Some(key) => match lock_node(tx, member, &key).await? {
-            // Checked under the lock, because a node with an owner is not the member's.
+            // Check again under the lock: a node that has just been given an owner may no longer match.
             Ok(row) => row.filter(|row| {
                 matches!(task, FaultEntryTask::Release { .. })
                     || member_node::is_node_of(&member_node::entry_node(row), before)
@@ -214,7 +215,7 @@ async fn plan_task(
     })
 }
 
-/// Locks a node within a short time. The inner error says that it stayed busy.
+/// Tries briefly to lock a node. Returns the inner error if the node stays busy.
 async fn lock_node(
     tx: &mut FencingTx<'_>,
     member: &MemberName,

@@ -74,7 +74,7 @@ pub(super) struct RecordTimes {
 }
 
 impl StoredRecord {
-    /// Converts to the row type of the memory store.
+    /// Converts to the row type of the in-memory store.
     pub(super) fn model(&self) -> RecordRow {
         let FenceRecord { id, member, incarnation, status, made_by, adopted_by, .. } = &self.row;
         let (epoch, holder) = adopted_by.unwrap_or(*made_by);
@@ -202,13 +202,13 @@ pub(super) async fn read_open(conn: &mut Conn) -> Result<Option<StoredRecord>, D
     Ok(fetch(conn, &select().and_where(Expr::col("open_slot").eq(1)).take()).await?.pop())
 }
 
-/// Reads the records of power-offs after a time, sent or possibly sent, oldest first.
+/// Reads the records of power-offs that were or may have been sent after this time, oldest first.
 pub(super) async fn sent_after(conn: &mut Conn, after: DbTime) -> Result<Vec<StoredRecord>, DbError> {
     let select = select().and_where(Expr::col("send_at").gt(after.0)).order_by("seq", Order::Asc).take();
     fetch(conn, &select).await
 }
 
-/// Reads the last sent record of a member or its hardware. Records that were possibly sent count too.
+/// Reads the record of the last power-off that was or may have been sent to a member or its hardware.
 pub(super) async fn last_sent(
     conn: &mut Conn,
     member: &MemberName,
@@ -253,7 +253,7 @@ fn has_id(id: RecordId) -> (&'static str, SimpleExpr) {
     ("id", id.0.to_string().into())
 }
 
-/// Inserts the record of an intent.
+/// Inserts a new open record for an intended power-off.
 pub(super) async fn insert(
     tx: &mut LeaderTx<'_>,
     intent: &Intent,

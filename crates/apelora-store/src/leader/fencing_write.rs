@@ -1,7 +1,7 @@
 //! Stores a write of the leader, in one function for each [`Write`].
 //!
-//! Each function locks the rows that the write is about, lets the memory store decide, and stores the result.
-//! [`WriteSteps`] has the steps that they share.
+//! Each function locks the rows that the write is about, lets the in-memory store decide, and stores the
+//! result. [`WriteSteps`] has the steps that they share.
 
 use apelora_fencing::name::{ClusterId, MemberName, RecordId};
 use apelora_fencing::proof::PermitRequest;
@@ -69,7 +69,7 @@ impl LeaderWrite for FencingWrite<'_> {
 /// Stores the states of members. Members that were not stored yet are added.
 async fn store_observations(mut steps: WriteSteps<'_, '_>, seen: &[Observation]) -> StoreResult {
     steps.lock_members(seen.iter().map(|o| &o.member)).await?;
-    // A locked member keeps its node if its hardware UUID changes.
+    // Load the power locks: a power-locked member keeps its node even if its hardware UUID changes.
     let power_locks = &steps.config.power_locking_types;
     member_node::set_held(steps.tx.conn(), &mut steps.members, power_locks).await?;
     let answer = steps.decide(None).await?;

@@ -43,8 +43,8 @@ pub(super) async fn take(
     Ok(Some(read(conn, offset).await?.epoch))
 }
 
-/// Shortens a lease that would last longer than its lifetime. This happens if the database's clock is set back, and
-/// nobody could take the lease for that long. An active holder keeps it.
+/// Caps the remaining time of the lease at `ttl`, without changing its holder. Otherwise, setting the
+/// database's clock back would delay a takeover by the same amount.
 pub(super) async fn repair(conn: &mut Conn, ttl: Duration, offset: i64) -> Result<(), DbError> {
     let engine = conn.engine();
     let longest = || engine.now(offset).add(micros(ttl));
@@ -90,7 +90,7 @@ pub(super) async fn extend(tx: &mut LeaderTx<'_>, ttl: Duration, offset: i64) ->
     tx.conn().execute(&update).await
 }
 
-/// Ends the lease now. Holder and epoch stay.
+/// Makes the lease expire now, without changing its holder or epoch.
 pub(super) struct EndLease;
 
 impl LeaderWrite for EndLease {

@@ -39,7 +39,7 @@ const COLUMNS: [(&str, CellKind); 14] = [
 /// A member's row with its latest proof.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MemberState {
-    /// The member in the memory store. `held` comes from the node and is false until somebody sets it.
+    /// The member as the in-memory store represents it. `held` is false until the power locks are loaded.
     pub(super) model: StoredMember,
     /// The member's latest proof.
     pub(super) proof: Option<StoredProofRow>,
@@ -188,7 +188,7 @@ pub(super) async fn with_pending_fault_entry(
     Ok(fetch(conn, &select).await?.into_keys().collect())
 }
 
-/// The columns of a member that the memory store decides.
+/// Returns the values of those member columns that the in-memory store determines.
 fn values(member: &StoredMember) -> [(&'static str, SimpleExpr); 10] {
     [
         ("incarnation", to_i64(member.incarnation.0).into()),
@@ -218,9 +218,9 @@ pub(super) async fn insert(
     conn.execute(&insert).await.map(drop)
 }
 
-/// Ends the incarnation of every member, and forgets that it was Online. Returns the number of members.
+/// Increments every member's incarnation and clears `online`. Returns the number of members.
 ///
-/// A member that is Online starts its next incarnation when a leader sees it, so that it counts as seen since.
+/// With `online` cleared, a running member is recorded as newly Online the next time a leader sees it.
 pub(super) async fn end_incarnations(conn: &mut Conn) -> Result<u64, DbError> {
     let update = Query::update()
         .table(TABLE)
@@ -254,7 +254,7 @@ pub(super) async fn set_boot(
     transaction::update(tx.conn(), TABLE, has_name(name), values).await
 }
 
-/// Stores that the BMC of a locked member is trusted.
+/// Records that the BMC of a locked member is trusted.
 pub(super) async fn clear_distrust(tx: &mut FencingTx<'_>, name: &MemberName) -> Result<(), DbError> {
     transaction::update(tx.conn(), TABLE, has_name(name), [("distrusted", false.into())]).await
 }

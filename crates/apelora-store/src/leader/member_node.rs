@@ -27,7 +27,7 @@ const COLUMNS: [NodeColumn; 6] = [
     NodeColumn::Maintenance,
 ];
 
-/// The node that the BMC map names for a member, and its hardware UUID. Each can be the uuid of a node.
+/// Returns the UUIDs that can identify a member's node: the one in the BMC map, and the hardware UUID.
 fn uuids(member: &StoredMember) -> [Option<String>; 2] {
     [member.node.map(|uuid| uuid.to_string()), member.hardware.map(|uuid| uuid.to_string())]
 }
@@ -51,8 +51,8 @@ pub(super) fn key(member: &StoredMember) -> Option<NodeKey> {
 
 /// Whether a power lock on this node applies to the member.
 ///
-/// This matches more nodes than [`is_node_of`], namely every node that one of the two UUIDs names. So a lock
-/// still holds if the map changes or the node gets an owner while somebody works on the server.
+/// Unlike [`is_node_of`], this accepts any node that has one of the member's [`uuids`]. So a power lock stays
+/// effective if the BMC map changes or the node gets an owner during work on the server.
 fn is_locked_by(member: &StoredMember, node: &EntryNode) -> bool {
     uuids(member).into_iter().flatten().any(|uuid| uuid.eq_ignore_ascii_case(&node.uuid))
 }
@@ -69,7 +69,8 @@ struct NodeWithEntries {
 impl NodeWithEntries {
     fn new(row: &NodeRow, mut entries: Vec<Entry>) -> Self {
         let node = entry_node(row);
-        // Ironic, which does not know entries, set the flag. On a project's node, the project may have done that.
+        // A flag without entries was set through Ironic. On a project's node, the project itself may have set
+        // it.
         let only_flag =
             entries.is_empty() && node.owner.is_none() && row.bool(NodeColumn::Maintenance) == Some(true);
         entries.retain(|entry| entry.scope == Scope::System);
@@ -81,7 +82,7 @@ impl NodeWithEntries {
     }
 }
 
-/// Reads the nodes that these members' UUIDs name.
+/// Reads the nodes that match one of these members' [`uuids`].
 async fn nodes(
     conn: &mut Conn,
     members: impl Iterator<Item = &StoredMember>,
@@ -121,7 +122,7 @@ pub(super) fn entry_node(row: &NodeRow) -> EntryNode {
     }
 }
 
-/// Whether a `system` entry of one of these types locks the member's power. Locks the nodes that could have one.
+/// Whether the member has a power lock: a `system` entry of one of these types. Locks the candidate nodes.
 pub(super) async fn is_power_locked(
     tx: &mut FencingTx<'_>,
     member: &StoredMember,
@@ -158,7 +159,8 @@ pub(super) async fn set_held(
 pub struct MemberNode {
     /// The hardware UUID that the member reported when it was last online.
     pub hardware_uuid: Option<String>,
-    /// The node uuid in the BMC map, whether or not such a node exists. A locked member keeps its earlier one.
+    /// The node uuid in the BMC map, whether or not such a node exists. It does not change during a power
+    /// lock.
     pub named_uuid: Option<String>,
     /// The member's node, if it exists.
     pub node: Option<EntryNode>,

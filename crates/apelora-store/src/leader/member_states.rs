@@ -21,9 +21,9 @@ const TABLE: &str = "apelora_member_state";
 const KEPT: Duration = Duration::from_secs(25 * 3_600);
 /// Maximum number of rows. Above it, the oldest ended states are deleted.
 const ROWS_MAX: i64 = 20_000;
-/// If no document was published for this long, the states in between are not known.
+/// After this long without a status document, the members' states during the gap count as unknown.
 const GAP: Duration = Duration::from_secs(60);
-/// Members in one statement.
+/// Maximum number of members in one SQL statement.
 const CHUNK: usize = 200;
 
 /// Stores the states that changed since the previous document, which was published at `previous`.
@@ -32,7 +32,7 @@ pub(super) async fn record_changes(
     document: &str,
     previous: Option<DbTime>,
 ) -> Result<(), DbError> {
-    // A new leader has no members before its first pass.
+    // A new leader's status lists no members until it has read the cluster once.
     let status = serde_json::from_str::<Status>(document).ok().filter(|status| !status.members.is_empty());
     let Some(status) = status else { return Ok(()) };
     let now = tx.now();
@@ -104,7 +104,7 @@ async fn delete_old(conn: &mut Conn, now: DbTime) -> Result<(), DbError> {
     conn.execute(&delete).await.map(drop)
 }
 
-/// Reads the states of one member or of all that lasted until less than `within` ago, oldest first.
+/// Reads the states that one member, or all members, had during the last `within`, oldest first.
 pub(super) async fn list(
     conn: &mut Conn,
     member: Option<&MemberName>,

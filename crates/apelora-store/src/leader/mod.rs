@@ -4,7 +4,7 @@
 //!
 //! 1. The transaction locks the lease ([`transaction::LeaderTx`]). Without it, the functions below cannot be called.
 //! 2. [`fencing_write`] has one function for each write. It locks the rows that the write is about.
-//! 3. The memory store of `apelora_fencing` decides. It is the only definition of what a write means.
+//! 3. The in-memory store of `apelora_fencing` decides. It is the only definition of what a write means.
 //! 4. The function stores the differences, together with the audit rows.
 //!
 //! Locks are taken in the order lease, member, record, node. A lock is taken by a write (`touched = touched + 1`), because
@@ -58,10 +58,10 @@ pub use row_types::{
 
 use transaction::{LeaderTx, lock_lease};
 
-/// The right to write as the leader, for one epoch. A worker shares its only instance.
+/// A handle for writing as the leader during one epoch. A worker's tasks share a single instance.
 ///
-/// The database checks the lease on every write, whatever this value says. If a call is cancelled, its write may have
-/// been stored, as with [`CommitError::Unknown`].
+/// The database checks the lease on every write, so holding this handle does not prove leadership. If a call
+/// is cancelled, its write may have been stored, as with [`CommitError::Unknown`].
 pub struct Leader {
     store: Store,
     config: LeaderConfig,
@@ -133,8 +133,8 @@ impl Leader {
 
     /// Renews the lease and returns the new local deadline. An expired lease cannot be renewed.
     ///
-    /// It uses its own connection, so it does not wait for other statements. All of it together has the timeout of one
-    /// statement. There is no retry, except if the connection turns out to be broken before the first statement.
+    /// The renewal uses its own connection, so it does not wait for other statements. The statement timeout
+    /// limits the whole renewal. It is retried only if the connection was already broken.
     ///
     /// # Errors
     /// `Deposed` if the lease is lost; `Unavailable` and `Unknown` leave the deadline unchanged.
@@ -290,7 +290,7 @@ impl Store {
         let limits = &config.limits;
         let offset = self.clock_offset();
         let limit = Some(limits.lease_statement);
-        // A read first, so that candidates do not lock the row that the leader has to renew.
+        // Read first, so that candidates do not lock the row that the leader has to renew.
         let left = lease::read(&mut self.pools().reader(limit).await?, offset).await?.expires_in;
         if let Some(left) = left {
             if left > limits.lease_ttl {

@@ -2,7 +2,7 @@
 //!
 //! * Confirm that a member is off.
 //! * Trust a member's BMC again.
-//! * End a member's boot.
+//! * Declare that a member hangs and is no longer booting.
 //! * Record that the database was restored.
 //!
 //! Each transaction on a member locks its row first. So it runs entirely before or after the leader's transactions on that
@@ -38,9 +38,9 @@ pub struct OffConfirmation {
     pub member: MemberName,
     /// The member's incarnation that was shown to the operator.
     pub shown: Incarnation,
-    /// How the operator knows.
+    /// How the operator knows that the member is off.
     pub reason: String,
-    /// Whether the operator sees that it is off although its BMC reads On. Otherwise an On ends the confirmation.
+    /// Whether the confirmation applies even if the BMC reads On. If false, an On reading cancels it.
     pub although_it_reads_on: bool,
     /// The operator.
     pub by: Authority,
@@ -67,7 +67,7 @@ pub enum ConfirmError {
     /// Nothing was stored, and retrying does not help.
     #[error("The database could not make the change. The service's log has the cause")]
     Failed(#[source] Cause),
-    /// The commit was unanswered, so the change is either complete or missing.
+    /// The response to the COMMIT was lost, so the change may or may not have been made.
     #[error(
         "The database did not confirm the change. It was made completely or not at all: check before you retry"
     )]
@@ -89,7 +89,8 @@ impl From<WriteError<ReasonCode>> for ConfirmError {
 impl Store {
     /// Stores an operator's confirmation that a member is off. The member counts as proven off from then on.
     ///
-    /// It stands whatever the result of a power-off in progress. `stamp` must be used for this change only.
+    /// The confirmation stays valid regardless of the result of a power-off in progress. `stamp` must be used
+    /// for this change only.
     ///
     /// # Errors
     /// [`ConfirmError::Refused`] with `seen_online` if the member was online when a leader last checked, or with
@@ -122,8 +123,8 @@ impl Store {
         Ok(self.transact(&mut write).await?)
     }
 
-    /// Stores that a member hangs and is not booting. It may then be switched off. Returns whether it counted as
-    /// booting.
+    /// Records that a member hangs and is not booting. It may then be switched off. Returns whether it
+    /// counted as booting.
     ///
     /// `stamp` must be used for this change only.
     ///
@@ -141,9 +142,10 @@ impl Store {
         Ok(self.transact(&mut write).await?)
     }
 
-    /// Stores that the database has just lost commits, or was restored.
+    /// Records that the database has just lost commits, or was restored.
     ///
-    /// Each member then counts as just powered off, until it is seen online or the loop guard's time has passed.
+    /// Records of power-offs may be missing. So each member is treated as recently powered off, until it is
+    /// seen online or the waiting period between two power-offs has passed.
     ///
     /// # Errors
     /// Only database errors.
@@ -225,7 +227,7 @@ async fn lock_member(
     Ok(LockedMember { now, members })
 }
 
-/// Turns a duplicate member row into a reason to retry. A leader has just inserted the row.
+/// Makes a duplicate-key error retryable. It means that a leader has just inserted the member's row.
 fn retry_if_duplicate(mut error: DbError) -> DbError {
     if matches!(error.class, ErrorClass::Unique(_)) {
         error.class = ErrorClass::Serialization;
@@ -339,7 +341,7 @@ impl PowerOffBlock {
         }
     }
 
-    /// The audit action of clearing it.
+    /// Returns the audit action that is recorded when an operator clears this state.
     const fn action(self) -> &'static str {
         match self {
             Self::Distrusted => "cluster.bmc.trusted",
@@ -376,7 +378,7 @@ impl RetryableWrite for ClearBlock<'_> {
         if !members.get(*name).is_some_and(|member| flag.is_set(member)) {
             return Ok(false);
         }
-        // The BMC must have passed a check since. An operator cannot override that.
+        // Not even an operator can trust a BMC while its latest check contradicts the cluster.
         if *flag == PowerOffBlock::Distrusted
             && let Some(last) = status_tables::checks(conn, now).await?.remove(*name)
             && last.found == status_tables::found_str(Found::Contradiction)

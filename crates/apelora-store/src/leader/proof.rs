@@ -42,7 +42,7 @@ pub(super) struct StoredProofRow {
     voided: Option<VoidReason>,
 }
 
-/// The part of the evidence that says that the member was seen alive although the proof was valid.
+/// The evidence key which records that the member was seen alive while the proof was valid.
 const SEEN_ALIVE: &str = "seen_alive";
 
 impl StoredProofRow {
@@ -161,8 +161,8 @@ pub(super) async fn list(conn: &mut Conn, query: &ProofQuery) -> Result<Vec<Stor
 
 /// Stores a proof of a locked member, in place of its latest one.
 ///
-/// The previous proof becomes void if it has the same incarnation. Otherwise its incarnation is over, and it is only
-/// no longer the latest.
+/// A previous proof for the same incarnation becomes void. One for an earlier incarnation only loses its
+/// `latest` mark.
 pub(super) async fn store(
     tx: &mut FencingTx<'_>,
     new: &NewProof<'_>,
@@ -215,12 +215,12 @@ async fn retire(
     update(tx.conn(), TABLE, ("seq", proof.seq.into()), values).await
 }
 
-/// Stores that a restart relies on the proof of a locked member.
+/// Records that a restart relies on the proof of a locked member.
 pub(super) async fn start_recovery(tx: &mut LeaderTx<'_>, proof: &StoredProofRow) -> Result<(), DbError> {
     update(tx.conn(), TABLE, ("seq", proof.seq.into()), [("recovery_started", true.into())]).await
 }
 
-/// Stores that a member was seen alive although its proof is valid. The proof's evidence says so from then on.
+/// Records in a valid proof's evidence that the member was seen alive.
 pub(super) async fn set_seen_alive(tx: &mut LeaderTx<'_>, proof: &StoredProofRow) -> Result<(), DbError> {
     let mut evidence = proof.parse_evidence()?;
     evidence.insert(SEEN_ALIVE.to_owned(), true.into());

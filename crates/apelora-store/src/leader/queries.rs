@@ -1,4 +1,4 @@
-//! Reads fencing data for the worker, the API and commands. Data from several statements comes from one snapshot.
+//! Reads fencing data for the worker, the API and commands. Multi-statement reads use one snapshot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl Store {
         Ok(members?)
     }
 
-    /// Reads the states that one member or all had `within` this time, in the order in which they began.
+    /// Reads the states that one member, or all members, had during the last `within`, oldest first.
     ///
     /// # Errors
     /// Only database errors.

@@ -190,7 +190,7 @@ fn is_obsolete(before: DbTime) -> Cond {
         .add(Expr::exists(later))
 }
 
-/// Deletes such restarts, oldest first, at most `limit`. Returns their number.
+/// Deletes obsolete restarts, oldest first, at most `limit`. Returns their number.
 pub(super) async fn delete_obsolete(conn: &mut Conn, before: DbTime, limit: u64) -> Result<u64, DbError> {
     let mut select = Query::select();
     select

@@ -16,7 +16,7 @@ use crate::engine::{Conn, DbError, DbTime, ErrorClass};
 use crate::retry::{RetryLimits, RetryableWrite, WriteError, transact};
 use crate::table::change_feed;
 
-/// A transaction of the leader that can run again.
+/// A leader transaction that is safe to retry.
 pub(super) trait LeaderWrite: Send + Sync {
     /// The result of the transaction.
     type Output: Send;
@@ -28,7 +28,7 @@ pub(super) trait LeaderWrite: Send + Sync {
         ids: &mut IdGenerator,
     ) -> impl Future<Output = Result<Self::Output, LeaderAbort>> + Send;
 
-    /// The audit rows for the metrics. They are kept if the commit is unanswered.
+    /// Returns the audit rows to count in the metrics. They are saved in case the commit is unanswered.
     fn audit_rows(&self, _output: &Self::Output) -> Vec<AuditRow> {
         Vec::new()
     }
@@ -99,7 +99,7 @@ impl<W: LeaderWrite> RetryableWrite for UnderLease<'_, W> {
 
     async fn write(&mut self, conn: &mut Conn, lease: Self::Locked) -> Result<Self::Output, LeaderAbort> {
         let lease = lease.ok_or(LeaderAbort::Refused(CommitError::Deposed))?;
-        // The lease is locked, so all unanswered commits have ended.
+        // Holding the lease lock means that all earlier unanswered commits have succeeded or failed.
         let changes: Vec<Uuid> = self.leader.unanswered().iter().map(|write| write.change).collect();
         let mut results = Vec::with_capacity(changes.len());
         for change in changes {

@@ -117,9 +117,9 @@ pub struct PastState {
 pub struct MemberDetails {
     /// The member's name.
     pub member: MemberName,
-    /// The row that decisions use.
+    /// The part of the member's data that fencing decisions use.
     pub row: MemberRow,
-    /// The proof in that row, with its details.
+    /// The details of the proof in `row`.
     pub proof: Option<ProofDetails>,
     /// The latest result of the member's BMC check.
     pub check: Option<StoredCheck>,
@@ -148,7 +148,7 @@ pub struct ProofDetails {
     pub age: Duration,
     /// Whether a restart relies on the proof.
     pub recovery_started: bool,
-    /// Why the proof no longer counts; `None` if it counts or its incarnation is over.
+    /// Why the proof was voided, if it was. The end of an incarnation does not set this.
     pub voided: Option<VoidReason>,
 }
 
@@ -205,17 +205,17 @@ pub struct FenceRecord {
     pub id: RecordId,
     /// The member.
     pub member: MemberName,
-    /// The hardware UUID in the BMC map; `None` in the lab.
+    /// The hardware UUID in the BMC map; `None` for the test provider `lima`.
     pub hardware_uuid: Option<String>,
     /// The member's incarnation.
     pub incarnation: Incarnation,
     /// The record's status.
     pub status: RecordStatus,
-    /// The reason code of its end.
+    /// The reason code with which the record was closed.
     pub reason: Option<String>,
     /// Whether a power-off was sent or possibly sent; `None` while the record is open.
     pub sent: Option<bool>,
-    /// The provider's name.
+    /// The name of the power provider, such as `redfish`.
     pub provider: String,
     /// The address of the BMC, without the user.
     pub target: String,
@@ -258,9 +258,9 @@ pub struct FenceRecord {
 /// One observation during a power-off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EvidenceRow {
-    /// The time: the intent or adoption plus the offset.
+    /// When the observation was made: the time of the intent or takeover, plus `offset`.
     pub at: PrimitiveDateTime,
-    /// Time since the intent or adoption, on the worker's boot-time clock.
+    /// Time since the record was opened or taken over, on the worker's boot-time clock.
     pub offset: Duration,
     /// `incus`, `identity`, `power` or `send`.
     pub kind: String,

@@ -115,9 +115,9 @@ pub(super) async fn history_gap(conn: &mut Conn) -> Result<Option<DbTime>, DbErr
     Ok(rows.into_iter().next().and_then(|row| RowReader::new(HISTORY_GAP, row).opt_int()).map(DbTime))
 }
 
-/// Stores that the database has just been restored or lost commits.
+/// Records that the database has just been restored or lost commits.
 ///
-/// Anybody may call this, because it can only delay power-offs.
+/// This needs no lease, because it can only delay power-offs.
 pub(super) async fn set_history_gap(conn: &mut Conn, offset: i64) -> Result<(), DbError> {
     let now = conn.engine().now(offset);
     update(conn, HISTORY_GAP, ("id", 1.into()), [("at", now)]).await

@@ -36,7 +36,7 @@ pub(super) enum LockLevel {
 /// transactions on that member.
 pub(super) struct FencingTx<'a> {
     conn: &'a mut Conn,
-    /// The level of the last lock.
+    /// The level of the most recent lock, to check the lock order.
     level: LockLevel,
     now: DbTime,
 }
@@ -77,7 +77,7 @@ impl<'a> LeaderTx<'a> {
         Self { tx: FencingTx::without_lease(conn, lease.now), expires_at: lease.expires_at }
     }
 
-    /// Returns the view for functions that an operator's transaction can call too.
+    /// Returns this transaction as a [`FencingTx`], for functions that need no lease.
     pub(super) fn fencing_tx(&mut self) -> &mut FencingTx<'a> {
         &mut self.tx
     }

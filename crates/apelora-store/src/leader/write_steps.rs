@@ -1,7 +1,7 @@
 //! The steps that the writes of the leader share: lock, decide, store members and proofs, audit.
 //!
-//! [`apelora_fencing::memory`] defines what each write means. So that store decides, and only its differences are written
-//! to the database.
+//! [`apelora_fencing::memory`] defines what each write means. A write is first applied to that in-memory
+//! store, and the resulting changes are then written to the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub(super) struct WriteSteps<'a, 'b> {
     pub(super) members: BTreeMap<MemberName, MemberState>,
     /// The locked fence record, as it was before the write.
     pub(super) record: Option<StoredRecord>,
-    /// The memory store with the rows that the write is about.
+    /// The in-memory store with the rows that the write is about.
     pub(super) model: MemoryStore,
     /// The audit events of the write.
     pub(super) events: Vec<AuditRow>,
@@ -53,14 +53,14 @@ pub(super) struct ProofBasis {
 }
 
 impl ProofBasis {
-    /// A proof without a fence record.
+    /// Creates the basis of a proof that has no fence record.
     pub(super) fn of_ground(new: &NewProof) -> Self {
         let (evidence, hardware_uuid) = audit_rows::ground_json(&new.ground);
         let (kind, incarnation) = (new.ground.kind(), new.incarnation);
         Self { kind, incarnation, record: None, hardware_uuid, evidence }
     }
 
-    /// A proof by the power-off of this record, which ends `now`.
+    /// Creates the basis of a proof from a power-off. `now` is the time at which its record is closed.
     pub(super) fn of_record(record: &StoredRecord, last: &Final, now: DbTime) -> Self {
         let row = &record.row;
         let mut evidence = last.proof.as_ref().map_or(Value::Null, audit_rows::power_off_json);
@@ -126,7 +126,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.record.clone().ok_or(LeaderAbort::Refused(CommitError::Refused(ReasonCode::LeaderChanged)))
     }
 
-    /// Reads whether a maintenance entry locks the member's power. Locks the nodes that could have one.
+    /// Reads whether the member has a power lock, after locking the rows of the candidate nodes.
     pub(super) async fn lock_power_locks(&mut self, member: &MemberName) -> Result<(), DbError> {
         if let Some(MemberState { model, .. }) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;
@@ -135,7 +135,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         Ok(())
     }
 
-    /// Lets the memory store decide about the locked rows. Stores the changed members and proofs.
+    /// Applies the write to the in-memory store, then saves the changed members and proofs.
     ///
     /// `basis` is required for writes that can create a proof.
     pub(super) async fn decide(&mut self, basis: Option<&ProofBasis>) -> Result<Committed, LeaderAbort> {

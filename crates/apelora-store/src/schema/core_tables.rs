@@ -111,7 +111,7 @@ pub(super) fn node_maintenance() -> TableDef {
     }
 }
 
-/// The scope that may see the author of a history record. Records without a row here have a public author.
+/// The table of the lowest scope that may see each history record's author. Without a row, anybody may.
 pub(super) fn history_author() -> TableDef {
     TableDef {
         name: "apelora_history_author",
@@ -205,7 +205,7 @@ pub(super) fn change() -> TableDef {
     }
 }
 
-/// The microversion pin and the number of wanted and completed backfills. One row.
+/// A one-row table: whether the microversion is pinned, and counts of requested and completed backfills.
 pub(super) fn pin() -> TableDef {
     TableDef {
         name: "apelora_pin",
@@ -242,7 +242,7 @@ pub(super) fn migration() -> TableDef {
     }
 }
 
-/// The lock of a schema upgrade: its holder, and its end on the database's clock. One row.
+/// A one-row table with the holder of the schema upgrade lock, and its expiry on the database's clock.
 ///
 /// SQLite does not need it, because there the upgrade is one transaction.
 pub(super) fn migration_lock() -> TableDef {
@@ -261,10 +261,10 @@ pub(super) fn migration_lock() -> TableDef {
     }
 }
 
-/// Prepares the database for repairs while an Ironic uses it too.
+/// Adds the columns and the index for repairing nodes that Ironic changes in a shared database.
 pub(super) fn repairs(engine: Engine) -> Vec<String> {
     vec![
-        // Whether another service tried to clear the node's flag, and the guard kept it set.
+        // Whether another service tried to clear the node's flag, and the flag guard kept it set.
         add_column(engine, "node_maintenance", &ColumnDef::nullable("flag_cleared", Bool)),
         // The URL of the Ironic that manages the nodes. Null if Apelora does.
         add_column(engine, "apelora_pin", &ColumnDef::nullable("ironic_url", Varchar(255))),
@@ -273,7 +273,7 @@ pub(super) fn repairs(engine: Engine) -> Vec<String> {
     ]
 }
 
-/// Apelora's index on Ironic's table.
+/// The name of the index that Apelora adds to `nodes.maintenance`.
 pub(crate) const MAINTENANCE_INDEX: &str = "apelora_nodes_maintenance_idx";
 
 /// Deletes the entries of a deleted node on SQLite.

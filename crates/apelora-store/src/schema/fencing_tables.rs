@@ -49,7 +49,7 @@ pub(super) fn create(engine: Engine) -> Vec<String> {
     statements
 }
 
-/// Adds the columns of migration 6, which identify servers, absences and the cluster.
+/// Adds the columns of migration 6: identities of servers and cluster, last heartbeat and boot state.
 pub(super) fn add_identities(engine: Engine) -> Vec<String> {
     let member = [
         // The hardware UUID that the member reported while it was online.
@@ -113,7 +113,7 @@ fn member() -> TableDef {
         ColumnDef::new("incarnation", BigInt),
         ColumnDef::new("online", Bool),
         ColumnDef::nullable("last_online_at", BigInt),
-        // Its storage leases while it was online: a JSON array.
+        // The storage leases that the member held while it was online, as a JSON array.
         ColumnDef::nullable("leases", Text),
         ColumnDef::new("distrusted", Bool),
         // The fault entry on the member's node: its incarnation, its reference and its state.
@@ -177,7 +177,7 @@ fn fence_record() -> TableDef {
         ColumnDef::new("intent_at", BigInt),
         ColumnDef::nullable("adopted_at", BigInt),
         ColumnDef::nullable("permit_at", BigInt),
-        // Like `permit_at`, but null again if it turns out that nothing was sent. The loop guard reads this column.
+        // Like `permit_at`, but reset to null if nothing was sent. Used to limit repeated power-offs.
         ColumnDef::nullable("send_at", BigInt),
         ColumnDef::nullable("first_off_at", BigInt),
         ColumnDef::nullable("final_at", BigInt),
@@ -204,7 +204,7 @@ fn fence_record() -> TableDef {
 fn fence_evidence() -> TableDef {
     let columns = vec![
         ColumnDef::new("record_id", Varchar(36)),
-        // Its position in the record.
+        // The position of this row within the record's evidence.
         ColumnDef::new("number", BigInt),
         ColumnDef::new("kind", Varchar(16)),
         ColumnDef::new("at", BigInt),

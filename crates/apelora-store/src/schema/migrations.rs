@@ -6,7 +6,7 @@ use super::{core_tables, fencing_tables, ironic_database};
 use crate::engine::{Conn, DbError, Sql};
 use crate::{Cell, CellKind, ConnectError, Engine, SchemaStatus};
 
-/// One migration. Its statements can run again, so an interrupted migration is simply repeated.
+/// One migration. Its statements are idempotent, so an interrupted migration is simply repeated.
 pub(super) struct Migration {
     pub(super) version: u32,
     pub(super) name: &'static str,
@@ -89,7 +89,7 @@ pub(super) const MIGRATIONS: &[Migration] = &[
     },
 ];
 
-/// The first schema version that knows of an Ironic next to Apelora.
+/// The first schema version that supports sharing the database with a running Ironic.
 pub(crate) const REPAIRS_SINCE: u32 = 7;
 
 /// The schema version of this program.

@@ -1,4 +1,4 @@
-//! Generates the SQL that creates tables, indexes and columns. Every statement can run again.
+//! Generates the SQL that creates tables, indexes and columns. Every statement is idempotent.
 
 use crate::Engine;
 use crate::node_column::SqlType;
@@ -30,7 +30,7 @@ pub(super) enum DefaultValue {
 pub(super) struct RowNumber {
     pub(super) name: &'static str,
     pub(super) wide: bool,
-    /// Whether SQLite must never reuse a number. Ironic's tables leave that open.
+    /// Whether SQLite must never reuse a number. Ironic's tables allow reuse.
     pub(super) never_reused: bool,
 }
 

@@ -9,8 +9,7 @@ use crate::{ConnectError, Engine, random};
 
 /// Lifetime of the upgrade lock in seconds, on the database's clock. The holder renews it before each statement.
 const LOCK_SECS: u32 = 60;
-/// Poll interval and maximum number of polls while another process holds the lock. Together a bit longer than the
-/// lock's lifetime.
+/// Poll interval while another process holds the lock. Polling lasts slightly longer than [`LOCK_SECS`].
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LOCK_ATTEMPTS: u32 = 4 * (LOCK_SECS + 30);
 /// SQLite's error message for a column that already exists.
@@ -178,7 +177,7 @@ fn release_lock(holder: &str) -> Sql {
     Sql::plain(format!("UPDATE apelora_migration_lock SET holder = '' WHERE id = 1 AND holder = '{holder}'"))
 }
 
-/// Refuses a server that cannot store every text exactly.
+/// Rejects a database server that cannot store all Unicode text without loss.
 pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), ConnectError> {
     let (sql, good, problem) = match conn.engine() {
         Engine::Postgres => (
@@ -199,7 +198,7 @@ pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), 
     if is_good { Ok(()) } else { Err(ConnectError::Schema(format!("the database {database} {problem}"))) }
 }
 
-/// Says what to do about an error while a database is opened, upgraded or given back.
+/// Converts an error from opening, upgrading or removing the schema, adding advice on how to fix it.
 pub(crate) fn failed(error: DbError) -> ConnectError {
     match error.class {
         ErrorClass::LockWait => ConnectError::Schema(

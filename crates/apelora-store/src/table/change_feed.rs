@@ -1,4 +1,5 @@
-//! The change feed, table `apelora_change`. Other processes read it, and an unanswered commit is looked up in it.
+//! The change feed, table `apelora_change`. It announces changes to other processes, and shows whether an
+//! unanswered commit succeeded.
 
 use sea_query::{Expr, ExprTrait, Order, Query};
 use time::PrimitiveDateTime;

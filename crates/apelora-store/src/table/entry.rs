@@ -45,12 +45,12 @@ fn entry(mut row: RowReader) -> Result<Entry, DbError> {
 #[derive(Debug, Default)]
 pub(crate) struct ActiveEntries {
     pub(crate) entries: Vec<Entry>,
-    /// Whether another service tried to clear the node's flag, and the guard kept it set.
+    /// Whether another service tried to clear the node's flag, and the flag guard kept it set.
     flag_cleared: bool,
 }
 
 impl ActiveEntries {
-    /// Returns the node for the planner. If the guard kept the flag set, the planner sees it as cleared.
+    /// Builds the planner's view of the node. A flag that only the flag guard kept set appears as cleared.
     pub(crate) fn on(self, row: &NodeRow) -> LockedNode {
         let mut node = row.facts();
         node.maintenance &= !self.flag_cleared;
@@ -188,7 +188,7 @@ pub(crate) async fn apply(
             .and_where(Expr::col("node_id").eq(node_id))
             .and_where(Func::lower(Expr::col("uuid")).is_in(uuids))
             .take();
-        written(conn.execute(&delete).await?, count)?;
+        check_row_count(conn.execute(&delete).await?, count)?;
     }
     for amendment in plan.amend() {
         let update = Query::update()
@@ -199,7 +199,7 @@ pub(crate) async fn apply(
             .and_where(Expr::col("node_id").eq(node_id))
             .and_where(Func::lower(Expr::col("uuid")).eq(amendment.uuid.to_string()))
             .take();
-        written(conn.execute(&update).await?, 1)?;
+        check_row_count(conn.execute(&update).await?, 1)?;
     }
     if plan.entries().len() > plan.insert().len() {
         // The plan has already handled the cleared flag.
@@ -236,8 +236,8 @@ pub(crate) async fn apply(
     Ok(())
 }
 
-/// Checks the number of written rows. If an entry were missed here, it would stay active after the flag was cleared.
-fn written(rows: u64, wanted: usize) -> Result<(), DbError> {
+/// Checks the number of affected rows, so that no entry silently stays active after the flag is cleared.
+fn check_row_count(rows: u64, wanted: usize) -> Result<(), DbError> {
     if usize::try_from(rows).is_ok_and(|rows| rows == wanted) {
         return Ok(());
     }

@@ -1,9 +1,9 @@
 //! The microversion pin, table `apelora_pin`.
 //!
-//! The table says whether the last start was pinned, and whether a backfill is due.
+//! The table records whether the last server start pinned the microversion, and whether a backfill is due.
 //!
-//! The table counts wanted and completed backfills. So a backfill that began before the pin was lifted does not
-//! complete the one that is wanted afterwards.
+//! It counts requested and completed backfills. So a backfill that began before the pin was lifted does not
+//! satisfy the request that lifting the pin creates.
 
 use sea_query::{Expr, ExprTrait, LockType, Query};
 

@@ -201,7 +201,7 @@ pub(crate) async fn insert(
     conn.execute(&insert).await.map(drop)
 }
 
-/// Updates a node, and the row that was read from it.
+/// Updates a node in the database, and applies the same changes to `row`.
 pub(crate) async fn update(
     conn: &mut Conn,
     row: &mut NodeRow,

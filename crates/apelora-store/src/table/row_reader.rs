@@ -84,7 +84,7 @@ impl RowReader {
     pub(crate) fn opt_uuid(&mut self) -> Result<Option<Uuid>, DbError> {
         let Some(text) = self.opt_text() else { return Ok(None) };
         let uuid = Uuid::parse_str(&text).map_err(|e| self.corrupt(&format!("'{text}' is no uuid: {e}")))?;
-        // Queries compare the text with dashes, so other forms would not be found.
+        // Queries compare UUIDs in hyphenated form, so they would miss a UUID stored in another form.
         if !uuid.to_string().eq_ignore_ascii_case(&text) {
             return Err(self.corrupt(&format!("'{text}' is no uuid with dashes")));
         }

@@ -1,4 +1,4 @@
-//! Tests `apelora adopt` on Ironic's database: tables, guard and removal.
+//! Tests `apelora adopt` on Ironic's database: tables, flag guard and removal.
 
 use std::future::Future;
 
@@ -6,18 +6,18 @@ use apelora_maintenance::{FaultKind, Operation};
 use apelora_store::{BackfillReport, Engine, Store};
 
 use crate::lab::{
-    Shared, add, assert_whole, by_uuid, make_node, on, operate, set, stamp, stamp_after, system,
+    Shared, add, assert_invariants, by_uuid, make_node, on, operate, set, stamp, stamp_after, system,
 };
 use crate::schema::{catalogue, reference_schema};
 
-/// The engines that Ironic runs on.
+/// Runs a test on each database engine that Ironic supports.
 async fn on_ironics_engines<F: Future<Output = ()>>(test: impl Fn(Shared) -> F) {
     for engine in [Engine::Sqlite, Engine::MariaDb] {
         on(engine, &test).await;
     }
 }
 
-/// Ironic's `DELETE …/maintenance`, and its conductor when it can read the power again.
+/// What Ironic executes for `DELETE …/maintenance`, and when its conductor can read the power state again.
 const CLEAR: &str = "UPDATE nodes SET maintenance = 0, maintenance_reason = NULL, fault = NULL";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,17 +113,17 @@ async fn the_guard_keeps_the_flag_up_and_ironic_still_ends_its_own_entries() {
         let repair = async || store.repair(&mut stamp).await.unwrap();
         let types = async || {
             let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-            assert_whole(&node);
+            assert_invariants(&node);
             node.entries.iter().map(|e| e.entry_type.clone()).collect::<Vec<_>>().join(",")
         };
 
-        // Without a typed entry, Ironic does as it likes.
+        // Without a typed entry, the flag guard lets Ironic change the flag.
         act(&set("x")).await;
         lab.sql(CLEAR).await;
         assert_eq!(row().await, (0, "NULL".to_owned()));
         assert_eq!(repair().await.legacy_ended, 1);
 
-        // The conductor recovers a node that a person holds, too.
+        // The conductor clears a power failure on a node that also has an operator's hold.
         let (kind, extra) = (FaultKind::PowerFailure, serde_json::Map::default());
         act(&Operation::AssertFault { kind, reason: None, extra }).await;
         act(&add("operator_hold", Some("mine"))).await;
@@ -142,20 +142,20 @@ async fn the_guard_keeps_the_flag_up_and_ironic_still_ends_its_own_entries() {
         );
         assert_eq!(repair().await, BackfillReport::default());
 
-        // Cleared and set again before the repair: the new reason counts.
+        // If the flag is cleared and set again before the repair, the new reason applies.
         act(&set("old")).await;
         lab.sql(CLEAR).await;
         lab.sql("UPDATE nodes SET maintenance = 1, maintenance_reason = 'new'").await;
         assert_eq!(repair().await.reconciled, 1);
         assert_eq!(row().await, (1, "operator_hold: mine; legacy: new".to_owned()));
-        // Set and cleared again before the repair: nothing is left of it.
+        // If the flag is set and cleared again before the repair, its reason is discarded.
         lab.sql("UPDATE nodes SET maintenance = 1, maintenance_reason = 'newer'").await;
         lab.sql(CLEAR).await;
         act(&add("hardware_failure", None)).await;
         assert_eq!(types().await, "operator_hold,hardware_failure");
         assert_eq!(repair().await, BackfillReport::default());
 
-        // Apelora's own changes pass.
+        // The flag guard does not block Apelora's own changes.
         act(&Operation::ReleaseAll).await;
         assert_eq!(row().await, (0, "NULL".to_owned()));
         assert_eq!(repair().await, BackfillReport::default());

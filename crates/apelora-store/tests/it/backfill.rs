@@ -7,8 +7,8 @@ use apelora_store::{BackfillReport, Contradictions, NodeColumn, NodeSample, Stor
 use tokio::task::JoinSet;
 
 use crate::lab::{
-    Lab, START, add, assert_whole, by_uuid, make_node, on_every_engine, operate, set, stamp, stamp_after,
-    system, who,
+    Lab, START, add, assert_invariants, by_uuid, make_node, on_every_engine, operate, set, stamp,
+    stamp_after, system, who,
 };
 
 fn fault(kind: FaultKind) -> Operation {
@@ -94,7 +94,7 @@ async fn every_kind_of_disagreement_is_resolved_and_told() {
             ("reason lost", true, Some("operator_hold: h; legacy"), None),
         ] {
             let node = store.entries(&by_uuid(&uuids[name])).await.unwrap().unwrap();
-            assert_whole(&node);
+            assert_invariants(&node);
             let facts =
                 (node.node.maintenance, node.node.maintenance_reason.as_deref(), node.node.fault.as_deref());
             assert_eq!(facts, (flag, reason, fault), "{name}");
@@ -176,7 +176,7 @@ async fn two_backfills_and_other_changes_at_once_do_not_disturb_each_other() {
         assert_eq!(tasks.join_all().await.iter().sum::<u64>(), 100);
         assert_eq!(lab.number("SELECT COUNT(*) FROM node_maintenance").await, 100);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 100 + 31);
-        assert_whole(&stores[1].entries(&by_uuid(&busy)).await.unwrap().unwrap());
+        assert_invariants(&stores[1].entries(&by_uuid(&busy)).await.unwrap().unwrap());
     })
     .await;
 }
@@ -193,7 +193,7 @@ async fn the_first_start_without_the_pin_wants_the_backfill_once_more() {
             assert!(!store.note_pin(true).await.unwrap(), "under the pin the flag is what counts");
         }
         assert!(store.note_pin(false).await.unwrap(), "lifted");
-        // A backfill that began before the pin was lifted does not complete the new one.
+        // A backfill that began before the pin was lifted does not count as the newly due backfill.
         let (mut first, other) = (true, store.clone());
         let mut next_stamp = stamp;
         let mut progress = |_| {

@@ -7,8 +7,8 @@ use apelora_store::{
 };
 
 use crate::lab::{
-    START, add, assert_whole, by_uuid, id, make_node, make_node_with, on_every_engine, operate, set, stamp,
-    stamp_after, system, who,
+    START, add, assert_invariants, by_uuid, id, make_node, make_node_with, on_every_engine, operate, set,
+    stamp, stamp_after, system, who,
 };
 
 fn whole_history() -> HistoryQuery {
@@ -111,7 +111,7 @@ async fn entries_flag_reason_history_and_audit_go_together() {
         operate(&store, &uuid, &add("operator_hold", None), &owner, &second).await.unwrap();
         operate(&store, &uuid, &set("verbatim"), &system(), &stamp_after(3)).await.unwrap();
         let on = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&on);
+        assert_invariants(&on);
         assert_eq!(
             on.node.maintenance_reason.as_deref(),
             Some("operator_hold: disk; operator_hold; legacy: verbatim")
@@ -136,13 +136,13 @@ async fn entries_flag_reason_history_and_audit_go_together() {
         // One entry ends, and the others are unchanged.
         operate(&store, &uuid, &Operation::release(second.entry), &owner, &stamp_after(5)).await.unwrap();
         let after = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&after);
+        assert_invariants(&after);
         assert_eq!(after.entries, [on.entries[0].clone(), on.entries[2].clone()]);
 
         assert_eq!(lab.texts("SELECT version FROM node_maintenance").await, ["1.0"; 2]);
         let none = operate(&store, &uuid, &Operation::ReleaseAll, &system(), &stamp_after(6)).await.unwrap();
         assert_eq!((none.entries.len(), none.row.bool(NodeColumn::Maintenance)), (0, Some(false)));
-        assert_whole(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
+        assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
 
         let history = store.history(&uuid, &whole_history()).await.unwrap();
         let told: Vec<_> = history.iter().map(|h| h.event.clone().unwrap()).collect();
@@ -196,7 +196,7 @@ async fn a_new_node_may_have_an_entry_at_once() {
         let made = store.create_node(&stamp, fields, Some(plan)).await.unwrap();
         assert_eq!(made.entry.map(|e| e.uuid), Some(stamp.entry));
         assert_eq!(made.row.bool(NodeColumn::Maintenance), Some(true));
-        assert_whole(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
+        assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
         assert_eq!(store.history(&uuid, &whole_history()).await.unwrap().len(), 1);
         store.close().await;
     })
@@ -260,7 +260,7 @@ async fn an_entry_that_another_service_ended_is_replaced_by_one_of_the_same_iden
         let changed = operate(&store, &uuid, &set("second"), &system(), &second).await.unwrap();
         assert_eq!(changed.entry.map(|e| e.uuid), Some(second.entry));
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&node);
+        assert_invariants(&node);
         assert_eq!(node.entries, changed.entries);
         assert_eq!(node.entries.len(), 1);
         let actions: Vec<_> =

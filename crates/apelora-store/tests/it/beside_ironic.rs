@@ -1,15 +1,15 @@
-//! Tests with an Ironic service that writes to the same nodes. It knows no entries.
+//! Tests with an Ironic that writes to the same nodes and is unaware of entries.
 
 use apelora_maintenance::{Operation, Scope};
 
-use crate::lab::{add, assert_whole, by_uuid, make_node, on_every_engine, operate, stamp_after, system};
+use crate::lab::{add, assert_invariants, by_uuid, make_node, on_every_engine, operate, stamp_after, system};
 
-/// Ironic's `PUT …/maintenance`.
+/// What Ironic executes for `PUT …/maintenance`.
 const PUT: &str = "UPDATE nodes SET maintenance = TRUE, maintenance_reason = 'Alice: keep out'";
-/// Ironic's conductor, after a node's BMC did not answer.
+/// What Ironic's conductor executes when a node's BMC does not answer.
 const POWER_FAILURE: &str =
     "UPDATE nodes SET maintenance = TRUE, maintenance_reason = 'no answer', fault = 'power failure'";
-/// Ironic's `DELETE …/maintenance`, and its conductor after the BMC answers again.
+/// What Ironic executes for `DELETE …/maintenance`, and when the BMC answers again.
 const CLEAR: &str = "UPDATE nodes SET maintenance = FALSE, maintenance_reason = NULL, fault = NULL";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,7 +25,7 @@ async fn whoever_adds_an_entry_gets_that_entry_and_not_the_one_made_for_ironic()
         assert_eq!((own.uuid, own.entry_type.as_str()), (stamp.entry, "operator_hold"));
         operate(&store, &uuid, &Operation::release(own.uuid), &system(), &stamp_after(2)).await.unwrap();
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&node);
+        assert_invariants(&node);
         assert_eq!(node.node.maintenance_reason.as_deref(), Some("Alice: keep out"));
     })
     .await;
@@ -42,7 +42,7 @@ async fn a_put_over_a_hold_outlives_the_hold() {
         lab.sql(PUT).await;
         operate(&store, &uuid, &Operation::release(stamp.entry), &system(), &stamp_after(2)).await.unwrap();
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&node);
+        assert_invariants(&node);
         assert_eq!(node.node.maintenance_reason.as_deref(), Some("Alice: keep out"));
     })
     .await;
@@ -61,7 +61,7 @@ async fn a_fault_of_the_conductor_heals_and_leaves_only_the_hold() {
         lab.sql(CLEAR).await;
         operate(&store, &uuid, &Operation::Reconcile, &system(), &stamp_after(2)).await.unwrap();
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&node);
+        assert_invariants(&node);
         assert_eq!(node.node.maintenance_reason.as_deref(), Some("operator_hold: mine"));
         assert_eq!(node.node.fault, None);
     })

@@ -9,7 +9,7 @@ use apelora_store::{
 use tokio::time::Instant;
 
 use crate::lab::{
-    Lab, add, assert_whole, by_uuid, id, make_node, on_every_engine, operate, set, stamp, system,
+    Lab, add, assert_invariants, by_uuid, id, make_node, on_every_engine, operate, set, stamp, system,
 };
 use crate::proxy::{Break, Proxy};
 
@@ -54,7 +54,7 @@ async fn a_change_whose_commit_breaks_is_made_exactly_once() {
             assert!(proxy.is_done(), "{way:?}");
             assert_eq!(changed.entry.as_ref().map(|e| e.uuid), Some(stamp.entry), "{way:?}");
             let node = direct.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-            assert_whole(&node);
+            assert_invariants(&node);
             assert_eq!(node.entries, changed.entries, "{way:?}");
             assert_eq!(count(&lab, "node_history").await, history + 1, "{way:?}");
             let row = direct.node(&by_uuid(&uuid), NodeColumn::ALL).await.unwrap().unwrap();
@@ -131,7 +131,7 @@ async fn a_name_that_another_took_meanwhile_is_still_a_conflict() {
         let store = Store::connect(&proxy.config).await.unwrap();
         make_node(&direct, "taken").await;
         let uuid = make_node(&direct, "n1").await;
-        // The first commit never arrives. The retried decision then asks for a name that exists.
+        // The first COMMIT never reaches the server. The retry then sets a name that is already taken.
         proxy.plan(&[Break::Before]);
         let mut names = ["free", "taken"].into_iter();
         let refused = store
@@ -163,7 +163,7 @@ async fn a_server_that_stays_away_after_a_commit_makes_the_outcome_unknown() {
         let unknown = operate(&store, &uuid, &hold, &system(), &stamp).await.unwrap_err();
         assert!(matches!(unknown, ChangeError::Unknown(_)), "{unknown:?}");
         assert_eq!(store.health().unknown_commits, 1);
-        // Before the COMMIT, the result is never unknown.
+        // A failure before the COMMIT never has an unknown outcome.
         let unavailable =
             operate(&store, &uuid, &set("x"), &system(), &crate::lab::stamp()).await.unwrap_err();
         assert!(matches!(unavailable, ChangeError::Unavailable(_)), "{unavailable:?}");
@@ -173,7 +173,7 @@ async fn a_server_that_stays_away_after_a_commit_makes_the_outcome_unknown() {
         // This change was stored completely.
         proxy.come_back();
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&node);
+        assert_invariants(&node);
         assert_eq!(node.entries.len(), 1);
         operate(&store, &uuid, &set("x"), &system(), &crate::lab::stamp()).await.unwrap();
     })
@@ -195,7 +195,7 @@ async fn a_request_is_answered_by_its_deadline() {
         proxy.stall(true);
         let began = Instant::now();
         let (read, changed) = with_deadline(began + LIMIT, async {
-            // The change begins with no time left, and must not start anew.
+            // The read uses up the deadline. The change after it must not get a fresh timeout.
             let read = store.node(&by_uuid(&uuid), &[]).await;
             (read, operate(&store, &uuid, &set("after"), &system(), &stamp()).await)
         })
@@ -203,7 +203,7 @@ async fn a_request_is_answered_by_its_deadline() {
         assert!(began.elapsed() < LIMIT + Duration::from_millis(500), "{:?}", began.elapsed());
         assert!(matches!(read, Err(StoreError::Unavailable(_))), "{read:?}");
         assert!(matches!(changed, Err(ChangeError::Unavailable(_))), "{changed:?}");
-        // A change alone leaves time for its COMMIT, so its result is known.
+        // On its own, a change gives up before the time reserved for COMMIT, so its outcome is known.
         let began = Instant::now();
         let changed =
             with_deadline(began + LIMIT, operate(&store, &uuid, &set("after"), &system(), &stamp())).await;

@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use crate::lab::{
-    Lab, Shared, add, assert_whole, by_uuid, make_node, make_node_with, on_every_engine, operate, set, stamp,
-    stamp_after, system, who,
+    Lab, Shared, add, assert_invariants, by_uuid, make_node, make_node_with, on_every_engine, operate, set,
+    stamp, stamp_after, system, who,
 };
 
 async fn two_stores(lab: &Lab) -> [Store; 2] {
@@ -49,9 +49,9 @@ async fn of_64_identical_adds_one_succeeds_and_63_see_the_duplicate() {
 }
 
 /// A random number generator with a fixed sequence.
-struct Numbers(u64);
+struct SeededRng(u64);
 
-impl Numbers {
+impl SeededRng {
     fn next(&mut self, below: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % below
@@ -60,13 +60,13 @@ impl Numbers {
 
 /// A requested change, to be replayed.
 #[derive(Clone)]
-struct Asked {
+struct RequestedChange {
     operation: Operation,
     by: Authority,
     stamp: Stamp,
 }
 
-fn random_change(numbers: &mut Numbers, known: &Mutex<Vec<Uuid>>, second: i64) -> Asked {
+fn random_change(numbers: &mut SeededRng, known: &Mutex<Vec<Uuid>>, second: i64) -> RequestedChange {
     let by = match numbers.next(4) {
         0 => who(Scope::Owner, "owner", "p1"),
         1 => who(Scope::Lessee, "lessee", "p2"),
@@ -88,7 +88,7 @@ fn random_change(numbers: &mut Numbers, known: &Mutex<Vec<Uuid>>, second: i64) -
         7 | 8 => set(&format!("set {second}")),
         _ => Operation::ReleaseAll,
     };
-    Asked { operation, by, stamp }
+    RequestedChange { operation, by, stamp }
 }
 
 /// Reads a node from all tables in a single statement, which every engine answers from one snapshot.
@@ -122,13 +122,13 @@ async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_r
         let known = Arc::new(Mutex::new(Vec::new()));
         let done = Arc::new(AtomicBool::new(false));
 
-        // Readers that run all the time: one node through the store, and the tables directly.
+        // Read continuously in the background, both through the store and directly from the tables.
         let reader = {
             let (store, uuid, done) = (stores[1].clone(), uuid.clone(), done.clone());
             tokio::spawn(async move {
                 let mut looks = 0;
                 while !done.load(Ordering::Relaxed) {
-                    assert_whole(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
+                    assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
                     looks += 1;
                 }
                 looks
@@ -152,11 +152,11 @@ async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_r
         for worker in 0..workers {
             let (store, uuid, known) = (stores[worker % 2].clone(), uuid.clone(), known.clone());
             tasks.spawn(async move {
-                let mut numbers = Numbers(worker as u64);
+                let mut numbers = SeededRng(worker as u64);
                 let mut made = Vec::new();
                 for i in 0..150 {
                     let asked = random_change(&mut numbers, &known, i);
-                    let Asked { operation, by, stamp } = &asked;
+                    let RequestedChange { operation, by, stamp } = &asked;
                     match operate(&store, &uuid, operation, by, stamp).await {
                         Ok(changed) => made.push((asked.clone(), changed)),
                         Err(ChangeError::Refused(_)) => {}
@@ -170,7 +170,7 @@ async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_r
         done.store(true, Ordering::Relaxed);
         let looks = (reader.await.unwrap(), auditor.await.unwrap());
 
-        // Within one node's lock, the numbers of the change feed follow the order of commits.
+        // For a single node, the lock makes the order of the change feed match the order of commits.
         let order = lab.texts("SELECT change_id FROM apelora_change WHERE kind = 'node' ORDER BY seq").await;
         assert_eq!(order.len(), made.len() + 1, "one row for the node's making and one for each change");
         let by_id: HashMap<String, _> = made.iter().map(|m| (m.0.stamp.change.to_string(), m)).collect();
@@ -179,7 +179,7 @@ async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_r
         state.node.name = Some("n1".to_owned());
         let (mut history, mut audit) = (Vec::new(), Vec::new());
         for id in order.iter().skip(1) {
-            let (Asked { operation, by, stamp }, changed) = by_id[id];
+            let (RequestedChange { operation, by, stamp }, changed) = by_id[id];
             let plan = plan(operation, &state, by, &mut |_| true, stamp).unwrap();
             assert_eq!(plan.entries(), changed.entries, "the change saw what was committed before it");
             history.extend(plan.history().iter().map(|h| h.uuid.to_string()));
@@ -227,7 +227,7 @@ async fn two_authorities_at_once_both_hold_a_hundred_times() {
             let (a, b) = (a.unwrap(), b.unwrap());
             assert_eq!(a.entries.len() + b.entries.len(), 3, "one saw the other");
             let node = stores[0].entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-            assert_whole(&node);
+            assert_invariants(&node);
             let mut holders: Vec<_> = node.entries.iter().map(|e| e.asserted_by_project.as_str()).collect();
             holders.sort_unstable();
             assert_eq!(holders, ["p1", "p2"]);
@@ -249,7 +249,7 @@ async fn callers_that_go_away_leave_nothing_half_done_and_no_connection_blocked(
         for worker in 0..8 {
             let (store, uuid) = (stores[worker % 2].clone(), uuid.clone());
             tasks.spawn(async move {
-                let mut numbers = Numbers(worker as u64);
+                let mut numbers = SeededRng(worker as u64);
                 for i in 0..60 {
                     let operation =
                         if i % 2 == 0 { add("operator_hold", None) } else { Operation::ReleaseAll };
@@ -283,7 +283,7 @@ async fn callers_that_go_away_leave_nothing_half_done_and_no_connection_blocked(
         }
         let seen = agreement(&lab).await.remove(0);
         assert_eq!(seen, "1 1 0 0");
-        assert_whole(&stores[0].entries(&by_uuid(&uuid)).await.unwrap().unwrap());
+        assert_invariants(&stores[0].entries(&by_uuid(&uuid)).await.unwrap().unwrap());
     })
     .await;
 }

@@ -6,7 +6,7 @@ use apelora_maintenance::Operation;
 use apelora_store::{ChangeError, Engine, NodeColumn, StoreError};
 
 use crate::lab::{
-    add, assert_whole, by_uuid, make_node, on_every_engine, operate, set, stamp, stamp_after, system,
+    add, assert_invariants, by_uuid, make_node, on_every_engine, operate, set, stamp, stamp_after, system,
 };
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn entries_are_released_however_their_uuid_is_spelled() {
             let release = operation.unwrap_or(Operation::release(node.entries[0].uuid));
             operate(&store, &uuid, &release, &system(), &stamp_after(2)).await.unwrap();
             assert_eq!(lab.number("SELECT COUNT(*) FROM node_maintenance").await, 0);
-            assert_whole(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
+            assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
         }
     })
     .await;

@@ -100,7 +100,7 @@ impl Lab {
         execute(self.engine, &self.url, statement).await
     }
 
-    /// Binds every stored member to the node with its name, as the BMC map would.
+    /// Binds every stored member to the node of the same name, as the BMC map would.
     pub async fn bind_members(&self) {
         self.sql(
             "UPDATE apelora_member SET node_uuid = (SELECT uuid FROM nodes WHERE nodes.name = apelora_member.member)",
@@ -241,7 +241,7 @@ pub async fn make_node_with(store: &Store, name: &str, fields: NodePatch) -> Str
     uuid
 }
 
-/// Runs an operation on a node for a user whom policy allows everything.
+/// Runs an operation on a node, with a policy that allows everything.
 pub async fn operate(
     store: &Store,
     uuid: &str,
@@ -257,7 +257,7 @@ pub async fn operate(
 }
 
 /// Checks the invariants of a node and its entries.
-pub fn assert_whole(node: &LockedNode) {
+pub fn assert_invariants(node: &LockedNode) {
     let LockedNode { node, entries } = node;
     assert_eq!(node.maintenance, !entries.is_empty(), "{node:?} {entries:?}");
     assert_eq!(node.maintenance_reason, apelora_maintenance::synthesise(entries), "{node:?}");

@@ -1,6 +1,6 @@
 //! Tests of the store on SQLite, and on PostgreSQL and MariaDB if servers are configured.
 
-// Every function here is a test or helps one.
+// This crate contains only tests and their helpers, which may panic.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
 mod adopt;

@@ -11,7 +11,7 @@ use crate::lab::{Lab, id, make_node_with, on_every_engine, operate, set, stamp_a
 
 const NODES: usize = 5_000;
 
-/// Inserts nodes with many equal and missing values, directly because there are so many.
+/// Inserts many nodes with duplicate and null values. Uses SQL directly, for speed.
 async fn seed(lab: &Lab) {
     let truth = |value: bool| match lab.engine {
         Engine::Postgres => value.to_string().to_uppercase(),
@@ -114,7 +114,7 @@ async fn pages_through_5000_nodes_miss_none_and_repeat_none_in_every_order() {
                 assert!(found == wanted, "{sort} {direction:?}: {} rows", found.len());
             }
         }
-        // With a filter on the sort column of some pages.
+        // Paging also works with a filter on the sort column.
         let filters =
             vec![NodeFilter::IsNull(NodeColumn::Owner), NodeFilter::Flag(NodeColumn::Maintenance, false)];
         let sort = (NodeColumn::Owner, Direction::Descending);

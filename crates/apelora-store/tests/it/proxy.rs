@@ -21,8 +21,8 @@ pub enum Break {
     Later,
     /// Like `After`, but afterwards the server is unreachable.
     AfterAndAway,
-    /// The server does not receive the COMMIT, and the client reads this error instead. A Galera node sends it when
-    /// it aborts a transaction, as does PostgreSQL at its serializable level.
+    /// The server does not receive the COMMIT, and the client gets a serialization failure. Galera sends this
+    /// error when it aborts a transaction, as does PostgreSQL at the SERIALIZABLE level.
     GiveUp,
 }
 

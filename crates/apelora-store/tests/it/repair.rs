@@ -6,8 +6,8 @@ use time::Duration;
 use tokio::task::JoinSet;
 
 use crate::lab::{
-    Lab, START, add, assert_whole, by_uuid, make_node, on_every_engine, operate, set, stamp_after, stamp_at,
-    system,
+    Lab, START, add, assert_invariants, by_uuid, make_node, on_every_engine, operate, set, stamp_after,
+    stamp_at, system,
 };
 
 async fn repair(store: &Store) -> BackfillReport {
@@ -35,7 +35,7 @@ async fn each_change_by_another_service_is_found_and_repaired_once() {
         let hold = || add("operator_hold", Some("Größe \u{1f600}: it's 100 %  "));
         let many = [set("a"), hold(), fault(), add("hardware_failure", None), add("power_lock", Some(""))];
         let long = "ü".repeat(30_000);
-        // What agrees, in all forms.
+        // Create every kind of consistent node. None of them needs a repair.
         for (name, operations) in [
             ("free", vec![]),
             ("legacy", vec![set("HW_ERR: disk ")]),
@@ -68,7 +68,7 @@ async fn each_change_by_another_service_is_found_and_repaired_once() {
             assert_eq!((report.examined, report.reconciled), (1, 1), "{name} on {}", lab.engine);
             assert_eq!(repair(&store).await, BackfillReport::default(), "{name} again on {}", lab.engine);
             let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-            assert_whole(&node);
+            assert_invariants(&node);
             let found: Vec<_> = node.entries.iter().map(|e| e.entry_type.as_str()).collect();
             assert_eq!(found.join(","), types, "{name}");
             assert!(node.node.maintenance_reason.unwrap().contains(reason), "{name}");
@@ -84,7 +84,7 @@ async fn each_change_by_another_service_is_found_and_repaired_once() {
             assert_eq!(repair(&store).await.reconciled, 1, "{name} on {}", lab.engine);
             assert_eq!(repair(&store).await, BackfillReport::default(), "{name} again on {}", lab.engine);
             let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-            assert_whole(&node);
+            assert_invariants(&node);
             assert_eq!(node.entries.len(), left, "{name}");
         }
         assert_eq!(store.health().flags_raised, 2);
@@ -122,7 +122,7 @@ async fn a_service_that_clears_the_flag_each_second_fills_no_table() {
         let last = "SELECT summary FROM apelora_audit ORDER BY seq DESC LIMIT 1";
         let last = lab.texts(last).await.remove(0);
         assert!(last.contains("flag set again for operator_hold; 30 earlier repairs"), "{last}");
-        assert_whole(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
+        assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
         assert_eq!(store.health().flags_raised, 41);
     })
     .await;
@@ -141,7 +141,7 @@ async fn several_servers_repair_each_node_once() {
             tasks.spawn(async move { store.repair(&mut crate::lab::stamp).await.unwrap().legacy_made });
         }
         let mut made: u64 = tasks.join_all().await.iter().sum();
-        // Nodes that the others had locked are left to the next look.
+        // Nodes that another server had locked are left to the next repair run.
         made += stores[0].repair(&mut crate::lab::stamp).await.unwrap().legacy_made;
         assert_eq!(made, 250);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 250);
@@ -165,7 +165,8 @@ async fn the_search_uses_indexes() {
         lab.sql(&format!(
             "INSERT INTO nodes (uuid, driver, maintenance, conductor_group, protected, extra) \
              SELECT i, 'fake-hardware', FALSE, '', FALSE, '{}' FROM {series}",
-            // Rows as wide as real ones. The servers read small tables as a whole.
+            // Make the rows realistically wide, because databases scan small tables instead of using an
+            // index.
             "x".repeat(1_000)
         ))
         .await;
@@ -179,7 +180,7 @@ async fn the_search_uses_indexes() {
         };
         let plan = store.explain_repair().await.unwrap();
         assert!(plan.contains("apelora_nodes_maintenance_idx"), "{}: {plan}", lab.engine);
-        // Only the few entries may be read as a whole.
+        // Only the small table of entries may be scanned, never `nodes`.
         for scan in
             ["SCAN n\n", "Seq Scan on nodes", "\"table_name\": \"n\",\n          \"access_type\": \"ALL\""]
         {

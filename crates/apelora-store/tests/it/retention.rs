@@ -54,7 +54,7 @@ async fn old_changes_and_old_audit_rows_go_by_age_alone() {
             operate(&store, &uuid, &operation, &system(), &stamp_after(60 * i)).await.unwrap();
         }
         assert_eq!(store.prune_changes(START).await.unwrap(), 0);
-        // The creation of the node and the changes of the first ten minutes.
+        // This deletes the rows of the node's creation and of the changes in the first ten minutes.
         assert_eq!(store.prune_changes(START + Duration::minutes(10)).await.unwrap(), 11);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_change").await, 20);
         assert_eq!(store.prune_audit(START + Duration::minutes(20)).await.unwrap(), 20);

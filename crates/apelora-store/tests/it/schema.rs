@@ -12,7 +12,8 @@ use apelora_store::{
 use tokio::task::JoinSet;
 
 use crate::lab::{
-    Lab, Shared, add, assert_whole, by_uuid, data, make_node, on_every_engine, operate, set, stamp, system,
+    Lab, Shared, add, assert_invariants, by_uuid, data, make_node, on_every_engine, operate, set, stamp,
+    system,
 };
 
 /// Returns the definitions of all tables as sorted lines, which start with the table's name.
@@ -129,7 +130,7 @@ async fn an_upgrade_that_was_killed_is_finished_by_the_next() {
         Store::upgrade(&lab.config).await.unwrap();
         assert_eq!(catalogue(&lab).await, fresh);
 
-        // An active upgrade is waited for.
+        // An upgrade waits for another one that is in progress.
         if lab.engine != Engine::Sqlite {
             lab.sql("DELETE FROM apelora_migration WHERE version >= 3").await;
             lab.sql("UPDATE apelora_migration_lock SET holder = 'alive', expires_at = '2099-01-01 00:00:00'")
@@ -201,7 +202,7 @@ async fn what_belongs_to_a_node_goes_with_it_whoever_deletes_it() {
             operate(&store, &uuid, &set("x"), &system(), &stamp()).await.unwrap();
         }
         let last = lab.number("SELECT MAX(id) FROM node_maintenance").await;
-        // As Ironic deletes a node: known child tables first. Ironic does not enable SQLite's foreign keys.
+        // Delete a node as Ironic does: known child tables first, and with SQLite's foreign keys disabled.
         let pragma = if lab.engine == Engine::Sqlite { "PRAGMA foreign_keys = OFF; " } else { "" };
         let history = "DELETE FROM node_history WHERE node_id = (SELECT id FROM nodes WHERE name = 'n2')";
         lab.sql(&format!("{pragma}{history}; DELETE FROM nodes WHERE name = 'n2'")).await;
@@ -275,7 +276,7 @@ async fn contract_a_database_of_the_reference_is_adopted_untouched() {
         assert_eq!(progress, [(0, 2), (2, 2)]);
         let held = "00000000-0000-4000-8000-000000000002";
         let node = store.entries(&by_uuid(held)).await.unwrap().unwrap();
-        assert_whole(&node);
+        assert_invariants(&node);
         assert_eq!(node.entries[0].reason.as_deref(), Some("HW_ERR: disk"));
         assert_eq!(node.entries[0].asserted_by, "migration");
         let failed = store.entries(&by_uuid("00000000-0000-4000-8000-000000000003")).await.unwrap().unwrap();

@@ -4,8 +4,8 @@ use apelora_maintenance::{EXTRA_MAX_BYTES, Operation, REASON_MAX_BYTES, Scope};
 use apelora_store::{Cell, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery};
 
 use crate::lab::{
-    START, add, assert_whole, by_uuid, id, make_node, make_node_with, on_every_engine, operate, set, stamp,
-    system, who,
+    START, add, assert_invariants, by_uuid, id, make_node, make_node_with, on_every_engine, operate, set,
+    stamp, system, who,
 };
 
 const AWKWARD: &[&str] = &[
@@ -47,7 +47,7 @@ async fn awkward_texts_come_back_as_they_were_and_are_told_apart() {
 
             operate(&store, &uuid, &set(text), &system(), &stamp()).await.unwrap();
             let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-            assert_whole(&node);
+            assert_invariants(&node);
             assert_eq!(node.node.maintenance_reason.as_deref(), Some(*text), "verbatim");
             operate(
                 &store,
@@ -59,7 +59,7 @@ async fn awkward_texts_come_back_as_they_were_and_are_told_apart() {
             .await
             .unwrap();
             let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-            assert_whole(&node);
+            assert_invariants(&node);
             assert_eq!(node.entries[1].asserted_by_project, *text);
         }
         // Projects that differ in case, accents, Unicode composition or spaces are different projects.
@@ -93,7 +93,7 @@ async fn the_longest_texts_fit_whole() {
         operate(&store, &uuid, &operation, &who(Scope::System, &longest, &longest), &stamp()).await.unwrap();
         operate(&store, &uuid, &add("hardware_failure", Some(&reason)), &system(), &stamp()).await.unwrap();
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&node);
+        assert_invariants(&node);
         assert_eq!((&node.entries[0].reason, &node.entries[0].extra), (&Some(reason), &Some(extra)));
         assert_eq!(node.node.maintenance_reason.unwrap().len(), REASON_MAX_BYTES, "cut at the column");
         operate(&store, &uuid, &Operation::ReleaseAll, &system(), &stamp()).await.unwrap();
@@ -144,7 +144,7 @@ async fn a_thousand_entries_on_one_node() {
         // The next change reconciles flag and reason with the entries.
         operate(&store, &uuid, &add("hardware_failure", None), &system(), &stamp()).await.unwrap();
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&node);
+        assert_invariants(&node);
         assert_eq!(node.entries.len(), 1_001);
         assert_eq!(node.entries[0].asserted_at, START);
         operate(&store, &uuid, &Operation::release(node.entries[500].uuid), &system(), &stamp())
@@ -153,7 +153,7 @@ async fn a_thousand_entries_on_one_node() {
         let released = operate(&store, &uuid, &Operation::ReleaseAll, &system(), &stamp()).await.unwrap();
         assert!(released.entries.is_empty());
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_whole(&node);
+        assert_invariants(&node);
         let released = "SELECT COUNT(*) FROM node_history WHERE event LIKE 'Maintenance released:%'";
         assert_eq!(lab.number(released).await, 1_001);
     })

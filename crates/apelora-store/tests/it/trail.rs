@@ -8,9 +8,9 @@ use crate::lab::{Lab, on, on_every_engine};
 
 /// Inserts the audit rows of one year.
 ///
-/// Three of ten rows come from the worker and concern about 12 members. The others come from 500 users and concern
-/// about 10,000 nodes. One row in a thousand is a failure. `early` and `late` acted only in the first and the last
-/// hundredth.
+/// 30 % of the rows come from the worker and concern about 12 members. The others come from 500 users and
+/// concern about 10,000 nodes. One row in a thousand is a failure. The users `early` and `late` appear only
+/// in the first and the last 1 % of the rows.
 async fn seed(lab: &Lab, rows: i64) {
     let series = match lab.engine {
         Engine::Sqlite => format!(
@@ -109,7 +109,7 @@ fn fits(row: &AuditRecord, filters: &[Filter]) -> bool {
     })
 }
 
-/// Single filters with many, few and no matches, and with matches only at one end.
+/// Single filters with many, few and no matches, and with matches only at the start or end of the trail.
 const ALONE: [Filter; 16] = [
     ("outcome", "success"),
     ("outcome", "refused"),
@@ -152,8 +152,8 @@ fn assert_seeks(engine: Engine, plan: &str, (column, wanted): Filter, after: Opt
     let walks = ["SCAN", "Seq Scan", "apelora_audit_pkey", "\"key\": \"PRIMARY\"", "\"ALL\""];
     assert!(!walks.iter().any(|word| plan.contains(word)), "{}", told());
     let sorts = ["Sort", "TEMP B-TREE", "filesort"].iter().any(|word| plan.contains(word));
-    // PostgreSQL prefers to sort if it expects only a few pages. The first number belongs to the page, the second to
-    // the sort.
+    // PostgreSQL prefers to sort if it expects only a few pages. The plan's first `rows=` estimate is for the
+    // page, the second for the sort.
     let expected = plan.split("rows=").nth(2).and_then(|rest| rest.split(' ').next()?.parse::<u32>().ok());
     let few = engine == Engine::Postgres && expected.is_some_and(|rows| rows < 5 * PAGE);
     assert!(!sorts || few, "{}", told());

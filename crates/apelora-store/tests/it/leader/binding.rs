@@ -75,7 +75,7 @@ async fn a_member_is_the_node_that_the_map_names_or_the_unowned_one_of_its_hardw
             let hardware = hardware.map(str::to_lowercase);
             assert_eq!((found.named_uuid.as_deref(), found.hardware_uuid), (named, hardware));
         }
-        // The `fault` entry needs the same node. The warning says that there is none.
+        // The `fault` entry is placed by the same rules. If the member has no node, there is a warning.
         let warnings = commit(&leader, watched("a", 1)).await.warnings;
         assert!(
             warnings.len() == 1 && warnings[0].to_string().contains("no node is bound to member a"),

@@ -1,4 +1,4 @@
-//! Chooses random writes. Half of them continue a power-off.
+//! Generates random writes. Half of them are the next step of a power-off.
 
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::name::{Incarnation, MemberName, RecordId};
@@ -20,7 +20,7 @@ pub struct Dice(pub u64);
 
 impl Dice {
     fn next(&mut self) -> u64 {
-        // SplitMix64.
+        // The SplitMix64 generator.
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

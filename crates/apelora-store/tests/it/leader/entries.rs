@@ -23,7 +23,7 @@ async fn fence(leader: &Leader, member: &str, life: u64) -> Vec<Warning> {
 /// Returns the type of each entry of a node, and the reference of `fault` entries.
 async fn entries(store: &Store, node: &str) -> Vec<(String, Value)> {
     let on = store.entries(&by_uuid(node)).await.unwrap().unwrap();
-    crate::lab::assert_whole(&on);
+    crate::lab::assert_invariants(&on);
     on.entries
         .iter()
         .map(|e| {
@@ -111,7 +111,7 @@ async fn a_person_who_releases_it_is_not_fought_and_anothers_fault_stays() {
         operate(&store, &node, &other, &system(), &stamp()).await.unwrap();
         commit(&leader, online("a")).await;
         assert_eq!(entries(&store, &node).await, [("fault".to_owned(), Value::Null)]);
-        // The next incarnation's failure uses the one `fault` entry that a node can have.
+        // A node has at most one `fault` entry, so the member's next failure reuses the existing one.
         commit(&leader, away("a")).await;
         commit(&leader, watched("a", 2)).await;
         let on = entries(&store, &node).await;
@@ -181,7 +181,7 @@ async fn a_node_whose_row_is_locked_delays_the_entry_and_not_the_proof() {
         let held = HeldNode::lock(&store, &node).await;
         let waits = Warning::NodeBusy { member: "a".into(), reserved_by: None };
         assert_eq!(commit(&leader, Write::Final(success(record))).await.warnings, [waits]);
-        held.let_go().await;
+        held.unlock().await;
         assert_eq!(leader.publish("{}").await, Ok(vec![]));
         assert_eq!(entries(&store, &node).await.len(), 1);
     })

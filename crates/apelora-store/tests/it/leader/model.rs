@@ -1,4 +1,4 @@
-//! Compares the database with the memory store of `apelora_fencing`, after random writes.
+//! Compares the database with the in-memory store of `apelora_fencing`, after random writes.
 //!
 //! The writes come from random leaders and operators, with takeovers and jumps of the clock. Answers, audit rows and
 //! state must be equal.
@@ -18,16 +18,16 @@ use apelora_store::{AuditQuery, ConfirmError, Leader, LeaderConfig, OffConfirmat
 use uuid::Uuid;
 
 use super::choice::Dice;
-use super::rig::{HandClock, secs};
+use super::rig::{ManualClock, secs};
 use crate::lab::{
-    Shared, add, assert_whole, by_uuid, make_node, on_every_engine, operate, stamp, system, who,
+    Shared, add, assert_invariants, by_uuid, make_node, on_every_engine, operate, stamp, system, who,
 };
 
 pub const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
-/// Members that have a node with their name.
+/// Members that have a node of the same name.
 const NODES: [&str; 2] = ["a", "b"];
-/// The unit of time. It is much longer than the test itself takes, so the test's own duration never exceeds a limit.
-/// The clock jumps by multiples of it, and all limits lie between two multiples.
+/// The step by which the clock jumps. All time limits lie between two multiples of it. It is much longer than
+/// the test takes, so real elapsed time never crosses a limit.
 const LEAP: Duration = secs(300);
 const TOLERANCE: Duration = secs(100);
 
@@ -45,7 +45,7 @@ impl Drop for Pair {
     }
 }
 
-/// The database and the memory store.
+/// The database and the in-memory store.
 pub struct Pair {
     lab: Shared,
     store: Store,
@@ -60,7 +60,7 @@ pub struct Pair {
     /// Number of members with a node.
     bound: usize,
     held: BTreeMap<&'static str, Uuid>,
-    /// The latest result of each BMC check, which the memory store does not keep.
+    /// The latest result of each BMC check, which the in-memory store does not keep.
     found: BTreeMap<MemberName, Found>,
     audited: usize,
     told: Vec<String>,
@@ -105,7 +105,7 @@ impl Pair {
             self.bound = self.memory.members.len();
             self.lab.bind_members().await;
         }
-        // The memory store does not write entries on nodes.
+        // The in-memory store does not write entries on nodes.
         for (name, member) in &mut self.memory.members {
             member.held = self.held.contains_key(name.as_str());
         }
@@ -118,7 +118,7 @@ impl Pair {
         let me = self.dice.of(&self.holders.clone());
         let epoch = self.memory.campaign(self.now, me);
         self.told.push(format!("campaign {me:?}: {epoch:?}"));
-        let leader = self.store.campaign(&self.config, me, Arc::<HandClock>::default()).await.unwrap();
+        let leader = self.store.campaign(&self.config, me, Arc::<ManualClock>::default()).await.unwrap();
         assert_eq!(leader.as_ref().map(Leader::epoch), epoch);
         self.leaders.extend(leader);
         // Each leader has its own connection.
@@ -275,7 +275,7 @@ impl Pair {
         let ours = trail.iter().filter(|row| row.action.starts_with("cluster."));
         assert_eq!(ours.count(), self.audited);
         for node in self.nodes.values() {
-            assert_whole(&self.store.entries(&by_uuid(node)).await.unwrap().unwrap());
+            assert_invariants(&self.store.entries(&by_uuid(node)).await.unwrap().unwrap());
         }
     }
 }
@@ -300,7 +300,7 @@ fn is_same_member(a: &MemberRow, b: &MemberRow) -> bool {
         (a, b) => a.is_none() && b.is_none(),
     };
     let boot = |row: &MemberRow| row.boot.map(|_| Duration::ZERO);
-    // The test itself binds the nodes.
+    // Leave out `node`, because the test binds the nodes itself.
     let rest = |row: &MemberRow| MemberRow {
         last_online: None,
         proof: None,
@@ -315,7 +315,7 @@ fn is_same_member(a: &MemberRow, b: &MemberRow) -> bool {
     proof && are_near(a.last_online, b.last_online) && are_near(began(a), began(b)) && rest(a) == rest(b)
 }
 
-/// Whether both states are equal, apart from the duration of the test.
+/// Whether both states are equal, allowing for the real time that the test has taken.
 fn is_same(a: &Persisted, b: &Persisted) -> bool {
     a.members.keys().eq(b.members.keys())
         && a.members.values().zip(b.members.values()).all(|(a, b)| is_same_member(a, b))
@@ -328,7 +328,7 @@ fn is_same(a: &Persisted, b: &Persisted) -> bool {
         && are_near(a.history_gap, b.history_gap)
 }
 
-/// Runs the sequence of one seed.
+/// The seed of the random sequence of writes.
 const SEED: u64 = 3;
 const STEPS: usize = 400;
 

@@ -10,7 +10,7 @@ use apelora_store::{Engine, LeaderConfig, Store};
 
 use super::permits::request;
 use super::rig::{
-    HandClock, HeldNode, commit, failed, holder, intent, lead, online, record_id, secs, success,
+    HeldNode, ManualClock, commit, failed, holder, intent, lead, online, record_id, secs, success,
 };
 use crate::lab::{Lab, make_node, on_every_engine};
 use crate::proxy::{Break, Proxy};
@@ -31,7 +31,7 @@ async fn a_commit_without_an_answer_is_unknown_and_reading_back_tells() {
         let store = Store::connect(&proxy.config).await.unwrap();
         let leader = lead(&store).await;
         let mut life = 0;
-        // How the COMMIT breaks, and whether it succeeds all the same.
+        // How the COMMIT breaks, and whether it succeeds anyway.
         for (way, made) in [(Break::Before, false), (Break::After, true), (Break::Later, true)] {
             failed(&leader, "a").await;
             lab.bind_members().await;
@@ -95,7 +95,7 @@ async fn a_transaction_that_the_database_gave_up_is_run_again() {
         assert!(proxy.is_done());
         let row = store.stored_members().await.unwrap()[0].row.clone();
         assert!(row.online && row.incarnation.0 == 1, "once: {row:?}");
-        // The leader stops retrying in time for its lease.
+        // The leader stops retrying before its lease expires.
         proxy.plan(&[Break::GiveUp; 50]);
         assert_eq!(leader.commit(online("b")).await.result, Err(CommitError::Unavailable));
         assert!(!proxy.is_done());
@@ -106,7 +106,8 @@ async fn a_transaction_that_the_database_gave_up_is_run_again() {
     .await;
 }
 
-/// A statement timeout of one second. A stalled proxy never answers, so only timeouts end a call.
+/// Returns settings with a one-second statement timeout. A stalled proxy never answers, so only timeouts end
+/// a call.
 fn impatient() -> LeaderConfig {
     let limits = Limits { lease_statement: secs(1), ..Limits::PRODUCTION };
     LeaderConfig::new(limits, "w1")
@@ -121,7 +122,7 @@ async fn a_database_that_does_not_answer_stops_neither_renewal_nor_writes_for_lo
         lab.store().await;
         let proxy = Proxy::before(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
-        let clock = Arc::<HandClock>::default();
+        let clock = Arc::<ManualClock>::default();
         let leader = store.campaign(&impatient(), holder(), clock.clone()).await.unwrap().unwrap();
         let deadline = leader.deadline();
         leader.renew().await.unwrap();
@@ -152,14 +153,14 @@ async fn a_renewal_waits_for_nobody_elses_statements() {
         let store = Store::connect(&config).await.unwrap();
         let node = make_node(&store, "a").await;
         let leader =
-            store.campaign(&impatient(), holder(), Arc::<HandClock>::default()).await.unwrap().unwrap();
+            store.campaign(&impatient(), holder(), Arc::<ManualClock>::default()).await.unwrap().unwrap();
         let held = HeldNode::lock(&store, &node).await;
         // The only shared connection is in use.
         assert_eq!(leader.commit(online("a")).await.result, Err(CommitError::Unavailable));
         for _ in 0..2 {
             assert_eq!(leader.renew().await, Ok(BootTime::new(secs(25))));
         }
-        held.let_go().await;
+        held.unlock().await;
         commit(&leader, online("a")).await;
     })
     .await;
@@ -175,7 +176,7 @@ async fn a_renewal_on_a_connection_that_broke_is_unknown_once_and_the_next_has_a
         let proxy = Proxy::before(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
         let leader =
-            store.campaign(&impatient(), holder(), Arc::<HandClock>::default()).await.unwrap().unwrap();
+            store.campaign(&impatient(), holder(), Arc::<ManualClock>::default()).await.unwrap().unwrap();
         leader.renew().await.unwrap();
         // Each COMMIT breaks the connection. The next renewal opens a new one.
         for way in [Break::Before, Break::After] {

@@ -106,7 +106,7 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
         assert_eq!(recoveries.len(), 2);
         let rows = trail(&store, "s1").await;
         let told: Vec<_> = rows.iter().map(|row| (row.action.as_str(), row.outcome.as_str())).collect();
-        // One audit row for each end.
+        // Each finished restart gets one audit row.
         let recovered = "cluster.member.recovered";
         assert_eq!(told, [(recovered, "failed"), (recovered, "success")]);
         assert_eq!(rows[0].summary, "db of project default, which ran on s1, was not restarted: no room.");

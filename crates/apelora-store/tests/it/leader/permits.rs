@@ -29,7 +29,7 @@ fn map(other: bool) -> BmcMap {
     BmcMap::parse(text.as_bytes(), &[]).unwrap()
 }
 
-/// Returns the digest of that map.
+/// Returns the digest of the BMC map that `map(other)` returns.
 pub fn map_sha(other: bool) -> MapSha {
     map(other).sha()
 }

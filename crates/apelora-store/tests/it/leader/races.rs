@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use super::permits::request;
 use super::rig::{
-    HandClock, HeldNode, commit, config, failed, holder, intent, lead, lead_as, online, record_id, secs,
+    HeldNode, ManualClock, commit, config, failed, holder, intent, lead, lead_as, online, record_id, secs,
     success,
 };
 use crate::lab::{Lab, make_node, on_every_engine, stamp, who};
@@ -95,7 +95,7 @@ async fn a_takeover_waits_for_a_write_that_began_before_it() {
             async move {
                 // Gives the write time to lock the lease. Without this pause the test checks less.
                 tokio::time::sleep(Duration::from_millis(300)).await;
-                let clock = Arc::<HandClock>::default();
+                let clock = Arc::<ManualClock>::default();
                 other.campaign(&config, holder(), clock).await.unwrap().unwrap()
             }
         });
@@ -109,7 +109,7 @@ async fn a_takeover_waits_for_a_write_that_began_before_it() {
             touched,
             "nothing is committed"
         );
-        held.let_go().await;
+        held.unlock().await;
         assert_eq!(writing.await.unwrap(), Ok(Committed::Done));
         let new = taking.await.unwrap();
         assert_eq!((new.epoch(), old.epoch()), (Epoch(2), Epoch(1)));
@@ -144,7 +144,7 @@ async fn no_write_of_an_older_leader_follows_one_of_a_newer() {
                     let now = clock.fetch_add(31, Ordering::SeqCst) + 31;
                     store.shift_clock(secs(now - mine));
                     mine = now;
-                    let campaign = store.campaign(&config(), me, Arc::<HandClock>::default()).await;
+                    let campaign = store.campaign(&config(), me, Arc::<ManualClock>::default()).await;
                     let Ok(Some(leader)) = campaign else { continue };
                     for _ in 0..4 {
                         let done = leader.commit(trace()).await;
@@ -180,10 +180,10 @@ async fn no_write_of_an_older_leader_follows_one_of_a_newer() {
 async fn an_expired_lease_is_neither_renewed_nor_written_under() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
-        let (me, clock) = (holder(), Arc::<HandClock>::default());
+        let (me, clock) = (holder(), Arc::<ManualClock>::default());
         clock.advance(secs(100));
         let leader = store.campaign(&config(), me, clock.clone()).await.unwrap().unwrap();
-        // Lifetime minus margin, from the time before the request.
+        // The deadline is the time before the request, plus the lease lifetime, minus the safety margin.
         assert_eq!(leader.deadline(), BootTime::new(secs(125)));
         clock.advance(secs(10));
         store.shift_clock(secs(10));
@@ -226,7 +226,7 @@ async fn of_twenty_campaigners_one_leads_and_the_epoch_only_grows() {
             for i in 0..20 {
                 let store = stores[i % 2].clone();
                 campaigns.spawn(async move {
-                    store.campaign(&config(), holder(), Arc::<HandClock>::default()).await
+                    store.campaign(&config(), holder(), Arc::<ManualClock>::default()).await
                 });
             }
             let mut leaders: Vec<Leader> =
@@ -262,7 +262,7 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
                 let open = Write::Intent(intent("a", life, record));
                 let confirmed = Err(CommitError::Refused(ReasonCode::PersonConfirmed));
                 let (word, at) = (word(life), stamp());
-                // The two take turns in starting first.
+                // Alternate which of the two writers starts first.
                 let late = async |first: bool| {
                     if (round % 2 == 0) == first {
                         tokio::time::sleep(Duration::from_micros(300 * round)).await;

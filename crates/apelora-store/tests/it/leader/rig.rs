@@ -26,15 +26,15 @@ use crate::lab::{by_uuid, id, stamp};
 
 /// A boot-time clock that only tests advance.
 #[derive(Debug, Default)]
-pub struct HandClock(AtomicU64);
+pub struct ManualClock(AtomicU64);
 
-impl HandClock {
+impl ManualClock {
     pub fn advance(&self, by: Duration) {
         self.0.fetch_add(u64::try_from(by.as_millis()).unwrap(), Ordering::SeqCst);
     }
 }
 
-impl Clock for HandClock {
+impl Clock for ManualClock {
     fn boot(&self) -> BootTime {
         BootTime::new(Duration::from_millis(self.0.load(Ordering::SeqCst)))
     }
@@ -62,7 +62,7 @@ pub async fn lead(store: &Store) -> Leader {
 }
 
 pub async fn lead_as(store: &Store, config: &LeaderConfig) -> Leader {
-    store.campaign(config, holder(), Arc::<HandClock>::default()).await.unwrap().expect("nobody leads")
+    store.campaign(config, holder(), Arc::<ManualClock>::default()).await.unwrap().expect("nobody leads")
 }
 
 /// Commits a write that must succeed.
@@ -132,7 +132,7 @@ pub fn off(ground: Ground) -> PowerOffProof {
     streak.see(&reading(10_000 + gap), &limits).unwrap()
 }
 
-/// Returns the end of a successful power-off.
+/// Returns the write that closes the record of a successful power-off.
 pub fn success(record: RecordId) -> Final {
     let sent_at = BootTime::new(secs(9));
     let saw = |ms, what| Evidence { offset: Duration::from_millis(ms), what, detail: "200".into() };
@@ -152,7 +152,7 @@ pub fn success(record: RecordId) -> Final {
     }
 }
 
-/// Returns the end of a failed power-off.
+/// Returns the write that closes the record of a failed power-off.
 pub fn ended(record: RecordId, reason: ReasonCode, sent: bool) -> Final {
     let outcome = if sent { Outcome::Failed } else { Outcome::Refused };
     Final { record, outcome, reason, sent, proof: None, evidence: Vec::new() }
@@ -232,7 +232,7 @@ pub struct HeldNode {
 }
 
 impl HeldNode {
-    /// Locks a node by a change that does not end.
+    /// Locks a node by starting a change that blocks until it is released.
     pub async fn lock(store: &Store, uuid: &str) -> Self {
         let (locked, is_locked) = oneshot::channel();
         let (free, is_free) = oneshot::channel::<()>();
@@ -257,7 +257,7 @@ impl HeldNode {
     }
 
     /// Ends the change and frees the lock.
-    pub async fn let_go(self) {
+    pub async fn unlock(self) {
         self.free.send(()).unwrap();
         self.holding.await.unwrap();
     }

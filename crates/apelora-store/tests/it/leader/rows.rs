@@ -73,8 +73,8 @@ fn word(member: &str, shown: u64) -> OffConfirmation {
     }
 }
 
-/// Offsets count from the decision. If the database was slow to store the intent, less time has passed on its own
-/// clock.
+/// Evidence is timed from the decision, but the record begins only when the intent is stored. If that was
+/// slow, the evidence must still not be dated after the end of the record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nothing_is_seen_after_the_end_of_its_record() {
     on_every_engine(|lab| async move {
@@ -198,10 +198,10 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
         let proof = members[0].proof.as_ref().unwrap();
         assert_eq!((proof.kind, proof.record, proof.voided), (ProofKind::PowerOff, Some(record), None));
         let changes = "SELECT COUNT(*) FROM apelora_change WHERE kind = 'member' AND subject = 's1'";
-        // Online, offline, intent, permit, final.
+        // One change for each write: online, offline, intent, permit and final.
         assert_eq!(lab.number(changes).await, 5);
 
-        // The member is still offline, so the loop guard counts this power-off for the next record.
+        // The member is still offline, so this power-off counts as recent when the next one is requested.
         store.shift_clock(secs(20));
         leader.renew().await.unwrap();
         assert_eq!(store.persisted(&config()).await.unwrap().sends.len(), 1);
@@ -232,7 +232,7 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
         assert_eq!(sent("s1", 1).await, Ok(Committed::Done));
         assert_eq!(sent("s1", 1).await, recently);
         assert_eq!(sent("s2", 1).await, Ok(Committed::Done), "another member, other hardware");
-        // The same hardware under a new name.
+        // The limit also applies to the same hardware under a new member name.
         assert_eq!(sent("s1-new", 1).await, recently);
         for _ in 0..30 {
             store.shift_clock(secs(20));
@@ -246,7 +246,7 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
         let before = store.fence_records(&RecordQuery { limit: 1, ..RecordQuery::default() }).await.unwrap();
         assert!(before[0].last_power_off_at.is_some() && before[0].last_online_at.is_some());
 
-        // SQLite's clock counts milliseconds. Events in the same millisecond count as not seen since.
+        // SQLite's clock has millisecond resolution. Advance it so that events are strictly ordered.
         let a_moment = || store.shift_clock(Duration::from_millis(5));
         store.note_history_gap().await.unwrap();
         a_moment();
@@ -391,10 +391,10 @@ async fn a_persons_word_is_kept_whatever_comes_after() {
         assert_eq!(who, ["system:worker", "anna", "anna"]);
         assert_eq!(evidence(&rows[2])["reason"], "I pulled its plug");
 
-        // A repeated confirmation replaces the first one. It stays marked if a restart relies on it.
+        // A repeated confirmation replaces the first one, but keeps its `recovery_started` mark.
         let started = Write::RecoveryStarted { member: "a".into(), incarnation: Incarnation(2) };
         commit(&leader, started).await;
-        // It also stays marked if the member is seen alive, until the next proof.
+        // If the member is seen alive, its proof records that until the next proof replaces it.
         let seen = |kind| Write::SeenAlive { member: "a".into(), incarnation: Incarnation(2), kind };
         commit(&leader, seen(ProofKind::PowerOff)).await;
         assert!(!is_marked_alive(&store, "a").await, "the person's confirmation is newer");
@@ -449,7 +449,7 @@ async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
         assert!(is_fenced().await);
         assert!(store.confirm_off(&word("sent", 1), &stamp()).await.is_err(), "of the life before");
         store.confirm_off(&word("sent", 2), &stamp()).await.unwrap();
-        // A member that was Online all the time has been Online since.
+        // A member that stayed Online counts as seen after the restore, so it can be switched off.
         store.shift_clock(Duration::from_millis(5));
         failed(&next, "well").await;
         let mut well = intent("well", 3, record_id());

@@ -1,4 +1,4 @@
-//! Tests of the states that members had.
+//! Tests of the history of member states.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ async fn a_row_is_written_for_each_change_and_kept_for_a_day() {
         assert_eq!(states(&store).await[1], state("b", Healthy, false));
         drop(leader);
 
-        // Nobody watched for two days, so nobody knows how long the states lasted.
+        // No status is published for two days, so it is unknown how long the states lasted.
         store.shift_clock(2 * DAY);
         let leader = lead(&store).await;
         publish(&leader, &[("a", Silent)]).await;

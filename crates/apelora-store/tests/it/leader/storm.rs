@@ -65,7 +65,7 @@ async fn word(store: Store, name: &'static str, life: u64) {
     }
 }
 
-/// Switches a member off, unless an operator has confirmed it before.
+/// Switches a member off, unless an operator has already confirmed that it is off.
 async fn power_off(leader: &Leader, name: &'static str, life: u64) {
     let record = record_id();
     let mut intent = intent(name, life, record);
@@ -116,7 +116,7 @@ async fn everybody_at_one_node_at_once_comes_to_an_end() {
             others.join_all().await;
             for name in MEMBERS {
                 let on = store.entries(&NodeKey::Name(name.to_owned())).await.unwrap().unwrap();
-                crate::lab::assert_whole(&on);
+                crate::lab::assert_invariants(&on);
             }
             let members = store.stored_members().await.unwrap();
             assert!(members.iter().all(|member| member.row.is_fenced()), "{members:?}");

@@ -7,59 +7,67 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// A fixed number of places for connections. When the last one is taken, an idle connection is closed.
+/// A fixed number of connection slots. When the last one is taken, an idle connection is closed.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct ConnectionSlots {
     free: Arc<Semaphore>,
-    taken: Mutex<BTreeMap<u64, Taken>>,
+    taken: Mutex<BTreeMap<u64, OpenConnection>>,
 }
 
 #[derive(Debug)]
-struct Taken {
+struct OpenConnection {
     peer: IpAddr,
-    /// Start of its idle time. `None` while it serves a request or is being closed.
+    /// When the connection became idle. `None` while it serves a request or is being closed.
     idle_since: Option<Instant>,
     close: Arc<Notify>,
 }
 
-/// The place of one connection. Dropping it makes it free again.
+/// The slot of one connection. Dropping it frees the slot.
 #[derive(Debug)]
-pub(crate) struct Place {
-    places: Arc<Places>,
+pub(crate) struct ConnectionSlot {
+    slots: Arc<ConnectionSlots>,
     number: u64,
     close: Arc<Notify>,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Places {
-    /// Creates this many places.
-    pub(crate) fn new(many: usize) -> Arc<Self> {
-        Arc::new(Self { free: Arc::new(Semaphore::new(many)), taken: Mutex::default() })
+impl ConnectionSlots {
+    /// Creates this many slots.
+    pub(crate) fn new(count: usize) -> Arc<Self> {
+        Arc::new(Self { free: Arc::new(Semaphore::new(count)), taken: Mutex::default() })
     }
 
-    /// Waits until a place is free. This cannot fail, because the semaphore is never closed.
+    /// Waits until a slot is free. This cannot fail, because the semaphore is never closed.
     pub(crate) async fn free(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.free).acquire_owned().await.ok()
     }
 
-    /// Takes a free place for a new connection.
-    pub(crate) fn take(self: &Arc<Self>, permit: Option<OwnedSemaphorePermit>, peer: IpAddr) -> Place {
+    /// Takes a free slot for a new connection.
+    pub(crate) fn take(
+        self: &Arc<Self>,
+        permit: Option<OwnedSemaphorePermit>,
+        peer: IpAddr,
+    ) -> ConnectionSlot {
         let close = Arc::new(Notify::new());
         let mut taken = self.taken();
         let number = taken.last_key_value().map_or(0, |(last, _)| last + 1);
-        // Before the new connection is added, so that it is not closed itself.
+        // Make room first, so that the new connection is not the one to be closed.
         self.make_room(&mut taken);
-        taken.insert(number, Taken { peer, idle_since: Some(Instant::now()), close: Arc::clone(&close) });
+        taken.insert(
+            number,
+            OpenConnection { peer, idle_since: Some(Instant::now()), close: Arc::clone(&close) },
+        );
         drop(taken);
-        Place { places: Arc::clone(self), number, close, _permit: permit }
+        ConnectionSlot { slots: Arc::clone(self), number, close, _permit: permit }
     }
 
-    fn taken(&self) -> MutexGuard<'_, BTreeMap<u64, Taken>> {
+    fn taken(&self) -> MutexGuard<'_, BTreeMap<u64, OpenConnection>> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// If no place is free, closes the oldest idle connection of the client address that has the most connections.
-    fn make_room(&self, taken: &mut BTreeMap<u64, Taken>) {
+    /// If no slot is free, closes the oldest idle connection of the client address that has the most
+    /// connections.
+    fn make_room(&self, taken: &mut BTreeMap<u64, OpenConnection>) {
         if self.free.available_permits() > 0 {
             return;
         }
@@ -78,31 +86,31 @@ impl Places {
     }
 }
 
-impl Place {
+impl ConnectionSlot {
     /// Marks the connection as busy.
     pub(crate) fn request_began(&self) {
-        if let Some(connection) = self.places.taken().get_mut(&self.number) {
+        if let Some(connection) = self.slots.taken().get_mut(&self.number) {
             connection.idle_since = None;
         }
     }
 
     /// Marks the connection as idle.
     pub(crate) fn request_ended(&self) {
-        let mut taken = self.places.taken();
+        let mut taken = self.slots.taken();
         if let Some(connection) = taken.get_mut(&self.number) {
             connection.idle_since = Some(Instant::now());
         }
-        self.places.make_room(&mut taken);
+        self.slots.make_room(&mut taken);
     }
 
-    /// Completes when this connection has to make room for others.
-    pub(crate) async fn is_needed(&self) {
+    /// Completes when this connection must close to make room for others.
+    pub(crate) async fn evicted(&self) {
         self.close.notified().await;
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.places.taken().remove(&self.number);
+        self.slots.taken().remove(&self.number);
     }
 }
