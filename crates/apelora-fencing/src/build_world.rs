@@ -23,7 +23,7 @@ pub(crate) struct WorldInputs<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) tracker: &'a MemberTracker,
     pub(crate) lease_left: Duration,
-    /// The member whose record is open, in the database or in this leader.
+    /// The member whose power-off record is open, according to the database or to this leader's memory.
     pub(crate) open: Option<MemberName>,
 }
 
@@ -50,7 +50,8 @@ pub(crate) fn build_world(pass: &Pass, stored: &Persisted, inputs: &WorldInputs<
         facts.second_view_agrees = witness.is_some_and(|w| w.status(name) == facts.status.as_ref());
         let own = row.and_then(|row| row.hardware);
         let compared = compare_hardware(own.filter(|own| !shared.contains(own)), entry);
-        // A member that never reported its UUID may be mapped to the server of another member, which did.
+        // A member that never reported its UUID may be mapped to a UUID that another member reported as its
+        // own.
         let is_of_another = compared == Hardware::Unverified
             && entry.and_then(|entry| entry.identity.uuid()).is_some_and(|mapped| {
                 let mut others =
@@ -73,7 +74,7 @@ pub(crate) fn build_world(pass: &Pass, stored: &Persisted, inputs: &WorldInputs<
         open: inputs.open.clone(),
         history_gap: stored.history_gap,
         failure_domain_rule: inputs.settings.failure_domain_rule,
-        // The setting only replaces a missing second view. An existing one may contradict.
+        // The setting applies only if there is no second view. If there is one, it must agree with the first.
         single_view: inputs.settings.single_view && pass.second == SecondView::Missing,
         verified_only: inputs.settings.verified_only,
         members: members.collect(),
@@ -116,7 +117,7 @@ fn reported_hardware<'a>(
     members.filter_map(|(name, row)| Some((name, row.hardware?))).collect()
 }
 
-/// Hardware UUIDs that several members report. They do not identify a member.
+/// Hardware UUIDs that more than one member reports. Such a UUID cannot identify a member.
 fn shared_hardware(reported: &[(&MemberName, SystemUuid)]) -> BTreeSet<SystemUuid> {
     let mut seen = BTreeSet::new();
     reported.iter().map(|(_, uuid)| *uuid).filter(|uuid| !seen.insert(*uuid)).collect()
@@ -135,7 +136,7 @@ fn compare_hardware(own: Option<SystemUuid>, entry: Option<&Arc<MapEntry>>) -> H
 }
 
 impl MemberFacts {
-    /// Adds the latest power-off to this member's name or hardware.
+    /// Fills in the latest power-off that was sent to this member, matched by name or hardware UUID.
     ///
     /// A renamed member is recognized by its hardware.
     fn with_last_send(
@@ -147,8 +148,8 @@ impl MemberFacts {
         let uuid = entry.and_then(|e| e.identity.uuid());
         let to_it =
             stored.sends.iter().filter(|s| s.member == self.name || (uuid.is_some() && s.uuid == uuid));
-        // A record's own permit must not forbid its own request. Other requests wait for the record's end
-        // anyway.
+        // Skip the open record, or its permit would block its own request. Other power-offs wait for that
+        // record to close anyway.
         self.last_send = to_it.filter(|s| !s.open).map(|s| s.age).min();
         let online = row.and_then(|r| r.last_online);
         let since = |ago: Option<Duration>| ago.zip(online).is_some_and(|(ago, online)| online < ago);

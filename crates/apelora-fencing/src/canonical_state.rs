@@ -1,8 +1,9 @@
 //! Hashes a supervisor's state in canonical form, for the exhaustive tests.
 //!
-//! States with the same hash behave the same from then on. Times become ages, capped where no limit
-//! distinguishes them any more. Ticket and record numbers, evidence and data that is only displayed are left
-//! out. All structs are destructured completely, so a new field does not compile until it is handled here.
+//! States with the same hash behave the same from then on. Times become ages, capped at the point beyond
+//! which no limit treats them differently. Ticket and record numbers, evidence and data that is only
+//! displayed are left out. All structs are destructured completely, so a new field does not compile until it
+//! is handled here.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::watch::Watch;
 use crate::write::Write;
 use crate::write_queue::{PendingWrites, WriteQueue};
 
-/// Receives the parts of a state.
+/// Receives the parts of a supervisor's state for hashing.
 ///
 /// Parts about one member are kept separate, so that states with swapped members can be recognized.
 pub trait StateSink {
@@ -60,7 +61,7 @@ fn nanos(d: Duration) -> u64 {
 }
 
 impl Supervisor {
-    /// Adds everything to `c` that the supervisor's future behaviour depends on.
+    /// Feeds `c` with all state that affects the supervisor's future behaviour.
     pub fn hash_state(&self, at: BootTime, c: &mut impl StateSink) {
         let Self {
             limits,
@@ -118,11 +119,12 @@ impl Supervisor {
     ) {
         let limits = &self.limits;
         c.add(series_view_at.map(|at| now.age(at, limits.pass_gap() + limits.permit_valid)));
-        // A series is compared with the grace period. Among longer series only the order matters.
+        // Offline durations are compared with the grace period. Once they exceed it, only their order
+        // matters.
         let length = |tracked: &TrackedMember| Some(series_view_at.as_ref()?.since(tracked.offline_since?));
         let ripe: Vec<_> = members.values().filter_map(length).filter(|l| *l >= limits.fence_after).collect();
         for (member, tracked) in members {
-            // The last audit only decides whether to audit again.
+            // `last_audited` is left out: it only controls when a refusal is audited again.
             let TrackedMember {
                 offline_since,
                 online_since: _,
@@ -148,7 +150,7 @@ impl Supervisor {
                 ("track", offline, elders.filter(|_| ripe.len() > 1), begun, pause, rechecked_at.is_some()),
             );
             let read = rechecked_at.max(off_at).map(|at| now.age(at, limits.recheck_every));
-            // The start of a silence is compared with earlier power-offs.
+            // The time at which a member fell silent matters only relative to earlier power-offs.
             let silence = match reachability {
                 Reachability::Silent { since, answered } => {
                     let with = self.sends_before(*since);
@@ -186,9 +188,9 @@ fn hash_streak(streak: &OffStreak, now: Now, limits: &Limits) -> u64 {
     now.option_left(streak.second_from(limits), limits.off_gap_watched)
 }
 
-/// The effects of a reason on later decisions.
+/// How the end reason of a power-off affects later decisions.
 ///
-/// These are the pause of the BMC, and whether a person ended the record.
+/// Returns how long the BMC is paused, and whether a person ended the record.
 fn reason_effects(reason: ReasonCode) -> (Option<Duration>, bool) {
     (PowerOff::pause_after(reason, &Limits::PRODUCTION), reason == ReasonCode::PersonConfirmed)
 }
@@ -263,7 +265,7 @@ fn hash_power_off(
     let PowerOff { record, member, incarnation, map, started_at, seen_alive, evidence: _, phase } = power_off;
     c.add_for(member, ("power_off", c.record(*record), incarnation));
     c.add((map.as_bytes(), seen_alive, std::mem::discriminant(phase)));
-    // An adopted record is read for a limited time after its adoption.
+    // For a record adopted from an earlier leader, the BMC is polled only for a limited time.
     let adopted_for = now.age(*started_at, limits.readback_deadline);
     match phase {
         Phase::CommittingIntent(plan) | Phase::OpeningSession(plan, _) => hash_plan(plan, c),

@@ -1,7 +1,7 @@
 //! Summarizes a member's state for people, in one sentence.
 //!
-//! It also says whether a person is needed. Nothing is decided on it. The leader creates it after each pass,
-//! and the member list, the member page, `apelora fence explain` and the worker's log all show it.
+//! The summary also says whether a person must act. No decision depends on it. The leader creates it after
+//! each pass, and the member list, the member page, `apelora fence explain` and the worker's log all show it.
 
 mod cause;
 mod restarts;
@@ -25,29 +25,29 @@ use restarts::RestartSummary;
 /// The state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MemberState {
-    /// It has been silent for too long and is not proven off. Its instances are down.
+    /// The member has been silent for too long and is not proven off. Its instances are down.
     NotProvenOff,
-    /// It is off. No restart is in progress: all are done, cannot start, or are not needed.
+    /// The member is off. No restart is in progress: all are done, cannot start, or are not needed.
     ProvenOff,
-    /// It is off, and its instances are being restarted elsewhere.
+    /// The member is off, and its instances are being restarted elsewhere.
     RestartingElsewhere,
-    /// It is being switched off.
+    /// The member is being switched off.
     BeingSwitchedOff,
-    /// It is silent, but not yet switched off.
+    /// The member is silent, but not yet switched off.
     Silent,
-    /// It is silent, but may be booting.
+    /// The member is silent, but may be booting.
     Booting,
-    /// A power lock keeps it on.
+    /// A power lock keeps the member on.
     Locked,
-    /// It runs, but could not be switched off or replaced if it failed.
+    /// The member runs, but could not be switched off or replaced if it failed.
     Unprotected,
-    /// Its instances were moved away on purpose.
+    /// The member's instances were moved away on purpose.
     Evacuated,
-    /// Its state is not known.
+    /// The member's state is not known.
     Unknown,
-    /// The cluster does not list it.
+    /// The cluster does not list the member.
     NotAMember,
-    /// It runs.
+    /// The member runs.
     Healthy,
 }
 
@@ -86,7 +86,7 @@ impl MemberState {
         }
     }
 
-    /// Parses a stable name. Names of other versions give `Unknown`.
+    /// Parses a stable name. A name that this version does not know yields `Unknown`.
     pub fn from_word(word: &str) -> Self {
         Self::ALL.into_iter().find(|state| state.as_str() == word).unwrap_or(Self::Unknown)
     }
@@ -104,14 +104,14 @@ impl<'de> Deserialize<'de> for MemberState {
     }
 }
 
-/// A member's state for people.
+/// A human-readable summary of a member's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// Its state.
+    /// The member's state.
     pub state: MemberState,
     /// Whether the state lasts until a person acts.
     pub needs_person: bool,
-    /// Whether it will be switched off automatically soon.
+    /// Whether the member will be switched off automatically soon.
     #[serde(default)]
     pub will_be_switched_off: bool,
     /// The stable name of the reason: a reason code or an [`Obstacle`].
@@ -148,7 +148,7 @@ impl Condition {
             .with_needs_person(last.is_some_and(|last| last.needs_person))
     }
 
-    /// Describes a member that a person confirmed off, before a worker has handled that.
+    /// Describes a member that a person confirmed off, before a worker has processed the confirmation.
     pub fn just_confirmed(age: Duration) -> Self {
         let ago = in_words(age);
         let sentence =
@@ -156,7 +156,7 @@ impl Condition {
         Self::new(MemberState::ProvenOff, sentence)
     }
 
-    /// Uses the verdict of an older worker that sends no condition.
+    /// Builds a condition from a verdict's sentence, for older workers that publish no condition.
     pub fn of_verdict(sentence: &str) -> Self {
         Self::new(MemberState::Unknown, sentence.trim_end_matches('.').to_owned())
     }
@@ -183,25 +183,25 @@ pub struct PowerLock {
 pub struct Situation<'a> {
     /// The input of the latest decision.
     pub world: &'a World,
-    /// The member's part of it.
+    /// The part of `world` that describes this member.
     pub facts: &'a MemberFacts,
-    /// The decision about it.
+    /// The decision about this member.
     pub verdict: &'a Verdict,
-    /// Its stored row.
+    /// The member's stored row.
     pub row: Option<&'a MemberRow>,
     /// How long ago the decision was made. Ages in the other fields are relative to that time.
     pub age: Duration,
-    /// How long ago its last heartbeat was, if known.
+    /// How long ago the member's last heartbeat was, if known.
     pub heartbeat: Option<Duration>,
-    /// The status of its power-off in progress.
+    /// The status of the member's power-off in progress.
     pub power_off: Option<RecordStatus>,
-    /// Why its latest power-off ended without a proof.
+    /// Why the member's latest power-off ended without a proof.
     pub failed: Option<ReasonCode>,
-    /// Why its instances may not be restarted elsewhere now.
+    /// Why the member's instances may not be restarted elsewhere now.
     pub obstacle: Option<&'a Obstacle>,
-    /// Its instances.
+    /// The member's instances.
     pub instances: &'a [InstanceStatus],
-    /// The latest reading of its BMC.
+    /// The latest reading of the member's BMC.
     pub check: Option<&'a CheckStatus>,
     /// The power lock, if its details are known.
     pub lock: Option<&'a PowerLock>,
@@ -320,7 +320,8 @@ impl Situation<'_> {
             first.chain(self.verdict.findings.iter().filter_map(|finding| finding.refusal))
         };
         let stuck = refusals()
-            // The result of an attempted power-off says more than the fact that it was attempted.
+            // Prefer the reason why the last power-off failed: it is more informative than
+            // `PoweredOffRecently`.
             .filter(|reason| *reason != ReasonCode::PoweredOffRecently || self.failed.is_none())
             .chain(self.failed)
             .find_map(|reason| Some((reason, lasting_reason(reason)?)));
@@ -370,7 +371,7 @@ impl Situation<'_> {
                  {until})",
                 in_words(ago + self.age),
             ),
-            // The reason is not stored yet.
+            // The event that started the boot is not stored yet.
             _ => format!("booting, or hanging; it is not switched off for {left_words} more (until {until})"),
         };
         let sentence = format!("{what}. If it hangs: `apelora member end-boot {}`", self.facts.name);

@@ -12,13 +12,13 @@ use crate::world::World;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Switch it off: every guard holds.
+    /// Switch the member off: every guard holds.
     Intent,
-    /// Do not switch it off, but read its power regularly.
+    /// Do not switch the member off, but read its power regularly.
     ///
-    /// All guards that refuse are about the danger of switching off, which reading does not have.
+    /// Chosen if the guards object only to the risk of a power-off. Reading the BMC carries no such risk.
     Watch,
-    /// Nothing.
+    /// Do nothing.
     Refuse,
 }
 
@@ -40,20 +40,20 @@ pub struct Verdict {
     pub member: MemberName,
     /// The result of every guard.
     pub findings: [Finding; GUARDS.len()],
-    /// What to do about it.
+    /// What to do about the member.
     pub action: Action,
 }
 
 impl Verdict {
-    /// All reasons why it may not be switched off; empty if it may.
+    /// All reasons why the member may not be switched off; empty if it may.
     pub fn reasons(&self) -> BTreeSet<ReasonCode> {
         self.findings.iter().filter_map(|f| f.refusal).collect()
     }
 
     /// Explains the verdict in one sentence.
     ///
-    /// It says that the member is proven off, else names the first guard that refuses, else says that all
-    /// guards hold.
+    /// The sentence reports the first that applies: the member is proven off, a guard refuses, or all guards
+    /// hold.
     pub fn sentence(&self) -> String {
         let refusals = || self.findings.iter().filter(|f| !f.holds());
         match refusals().find(|f| f.guard == Guard::Proof).or_else(|| refusals().next()) {
@@ -86,8 +86,8 @@ impl Decision {
 
 /// Evaluates every guard for every member.
 ///
-/// Every world gives a decision. If several members may be switched off, it chooses the one that is Offline
-/// longest, then by name. The others wait for its outcome.
+/// This never fails. If several members may be switched off, the one that has been Offline longest is chosen,
+/// with ties broken by name. The others wait until that power-off has ended.
 pub fn decide(world: &World, limits: &Limits) -> Decision {
     let counts = Counts::new(world);
     let verdicts: Vec<_> = world
@@ -120,9 +120,9 @@ fn choose_action(findings: &[Finding], input: &GuardInput<'_>) -> Action {
     action
 }
 
-/// Whether a member may still be read although this reason forbids a power-off.
+/// Whether the member's BMC may still be polled although `reason` forbids a power-off.
 ///
-/// That is so if the reason is about the danger of switching off.
+/// True for reasons that concern only the risk of switching off.
 fn allows_watching(reason: ReasonCode, input: &GuardInput<'_>) -> bool {
     match reason {
         ReasonCode::NotMinority

@@ -13,7 +13,7 @@ use crate::reason::ReasonCode;
 use crate::time::BootTime;
 use crate::write::{Check, Found};
 
-/// The state of the drill.
+/// The state of the drill, the periodic check of all BMCs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Drill {
     pub(crate) next_read_at: BootTime,
@@ -25,15 +25,16 @@ pub(crate) struct Drill {
 pub(crate) struct DrillState {
     pub(crate) read_at: Option<BootTime>,
     pub(crate) found: Option<Found>,
-    /// The first reading of Off while the cluster listed the member as Online.
+    /// When the BMC first read Off while the cluster listed the member as Online.
     pub(crate) off_while_online_since: Option<BootTime>,
 }
 
 impl Drill {
-    /// Chooses the member to read next.
+    /// Chooses the member whose BMC is read next. In order of priority:
     ///
-    /// First come members whose reading of Off contradicts the cluster for long enough to be judged, then
-    /// members that fell silent since their last reading, then the one that was read longest ago.
+    /// * An Online member whose BMC first read Off so long ago that another Off would be a contradiction.
+    /// * A member that fell silent since its last reading.
+    /// * The member that was read least recently.
     pub(crate) fn due(
         &self,
         now: BootTime,
@@ -47,7 +48,8 @@ impl Drill {
             let old =
                 state.off_while_online_since.is_some_and(|since| now.since(since) >= limits.distrust_after);
             let ripe = old && state.found != Some(Found::Contradiction);
-            // The power state shows whether it may be booting. A person who confirms it off needs it too.
+            // A silent member's power state shows whether it may be booting. A person who wants to confirm
+            // the member off needs that state too.
             let fell_silent =
                 away_since(member).is_some_and(|since| state.read_at.is_none_or(|at| at < since));
             (!ripe, !fell_silent, state.read_at)
@@ -89,13 +91,13 @@ impl Drill {
                 Found::Contradiction
             }
             (Ok(reading), ClusterStatus::Unknown) if reading.power() == PowerWord::Off => return None,
-            // With such a BMC nobody could tell whether a power-off worked.
+            // If the BMC cannot report the power state, a power-off could never be verified.
             (Ok(reading), _) if reading.power() == PowerWord::Unknown => {
                 Found::Bad(ReasonCode::PowerStateUnknown)
             }
             (Ok(_), _) => Found::Good,
         };
-        // If a person trusted the BMC in between, the contradiction is reported again.
+        // Report the contradiction again if a person has marked the BMC as trusted since the last report.
         let cleared = found == Found::Contradiction && !context.distrusted;
         let news = state.found != Some(found) || cleared;
         state.found = Some(found);
@@ -106,16 +108,16 @@ impl Drill {
 /// What is known about the member whose BMC was read.
 pub(crate) struct DrillContext {
     pub(crate) cluster: ClusterStatus,
-    /// Whether its map entry is distrusted, by the latest reading of the database.
+    /// Whether the member's map entry is distrusted, by the latest reading of the database.
     pub(crate) distrusted: bool,
 }
 
 /// A member's status in the cluster, for the drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClusterStatus {
-    /// It has been Online without interruption.
+    /// The member has been Online without interruption.
     Online { since: BootTime },
-    /// It is not Online, or not a member.
+    /// The member is not Online, or not a member.
     Away,
     /// The latest member list could not be read.
     Unknown,

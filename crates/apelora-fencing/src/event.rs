@@ -22,11 +22,11 @@ pub enum Event {
     Pass(Box<Pass>),
     /// The result of an effect with a ticket. The supervisor ignores results that it no longer awaits.
     Done(Ticket, Outcome),
-    /// The lease was renewed until this local deadline, which is one margin before its expiry.
+    /// The leader lease was renewed. Contains the new local deadline: the expiry minus the safety margin.
     Renewed(BootTime),
-    /// The lease is lost.
+    /// The leader lease is lost.
     Lost,
-    /// The time of the latest [`Effect::Wake`] has come.
+    /// The timer set by the latest [`Effect::Wake`] has fired.
     Woke,
 }
 
@@ -53,18 +53,18 @@ pub struct Pass {
     pub stored: Option<Persisted>,
     /// The BMC map.
     pub map: MapState,
-    /// The id for a record that this pass may start.
+    /// An unused id, in case this pass opens a power-off record.
     pub fresh_id: RecordId,
 }
 
 /// What a member reports about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct MemberReport {
-    /// Whether it answered at its own address; `None` if it was not asked.
+    /// Whether the member answered at its own address; `None` if it was not asked.
     pub answers: Option<bool>,
-    /// Its hardware UUID, read since it came Online.
+    /// The member's hardware UUID, read since it came Online.
     pub hardware: OwnUuid,
-    /// How long its operating system has been running.
+    /// How long the member's operating system has been running.
     pub up_for: Option<Duration>,
 }
 
@@ -84,9 +84,9 @@ pub enum Outcome {
 /// One attempt to read a BMC's identity and power state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadDone {
-    /// When it started.
+    /// When the reading started.
     pub began: BootTime,
-    /// When it ended.
+    /// When the reading ended.
     pub ended: BootTime,
     /// What the BMC reported.
     pub result: Result<Reported, BmcError>,
@@ -99,7 +99,7 @@ pub struct BmcError {
     pub reason: ReasonCode,
     /// Whether a retry one second later may succeed.
     ///
-    /// That is so after a refused connection or a 503.
+    /// True after a refused connection or a 503.
     pub transient: bool,
     /// Details from the adapter, limited in length and without secrets.
     pub detail: String,
@@ -118,8 +118,8 @@ pub struct Target {
 
 /// An action that the worker must carry out for the supervisor.
 ///
-/// Effects of one call are carried out in order. Those with a ticket are answered by [`Event::Done`], except
-/// `Look`, which [`Event::Pass`] answers, and `Close`, which has no answer.
+/// The effects of one call are carried out in order. An effect with a ticket is answered by [`Event::Done`],
+/// with two exceptions: `Look` is answered by [`Event::Pass`], and `Close` has no answer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Start a pass and answer with [`Event::Pass`] within `Limits::pass_deadline`. A newer `Look` replaces
@@ -129,19 +129,19 @@ pub enum Effect {
     Commit(Ticket, Write),
     /// Commit the permit's write and keep the resulting permit with the BMC session.
     Permit(Ticket, crate::proof::PermitRequest),
-    /// Open a BMC session before this time. `Read`, `SendOff` and `Close` refer to it by this ticket.
+    /// Open a BMC session by the given deadline. `Read`, `SendOff` and `Close` refer to it by this ticket.
     Open(Ticket, Target, BootTime),
-    /// Read identity and power state in this session before this time.
+    /// Read identity and power state in this session by the given deadline.
     Read(Ticket, BootTime),
-    /// Send the power-off in this session before this time.
+    /// Send the power-off in this session by the given deadline.
     ///
-    /// It needs the permit and must directly follow this reading.
+    /// The request needs the permit and must directly follow the given reading.
     SendOff(Ticket, Reading, BootTime),
     /// Close the session. Its pending results are ignored.
     Close(Ticket),
-    /// Renew the lease now, because its remaining time is too short for a permit.
+    /// Renew the leader lease now, because too little of it is left for a power-off permit.
     ///
-    /// [`Event::Renewed`] answers it if it succeeds.
+    /// A successful renewal is reported as [`Event::Renewed`].
     Renew,
     /// Send [`Event::Woke`] at this time. A newer `Wake` replaces an older one.
     Wake(BootTime),
@@ -154,7 +154,7 @@ pub enum Effect {
 pub enum Why {
     /// The local deadline of the lease has passed.
     LeaseExpired,
-    /// A write found another epoch in force, or the worker lost the lease.
+    /// A write found that another worker has become leader, or this worker lost the lease.
     Deposed,
     /// The cluster reports the worker's own host as Offline. Do not try to lead until it is Online.
     OwnHostOffline,

@@ -19,15 +19,15 @@ pub enum Guard {
     View,
     /// The cluster lists the member.
     Member,
-    /// It has been Offline for long enough.
+    /// The member has been Offline for long enough.
     Offline,
     /// Fewer than half of the members are Offline. Members that are proven off count, too.
     Minority,
     /// No other power-off is in progress.
     Single,
-    /// It was not switched off recently.
+    /// The member was not switched off recently.
     Loop,
-    /// The database still has the history that the loop guard needs.
+    /// The database still has the power-off history that [`Self::Loop`] needs.
     History,
     /// This worker holds the leader lease for long enough to finish a power-off.
     Lease,
@@ -41,21 +41,21 @@ pub enum Guard {
     Proof,
     /// No maintenance entry locks its power.
     Held,
-    /// It was seen Online before.
+    /// The member was seen Online before.
     EverOnline,
     /// A second member reports the same status.
     SecondView,
     /// The cluster does not restart instances itself.
     Healing,
-    /// Its entry in the BMC map is not distrusted.
+    /// The member's entry in the BMC map is not distrusted.
     Trust,
-    /// Its hardware UUID is the mapped one.
+    /// The member's hardware UUID is the mapped one.
     Hardware,
-    /// It is not booting.
+    /// The member is not booting.
     Boot,
-    /// Some member of its failure domain is alive.
+    /// At least one member in the same failure domain is alive.
     FailureDomain,
-    /// Its BMC is not paused after an error.
+    /// The member's BMC is not paused after an error.
     BmcPause,
 }
 
@@ -92,7 +92,7 @@ impl Guard {
 /// The value that a guard checked.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Measured {
-    /// A yes or no, which the reason explains.
+    /// A boolean check. The reason code says all there is to report.
     Flag,
     /// The status that the cluster reports.
     Status(Option<Status>),
@@ -117,9 +117,9 @@ pub enum Measured {
 pub struct Finding {
     /// The guard.
     pub guard: Guard,
-    /// Why it refuses; `None` when it holds.
+    /// Why the guard refuses; `None` when it holds.
     pub refusal: Option<ReasonCode>,
-    /// The value that it checked.
+    /// The value that the guard checked.
     pub measured: Measured,
 }
 
@@ -141,7 +141,7 @@ impl fmt::Display for Finding {
             Measured::Flag => {}
             Measured::Status(Some(status)) => write!(f, " (the cluster says {})", status.as_str())?,
             Measured::Status(None) => f.write_str(" (the cluster says nothing)")?,
-            // A limit of zero means that the time only has to pass.
+            // With a limit of zero, `is` is the remaining time of a wait.
             Measured::Time { is: Some(is), limit } if limit.is_zero() => {
                 write!(f, " (for {:.1} s more)", is.as_secs_f64())?;
             }
@@ -182,7 +182,7 @@ impl<'a> Counts<'a> {
 impl Counts<'_> {
     /// Whether the cluster has exactly two members.
     ///
-    /// If one of them fails, no other member can confirm it.
+    /// If one of them fails, no other member can confirm the failure.
     pub(crate) const fn is_pair(&self) -> bool {
         self.total == 2
     }

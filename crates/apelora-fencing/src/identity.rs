@@ -1,6 +1,6 @@
 //! Checks that a BMC belongs to the server that the BMC map names.
 //!
-//! Adapters only report what they read ([`RawIdentity`]). The comparison is made here alone
+//! Adapters only report what they read ([`RawIdentity`]). Only this module compares it with the map
 //! (tests/data/ipmi/README.md section 7, tests/data/redfish/README.md section 2).
 
 use std::fmt;
@@ -64,7 +64,7 @@ impl SystemUuid {
         Self(bytes)
     }
 
-    /// The uuid of the node that this hardware UUID names.
+    /// Converts the hardware UUID to a node UUID with the same value.
     pub const fn to_uuid(self) -> Uuid {
         Uuid::from_bytes(self.0)
     }
@@ -85,7 +85,7 @@ impl SystemUuid {
         }
     }
 
-    /// Whether this is a default value of firmware, in any byte order.
+    /// Whether this is a firmware placeholder UUID, in any byte order.
     pub fn is_placeholder(self) -> bool {
         self.0.iter().all(|b| *b == self.0[0])
             || PLACEHOLDERS
@@ -103,12 +103,12 @@ impl SystemUuid {
 /// What a member reports as its own hardware UUID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OwnUuid {
-    /// It was not asked, or its answer could not be read.
+    /// The member was not asked, or its answer could not be read.
     #[default]
     Unread,
-    /// It has none, or only a default value of firmware.
+    /// The member has no UUID, or only a firmware placeholder.
     Missing,
-    /// This one.
+    /// The member reported this UUID.
     Is(SystemUuid),
 }
 
@@ -121,7 +121,7 @@ impl OwnUuid {
         }
     }
 
-    /// The UUID to store in place of `before`. An answer that could not be read changes nothing.
+    /// Returns the UUID to store. Keeps `before` if the member's UUID could not be read.
     pub const fn or_stored(self, before: Option<SystemUuid>) -> Option<SystemUuid> {
         match self {
             Self::Unread => before,
@@ -129,9 +129,9 @@ impl OwnUuid {
         }
     }
 
-    /// Whether this is other hardware than the one with the stored UUID.
+    /// Whether the member's hardware was replaced since the UUID `before` was stored.
     ///
-    /// A server that had a UUID does not lose it, so one without a UUID is another server.
+    /// A server never loses its UUID, so a member that no longer has one is a different server.
     pub fn replaces(self, before: Option<SystemUuid>) -> bool {
         before.is_some_and(|before| match self {
             Self::Unread => false,
@@ -200,9 +200,9 @@ pub enum RawIdentity {
 /// The identity that the BMC map requires, and how it is compared.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MappedIdentity {
-    /// Redfish: must equal the printed UUID.
+    /// Redfish: the reported UUID must equal this one in printed byte order.
     ///
-    /// Upper and lower case are equal; other byte orders are refused.
+    /// The comparison ignores case.
     Exact(SystemUuid),
     /// IPMI: must equal the UUID in one of the three byte orders.
     AnyOrder(SystemUuid),
@@ -228,7 +228,7 @@ pub enum IdentityError {
     /// The reported value is not a UUID, or not of this provider's kind.
     #[error("the BMC reports a system UUID that is none")]
     Invalid,
-    /// The BMC reports a default value of firmware.
+    /// The BMC reports a firmware placeholder UUID.
     #[error("the BMC reports the placeholder {0}")]
     Placeholder(SystemUuid),
     /// The BMC reports another server's identity.
@@ -285,7 +285,7 @@ impl MappedIdentity {
     /// Compares the identity that a BMC reported with the mapped one.
     ///
     /// # Errors
-    /// Says how it differs.
+    /// Returns how the two identities differ.
     pub fn check(&self, reported: &RawIdentity) -> Result<Matched, IdentityError> {
         match (self, reported) {
             (_, RawIdentity::Missing) => Err(IdentityError::Missing),

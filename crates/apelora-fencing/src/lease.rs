@@ -1,7 +1,7 @@
-//! Proves by storage leases that a member is dead (tests/data/fencing/sanlock.md).
+//! Uses storage leases to prove that a member is dead (tests/data/fencing/sanlock.md).
 //!
-//! A sanlock daemon, the observer, reports the leases of all hosts. Its `DEAD` counts only if the observer's
-//! own data is recent, and only for members with an attested watchdog.
+//! One sanlock daemon, the observer, reports the leases of all hosts. The state `DEAD` counts only if the
+//! observer's data is recent and the operator has attested that the member has a watchdog.
 
 mod hosts_file;
 mod owner;
@@ -22,13 +22,13 @@ pub use report::{LeaseReason, LeaseRow, Proves};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum HostState {
-    /// Its timestamp changed recently.
+    /// The host's timestamp changed recently.
     Live,
-    /// Its timestamp has not changed for eight I/O timeouts.
+    /// The host's timestamp has not changed for eight I/O timeouts.
     Fail,
-    /// Its timestamp has not changed for that time plus the watchdog's time.
+    /// The host's timestamp has not changed for eight I/O timeouts plus the watchdog timeout.
     Dead,
-    /// The observer has not watched it for long enough.
+    /// The observer has not watched the host for long enough.
     Unknown,
     /// The lease was released, or never used.
     Free,
@@ -45,9 +45,9 @@ pub struct HostRow {
     pub state: Option<HostState>,
     /// The host id written in the lease.
     pub owner_id: u64,
-    /// How often the host id has joined the lockspace.
+    /// How many times the host id has joined the lockspace.
     pub generation: u64,
-    /// Seconds on the clock of the *host*. Only compared for equality.
+    /// The time of the last renewal, in seconds on the *host's* clock. Only compared for equality.
     pub timestamp: u64,
     /// When the observer last read the lease.
     pub last_check: u64,
@@ -59,28 +59,28 @@ pub struct HostRow {
     pub owner_name: String,
 }
 
-/// The state of the observer itself.
+/// The state of the observer: the sanlock daemon that reports the leases.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Observer {
-    /// Its own host id in this lockspace.
+    /// The observer's own host id in this lockspace.
     pub host_id: u64,
-    /// The current time on its monotonic clock, in seconds.
+    /// The current time on the observer's monotonic clock, in seconds.
     pub monotime: u64,
-    /// Its I/O timeout in seconds.
+    /// The observer's I/O timeout in seconds.
     pub io_timeout: u64,
-    /// Whether it has joined the lockspace and is not leaving it (`list=spaces`).
+    /// Whether the observer has joined the lockspace and is not leaving it (`list=spaces`).
     pub joined: bool,
-    /// `space_dead`: it has lost its own lease.
+    /// `space_dead`: the observer has lost its own lease.
     pub space_dead: bool,
-    /// `killing_pids`: it is killing the processes that use its lease.
+    /// `killing_pids`: the observer is killing the processes that use its lease.
     pub killing_pids: bool,
-    /// `renew_fail`: it cannot renew its lease.
+    /// `renew_fail`: the observer cannot renew its lease.
     pub renew_fail: bool,
     /// `corrupt_result`: 0 if no lease was corrupt.
     pub corrupt_result: i64,
     /// `renewal_last_result`: 1 means success.
     pub renewal_last_result: i64,
-    /// When it last renewed its own lease.
+    /// When the observer last renewed its own lease.
     pub renewal_last_success: u64,
 }
 
@@ -91,7 +91,7 @@ pub struct LeaseReading {
     pub lockspace: String,
     /// When the reading started, on the worker's clock.
     pub read_at: BootTime,
-    /// Identifies the daemon process. Another or restarted daemon means that counting starts again.
+    /// Identifies the daemon process. If the daemon changes or restarts, earlier readings no longer count.
     pub daemon: String,
     /// The state of the observer.
     pub observer: Observer,
@@ -118,12 +118,12 @@ pub enum Doubt {
     OwnRenewalOld,
     /// The observer has not read this lease recently.
     RowCheckOld,
-    /// The observer sees no other living host, so it is probably cut off itself.
+    /// The observer sees no other live host, so it is probably cut off itself.
     NoOtherLive,
 }
 
 impl Doubt {
-    /// The stable name. It follows the daemon's own name where there is one.
+    /// The stable name. It matches sanlock's own term where there is one.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NotJoined => "not_joined",
@@ -141,7 +141,7 @@ impl Doubt {
 
 /// Maximum age of the observer's data, in I/O timeouts.
 const FRESH_TIMEOUTS: u64 = 3;
-/// Time without a change until a host counts as failing, in I/O timeouts.
+/// How long a lease must stay unchanged before its host counts as failing, in I/O timeouts.
 const FAIL_TIMEOUTS: u64 = 8;
 /// Time that a host's watchdog needs to reset it, in seconds (`watchdog_fire_timeout`).
 const WATCHDOG_SECONDS: u64 = 60;
@@ -149,7 +149,7 @@ const WATCHDOG_SECONDS: u64 = 60;
 const RENEWAL_TIMEOUTS: u64 = 2;
 
 impl LeaseReading {
-    /// The row of `host_id`; `None` if there are two.
+    /// The row of `host_id`; `None` unless there is exactly one.
     pub fn host(&self, host_id: u64) -> Option<&HostRow> {
         let mut rows = self.hosts.iter().filter(|h| h.host_id == host_id);
         let row = rows.next()?;
@@ -182,7 +182,8 @@ impl LeaseReading {
 impl HostRow {
     /// Whether the host's watchdog must have fired before the observer's last reading.
     ///
-    /// The daemon's own `DEAD` also counts time in which it did not read the lease.
+    /// This is stricter than the daemon's `DEAD`, which includes time during which the daemon did not read
+    /// the lease.
     pub const fn unchanged_over_dead_time(&self) -> bool {
         self.unchanged_s() > self.dead_after_s()
     }
@@ -192,7 +193,7 @@ impl HostRow {
         self.last_check.saturating_sub(self.last_live)
     }
 
-    /// How long there must be no change before the host is dead, in seconds.
+    /// How long the lease must stay unchanged before the host counts as dead, in seconds.
     pub const fn dead_after_s(&self) -> u64 {
         self.io_timeout.saturating_mul(FAIL_TIMEOUTS).saturating_add(WATCHDOG_SECONDS)
     }
@@ -221,7 +222,7 @@ pub struct LeaseHost {
     pub host_ids: BTreeMap<String, u64>,
     /// Whether an operator attests that the member has a working watchdog.
     ///
-    /// Without it, its leases prove nothing.
+    /// Without a watchdog, the member's leases prove nothing.
     pub watchdog: bool,
 }
 
@@ -241,7 +242,7 @@ pub struct LeaseSeen {
     pub lockspace: String,
     /// The host id.
     pub host_id: u64,
-    /// How often the host id had joined the lockspace.
+    /// How many times the host id had joined the lockspace.
     pub generation: u64,
     /// The host's name in the lease.
     pub owner_name: String,
@@ -258,10 +259,10 @@ pub struct LeaseEvidence {
     pub unchanged_s: u64,
 }
 
-/// Proves that a member is dead by its storage leases.
+/// Proof that a member is dead, based on its storage leases.
 ///
-/// In every lockspace, two readings show the lease dead that was alive while the member was Online, and an
-/// operator attests the member's watchdog. Only [`LeaseWatch::dead`] creates this proof.
+/// In every lockspace, two readings must show that the lease the member held while Online is now dead. An
+/// operator must also attest the member's watchdog. Only [`LeaseWatch::dead`] creates this proof.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseDeadProof {
     evidence: Vec<LeaseEvidence>,
@@ -274,7 +275,7 @@ impl LeaseDeadProof {
     }
 }
 
-/// The first trusted reading that showed a host dead. It has not changed since.
+/// The first trusted reading that showed a host dead. The host's lease has not changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct FirstDeadReading {
     row: HostRow,
@@ -283,7 +284,7 @@ struct FirstDeadReading {
 }
 
 impl FirstDeadReading {
-    /// Whether the observer has read the lease again, one renewal later by both clocks.
+    /// Whether `now` is at least one renewal interval later, and the observer has reread the lease since.
     fn is_followed_by(&self, now: &LeaseReading, row: &HostRow) -> bool {
         now.read_at.since(self.read_at) >= Duration::from_secs(row.renewal_s())
             && row.last_check > self.row.last_check
@@ -333,7 +334,7 @@ impl LeaseWatch {
         self.dead = dead;
     }
 
-    /// The living leases of `member`, to be stored while it is Online.
+    /// The live leases of `member`, to be stored while it is Online.
     pub fn alive(&self, config: &LeaseConfig, member: &MemberName) -> Vec<LeaseSeen> {
         let Some(host) = config.members.get(member) else { return Vec::new() };
         let seen = host.host_ids.iter().filter_map(|(lockspace, id)| {
@@ -365,9 +366,9 @@ impl LeaseWatch {
         })
     }
 
-    /// Proves that `member` is dead in every configured lockspace, if it is.
+    /// Returns a proof if `member` is dead in every configured lockspace.
     ///
-    /// `seen` are the leases that were stored while it was Online.
+    /// `seen` contains the leases that were stored while the member was Online.
     pub fn dead(
         &self,
         config: &LeaseConfig,

@@ -1,4 +1,4 @@
-//! All durations and limits of the protocol, and the relations that make them safe.
+//! All durations and limits of the protocol, and the constraints that make them safe.
 
 use std::time::Duration;
 
@@ -7,13 +7,14 @@ use thiserror::Error;
 /// The durations and limits that decisions use.
 ///
 /// Production uses [`Limits::PRODUCTION`]; only `fence_after`, `pass_interval` and `boot_time` can be
-/// configured. The exhaustive tests use smaller values with the same relations, see [`Limits::broken`].
+/// configured. The exhaustive tests use smaller values that meet the same constraints; see
+/// [`Limits::broken`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Limits {
-    /// Time between two passes. After a gap of more than two intervals, every member's status series
-    /// restarts.
+    /// Time between two passes. After a gap of more than two intervals, the time that each member has been
+    /// Online or Offline is counted from zero again.
     pub pass_interval: Duration,
-    /// After this time a pass that has not answered is started again.
+    /// Timeout of a pass. A pass that takes longer is started again.
     pub pass_deadline: Duration,
     /// How long a member must be Offline without interruption (`APELORA_BMC_FENCE_AFTER_SECS`).
     pub fence_after: Duration,
@@ -25,9 +26,10 @@ pub struct Limits {
     pub lease_renewal: Duration,
     /// Timeout of one SQL statement of a renewal.
     pub lease_statement: Duration,
-    /// Safety margin of the lease.
+    /// Safety margin of the leader lease.
     ///
-    /// Its holder stops acting this long before the lease ends. A new leader waits as long before it acts.
+    /// The holder stops acting this long before the lease expires. A new leader waits equally long before it
+    /// acts.
     pub lease_margin: Duration,
     /// Maximum age of the member list when a power-off request starts.
     pub permit_valid: Duration,
@@ -37,17 +39,18 @@ pub struct Limits {
     pub open_deadline: Duration,
     /// Timeout of one reading of identity and power state.
     pub read_deadline: Duration,
-    /// How many requests one permit allows. The second one needs a new reading of On.
+    /// How many power-off requests one permit allows. A retry requires that the BMC reads On again.
     pub posts_per_permit: u8,
     /// Time between readings directly after a power-off request.
     pub readback_fast: Duration,
-    /// How long after the request readings are made at that fast rate.
+    /// How long after the request the BMC is polled at the `readback_fast` interval.
     pub readback_fast_for: Duration,
-    /// Time between readings afterwards.
+    /// Time between readings once `readback_fast_for` has passed.
     pub readback_slow: Duration,
     /// How long after a power-off request the last reading may start.
     ///
-    /// If this leader sent no request, the time counts from the adoption or from the first reading of Off.
+    /// If this leader sent no request, the time counts from when it adopted the record, or from the first
+    /// reading of Off.
     pub readback_deadline: Duration,
     /// Minimum time between two Off readings after a power-off request.
     pub off_gap_sent: Duration,
@@ -59,15 +62,15 @@ pub struct Limits {
     pub pause_credential: Duration,
     /// Minimum time between two power-offs of a member, unless it was Online in between.
     pub loop_guard: Duration,
-    /// Time between two readings of the idle drill.
+    /// Time between two readings of the drill, the periodic check of all BMCs.
     pub drill_pause: Duration,
     /// The drill reads every BMC in the map at least this often.
     pub drill_round: Duration,
     /// How often a BMC is read if its member has been proven off for longer than `loop_guard`.
     pub watch_every: Duration,
-    /// How many members are watched at once.
+    /// Maximum number of silent members whose BMCs are watched (polled) at the same time.
     pub watch_at_most: usize,
-    /// Minimum time between two Off readings that make the BMC of an Online member distrusted.
+    /// The BMC of an Online member is distrusted if it reads Off twice, at least this far apart.
     ///
     /// This is longer than Incus needs to notice a dead member, so a real failure never causes distrust.
     pub distrust_after: Duration,
@@ -77,24 +80,25 @@ pub struct Limits {
     pub recheck_every: Duration,
     /// How long a server may take to boot before it counts as hanging (`APELORA_BMC_BOOT_SECS`).
     pub boot_time: Duration,
-    /// How long no member list can be read before the whole cluster counts as away.
+    /// If no member list can be read for this long, the whole cluster is assumed to have been down.
     pub cluster_away_after: Duration,
-    /// Another member that falls silent this soon after a power-off contradicts the proof.
+    /// If another member falls silent within this time after a power-off, the wrong server may have been
+    /// switched off.
     pub silent_after_send: Duration,
     /// Maximum time between a member's last heartbeat and its failure.
     ///
     /// This is one round of the cluster's heartbeats.
     pub heartbeat_round: Duration,
-    /// If a member fails within this time after its power lock ended, it counts as booting, unless a heartbeat came in
-    /// between.
+    /// A member that fails within this time after its power lock is released counts as booting.
     ///
     /// The cluster lists a dead member as alive for a while, so the lock may have been released too early.
+    /// The rule does not apply if the member sent a heartbeat after the release.
     pub unlock_pause: Duration,
     /// How long an unreleased storage lease delays restarts after a power-off.
     ///
     /// The lease of a host that is off counts as dead after about 160 s.
     pub lease_delay: Duration,
-    /// After this time the same refusal of a member is audited again.
+    /// Interval at which an unchanged refusal to switch a member off is audited again.
     pub audit_again: Duration,
 }
 
@@ -123,10 +127,10 @@ pub enum LimitError {
         /// The configured value, in seconds.
         given: u64,
     },
-    /// The values break a relation between the limits.
+    /// The values violate a constraint between the limits.
     #[error("APELORA_BMC_FENCE_AFTER_SECS and APELORA_PASS_INTERVAL_SECS together break the rule: {rule}")]
     Relation {
-        /// The relation that is broken.
+        /// The violated constraint.
         rule: &'static str,
     },
 }
@@ -135,7 +139,7 @@ const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// Nanoseconds, because `Duration` cannot be compared or added in constant expressions.
+/// Converts to nanoseconds, because `Duration` cannot be compared or added in constant expressions.
 const fn n(d: Duration) -> u128 {
     d.as_nanos()
 }
@@ -207,7 +211,7 @@ impl Limits {
         }
     }
 
-    /// The longest time between two passes that does not restart the members' status series.
+    /// The longest gap between two passes that still counts as continuous observation of the members.
     pub const fn pass_gap(&self) -> Duration {
         self.pass_interval.saturating_mul(2)
     }
@@ -217,7 +221,7 @@ impl Limits {
         self.send_deadline.saturating_add(self.lease_margin)
     }
 
-    /// Describes the first relation between the limits that does not hold.
+    /// Describes the first constraint between the limits that is violated.
     ///
     /// `None` if all hold.
     pub const fn broken(&self) -> Option<&'static str> {

@@ -1,7 +1,7 @@
 //! The BMC map: which members may be switched off, and through which BMC.
 //!
-//! One invalid entry makes the whole map invalid, and then nothing is switched off. A partly read map could
-//! confuse two servers.
+//! One invalid entry makes the whole map invalid, and then nothing is switched off. Using only part of a map
+//! could mistake one server for another.
 
 mod address;
 mod parse;
@@ -93,7 +93,7 @@ impl SecretName {
     }
 }
 
-/// The access data of a BMC, without the server's identity.
+/// How to connect and log in to a BMC. Does not include the server's identity.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Access {
     /// Redfish.
@@ -112,7 +112,7 @@ pub enum Access {
         ///
         /// If it is `None`, the system's root certificates are used.
         ca_file: Option<String>,
-        /// SHA-256 of the only certificates that the BMC may have, at most two. They replace `ca_file`.
+        /// SHA-256 fingerprints of the pinned certificates, at most two. They are used instead of `ca_file`.
         certificate_sha256: Vec<[u8; 32]>,
     },
     /// IPMI.
@@ -149,7 +149,7 @@ pub enum Access {
 }
 
 impl Access {
-    /// The names of all secrets that it needs.
+    /// The names of all secrets needed to log in.
     pub fn secrets(&self) -> impl Iterator<Item = &SecretName> {
         let (first, second) = match self {
             Self::Redfish { secret, .. } | Self::Maas { secret, .. } => (Some(secret), None),
@@ -169,7 +169,7 @@ pub struct MapEntry {
     pub identity: MappedIdentity,
     /// The member's node in the Bare Metal API.
     pub node: Option<Uuid>,
-    /// Another way to the same server, for when the BMC does not answer.
+    /// A fallback provider for the same server, used when the first one does not answer.
     pub second: Option<Arc<Self>>,
 }
 
@@ -184,12 +184,12 @@ impl MapEntry {
         }
     }
 
-    /// All ways to the server, in the order in which they are tried.
+    /// This entry and its fallback, in the order in which they are tried.
     pub fn ways(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Self>> {
         std::iter::once(self).chain(&self.second)
     }
 
-    /// The names of all secrets that it needs.
+    /// The names of all secrets that the entry needs.
     pub fn secrets(&self) -> impl Iterator<Item = &SecretName> {
         self.access.secrets().chain(self.second.iter().flat_map(|second| second.access.secrets()))
     }

@@ -129,8 +129,8 @@ impl MemoryStore {
 
     /// Stores a person's confirmation that `member` is off.
     ///
-    /// `shown` is the incarnation that the person saw. No lease is needed. The confirmation ends when the BMC reads On, unless the person
-    /// confirmed it `although_it_reads_on`.
+    /// `shown` is the incarnation that the person saw. No lease is needed. The confirmation ends when the BMC
+    /// reads On, unless `although_it_reads_on` is set.
     ///
     /// # Errors
     /// `seen_online` if the member was Online in the last pass; `back_online` if its incarnation has changed.
@@ -176,9 +176,9 @@ impl MemoryStore {
         }
     }
 
-    /// Ends the boot of `member`, on a person's request.
+    /// Declares, on a person's request, that `member` is no longer booting.
     ///
-    /// It may then be switched off. Returns whether it counted as booting.
+    /// The member may then be switched off. Returns whether it counted as booting before.
     pub fn end_boot(&mut self, member: &MemberName) -> bool {
         let row = self
             .members
@@ -329,7 +329,8 @@ impl MemoryStore {
                         row.online = true;
                     }
                     let hardware = details.hardware.or_stored(row.hardware);
-                    // A firmware update can change the UUID that binds the member to its locked node.
+                    // A firmware update can change the hardware UUID. Keep the member bound to the node that
+                    // has its power lock.
                     if row.held && hardware != row.hardware {
                         row.node = row.node.or(row.hardware.map(SystemUuid::to_uuid));
                     }
@@ -485,7 +486,7 @@ impl MemoryStore {
             return;
         };
         let Some(proof) = row.valid_proof() else { return };
-        // Without an earlier Off, an On does not contradict a person's confirmation.
+        // An On reading contradicts a person's confirmation only if the member is stored as having been off.
         let is_contradicted = match by {
             Contradiction::Reads(_) => proof.kind == ProofKind::PowerOff || row.boot.was_off(),
             Contradiction::FellSilent(_) => proof.kind == ProofKind::PowerOff,

@@ -11,7 +11,7 @@ use uuid::Uuid;
 /// A cluster member's Incus name. Cheap to clone and to compare; compared byte for byte, as Incus does.
 #[derive(Clone)]
 pub struct MemberName {
-    /// The first eight bytes as a number, filled up with zeros. They decide most comparisons.
+    /// The first eight bytes as a zero-padded integer. Most comparisons need nothing more.
     start: u64,
     text: Arc<str>,
 }
@@ -93,7 +93,7 @@ impl<'de> Deserialize<'de> for MemberName {
 #[serde(transparent)]
 pub struct RecordId(pub Uuid);
 
-/// Identifies one start of one worker process. Not a host name: a restarted process would share it.
+/// Identifies one run of a worker process. A host name would not do, because it survives a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct HolderId(pub Uuid);

@@ -21,7 +21,7 @@ use crate::time::BootTime;
 use crate::write::{CommitError, Committed, Evidence, Final, Outcome, Saw, Write};
 use crate::write_queue::WriteQueue;
 
-/// The maximum number of evidence entries. Reading back at the normal rate needs about a hundred.
+/// The maximum number of evidence entries. Polling the BMC after a request normally produces about a hundred.
 const MAX_EVIDENCE: usize = 256;
 
 /// What a power-off or a BMC reading may access while it handles an event.
@@ -40,31 +40,34 @@ impl Context<'_> {
     }
 }
 
-/// A power-off that this leader prepares.
+/// The parameters of a power-off that this leader is preparing.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) entry: Arc<MapEntry>,
     /// Whether to stop before the permit (`--dry-run`).
     pub(crate) dry_run: bool,
-    /// Whether the BMC read Off before this record. An On then means that somebody switched the server on.
+    /// Whether the BMC read Off before this record was opened. An On then means that somebody switched the
+    /// server on.
     pub(crate) was_off: bool,
 }
 
-/// Until when a request may be sent, or why not any more.
+/// The deadline for sending a power-off request, or the reason why none may be sent.
 pub(crate) type Permit = Result<BootTime, ReasonCode>;
 
-/// The step of a power-off, with everything that only this step needs.
+/// The current phase of a power-off, with the data that only this phase needs.
 #[derive(Clone, Debug)]
 pub(crate) enum Phase {
     /// Waits for the commit of the intent.
     CommittingIntent(Plan),
     /// Waits for the first BMC session, before the permit.
     OpeningSession(Plan, Ticket),
-    /// Waits for a pass that starts after the ticket `after`. The permit is based on it.
+    /// Waits for a pass newer than the ticket `after`, so that the permit is based on fresh data.
     AwaitingPass { plan: Plan, session: Ticket, after: Ticket },
     /// Waits for the commit of the permit.
     CommittingPermit { plan: Plan, session: Ticket, permit: Permit },
-    /// Waits for the commit of the adoption. `None` if the record is based on another BMC map.
+    /// Waits for the commit that takes over an earlier leader's record.
+    ///
+    /// Contains the member's map entry, or `None` if the record is based on another version of the BMC map.
     CommittingAdoption(Option<Arc<MapEntry>>),
     /// Reads the BMC and sends the request.
     InDialogue(Dialogue),
@@ -72,7 +75,7 @@ pub(crate) enum Phase {
     ReadingBack(Lost),
     /// Waits for the commit of the final state.
     ///
-    /// If the database is unavailable, it is retried after the next pass.
+    /// If the database is unavailable, the commit is retried after the next pass.
     CommittingFinal(Final),
 }
 
@@ -81,7 +84,7 @@ pub(crate) enum Phase {
 pub(crate) enum Lost {
     /// The intent or the permit. Nothing is sent for this record any more.
     Preparation,
-    /// The adoption.
+    /// The takeover of an earlier leader's record.
     Adoption(Option<Arc<MapEntry>>),
     /// The final state.
     Final(Final),
@@ -95,7 +98,7 @@ pub(crate) struct PowerOff {
     pub(crate) incarnation: Incarnation,
     pub(crate) map: MapSha,
     pub(crate) started_at: BootTime,
-    /// Whether the member was seen alive since the intent. Then there will be no proof.
+    /// Whether the member was seen alive since the intent. If so, this power-off yields no proof.
     pub(crate) seen_alive: bool,
     pub(crate) evidence: Vec<Evidence>,
     pub(crate) phase: Phase,
@@ -124,7 +127,7 @@ impl PowerOff {
         }
     }
 
-    /// Takes over an earlier leader's record, to finish it by reading only.
+    /// Takes over an earlier leader's record. This leader only reads the BMC and sends no request.
     pub(crate) fn adopt(open: &OpenRecord, entry: Option<Arc<MapEntry>>, cx: &mut Context<'_>) -> Self {
         cx.writes.queue_record_write(Write::Adopt(open.id));
         Self {
@@ -215,14 +218,15 @@ impl PowerOff {
 
     /// Handles a pass.
     ///
-    /// `guards` contains the end of a possible permit, or the first reason against a power-off.
+    /// `guards` is the time at which a permit would expire, or the first reason against a power-off.
     pub(crate) fn on_pass(&mut self, cx: &mut Context<'_>, pass: Ticket, guards: Permit) {
         match (&self.phase, guards) {
             (Phase::ReadingBack(_), _) => self.retry_write(cx, Write::ReadBack(self.record)),
             (Phase::CommittingIntent(_) | Phase::CommittingAdoption(_), _) => {}
             (Phase::CommittingFinal(last), _) => self.retry_write(cx, Write::Final(last.clone())),
             (phase, Err(ReasonCode::BackOnline)) => {
-                // A request that was sent is read back to the end, so that the record is true.
+                // Once a request was sent, keep polling the BMC, so that the record shows what really
+                // happened.
                 let goes_on = matches!(phase, Phase::InDialogue(dialogue) if dialogue.must_be_read_back());
                 self.mark_alive();
                 if !goes_on {
@@ -258,9 +262,9 @@ impl PowerOff {
         }
     }
 
-    /// Handles an answer of the member at its own address.
+    /// Called when the member answers at its own address.
     ///
-    /// If this leader sent no request, it restarts the count of Off readings.
+    /// Resets the count of Off readings, unless this leader has sent a power-off request.
     pub(crate) fn on_member_answer(&mut self) {
         if let Phase::InDialogue(Dialogue { request: Request::Adopted(after), .. }) = &mut self.phase {
             after.streak.interrupt();
@@ -275,7 +279,7 @@ impl PowerOff {
         }
     }
 
-    /// Retries a write that the database did not take. Called once per pass.
+    /// Retries a write that the database did not accept. Called once per pass.
     fn retry_write(&self, cx: &mut Context<'_>, write: Write) {
         if !cx.writes.is_busy() {
             cx.writes.queue_record_write(write);
@@ -337,24 +341,25 @@ impl PowerOff {
             }
             // The final state stays in memory until a pass can read the database.
             (Phase::CommittingFinal(_), Err(CommitError::Unavailable)) => {}
-            // It is stored, or somebody else closed the record.
+            // The write is stored, or somebody else closed the record.
             (Phase::CommittingFinal(_) | Phase::CommittingIntent(_) | Phase::CommittingAdoption(_), _) => {
                 return true;
             }
-            // These commit nothing.
+            // These phases have no commit in flight.
             (Phase::OpeningSession(..) | Phase::AwaitingPass { .. } | Phase::InDialogue(_), _) => {}
         }
         false
     }
 
-    /// Handles the record's status after a lost answer. Returns whether the power-off has ended.
+    /// Handles the record's status as read back after a commit's answer was lost. Returns whether the
+    /// power-off has ended.
     fn on_read_back(&mut self, cx: &mut Context<'_>, found: Option<RecordStatus>) -> bool {
         let Phase::ReadingBack(lost) = &self.phase else { return false };
         if !found.is_some_and(RecordStatus::is_open) {
             return true;
         }
         match lost.clone() {
-            // A permit was lost with its answer, so nothing was sent under it.
+            // Without the commit's answer this worker never got the permit, so no request was sent.
             Lost::Preparation => self.commit_final(cx, false, ReasonCode::CommitUnknown, None),
             Lost::Adoption(entry) => {
                 self.phase = Phase::CommittingAdoption(entry);
@@ -447,7 +452,7 @@ impl PowerOff {
         }
     }
 
-    /// Handles the answer of another server.
+    /// Handles a reading whose identity is not that of the mapped server.
     ///
     /// If the right server answered before, this raises an alarm: the request may have reached the wrong one.
     fn on_wrong_server(&mut self, cx: &mut Context<'_>, error: &IdentityError) {
@@ -471,7 +476,7 @@ impl PowerOff {
         }
     }
 
-    /// Handles a failed reading or session, which is closed. It restarts the count of Off readings.
+    /// Handles a failure to open or read a session: closes the session and resets the count of Off readings.
     fn on_read_failure(&mut self, cx: &mut Context<'_>, error: &BmcError) {
         let Phase::InDialogue(dialogue) = &mut self.phase else { return };
         if dialogue.on_failure(cx.now, error) {
@@ -481,7 +486,7 @@ impl PowerOff {
         }
     }
 
-    /// Schedules the next reading, or closes the record if the time is over.
+    /// Schedules the next reading, or closes the record if the deadline has passed.
     fn schedule_reading(&mut self, cx: &mut Context<'_>, session: Option<Ticket>) {
         let Phase::InDialogue(dialogue) = &mut self.phase else { return };
         let next = dialogue.next_reading(cx.now, cx.limits);
@@ -499,7 +504,7 @@ impl PowerOff {
         }
     }
 
-    /// The ticket after which the awaited pass must start.
+    /// If the power-off is waiting for a pass, returns the ticket that the pass must be newer than.
     pub(crate) const fn awaited_pass_after(&self) -> Option<Ticket> {
         match self.phase {
             Phase::AwaitingPass { after, .. } => Some(after),
@@ -507,7 +512,7 @@ impl PowerOff {
         }
     }
 
-    /// Whether the permit will still be requested, so that the lease must last for it.
+    /// Whether the permit has yet to be requested. If so, enough of the leader lease must remain for it.
     pub(crate) const fn awaits_permit(&self) -> bool {
         matches!(
             self.phase,

@@ -1,9 +1,9 @@
-//! Proves by BMC readings that a member is off.
+//! Uses BMC readings to prove that a member is off.
 //!
-//! A [`PowerOffProof`] needs two readings of Off that [`Reading::verify`] matched with the mapped server,
-//! counted by an [`OffStreak`], with no other reading in between. The BMC's answer to a power-off request
-//! never counts (PROOF-READBACK in tests/data/fencing/README.md). Once committed, the proof is a database
-//! row, and [`crate::record::MemberRow::is_fenced`] checks it again each time.
+//! A [`PowerOffProof`] needs two consecutive Off readings. [`Reading::verify`] checks that they come from the
+//! mapped server, and an [`OffStreak`] counts them. The BMC's answer to a power-off request never counts
+//! (PROOF-READBACK in tests/data/fencing/README.md). Once committed, the proof is a database row, and
+//! [`crate::record::MemberRow::is_fenced`] checks on each use that it is still valid.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub enum PowerWord {
 }
 
 impl PowerWord {
-    /// Parses a Redfish `PowerState`. Upper and lower case differ.
+    /// Parses a Redfish `PowerState`. The match is case-sensitive.
     pub fn from_redfish(word: Option<&str>) -> Self {
         match word {
             Some("On") => Self::On,
@@ -93,7 +93,7 @@ pub struct Reading {
 impl Reading {
     /// Accepts a report only if it comes from the mapped server.
     ///
-    /// `began` and `ended` are the boot times before and after the reading.
+    /// `began` and `ended` are the times on the boot-time clock before and after the reading.
     ///
     /// # Errors
     /// Says how the reported identity differs from the mapped one.
@@ -135,7 +135,7 @@ pub enum SendAnswer {
     Accepted,
     /// The BMC refused the request itself (HTTP 400 or 409, IPMI completion code D5).
     ///
-    /// The readings that follow decide.
+    /// The subsequent readings determine the outcome.
     Declined,
     /// The BMC refused the user (HTTP 401 or 403, IPMI D4) or redirected (3xx). Nothing more is sent.
     Rejected(ReasonCode),
@@ -167,19 +167,19 @@ impl SendReport {
 
 /// Whether a power-off request came before two Off readings.
 ///
-/// This sets the minimum time between them.
+/// This determines the minimum time between the two readings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Ground {
     /// A request ended at this time. Readings that started earlier do not count.
     Sent(BootTime),
     /// This leader sent no request.
     ///
-    /// The member is only watched, or this leader finishes the record of an earlier one.
+    /// Either the BMC is only being watched, or this leader is finishing an earlier leader's record.
     Watched,
 }
 
 impl Ground {
-    /// The minimum time between two Off readings, from end to start.
+    /// The minimum time from the end of the first Off reading to the start of the second.
     pub const fn gap(self, limits: &Limits) -> Duration {
         match self {
             Self::Sent(_) => limits.off_gap_sent,
@@ -240,7 +240,8 @@ impl OffStreak {
                     });
                 }
             }
-            // The same server in another byte order means new firmware in between, so counting restarts here.
+            // A different byte order means that the firmware changed between the readings, so start counting
+            // again.
             _ => self.first = Some(reading.clone()),
         }
         None
@@ -275,8 +276,8 @@ impl PowerOffProof {
 
 /// A request for the permit to send a power-off.
 ///
-/// Only the supervisor creates it. It contains the record, the version of the map and the time until which
-/// the member list that justifies the power-off is recent enough.
+/// Only the supervisor creates one. It contains the record, the map version and a deadline. After the
+/// deadline, the member list that justified the power-off is too old.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PermitRequest {
     record: RecordId,
@@ -294,12 +295,12 @@ impl PermitRequest {
         self.record
     }
 
-    /// The version of the map in force. The record must be based on the same one.
+    /// The current version of the BMC map. The record must be based on the same version.
     pub const fn map(&self) -> MapSha {
         self.map
     }
 
-    /// When the permit ends.
+    /// When the permit expires.
     pub const fn until(&self) -> BootTime {
         self.until
     }
@@ -322,7 +323,7 @@ pub struct SendPermit {
 }
 
 impl SendPermit {
-    /// The record that it is for.
+    /// The record that the permit is for.
     pub const fn record(&self) -> RecordId {
         self.record
     }
@@ -332,7 +333,7 @@ impl SendPermit {
         self.map
     }
 
-    /// When it ends.
+    /// When the permit expires.
     pub const fn until(&self) -> BootTime {
         self.until
     }

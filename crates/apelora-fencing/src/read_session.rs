@@ -16,11 +16,11 @@ use crate::reason::ReasonCode;
 /// Why a member's BMC is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Purpose {
-    /// The member is watched.
+    /// The member is silent but may not be switched off, so its BMC is polled.
     Watch,
-    /// Its proof is checked again.
+    /// The member's proof is being checked again.
     Recheck,
-    /// The drill has chosen it.
+    /// It is the member's turn in the drill, the periodic check of all BMCs.
     Drill,
 }
 

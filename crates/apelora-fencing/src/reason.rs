@@ -35,7 +35,7 @@ macro_rules! reasons {
                 match self { $(Self::$name => $remedy,)+ }
             }
 
-            /// The stage of a power-off in which it can occur.
+            /// The stage of a power-off in which the reason can occur.
             pub const fn kind(self) -> ReasonKind {
                 match self { $(Self::$name => ReasonKind::$kind,)+ }
             }
@@ -48,9 +48,9 @@ macro_rules! reasons {
 pub enum ReasonKind {
     /// A guard refuses before anything is written.
     Guard,
-    /// The protocol ends or refuses a record.
+    /// The fencing protocol ends the power-off or refuses to start it.
     Protocol,
-    /// The BMC's answer, or its missing answer.
+    /// The BMC reported a problem or did not answer.
     Bmc,
     /// The power-off succeeded.
     Success,

@@ -23,7 +23,7 @@ pub enum RecordStatus {
     Sent,
     /// Final: the member is proven off.
     Fenced,
-    /// Final: a power-off was or may have been sent without a proof.
+    /// Final: a power-off was or may have been sent, but the member was not proven off.
     Failed,
     /// Final: nothing was sent.
     Refused,
@@ -69,7 +69,7 @@ pub struct OpenRecord {
     pub status: RecordStatus,
     /// The BMC map that the record was made from.
     pub map: MapSha,
-    /// The epoch of the last write, by the record's creator or by its adopter.
+    /// The epoch of the leader that last wrote the record.
     pub epoch: Epoch,
     /// The worker process that made the last write.
     pub holder: HolderId,
@@ -106,11 +106,11 @@ impl ProofKind {
 pub struct ProofRow {
     /// The kind of proof.
     pub kind: ProofKind,
-    /// The incarnation that it proves off.
+    /// The incarnation that the proof is for.
     pub incarnation: Incarnation,
-    /// How long ago it was stored.
+    /// How long ago the proof was stored.
     pub age: Duration,
-    /// Whether instances are already being restarted because of it.
+    /// Whether instances are already being restarted on the basis of this proof.
     pub recovery_started: bool,
     /// Whether the member was seen alive although this proof was valid.
     pub seen_alive: bool,
@@ -119,7 +119,7 @@ pub struct ProofRow {
 /// Whether a member that is not Online may be booting.
 ///
 /// A booting server looks like a hanging one: its BMC reads On and it is silent. It counts as booting if its
-/// power came back without Apelora.
+/// power came back without any action by Apelora.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Boot<T> {
     /// There is no sign of a boot.
@@ -127,9 +127,9 @@ pub enum Boot<T> {
     No,
     /// The BMC read Off since the member was last Online. The next On starts a boot.
     WasOff,
-    /// The whole cluster was away and the member is not back yet. Its next On starts a boot.
+    /// The whole cluster was down and the member is not back yet. The next On reading starts a boot.
     Awaited,
-    /// The power came back at this time, or this long ago.
+    /// The power came back. `T` is either the time or the age of that event.
     Since(T),
     /// The BMC reads Off again after a boot that started at this time.
     ///
@@ -165,7 +165,7 @@ impl<T> Boot<T> {
 
     /// The state after a person confirmed that the member is off.
     ///
-    /// It equals an Off reading, so that an On afterwards contradicts the confirmation.
+    /// The confirmation is treated like an Off reading, so a later On contradicts it.
     pub fn after_confirmation(self) -> Self {
         match self {
             Self::Since(at) | Self::Paused(at) => Self::Paused(at),
@@ -178,7 +178,7 @@ impl<T> Boot<T> {
         matches!(self, Self::WasOff | Self::Paused(_))
     }
 
-    /// Converts the start time of the boot.
+    /// Applies `form` to the start time of the boot.
     pub fn map<U>(self, form: impl FnOnce(T) -> U) -> Boot<U> {
         match self {
             Self::Since(at) => Boot::Since(form(at)),
@@ -192,7 +192,7 @@ impl<T> Boot<T> {
 }
 
 impl Boot<Duration> {
-    /// How long the member may still be booting; `None` if it may be switched off.
+    /// How much longer the member counts as booting; `None` if no boot prevents a power-off.
     pub fn left(self, boot_time: Duration) -> Option<Duration> {
         match self {
             Self::Awaited => Some(boot_time),
@@ -202,14 +202,14 @@ impl Boot<Duration> {
     }
 }
 
-/// An observation that suggests that a member may boot.
+/// An observation suggesting that a member is booting or about to boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BootSign {
     /// The BMC reads Off.
     ReadsOff,
-    /// The power came back after an Off, or after the whole cluster was away.
+    /// The power came back after an Off, or after the whole cluster was down.
     PowerCameBack,
-    /// The whole cluster was away since the member's last heartbeat, or since its boot started.
+    /// The whole cluster was down at some point since the member's last heartbeat, or since its boot started.
     ClusterWasAway,
 }
 
@@ -228,25 +228,26 @@ pub struct MemberRow {
     pub incarnation: Incarnation,
     /// Whether the member was Online when a leader last read the member list.
     pub online: bool,
-    /// How long ago it last came Online after being away.
+    /// How long ago the member last came Online after being away.
     pub last_online: Option<Duration>,
     /// The latest proof that was not withdrawn, of any incarnation.
     pub proof: Option<ProofRow>,
-    /// Whether an entry on its node locks its power.
+    /// Whether an entry on the member's node locks its power.
     pub held: bool,
-    /// Whether its entry in the BMC map is distrusted.
+    /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
-    /// Its storage leases while it was Online.
+    /// The storage leases that the member held while it was Online.
     pub leases: Vec<LeaseSeen>,
     /// The hardware UUID that the member last reported itself.
     pub hardware: Option<SystemUuid>,
-    /// The last heartbeat before it went away. A different value means that it was back in between.
+    /// The member's last heartbeat before it went down. If the cluster reports a different one, the member
+    /// was up again in between.
     pub heartbeat: Option<HeartbeatTime>,
-    /// Whether it may be booting, with the age of the boot.
+    /// Whether the member may be booting, and how long ago the boot began.
     pub boot: Boot<Duration>,
-    /// The node that the BMC map assigns to it.
+    /// The node that the BMC map assigns to the member.
     ///
-    /// While an entry locks its power, it stays bound to the node that it had.
+    /// While a power lock is in place, the member stays bound to its previous node.
     pub node: Option<Uuid>,
 }
 
@@ -271,12 +272,12 @@ pub struct SendRow {
     pub uuid: Option<SystemUuid>,
     /// How long ago it was sent.
     pub age: Duration,
-    /// Whether its record is still open. Then it is the current power-off, not an earlier one.
+    /// Whether its record is still open, which means that this power-off is the one in progress.
     pub open: bool,
 }
 
 impl Persisted {
-    /// Whether the database belongs to another cluster than the one that answered.
+    /// Whether the database belongs to a different cluster from the one that answered.
     ///
     /// A cluster with a new certificate is recognized by the hardware UUIDs of its members.
     pub fn is_of_another_cluster(
@@ -299,7 +300,7 @@ pub struct Persisted {
     pub members: BTreeMap<MemberName, MemberRow>,
     /// The open record, if there is one.
     pub open: Option<OpenRecord>,
-    /// All power-offs of the last `Limits::loop_guard`, or longer.
+    /// All power-offs within the last `Limits::loop_guard`. Older ones may be included.
     pub sends: Vec<SendRow>,
     /// How long ago the database was restored or lost commits, if known.
     pub history_gap: Option<Duration>,

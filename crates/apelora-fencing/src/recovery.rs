@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use crate::name::{Incarnation, MemberName};
 
-/// How often a move or start is tried before a person is needed.
+/// How many times a move or start is tried before a person must step in.
 ///
-/// This takes half an hour. The storage lease of a dead host lasts only 140 s.
+/// The attempts span half an hour, far longer than the 140 s for which a dead host's storage lease lasts.
 pub const MOST_ATTEMPTS: u32 = 64;
 
-/// How often an instance may stop again after a successful start. Then Apelora gives up.
+/// How many times an instance may stop again after a successful start before Apelora gives up.
 const MAX_STARTS_WITHOUT_EFFECT: u32 = 3;
 
 /// The progress of an instance's restart.
@@ -110,9 +110,9 @@ pub struct RecoveryRow {
     pub start: bool,
     /// The progress.
     pub step: Step,
-    /// How often the current step has failed.
+    /// How many times the current step has failed.
     pub attempts: u32,
-    /// The latest result, for people.
+    /// A human-readable description of the latest result.
     pub detail: String,
 }
 
@@ -165,13 +165,13 @@ pub enum Heard {
     Noted,
     /// The answer to [`Act::Look`].
     Place(Place),
-    /// [`Act::Look`] failed. Contains the reason for people.
+    /// [`Act::Look`] failed. Contains a human-readable reason.
     Unreadable(String),
-    /// [`Act::Move`] or [`Act::Start`] failed, or its outcome is unknown. Contains the reason for people.
+    /// [`Act::Move`] or [`Act::Start`] failed, or its outcome is unknown. Contains a human-readable reason.
     Trouble(String),
     /// The cluster reports that [`Act::Move`] or [`Act::Start`] succeeded.
     Accepted,
-    /// The time of [`Act::Rest`] is over.
+    /// The wait requested by [`Act::Rest`] is over.
     Rested,
 }
 
@@ -185,7 +185,7 @@ pub struct Restart {
     place: Option<Place>,
     /// How long to wait before the next action.
     rest: Option<Duration>,
-    /// Whether a person must be warned that the instance may run twice.
+    /// Whether a person must be warned that the instance may be running on two servers.
     may_run_twice: bool,
     /// Earlier targets. A move to one of them may still take effect.
     earlier_targets: Vec<MemberName>,
@@ -289,7 +289,7 @@ impl Restart {
                 self.place = None;
                 return Act::Rest(RETRY_PAUSE);
             }
-            // The known place is out of date after the action.
+            // The action makes the cached location of the instance stale.
             self.place = None;
         }
         act
@@ -305,7 +305,7 @@ impl Restart {
             Heard::Place(place) => self.place = Some(place),
             Heard::Rested => self.rest = None,
             Heard::Accepted => self.reported_done = true,
-            // This is not a failed attempt. An hour without the cluster must not use up the attempts.
+            // This is not a failed attempt. A long outage of the cluster must not use up the attempts.
             Heard::Unreadable(why) => {
                 self.row.detail = why;
                 self.rest = Some(RETRY_PAUSE);
@@ -337,7 +337,7 @@ impl Restart {
         }
     }
 
-    /// Whether the instance runs on its old server. Then that server is not off, and nothing is moved.
+    /// Whether the instance runs on its old server. If so, that server is not off, and nothing is moved.
     fn runs_on_old_server(&self, place: &Place) -> bool {
         let at_home = matches!(place, Place::At { member, running: true } if *member == self.row.member);
         at_home && self.row.step <= Step::Moving && self.row.target.as_ref() != Some(&self.row.member)
@@ -348,7 +348,8 @@ impl Restart {
         self.place.as_ref().is_some_and(|place| self.runs_on_old_server(place))
     }
 
-    /// Ends this restart because the target has failed too. Another restart continues from there.
+    /// Ends this restart because the target has failed too. A new restart will move the instance off that
+    /// target.
     pub fn followed(&mut self) {
         if let (false, Some(target)) = (self.row.step.is_end(), self.row.target.clone()) {
             let why = format!("{target}, where it was moved to, failed too; its restart goes on from there");
@@ -385,7 +386,7 @@ impl Restart {
         Ok((Step::Moving, Act::Move(target.clone())))
     }
 
-    /// Describes the success, with the last failure for the audit trail.
+    /// Describes a successful restart for the audit trail, including the last failed attempt.
     fn success_detail(&self, target: &MemberName) -> String {
         let RecoveryRow { step, attempts, detail, .. } = &self.row;
         if *step != Step::Starting || *attempts == 0 {

@@ -1,4 +1,4 @@
-//! Repeats decisions on stored worlds, for `apelora fence replay`.
+//! Replays decisions from their stored inputs, for `apelora fence replay`.
 //!
 //! The input is JSON, the output one JSON line for each world. Two forms are accepted: a [`World`], as stored
 //! with each decision, and a case of `guard-vectors.json`. A case is an object with `input`; the whole file
@@ -33,10 +33,10 @@ pub enum ReplayError {
         /// The I/O error.
         source: io::Error,
     },
-    /// A document has neither of the two forms.
+    /// A document is neither a world nor a test case.
     #[error("line {line}, field `{field}`: {problem}")]
     Document {
-        /// The line on which it starts.
+        /// The line on which the document starts.
         line: usize,
         /// The path to the field.
         field: String,
@@ -46,7 +46,7 @@ pub enum ReplayError {
     /// A document is too large.
     #[error("line {line}: the document is larger than {MAX_BYTES} bytes; give one snapshot a line")]
     TooLarge {
-        /// The line on which it starts.
+        /// The line on which the document starts.
         line: usize,
     },
 }
@@ -54,7 +54,7 @@ pub enum ReplayError {
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplaySummary {
-    /// The number of worlds.
+    /// The number of worlds (decision inputs) that were replayed.
     pub worlds: usize,
     /// The number of worlds in which a member would be switched off.
     pub intents: usize,
@@ -83,7 +83,7 @@ pub struct Expected {
     pub reasons: Vec<ReasonCode>,
 }
 
-/// The input of a case: one candidate, with durations in seconds.
+/// The input of a case: one candidate for a power-off. Durations are in seconds.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[allow(missing_docs, reason = "the fields are named and explained by guard-vectors.json")]
@@ -242,8 +242,8 @@ impl<'a> MemberLine<'a> {
 /// Reads worlds and writes the decision on each as one JSON line.
 ///
 /// # Errors
-/// Stops at the first document that has neither form, and names line and field. Earlier results are already
-/// written.
+/// Stops at the first document that is neither a world nor a test case, and names the line and field. Earlier
+/// results are already written.
 pub fn replay(input: impl BufRead, output: impl Write) -> Result<ReplaySummary, ReplayError> {
     let mut replay = Replay { output, done: ReplaySummary::default() };
     let mut document = String::new();
@@ -291,7 +291,7 @@ struct Replay<W> {
 
 impl<W: Write> Replay<W> {
     fn document(&mut self, line: usize, raw: &RawValue) -> Result<(), ReplayError> {
-        // Only checks which keys exist. Each form is then parsed strictly.
+        // Detects the kind of document by its keys. The document is then parsed strictly as that kind.
         #[derive(Deserialize)]
         struct Keys<'a> {
             #[serde(borrow)]
@@ -315,7 +315,7 @@ impl<W: Write> Replay<W> {
         let (world, limits) =
             case.input.world().map_err(|e| document_error(line, &format!("input.{}", e.field), &e))?;
         let mut decision = decide(&world, &limits);
-        // A case is only about its candidate. Of other members it has only the status.
+        // Keep only the candidate's verdict: for the other members, a case gives nothing but their status.
         decision.verdicts.retain(|v| v.member == case.input.candidate);
         decision.chosen = decision.verdicts.iter().position(|v| v.reasons().is_empty());
         self.write(line, case.name.as_deref(), &decision)

@@ -1,8 +1,8 @@
 //! Plans which instances of a failed member restart on which other member.
 //!
 //! This is only the plan, which is also shown before a failure. [`crate::Supervisor::may_recover`] decides
-//! whether restarts may begin. What restarts follows Incus' own rules: the evacuation and boot settings of
-//! the instances.
+//! whether restarts may begin. As in Incus, an instance's evacuation and boot settings determine whether it
+//! is restarted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -33,14 +33,14 @@ impl Evacuate {
 
 /// An instance, as it was while its member was healthy.
 ///
-/// Incus does not report its configuration after the member has failed.
+/// Incus does not report an instance's configuration after the member has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Instance {
     /// Its project.
     pub project: String,
     /// Its name.
     pub name: String,
-    /// The member that it runs on.
+    /// The member that the instance runs on.
     pub member: MemberName,
     /// Its CPU architecture.
     pub architecture: String,
@@ -48,21 +48,21 @@ pub struct Instance {
     pub autostart: Option<bool>,
     /// `boot.autostart.priority`. Higher values start first.
     pub priority: i64,
-    /// Whether it was running (`volatile.last_state.power`).
+    /// Whether the instance was running (`volatile.last_state.power`).
     pub was_running: bool,
     /// `cluster.evacuate`.
     pub evacuate: Evacuate,
-    /// Whether it is deleted when it stops.
+    /// Whether the instance is deleted when it stops.
     pub ephemeral: bool,
-    /// Whether all its volumes are on storage that other members can use.
+    /// Whether all the instance's volumes are on storage that other members can use.
     pub shared_storage: bool,
-    /// Whether a device binds it to its server.
+    /// Whether a device binds the instance to its server.
     ///
     /// Examples are a passed-through disk, GPU or USB device.
     pub local_device: bool,
-    /// Whether it has backups. Incus refuses to move such instances.
+    /// Whether the instance has backups. Incus refuses to move such instances.
     pub has_backups: bool,
-    /// Its memory limit in bytes, if any.
+    /// The instance's memory limit in bytes, if any.
     pub memory: Option<u64>,
 }
 
@@ -71,9 +71,9 @@ pub struct Instance {
 pub struct Room {
     /// The member.
     pub member: MemberName,
-    /// Whether it is Online.
+    /// Whether the member is Online.
     pub online: bool,
-    /// Whether its node is in maintenance. Then it gets no new instances.
+    /// Whether the member's node is in maintenance. If so, the member gets no new instances.
     pub in_maintenance: bool,
     /// The CPU architectures that it supports.
     pub architectures: Vec<String>,
@@ -86,19 +86,19 @@ pub struct Room {
 /// Why an instance is not moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stays {
-    /// Its member is not proven off.
+    /// The instance's member is not proven off.
     NotFenced,
-    /// It is ephemeral, so it is lost with its server.
+    /// The instance is ephemeral, so it is lost with its server.
     Ephemeral,
     /// A volume is on storage that only its server can use.
     LocalStorage,
-    /// A device binds it to its server.
+    /// A device binds the instance to its server.
     LocalDevice,
-    /// Its `cluster.evacuate` setting forbids a move.
+    /// The instance's `cluster.evacuate` setting forbids a move.
     Evacuate,
-    /// It has backups, so Incus refuses to move it.
+    /// The instance has backups, so Incus refuses to move it.
     Backups,
-    /// No member has its architecture.
+    /// No member has the instance's architecture.
     Architecture,
     /// No member is Online and out of maintenance.
     NoTarget,
@@ -143,11 +143,11 @@ impl Stays {
 /// The plan for one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Plan {
-    /// Move it to this member and start it.
+    /// Move the instance to this member and start it.
     Restart(MemberName),
-    /// Move it to this member and leave it stopped.
+    /// Move the instance to this member and leave it stopped.
     Move(MemberName),
-    /// Do not move it.
+    /// Do not move the instance.
     Stay(Stays),
 }
 
@@ -158,9 +158,9 @@ pub fn sort(instances: &mut [Instance]) {
 
 /// Plans the restart of every instance on `fenced` members, in the given order.
 ///
-/// Other instances stay as `NotFenced`. Each instance goes to the member with the most memory left after the
-/// earlier ones, then to the one with the fewest instances, then by name. Members whose free memory is not
-/// known come last.
+/// Other instances stay as `NotFenced`. Each instance goes to the member with the most free memory, counting
+/// the instances already placed. Ties are broken by fewest instances, then by name. Members whose free memory
+/// is not known come last.
 pub fn plan(instances: &[Instance], fenced: &[MemberName], rooms: &[Room]) -> Vec<Plan> {
     let mut left: BTreeMap<&MemberName, (Option<u64>, usize)> =
         rooms.iter().map(|r| (&r.member, (r.free_memory, r.instances))).collect();
@@ -188,7 +188,7 @@ pub fn plan(instances: &[Instance], fenced: &[MemberName], rooms: &[Room]) -> Ve
         .collect()
 }
 
-/// Why an instance cannot leave its server, if so.
+/// Why an instance cannot leave its server; `None` if it can.
 fn reason_to_stay(instance: &Instance, fenced: &[MemberName]) -> Option<Stays> {
     let reasons = [
         (!fenced.contains(&instance.member), Stays::NotFenced),

@@ -1,6 +1,6 @@
 //! The status document that the leader publishes for people and programs.
 //!
-//! Nothing is decided on it. Fields may be added, so readers ignore unknown fields. Ages are relative to the
+//! No decision depends on it. Fields may be added, so readers ignore unknown fields. Ages are relative to the
 //! time at which the document was written.
 
 use serde::{Deserialize, Serialize};
@@ -13,8 +13,8 @@ use crate::world::World;
 
 /// The status document.
 ///
-/// `W` is the type of the judged world. A reader that only forwards the world uses plain JSON, so it can read
-/// the document of a newer leader.
+/// `W` is the type of the decision's input. A reader that only forwards this input uses untyped JSON, so that
+/// it can also read the document of a newer leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Status<W = World> {
     /// The name of the worker's service (`APELORA_HOST`).
@@ -40,11 +40,11 @@ pub struct PassStatus<W = World> {
     pub age_ms: u64,
     /// The member that returned the member list; `None` if it could not be read.
     pub responder: Option<MemberName>,
-    /// The other member whose list was compared with it.
+    /// The member that returned the second member list, used as a cross-check.
     pub second: Option<MemberName>,
     /// Why the member list could not be read.
     pub problem: Option<String>,
-    /// The complete input of the decision. `apelora fence replay` can repeat it.
+    /// The complete input of the decision. `apelora fence replay` can replay the decision from it.
     pub world: W,
 }
 
@@ -72,15 +72,15 @@ pub enum MapCondition {
 /// The BMC map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapStatus {
-    /// Whether it is usable.
+    /// Whether the map is usable.
     pub condition: MapCondition,
     /// SHA-256 of the file, in hex.
     pub sha256: Option<String>,
-    /// Why it is invalid, and how to correct it.
+    /// Why the map is invalid, and how to correct it.
     pub problem: Option<String>,
     /// Warnings about a valid map, such as a member that the cluster does not list.
     pub warnings: Vec<String>,
-    /// Its entries.
+    /// The map's entries.
     pub members: Vec<MappedStatus>,
 }
 
@@ -104,7 +104,7 @@ pub struct MappedStatus {
 pub struct MemberStatus {
     /// The member.
     pub member: MemberName,
-    /// A summary for people; `None` in the document of an older leader.
+    /// A summary for people; `None` if the leader runs an older version.
     #[serde(default)]
     pub condition: Option<Condition>,
     /// `intent`, `watch` or `refuse`.
@@ -113,15 +113,15 @@ pub struct MemberStatus {
     pub sentence: String,
     /// The results of all guards, in order.
     pub guards: Vec<GuardStatus>,
-    /// The latest reading of its BMC.
+    /// The latest reading of the member's BMC.
     pub check: Option<CheckStatus>,
-    /// Its power state, if the latest reading returned one.
+    /// The member's power state, if the latest reading returned one.
     #[serde(default)]
     pub power: Option<PowerStatus>,
     /// Whether the member answers at its own address.
     #[serde(default)]
     pub answers: bool,
-    /// The instances that it ran, and what happens to them.
+    /// The instances that the member ran, and what happens to them.
     pub instances: Vec<InstanceStatus>,
 }
 
@@ -141,7 +141,7 @@ pub struct GuardStatus {
 /// A reading of a BMC.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckStatus {
-    /// How long ago it was made.
+    /// How long ago the reading was made.
     pub age_ms: u64,
     /// The reason code of a problem that would prevent a power-off, if any.
     pub reason: Option<String>,
@@ -169,10 +169,10 @@ pub struct InstanceStatus {
     pub plan: String,
     /// The target member; `None` if the instance stays.
     pub target: Option<MemberName>,
-    /// The progress of its restart, as [`crate::recovery::Step::as_str`]; `None` before it starts.
+    /// The progress of the instance's restart, as [`crate::recovery::Step::as_str`]; `None` before it starts.
     #[serde(default)]
     pub step: Option<String>,
-    /// Why it stays, or the progress of its restart.
+    /// Why the instance stays, or the progress of its restart.
     pub sentence: String,
 }
 
@@ -181,14 +181,14 @@ pub struct InstanceStatus {
 pub struct SettingStatus {
     /// The environment variable's name.
     pub name: String,
-    /// The value as text, never that of a secret.
+    /// The value as text. Never contains a secret.
     pub value: String,
     /// `default`, `file`, `environment` or `flag`.
     pub source: String,
 }
 
 impl MemberStatus {
-    /// The status of all members, without data of the drill and the recovery.
+    /// Builds the status of all members from a decision. BMC checks and restarts are not filled in.
     pub fn of(decision: &Decision) -> Vec<Self> {
         decision.verdicts.iter().map(Self::of_verdict).collect()
     }

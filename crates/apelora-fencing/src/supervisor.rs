@@ -1,4 +1,4 @@
-//! The supervisor runs the fencing protocol during one leadership.
+//! The supervisor runs the fencing protocol for as long as this worker is the leader.
 
 mod boot;
 mod pass;
@@ -30,17 +30,17 @@ use crate::write_queue::{FinishedWrite, WriteQueue};
 pub struct Settings {
     /// The cluster member that this worker runs on, if any.
     pub own_host: Option<MemberName>,
-    /// `APELORA_INCUS_SINGLE_VIEW`.
+    /// Whether one member list is enough, without a second to confirm it (`APELORA_INCUS_SINGLE_VIEW`).
     pub single_view: bool,
-    /// `APELORA_BMC_REQUIRE_VERIFIED`.
+    /// Whether only members with verified hardware may be switched off (`APELORA_BMC_REQUIRE_VERIFIED`).
     pub verified_only: bool,
-    /// `APELORA_FAILURE_DOMAIN_RULE`.
+    /// Whether to refuse power-offs in a failure domain that is all Offline (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// `APELORA_BMC_ALLOW_LAB`.
+    /// Whether the Lima provider for lab VMs may be used (`APELORA_BMC_ALLOW_LAB`).
     pub allow_lab: bool,
     /// `--dry-run`: decide and audit, but stop before the permit.
     pub dry_run: bool,
-    /// `APELORA_SANLOCK_HOSTS`.
+    /// The configuration of the storage leases (`APELORA_SANLOCK_HOSTS`).
     pub leases: LeaseConfig,
 }
 
@@ -58,7 +58,7 @@ pub struct Leadership {
     pub epoch: Epoch,
     /// The id of this worker process.
     pub holder: HolderId,
-    /// The end of the lease by the worker's clock, one margin before it expires.
+    /// When the worker must stop acting: the lease's expiry minus the safety margin, on the local clock.
     pub deadline: BootTime,
 }
 
@@ -85,25 +85,25 @@ pub enum Obstacle {
     Unreadable,
     /// The cluster does not list the member any more.
     NotListed,
-    /// The cluster reports a status that does not mean that the member is dead.
+    /// The member's status in the cluster does not show that it is dead.
     Listed(Status),
-    /// It is unknown whether the member was back since it was proven off.
+    /// The member may have been up again since it was proven off.
     ///
-    /// No leader watched it all the time, and its heartbeats do not show it.
+    /// No leader observed it continuously, and its heartbeats do not settle the question.
     NotWatched,
     /// The cluster restarts instances itself, or may do so.
     Healing(Healing),
-    /// Its BMC must be read once more first.
+    /// The member's BMC must be read again to confirm the proof.
     NotReadAgain,
-    /// Its BMC must be read once more first, but the BMC map is invalid.
+    /// The member's BMC must be read again to confirm the proof, but the BMC map is invalid.
     InvalidMap,
     /// This other member fell silent right after the power-off.
     FellSilent(MemberName),
-    /// Its storage lease is not released yet.
+    /// The member's storage lease is not released yet.
     StorageLease,
-    /// It answers at its own address.
+    /// The member answers at its own address.
     Answers,
-    /// It answered at its own address after it was proven off, and is silent again.
+    /// The member answered at its own address after it was proven off, and is silent again.
     WasAlive,
 }
 
@@ -156,15 +156,15 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Runs the fencing protocol during one leadership.
+/// Runs the fencing protocol for one term as leader.
 ///
-/// Every election creates a new one, so no status series lasts longer than a leadership.
+/// Every election creates a new supervisor, so each leader measures from zero how long members are Offline.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
     pub(crate) limits: Arc<Limits>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) leadership: Leadership,
-    /// Nothing starts before this time, which is one margin after the election.
+    /// Nothing starts before this time: the election plus the lease's safety margin.
     pub(crate) acts_from: BootTime,
     pub(crate) over: bool,
     pub(crate) last_ticket: u64,
@@ -173,7 +173,7 @@ pub struct Supervisor {
     pub(crate) next_pass_at: BootTime,
     /// The last pass that started before the latest commit ended.
     ///
-    /// Up to this ticket, passes may contain old database rows.
+    /// Passes up to and including this ticket may have read stale rows.
     pub(crate) stale_passes: Ticket,
     pub(crate) tracker: MemberTracker,
     pub(crate) lease_watch: LeaseWatch,
@@ -181,7 +181,7 @@ pub struct Supervisor {
     pub(crate) power_off: Option<PowerOff>,
     pub(crate) sessions: ReadSessions,
     pub(crate) drill: Drill,
-    /// Shared by the copies of a supervisor, which the exhaustive tests make.
+    /// In an `Arc`, so that the exhaustive tests can clone a supervisor cheaply.
     pub(crate) latest: Option<Arc<Latest>>,
     pub(crate) wake_at: Option<BootTime>,
     /// When an early renewal of the lease was last requested.
@@ -251,12 +251,12 @@ impl Supervisor {
         self.latest.as_ref().map(|l| &l.judged.1)
     }
 
-    /// The input of that decision.
+    /// The input of the latest decision.
     pub fn world(&self) -> Option<&World> {
         self.latest.as_ref().map(|l| &l.judged.0)
     }
 
-    /// When that decision was made.
+    /// When the latest decision was made.
     pub fn judged_at(&self) -> Option<BootTime> {
         self.latest.as_ref().map(|l| l.judged_at)
     }
@@ -324,8 +324,9 @@ impl Supervisor {
         if latest.healing != Healing::Off {
             return Some(Obstacle::Healing(latest.healing));
         }
-        // Readings may be older than the proof, if the database was slow, or come from another leader. A
-        // server that is switched on and falls silent again may have sent no heartbeat in between.
+        // The BMC may have to be read again. The readings behind the proof may be stale, because the database
+        // was slow or another leader made them. Since then, the server may have been switched on without
+        // sending a heartbeat.
         let is_power = proof.kind == ProofKind::PowerOff;
         let is_confirmed = proof.kind == ProofKind::Person && row.boot.was_off();
         let is_read = self.tracker.members.get(member).is_some_and(|tracked| {
@@ -333,7 +334,7 @@ impl Supervisor {
             off || tracked.rechecked_at.is_some()
         });
         if !is_read && (is_power || is_confirmed || !is_away_since_proof) {
-            // An invalid map does not tell whether the member has a BMC.
+            // With an invalid map, it is unknown whether the member has a BMC.
             if latest.map == MapState::Invalid {
                 return Some(Obstacle::InvalidMap);
             }
@@ -351,9 +352,9 @@ impl Supervisor {
         (is_locked && proof.age < self.limits.lease_delay).then_some(Obstacle::StorageLease)
     }
 
-    /// Whether the next pass should ask members at their own addresses.
+    /// Whether the next pass should probe each member directly, at its own address.
     ///
-    /// It should while a member is away and its power-off or its restarts may be in progress.
+    /// True while a member is down and its power-off or its restarts may be in progress.
     pub fn asks_members(&self) -> bool {
         // Waiting for answers would make the member list too old for the permit.
         if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit) {
@@ -435,7 +436,7 @@ impl Supervisor {
             (Outcome::Sent(_), _) => None,
         };
         match read {
-            // It is stored with the proof or, without a proof, by the next pass.
+            // The Off is stored later: with the proof if there is one, otherwise by the next pass.
             Some((member, PowerWord::Off)) => {
                 self.tracker.member_mut(&member).record_power(PowerWord::Off, now);
             }
@@ -456,7 +457,8 @@ impl Supervisor {
         self.stale_passes = Ticket(self.last_ticket);
         if let (Write::Observed(seen), Ok(_), Some(latest)) = (&write, &result, &mut self.latest) {
             let latest = Arc::make_mut(latest);
-            // The rows of the latest pass are out of date. Update them now, so that a proof ends at once.
+            // This write made the cached rows stale. Update them now, so that an invalidated proof is not
+            // used again.
             for Observation { member, seen } in seen {
                 let Some(row) = latest.stored.members.get_mut(member) else { continue };
                 row.online = matches!(seen, Seen::Online(_));
@@ -521,7 +523,7 @@ impl Supervisor {
         }
     }
 
-    /// Starts a power-off when its intent is committed. From then on only it uses the member's BMC.
+    /// Starts a power-off when its intent is committed. From then on nothing else uses the member's BMC.
     fn start_power_off(&mut self, now: BootTime, intent: Intent, effects: &mut Vec<Effect>) {
         let Some(entry) = self.latest.as_ref().and_then(|l| l.map.entry(&intent.member)).cloned() else {
             return;
@@ -542,8 +544,8 @@ impl Supervisor {
         ));
     }
 
-    /// Requests an early renewal if the lease would end during a permit (tests/data/fencing/lease.md section
-    /// 4).
+    /// Requests an early renewal if the lease would expire while a permit is valid
+    /// (tests/data/fencing/lease.md section 4).
     fn request_renewal(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         let needed = self.limits.lease_for_send() + self.limits.permit_valid;
         let asked = self.renewal_requested_at.is_some_and(|at| now.since(at) < self.limits.lease_statement);
@@ -558,7 +560,8 @@ impl Supervisor {
 
     /// Requests a pass when one is due or needed.
     ///
-    /// That is after the interval, when the power-off needs a new one, or when the last one timed out.
+    /// A pass is requested when the interval has elapsed, the power-off needs fresh data, or the last pass
+    /// timed out.
     fn request_pass(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         let wants = self.power_off.as_ref().and_then(PowerOff::awaited_pass_after);
         let due = match self.awaited_pass {

@@ -8,7 +8,8 @@ use std::time::Duration;
 /// `std::time::Instant` is `CLOCK_MONOTONIC` on Linux and stops during suspend. A lease could then seem valid
 /// for hours after it expired (tests/data/fencing/lease.md section 3).
 ///
-/// It can also be before the boot: other servers were up, and proofs were stored, before this machine booted.
+/// A value can lie before the boot, because other servers started and proofs were stored before this machine
+/// booted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BootTime(Duration);
 
@@ -26,12 +27,12 @@ impl BootTime {
         self.0.saturating_sub(BEFORE_BOOT)
     }
 
-    /// The time from `earlier` to this; zero if this is not later.
+    /// The time from `earlier` to `self`, saturating at zero.
     pub const fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// The time `by` before this.
+    /// Subtracts `by` from this time.
     pub const fn earlier(self, by: Duration) -> Self {
         Self(self.0.saturating_sub(by))
     }

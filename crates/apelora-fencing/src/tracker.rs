@@ -1,6 +1,6 @@
 //! Tracks the state of each member over the passes of one leader.
 //!
-//! A status series is the time for which a member has had the same status in every pass.
+//! A status series is an unbroken run of passes in which a member had the same status.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,54 +16,54 @@ use crate::watch::Watch;
 /// What this leader has observed of one member.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TrackedMember {
-    /// Start of the current series of `Offline`.
+    /// Since when every pass has found the member Offline.
     pub(crate) offline_since: Option<BootTime>,
-    /// Start of the current series of `Online`.
+    /// Since when every pass has found the member alive.
     pub(crate) online_since: Option<BootTime>,
-    /// Start of the current series in which the member was not alive.
+    /// Since when no pass has found the member alive.
     pub(crate) away_since: Option<BootTime>,
-    /// Why and until when its BMC is not used after an error.
+    /// Why and until when the member's BMC is paused after an error.
     pub(crate) bmc_pause: Option<(ReasonCode, BootTime)>,
     /// The refusal that was last audited, and when.
     pub(crate) last_audited: Option<(BTreeSet<ReasonCode>, BootTime)>,
-    /// The watch that reads its BMC.
+    /// The watch that reads the member's BMC.
     pub(crate) watch: Option<Watch>,
-    /// When its BMC last read Off; `None` after a reading of a running system.
+    /// When the member's BMC last read Off. Cleared when the BMC reports a running system.
     pub(crate) off_at: Option<BootTime>,
-    /// When its BMC first read On after an Off that was not stored.
+    /// When the member's BMC first read On, if the preceding Off is not in the database.
     pub(crate) power_back_at: Option<BootTime>,
-    /// When its BMC was last read to check an existing proof.
+    /// When the member's BMC was last read to check an existing proof.
     pub(crate) rechecked_at: Option<BootTime>,
-    /// Whether it answers at its own address.
+    /// Whether the member answers at its own address.
     pub(crate) reachability: Reachability,
-    /// When its power lock ended, if the cluster listed it as alive then.
+    /// When the member's power lock was released, if the member was listed as alive at that time.
     pub(crate) unlocked_at: Option<BootTime>,
 }
 
 /// Whether a member answers at its own address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Reachability {
-    /// This leader has not asked it.
+    /// This leader has not asked the member.
     #[default]
     Unknown,
-    /// It answered the last request.
+    /// The member answered the last request.
     Answers,
-    /// It has not answered since this request.
+    /// The member does not answer.
     Silent {
-        /// When it was first asked without an answer.
+        /// The time of the first unanswered request.
         since: BootTime,
-        /// Whether it answered this leader before.
+        /// Whether the member ever answered this leader.
         answered: bool,
     },
 }
 
 impl TrackedMember {
-    /// Whether it answered at its own address when it was last asked.
+    /// Whether the member answered at its own address when it was last asked.
     pub(crate) fn answers(&self) -> bool {
         self.reachability == Reachability::Answers
     }
 
-    /// Stores a power state that its BMC reported.
+    /// Stores a power state that the member's BMC reported.
     pub(crate) fn record_power(&mut self, power: PowerWord, now: BootTime) {
         match power {
             PowerWord::Off => self.off_at = Some(now),
@@ -76,7 +76,7 @@ impl TrackedMember {
 impl Reachability {
     fn update(&mut self, report: Option<&MemberReport>, asked: BootTime) {
         *self = match (*self, report.and_then(|report| report.answers)) {
-            // It was not asked in this pass, so the last result still counts.
+            // The member was not asked in this pass, so the last result still counts.
             (unchanged, None) => unchanged,
             (_, Some(true)) => Self::Answers,
             (Self::Unknown, Some(false)) => Self::Silent { since: asked, answered: false },
@@ -90,25 +90,25 @@ impl Reachability {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberTracker {
     pub(crate) members: BTreeMap<MemberName, TrackedMember>,
-    /// When the latest view of the current series was requested; `None` after a gap.
+    /// When the latest member list was requested; `None` after a gap in observation.
     pub(crate) series_view_at: Option<BootTime>,
-    /// When the latest readable view was requested, before or after a gap.
+    /// When the latest readable member list was requested. Unlike `series_view_at`, this survives a gap.
     pub(crate) latest_view_at: Option<BootTime>,
     /// The leader of the cluster's database in the latest view.
     pub(crate) database_leader: Option<MemberName>,
 }
 
-/// What a new view reveals about the time since the previous one.
+/// Describes the gap between a new member list and the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ViewGap {
-    /// Whether every status series had to restart.
+    /// Whether observation was interrupted, so that all status durations restart from zero.
     pub(crate) series_broken: bool,
-    /// Whether the time without a view was so long that the whole cluster counts as away.
+    /// Whether the gap was so long that the whole cluster is assumed to have been down.
     pub(crate) cluster_away: bool,
 }
 
 impl MemberTracker {
-    /// Ends every status series, because nothing is known about the time since the last view.
+    /// Resets all status durations, because nothing is known about the time since the last member list.
     pub(crate) fn reset(&mut self) {
         for tracked in self.members.values_mut() {
             tracked.offline_since = None;
@@ -139,14 +139,14 @@ impl MemberTracker {
         self.database_leader = view.leader().cloned();
         for listed in view.members() {
             let tracked = self.members.entry(listed.name.clone()).or_default();
-            // A series starts when the answer arrived, not when it was requested. That gives the shorter
-            // time.
+            // Count from the arrival of the answer, not from the request, so that the duration is never
+            // overestimated.
             let series = |holds: bool, since: Option<BootTime>| holds.then(|| since.unwrap_or(now));
             tracked.offline_since = series(listed.status == Status::Offline, tracked.offline_since);
             tracked.online_since = series(listed.status.is_alive(), tracked.online_since);
             tracked.away_since = series(!listed.status.is_alive(), tracked.away_since);
         }
-        // All listed members are tracked by now.
+        // Every listed member is tracked by now, so any extra entries are members that left the cluster.
         let some_are_gone = self.members.len() > view.members().len();
         for (name, tracked) in self.members.iter_mut().filter(|_| some_are_gone) {
             if view.status(name).is_none() {
@@ -158,7 +158,7 @@ impl MemberTracker {
         ViewGap { series_broken, cluster_away }
     }
 
-    /// Adds the members' answers at their own addresses, requested at `asked`.
+    /// Records which members answered the direct probes sent at `asked`.
     ///
     /// An answer also restarts the count of Off readings of a watched member.
     pub(crate) fn update_reachability(
@@ -196,8 +196,8 @@ impl MemberTracker {
                 self.members.get(&listed.name).map(|tracked| tracked.reachability).unwrap_or_default();
             match reachability {
                 Reachability::Answers => false,
-                // It never answered this leader. Its last heartbeat was up to one heartbeat round before its
-                // failure.
+                // The member never answered this leader, so estimate when it failed: at most one heartbeat
+                // round after its last heartbeat.
                 Reachability::Unknown | Reachability::Silent { answered: false, .. }
                     if listed.status == Status::Offline =>
                 {

@@ -24,7 +24,8 @@ pub enum Status {
     Moved(Moved),
     /// Any other status.
     ///
-    /// It counts as Offline for the minority rule, but never makes a member a candidate for a power-off.
+    /// It counts as Offline for the rule that only a minority may be Offline, but never makes a member a
+    /// candidate for a power-off.
     Unknown(String),
 }
 
@@ -71,7 +72,7 @@ impl Status {
         matches!(self, Self::Online | Self::Blocked)
     }
 
-    /// Whether it counts as Offline for the minority rule.
+    /// Whether this status counts as Offline for the rule that only a minority may be Offline.
     pub const fn counts_offline(&self) -> bool {
         matches!(self, Self::Offline | Self::Unknown(_))
     }
@@ -99,7 +100,7 @@ pub struct Listed {
     pub status: Status,
     /// Its failure domain, if the cluster uses them.
     pub failure_domain: Option<String>,
-    /// Its last heartbeat, which the cluster reports for Offline members.
+    /// The member's last heartbeat, which the cluster reports for Offline members.
     pub heartbeat: Option<LastHeartbeat>,
 }
 
@@ -134,7 +135,7 @@ pub struct ClusterView {
     members: Vec<Listed>,
 }
 
-/// Why a member list cannot be used. It never means that a member is Offline.
+/// Why a member list cannot be used. Such an error never means that a member is Offline.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ViewError {
     /// No answer arrived, or it could not be parsed.
@@ -151,7 +152,7 @@ pub enum ViewError {
 impl ClusterView {
     /// Creates a view from one answer.
     ///
-    /// `asked` is the boot time *before* the request was sent. `responder` is the member that answered, as it
+    /// `asked` is the time just *before* the request was sent. `responder` is the member that answered, as it
     /// names itself. `leader` is the member with the role `database-leader`.
     ///
     /// # Errors
@@ -172,7 +173,7 @@ impl ClusterView {
         Ok(Self { asked, responder, leader, members })
     }
 
-    /// The boot time before the request was sent.
+    /// The time just before the request was sent.
     pub const fn asked(&self) -> BootTime {
         self.asked
     }
@@ -227,7 +228,7 @@ impl SecondView {
     /// Returns the second view if it can confirm `first`.
     ///
     /// It must come from another member that both views list as Online, and both must list the same members.
-    /// Two answers of one member count as one; different members mean different clusters.
+    /// A member cannot confirm its own answer, and lists with different members indicate different clusters.
     pub fn witness(&self, first: &ClusterView) -> Option<&ClusterView> {
         let Self::Seen(second) = self else { return None };
         let is_witness = second.responder != first.responder
@@ -245,11 +246,11 @@ impl SecondView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Healing {
-    /// It is off, or an operator attests that where it cannot be read.
+    /// Healing is off, or the setting cannot be read and an operator attests that it is off.
     Off,
-    /// It is on. An attestation does not override this.
+    /// Healing is on. An operator's attestation does not override this.
     On,
-    /// It cannot be read, and nobody attests that it is off.
+    /// The setting cannot be read, and nobody attests that healing is off.
     Unknown,
 }
 

@@ -1,6 +1,6 @@
-//! Watches read the BMC of a member that may not be switched off.
+//! A watch polls the BMC of a silent member that must not be switched off.
 //!
-//! Two readings of Off prove the member off without a request.
+//! Two Off readings prove the member off without a power-off request.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::proof::{Ground, OffStreak, PowerOffProof, Reading};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
 
-/// The watch of one member.
+/// The state of polling one member's BMC.
 #[derive(Clone, Debug)]
 pub(crate) struct Watch {
     pub(crate) streak: OffStreak,

@@ -31,7 +31,7 @@ pub struct World {
     pub history_gap: Option<Duration>,
     /// Whether the failure domain rule is on (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// Whether no second member has to confirm the member list (`APELORA_INCUS_SINGLE_VIEW`).
+    /// Whether one member list is enough, without a second to confirm it (`APELORA_INCUS_SINGLE_VIEW`).
     pub single_view: bool,
     /// Whether only members with verified hardware may be switched off.
     #[serde(default)]
@@ -60,7 +60,7 @@ pub struct ViewFacts {
 pub struct LeaseFacts {
     /// Whether this worker holds the lease.
     pub held: bool,
-    /// The time until its local deadline.
+    /// The time until the lease's local deadline.
     #[serde(rename = "remaining_ms", with = "ms")]
     pub remaining: Duration,
 }
@@ -75,40 +75,40 @@ pub struct MemberFacts {
     pub status: Option<Status>,
     /// Its failure domain, if it has one.
     pub failure_domain: Option<String>,
-    /// How long it has been Offline without interruption; `None` if it is not Offline.
+    /// How long the member has been Offline without interruption; `None` if it is not Offline.
     #[serde(rename = "offline_for_ms", with = "ms::option")]
     pub offline_for: Option<Duration>,
     /// Whether a second member reports the same status.
     pub second_view_agrees: bool,
-    /// Whether the BMC map names it.
+    /// Whether the BMC map names the member.
     pub mapped: bool,
-    /// Whether it uses the lab provider although that is not allowed.
+    /// Whether the member uses the lab provider although that is not allowed.
     pub lab_refused: bool,
-    /// Whether this worker runs on it.
+    /// Whether this worker runs on the member.
     pub own_host: bool,
-    /// Whether it was ever seen Online.
+    /// Whether the member was ever seen Online.
     pub ever_online: bool,
-    /// The kind of its valid proof.
+    /// The kind of the member's valid proof.
     pub proof: Option<ProofKind>,
-    /// Whether a maintenance entry locks its power.
+    /// Whether a maintenance entry locks the member's power.
     pub held: bool,
-    /// Whether its entry in the BMC map is distrusted.
+    /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
-    /// How long ago a power-off was or may have been sent to it.
+    /// How long ago a power-off was or may have been sent to the member.
     ///
-    /// Power-offs to its name and to its hardware both count.
+    /// Power-offs are matched by member name and by hardware UUID.
     #[serde(rename = "last_send_ms", with = "ms::option")]
     pub last_send: Option<Duration>,
-    /// Whether it came Online again after that power-off.
+    /// Whether the member came Online again after the power-off in `last_send`.
     pub online_since_send: bool,
     /// Whether it came Online again after [`World::history_gap`].
     pub online_since_gap: bool,
-    /// The pause of its BMC after an error.
+    /// Set while the member's BMC is paused after an error.
     pub bmc_pause: Option<BmcPause>,
-    /// How its own hardware UUID compares with the mapped one.
+    /// How the member's own hardware UUID compares with the mapped one.
     #[serde(default)]
     pub hardware: Hardware,
-    /// How long it may still be booting.
+    /// How much longer the member counts as booting.
     #[serde(default, rename = "boot_left_ms", with = "ms::option")]
     pub boot_left: Option<Duration>,
 }
@@ -117,13 +117,13 @@ pub struct MemberFacts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hardware {
-    /// They are equal.
+    /// The UUIDs are equal.
     Verified,
-    /// They differ, so the BMC belongs to another server.
+    /// The UUIDs differ, so the BMC belongs to another server.
     Different,
-    /// They cannot be compared.
+    /// The UUIDs cannot be compared.
     ///
-    /// The UUID cannot be read, is a firmware default, or two members report the same.
+    /// The member's UUID is unreadable, a firmware placeholder, or also reported by another member.
     #[default]
     Unverified,
 }
@@ -140,7 +140,7 @@ pub struct BmcPause {
 }
 
 impl MemberFacts {
-    /// A member of which only name and status are known.
+    /// Creates the facts for a member from only its name and status.
     ///
     /// Guards that need more information refuse.
     pub fn new(name: MemberName, status: Option<Status>) -> Self {

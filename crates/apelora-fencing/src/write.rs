@@ -1,9 +1,9 @@
 //! The leader's database writes, as data.
 //!
-//! Each write is one transaction. It first updates the leader lease and is rolled back unless this holder and
-//! epoch still hold a lease that has not expired by the database's clock (tests/data/fencing/lease.md section
-//! 2). Each variant of [`Write`] states its conditions and effects. [`crate::memory::MemoryStore`] implements
-//! them, and the SQL store must do the same in one transaction.
+//! Each write is one transaction. It first updates the row of the leader lease. It is rolled back if the
+//! lease has another holder or epoch, or has expired by the database's clock (tests/data/fencing/lease.md
+//! section 2). Each variant of [`Write`] states its conditions and effects. [`crate::memory::MemoryStore`]
+//! implements them, and the SQL store must do the same in one transaction.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,10 +24,10 @@ use crate::view::{HeartbeatTime, LastHeartbeat};
 pub enum Write {
     /// Stores member states that differ from the stored ones.
     ///
-    /// * `Online`: if the member is not stored as Online, or reports other hardware than stored, its
-    ///   incarnation grows by one and the time is stored. This invalidates its proofs. If one was valid until
-    ///   then, its end is audited as `cluster.member.returned`. If a UUID is stored and the member reports
-    ///   none, it is other hardware too.
+    /// * `Online`: if the member is not stored as Online, or its hardware has changed, its incarnation is
+    ///   incremented and the time is stored. This invalidates its proofs. If one was valid until then, its
+    ///   end is audited as `cluster.member.returned`. Reporting no UUID when one is stored also counts as
+    ///   changed hardware.
     /// * `WasBack`: the same, but the member is stored as not Online. The stored time is that of its last
     ///   heartbeat, minus `Limits::heartbeat_round`. If the stored or the new heartbeat is unknown, nothing
     ///   shows that the member was Online, so the stored time and the signs of a boot are kept.
@@ -48,9 +48,10 @@ pub enum Write {
     /// * No other record is open.
     /// * The incarnation is the stored one, and not 0.
     /// * The member is not stored as Online and has no valid proof.
-    /// * It is not held, distrusted or booting.
-    /// * It has not reported other hardware than the BMC map names.
-    /// * The loop guard holds on the database's clock, for the member's name and for its hardware.
+    /// * It is not power-locked, distrusted or booting.
+    /// * It has not reported a hardware UUID that differs from the BMC map.
+    /// * By the database's clock, `Limits::loop_guard` allows another power-off of this name and this
+    ///   hardware.
     Intent(Intent),
     /// Permits the power-off: the status changes from `Intent` to `Sent`, and the time is stored.
     ///
@@ -59,9 +60,9 @@ pub enum Write {
     /// * The record belongs to this epoch and to the current BMC map.
     /// * The incarnation is still the stored one.
     /// * The member is not stored as Online and has no valid proof.
-    /// * It is not held, distrusted or booting.
+    /// * It is not power-locked, distrusted or booting.
     Permit(PermitRequest),
-    /// Takes over an open record of an earlier epoch, to finish it by reading only.
+    /// Takes over an earlier leader's open record. The new leader only reads the BMC and sends no request.
     Adopt(RecordId),
     /// Closes the record with its evidence and one audit row.
     ///
@@ -70,18 +71,18 @@ pub enum Write {
     Final(Final),
     /// Reads a record's status after the answer to a commit was lost.
     ///
-    /// Like every write it updates the lease first, so it waits for the transaction in question.
+    /// Like every write it updates the lease first, so it waits for the transaction whose outcome is unknown.
     ReadBack(RecordId),
-    /// Stores a proof without a record, from a dead lease or a watched member.
+    /// Stores a proof that needed no power-off: dead storage leases, or a BMC that already reads Off.
     ///
     /// The conditions are those of `Final`, and the member must not have a valid proof yet.
     Proof(NewProof),
     /// Withdraws a proof that was contradicted, even if restarts already rely on it. Audited.
     ///
-    /// If the power came back, a boot starts. If another member fell silent after the power-off, both
-    /// members' entries in the BMC map become distrusted.
+    /// If the power came back, the member counts as booting. If another member fell silent after the
+    /// power-off, both members' entries in the BMC map become distrusted.
     Withdraw(Withdrawal),
-    /// Stores results of the idle drill that differ from the previous ones.
+    /// Stores the results of periodic BMC checks that differ from the previous results.
     Checked(Vec<Check>),
     /// Records that restarts rely on the proof from now on. Refused if the proof is no longer valid.
     RecoveryStarted {
@@ -92,8 +93,8 @@ pub enum Write {
     },
     /// Records that a member was seen alive although it is proven off. Refused if the proof is no longer valid.
     ///
-    /// The proof stands, but its restarts wait for a newer one, whichever worker leads. Ignored if a proof of
-    /// another kind has replaced it, such as a person's confirmation.
+    /// The proof remains valid, but restarts wait for a newer proof, even under another leader. The write is
+    /// ignored if a proof of another kind has replaced this one, such as a person's confirmation.
     SeenAlive {
         /// The member that is proven off.
         member: MemberName,
@@ -128,11 +129,11 @@ pub struct Observation {
 /// The observed state of a member, from the member list and its own reports.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Seen {
-    /// It is Online.
+    /// The member is Online.
     Online(Details),
     /// The member is not Online. Contains its last heartbeat, if known.
     Away(Option<HeartbeatTime>),
-    /// The member is not Online, but was back in between without being seen.
+    /// The member is not Online, but was or may have been up again without a leader noticing.
     ///
     /// Either its last heartbeat differs from the stored one, or no leader watched it all the time and the
     /// heartbeat is unknown.
@@ -146,12 +147,12 @@ impl Seen {
     }
 }
 
-/// Details of a member that is Online. What could not be read keeps the stored value.
+/// Details of a member that is Online. Fields that could not be read keep their stored values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Details {
-    /// Its storage leases.
+    /// The member's storage leases.
     pub leases: Vec<LeaseSeen>,
-    /// The hardware UUID that it reports itself.
+    /// The hardware UUID that the member reports itself.
     pub hardware: OwnUuid,
 }
 
@@ -242,10 +243,10 @@ pub struct Final {
     pub evidence: Vec<Evidence>,
 }
 
-/// One reading or action in the course of a record.
+/// One BMC reading or action during a power-off.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Evidence {
-    /// The time since the intent or the adoption, on the boot-time clock.
+    /// The time since this leader opened or adopted the record, on the boot-time clock.
     pub offset: Duration,
     /// What happened.
     pub what: Saw,
@@ -266,7 +267,7 @@ pub enum Saw {
     Sent(SendAnswer),
 }
 
-/// A proof without a record.
+/// A proof that was obtained without a power-off, and so has no record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NewProof {
     /// The member that is proven off.
@@ -299,26 +300,26 @@ impl ProofGround {
 /// A proof to be withdrawn.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Withdrawal {
-    /// The member that it proved off.
+    /// The member that was proven off.
     pub member: MemberName,
-    /// The incarnation that it was for.
+    /// The incarnation that the proof was for.
     pub incarnation: Incarnation,
-    /// What contradicts it.
+    /// What contradicts the proof.
     pub by: Contradiction,
 }
 
 /// An observation that contradicts a proof.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Contradiction {
-    /// The BMC reports this state of a running system.
+    /// The BMC reports this power state, which means that the server is running.
     Reads(PowerWord),
     /// Another member fell silent right after the power-off.
     ///
-    /// The BMC may have switched off that one.
+    /// The BMC may have switched off that member instead.
     FellSilent(MemberName),
 }
 
-/// The result of one drill reading.
+/// The result of one periodic BMC check.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Check {
     /// The member.
@@ -327,7 +328,7 @@ pub struct Check {
     pub found: Found,
 }
 
-/// The possible findings of a drill.
+/// The possible findings of a periodic BMC check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Found {
     /// The mapped server answered.
@@ -355,7 +356,7 @@ pub enum Committed {
 /// Why a commit failed, or that its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CommitError {
-    /// Another epoch holds the lease, or it expired. Leadership has ended.
+    /// Another leader holds the lease, or the lease has expired. This worker no longer leads.
     Deposed,
     /// A condition of the write is not met. Nothing was written.
     Refused(ReasonCode),
@@ -382,22 +383,22 @@ pub struct AuditRow {
     pub sent: bool,
 }
 
-/// The audit trail's actions that fencing causes.
+/// The audit actions that fencing writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AuditAction {
-    /// `cluster.member.power_off`.
+    /// A power-off ended or was refused (`cluster.member.power_off`).
     PowerOff,
-    /// `cluster.member.fenced`.
+    /// A member was proven off (`cluster.member.fenced`).
     Fenced,
-    /// `cluster.member.confirmed_off`.
+    /// A person confirmed that a member is off (`cluster.member.confirmed_off`).
     ConfirmedOff,
-    /// `cluster.member.returned`.
+    /// A member that was proven off came back (`cluster.member.returned`).
     Returned,
-    /// `cluster.member.proof_withdrawn`.
+    /// A contradicted proof was withdrawn (`cluster.member.proof_withdrawn`).
     ProofWithdrawn,
-    /// `cluster.bmc.checked`.
+    /// The periodic check of a BMC has a new result (`cluster.bmc.checked`).
     BmcChecked,
-    /// `cluster.bmc.distrusted`.
+    /// A BMC is no longer trusted (`cluster.bmc.distrusted`).
     BmcDistrusted,
 }
 

@@ -15,7 +15,7 @@ use crate::write::{
     Check, CommitError, Committed, Intent, NewProof, Observation, Refusal, Seen, Withdrawal, Write,
 };
 
-/// The writes that wait, in the order in which they are committed.
+/// The pending writes, in the order in which they are committed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingWrites {
     /// The next write of the power-off record: `Permit`, `Adopt`, `Final` or `ReadBack`.
@@ -24,31 +24,32 @@ pub(crate) struct PendingWrites {
     pub(crate) observed: BTreeMap<MemberName, Seen>,
     /// The latest boot sign of each member.
     pub(crate) boots: BTreeMap<MemberName, BootSign>,
-    /// Proofs without a record. They stay here until they are stored or invalid.
+    /// Proofs obtained without a power-off. They stay queued until they are stored or become invalid.
     pub(crate) proofs: BTreeMap<MemberName, NewProof>,
-    /// Members to which the BMC map assigns another node than the stored one.
+    /// Members whose node in the BMC map differs from the stored one.
     pub(crate) bound: BTreeMap<MemberName, Option<Uuid>>,
     /// The cluster that the database belongs to, until it is stored.
     pub(crate) cluster: Option<ClusterId>,
     /// Proofs that were contradicted.
     pub(crate) withdrawals: Vec<Withdrawal>,
-    /// The intent, and the time at which the pass that justifies it becomes too old.
+    /// The intent and its deadline, after which the pass that justified it is too old.
     pub(crate) intent: Option<(Intent, BootTime)>,
-    /// Results of the drill.
+    /// Results of the periodic BMC checks.
     pub(crate) checks: Vec<Check>,
     /// Refusals to audit.
     pub(crate) refusals: Vec<Refusal>,
 }
 
-/// The queue.
+/// The queue of the leader's database writes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteQueue {
     pub(crate) pending: PendingWrites,
     /// The write whose answer is awaited.
     pub(crate) in_flight: Option<(Ticket, Write)>,
-    /// Whether the outcome of a write is unknown, or the database did not take it.
+    /// Set if the outcome of a write is unknown or the database was unavailable.
     ///
-    /// Until a later pass has read the database, only writes of the record may follow, and no permit.
+    /// Until a later pass has read the database, only the power-off record may be written, and no permit is
+    /// committed.
     pub(crate) must_read_again: bool,
 }
 
@@ -97,7 +98,7 @@ impl WriteQueue {
             Write::Withdraw(withdrawal) => self.pending.withdrawals.push(withdrawal.clone()),
             Write::Checked(checks) => {
                 for check in checks {
-                    // Newer results replace this one.
+                    // Drop this result if a newer one for the same member is queued.
                     if !self.pending.checks.iter().any(|newer| newer.member == check.member) {
                         self.pending.checks.push(check.clone());
                     }

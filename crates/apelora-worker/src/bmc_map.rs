@@ -32,7 +32,7 @@ pub struct MapFile {
 /// Result of loading the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedMap {
-    /// The map, or that there is none.
+    /// The valid map, or a marker that it is absent or invalid.
     pub state: MapState,
     /// Why the map is invalid, with the remedy. Names file, member and key.
     pub problem: Option<String>,
@@ -47,7 +47,7 @@ type ParsedMap = Result<Arc<BmcMap>, String>;
 struct MapCache {
     /// The bytes parsed last, and the result.
     last: Option<(Vec<u8>, ParsedMap)>,
-    /// How often a file was parsed.
+    /// How many times the file was parsed.
     parsed: u64,
     /// An unfinished attempt to read the file. While the file system hangs, no second one is started.
     reading: Option<JoinHandle<io::Result<FileContent>>>,
@@ -203,7 +203,7 @@ mod tests {
             panic!("{first:?} {same:?}")
         };
         assert!(Arc::ptr_eq(a, b));
-        // The same length and, on a coarse file system, the same time.
+        // The new content has the same length and, if timestamps are coarse, the same modification time.
         fs::write(&path, GOOD.replace("\"s3\"", "\"s4\"")).unwrap();
         let changed = file.load().await;
         assert_ne!(changed.state.sha(), first.state.sha());
@@ -245,7 +245,7 @@ mod tests {
         let pipe = folder.path().join("pipe");
         assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
         refused(&pipe, "not a regular file").await;
-        // Sparse: 5 GiB of nothing.
+        // A sparse file of 5 GiB.
         File::create(&path).unwrap().set_len(5 << 30).unwrap();
         refused(&path, "more than 4 MiB is not read").await;
     }
@@ -271,7 +271,7 @@ mod tests {
         assert!(loaded.warnings[0].contains("chmod o-w"), "{loaded:?}");
     }
 
-    /// While the file system hangs, each pass continues and none starts a second attempt.
+    /// While the file system hangs, passes do not block and do not start a second read.
     #[tokio::test]
     async fn a_reading_that_hangs_is_not_waited_for_nor_repeated() {
         let folder = folder();
@@ -280,7 +280,7 @@ mod tests {
         let (answers, hangs) = std::sync::mpsc::channel::<()>();
         let mut cache = MapCache {
             reading: Some(tokio::task::spawn_blocking(move || {
-                // Ends when the other side is dropped.
+                // Blocks until the sender is dropped.
                 assert!(hangs.recv().is_err());
                 Ok(FileContent { bytes: b"stale".to_vec(), world_writable: false })
             })),

@@ -25,12 +25,13 @@ pub use hardware::ReportedHardware;
 /// Number of BMCs that are checked at the same time.
 pub const CONCURRENT_CHECKS: usize = 8;
 
-/// If MAAS needs longer than this for the power state, a server that is already off cannot be proven off in time.
+/// If MAAS takes longer than this to report the power state, a server that is already off cannot be proven
+/// off in time.
 ///
 /// The power-off must begin within 5 s after the cluster was read.
 const SLOW_QUERY: Duration = Duration::from_secs(3);
 
-/// A certificate that expires within this many days causes an advice.
+/// The check warns about a certificate that expires within this many days.
 const EXPIRES_SOON_DAYS: i64 = 30;
 
 /// Result of checking one member's BMC. Contains no user names or secrets.
@@ -52,7 +53,7 @@ pub struct CheckRow {
     pub system: Option<String>,
     /// The identity that the BMC reports.
     ///
-    /// A UUID (Redfish), 32 hexadecimal digits in the order of the BMC (IPMI), or a VM's name (Lima).
+    /// A UUID (Redfish), 32 hexadecimal digits in the BMC's byte order (IPMI), or a VM's name (Lima).
     pub reported: Option<String>,
     /// The byte order in which `reported` matches the BMC map, if it does.
     pub byte_order: Option<ByteOrder>,
@@ -92,9 +93,9 @@ pub struct CheckFailure {
 pub struct CertificateRow {
     /// The SHA-256 fingerprint: hexadecimal bytes with colons.
     pub sha256: String,
-    /// The SHA-256 digest of its public key, in the same form.
+    /// The SHA-256 digest of the certificate's public key, in the same form.
     pub key_sha256: Option<String>,
-    /// Whether the BMC map pins it. Then its dates do not matter.
+    /// Whether the BMC map pins the certificate. If so, its validity period is ignored.
     pub pinned: bool,
     /// The expiry date (RFC 3339), if it can be read.
     pub not_after: Option<String>,
@@ -153,7 +154,7 @@ impl CheckRow {
 /// `each` is the time limit for one member. The rows are sorted by member. `now` is compared with expiry dates.
 ///
 /// # Errors
-/// The members in `only` that the map does not name.
+/// Returns the members in `only` that are not in the map.
 pub async fn check(
     providers: &Providers,
     map: &BmcMap,
@@ -171,7 +172,7 @@ pub async fn check(
 /// Returns what to check for the members in `only`, or for all members: one target for each provider.
 ///
 /// # Errors
-/// The members in `only` that the map does not name.
+/// Returns the members in `only` that are not in the map.
 pub fn targets(map: &BmcMap, only: &[MemberName]) -> Result<Vec<Target>, NotMapped> {
     let missing: Vec<_> =
         only.iter().filter(|name| map.get(name).is_none()).map(ToString::to_string).collect();
@@ -180,16 +181,16 @@ pub fn targets(map: &BmcMap, only: &[MemberName]) -> Result<Vec<Target>, NotMapp
     }
     let members = map.iter().filter(|(member, _)| only.is_empty() || only.contains(member));
     let way = |member: &MemberName, entry: &Arc<MapEntry>| {
-        // Without its second provider, so that each provider is checked on its own.
+        // Remove the second provider, so that each provider is checked on its own.
         let entry = Arc::new(MapEntry { second: None, ..MapEntry::clone(entry) });
         Target { member: member.clone(), entry, map: map.sha() }
     };
     Ok(members.flat_map(|(member, entry)| entry.ways().map(|entry| way(member, entry))).collect())
 }
 
-/// Refuses pinned certificates if BMCs at different addresses have the same key: it is a factory key.
+/// Fails the check of pinned certificates whose key is shared by BMCs at different addresses.
 ///
-/// Then other devices have the key, too, and the pin proves nothing.
+/// A shared key is a factory default. Other devices have it too, so the pin proves nothing.
 pub fn refuse_shared_keys(rows: &mut [CheckRow]) {
     let key = |row: &CheckRow| {
         let certificate = row.certificate.as_ref().filter(|certificate| certificate.pinned)?;
@@ -251,14 +252,14 @@ pub async fn check_one(
         remedy.clone_into(&mut failure.remedy);
     }
     if let Some(failure) = &mut row.failure {
-        // Commands in a remedy can be copied as they are.
+        // Fill in the member's name, so that commands in the remedy can be copied and pasted.
         failure.remedy = failure.remedy.replace("MEMBER", target.member.as_str());
     }
     row.took_ms = millis(began.elapsed());
     row
 }
 
-/// Judges a reading. Checks the identity first: the power state of another server is not shown.
+/// Evaluates a reading. Checks the identity first, so that the wrong server's power state is never shown.
 fn judge(row: &mut CheckRow, target: &Target, reported: &Reported, obstacle: Option<(ReasonCode, String)>) {
     row.reported = match &reported.identity {
         RawIdentity::Text(text) | RawIdentity::LabName(text) => Some(text.clone()),
@@ -280,7 +281,7 @@ fn judge(row: &mut CheckRow, target: &Target, reported: &Reported, obstacle: Opt
     };
 }
 
-/// Adds the details of the session, and advice.
+/// Adds session details and advice to the row.
 fn describe(row: &mut CheckRow, target: &Target, details: SessionDetails, now: OffsetDateTime) {
     row.vendor = details.vendor.map(str::to_owned);
     row.suite = details.suite;

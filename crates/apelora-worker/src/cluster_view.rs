@@ -1,6 +1,6 @@
-//! Converts Incus answers into the cluster views and inventories that the state machine judges. Pure functions.
+//! Pure functions that convert Incus responses into cluster views and inventories for the state machine.
 //!
-//! Anything unclear counts as the more dangerous case.
+//! Where a response is ambiguous, they assume the worst case.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ const MAX_NAME_LENGTH: usize = 255;
 pub(crate) struct ClusterReading {
     /// The member list, as one member reports it.
     pub(crate) view: Result<ClusterView, ViewError>,
-    /// The member list of another member.
+    /// The member list as a second member reports it.
     pub(crate) second: SecondView,
     /// Whether the cluster restarts instances of failed members by itself.
     pub(crate) healing: Healing,
@@ -79,7 +79,7 @@ pub(crate) fn from_incus(
     ClusterView::new(requested_at, answer.server.name.as_str().into(), leader, members)
 }
 
-/// Explains why Incus cannot have given a member this name.
+/// Returns why `name` cannot be the name of an Incus member; `None` if it is valid.
 fn invalid_name(name: &str) -> Option<&'static str> {
     if name.is_empty() {
         Some("is empty")
@@ -92,7 +92,7 @@ fn invalid_name(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether two members that list themselves as Online have answered. More answers are not needed.
+/// Whether enough members have answered: two that list themselves as Online.
 pub(crate) fn is_enough(answers: &[MemberAnswer]) -> bool {
     let alive: BTreeSet<_> =
         answers.iter().filter(|a| a.view.responder_is_alive()).map(|a| a.view.responder()).collect();
@@ -116,7 +116,7 @@ pub(crate) fn choose_two(
     (Ok((*first).clone()), second)
 }
 
-/// Combines the answers about the cluster's own healing. One member that reports it as on overrules `attested_off`.
+/// Determines whether Incus' own healing is on. If any member reports it as on, `attested_off` is ignored.
 pub(crate) fn healing(answers: &[MemberAnswer], attested_off: bool) -> Healing {
     let any = |wanted: fn(&HealingSetting) -> bool| answers.iter().any(|a| wanted(&a.healing));
     if any(|healing| matches!(healing, HealingSetting::On(_))) {
@@ -130,9 +130,9 @@ pub(crate) fn healing(answers: &[MemberAnswer], attested_off: bool) -> Healing {
 
 /// Finds the member that this worker runs on.
 ///
-/// Tries in this order: the member behind the local socket, the only member with an address of this host, the member with a name
-/// of this host. Names are also compared without case and domain: a wrong match only prevents a power-off, while a missed
-/// match could switch off the worker's own host.
+/// Tries in this order: the member behind the local socket, the only member with an address of this host, the
+/// member with a name of this host. Names are also compared ignoring case and domain: a wrong match only
+/// prevents a power-off, while a missed match could switch off the worker's own host.
 pub(crate) fn own_host(
     socket_member: Option<&MemberName>,
     members: &[(MemberName, Option<IpAddr>)],
@@ -151,7 +151,7 @@ pub(crate) fn own_host(
     let short = |name: &str| name.split('.').next().unwrap_or_default().to_owned();
     let find = |is_match: &dyn Fn(&str, &str) -> bool| {
         let members = members.iter().map(|(member, _)| member);
-        // The first match by name, so that the result does not depend on the order of the list.
+        // Take the alphabetically first match, so that the result does not depend on the order of the list.
         members.filter(|member| host_names.iter().any(|own| is_match(own, member.as_str()))).min().cloned()
     };
     find(&|own, member| own == member)
@@ -169,7 +169,7 @@ pub(crate) fn address(url: &str) -> Option<IpAddr> {
     host.parse().ok()
 }
 
-/// Groups the instances by member. Leaves out members of which not every instance has its settings.
+/// Groups the instances by member. Omits a member if any of its instances is listed without settings.
 pub(crate) fn inventory(
     instances: &[apelora_incus::Instance],
     online: &BTreeSet<MemberName>,
@@ -179,7 +179,7 @@ pub(crate) fn inventory(
         online.iter().map(|member| (member.clone(), Some(Vec::new()))).collect();
     for instance in instances {
         let Some(entry) = inventory.get_mut(&instance.location.as_str().into()) else { continue };
-        // One instance without settings means that the member is failing. Its list is incomplete then.
+        // An instance without settings means that its member is failing, so that member's list is incomplete.
         *entry = match (entry.take(), instance_from_incus(instance, shared_pools)) {
             (Some(mut known), Some(instance)) => {
                 known.push(instance);
@@ -228,7 +228,7 @@ fn instance_from_incus(
         // Incus refuses to move an instance with backups, so "unknown" counts as "has backups".
         has_backups: instance.has_backups.unwrap_or(true),
         memory: match config.memory {
-            // The default of Incus for a virtual machine.
+            // Incus' default memory limit for a virtual machine.
             None if instance.kind == "virtual-machine" => Some(1 << 30),
             _ => config.memory_bytes(),
         },

@@ -60,9 +60,11 @@ pub struct IncusConfig {
     pub server_cert: Option<PathBuf>,
     /// Attests that the answer of one endpoint is enough (`APELORA_INCUS_SINGLE_VIEW`).
     pub single_view: bool,
-    /// Attests that the cluster's own healing is off, if it cannot be read (`APELORA_INCUS_HEALING_OFF`).
+    /// Attests that Incus' own healing is off. Used if that setting cannot be read
+    /// (`APELORA_INCUS_HEALING_OFF`).
     pub healing_off: bool,
-    /// Storage pools that every member can access, if their drivers cannot be read (`APELORA_INCUS_SHARED_POOLS`).
+    /// Storage pools that every member can access (`APELORA_INCUS_SHARED_POOLS`). Used if the pools' drivers
+    /// cannot be read.
     pub shared_pools: Vec<String>,
 }
 
@@ -80,7 +82,7 @@ impl Default for IncusConfig {
     }
 }
 
-/// Intervals that no safety depends on.
+/// Intervals that do not affect safety.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Intervals {
     /// Time between two attempts to acquire the leader's lease.
@@ -120,7 +122,7 @@ pub enum WorkerError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why not.
+        /// The I/O error.
         cause: io::Error,
     },
 }
@@ -183,7 +185,7 @@ impl WorkerConfig {
         Ok(())
     }
 
-    /// Returns the names that this host may have as a member.
+    /// Returns the names under which the cluster might list this host.
     pub(crate) fn host_names(&self) -> Vec<String> {
         std::iter::once(&self.host).chain(&self.node_name).filter(|name| !name.is_empty()).cloned().collect()
     }

@@ -17,7 +17,7 @@ const ACCEPT_LIMIT: Duration = Duration::from_secs(30);
 /// Time limit for the list of all instances. It takes 30 s and more while another member is down.
 const INSTANCES_LIMIT: Duration = Duration::from_secs(45);
 
-/// The direction of an evacuation.
+/// Whether to evacuate or to restore a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evacuation {
     /// Move or stop each instance of the member, as its `cluster.evacuate` says.
@@ -29,9 +29,9 @@ pub enum Evacuation {
 /// Result of an evacuation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evacuated {
-    /// The cluster did it now.
+    /// The cluster carried out the request.
     Done,
-    /// It had been done before. Nothing was requested.
+    /// The member was already in the desired state, so no request was sent.
     Already,
 }
 
@@ -44,7 +44,7 @@ pub enum EvacuationError {
     /// The cluster did not answer, or refused the request.
     #[error(transparent)]
     Incus(#[from] IncusError),
-    /// The client certificate does not allow it.
+    /// The client certificate does not allow the operation.
     #[error(
         "the certificate of APELORA_INCUS_CLIENT_CERT is restricted to projects, and may neither evacuate nor restore a \
          member: do it on a member of the cluster, with `incus cluster {0}`"
@@ -77,7 +77,7 @@ pub enum EvacuationError {
 /// Evacuates or restores a member, and waits for the result until `deadline`.
 ///
 /// # Errors
-/// See [`EvacuationError`]. The cluster may still continue after an error.
+/// See [`EvacuationError`]. The cluster may still continue the operation after an error.
 pub async fn evacuate(
     incus: &IncusConfig,
     member: &MemberName,
@@ -105,7 +105,7 @@ async fn status(client: &Client, member: &MemberName, deadline: Instant) -> Resu
     listed.map(|listed| listed.status).ok_or_else(|| EvacuationError::NoMember(member.clone()))
 }
 
-/// Evacuates or restores a member with this status.
+/// Evacuates or restores a member, given its current status.
 async fn change(
     client: &Client,
     member: &MemberName,

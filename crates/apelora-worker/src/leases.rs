@@ -41,7 +41,7 @@ pub struct LeaseProblem {
 }
 
 impl LeaseSource {
-    /// Reads all lockspaces until `deadline`. Leaves out those that cannot be read completely.
+    /// Reads all lockspaces, giving up at `deadline`. Leaves out those that cannot be read completely.
     pub async fn read(&self, clock: &dyn Clock, deadline: Instant) -> Vec<LeaseReading> {
         self.read_with_problems(clock, deadline).await.readings
     }
@@ -62,7 +62,7 @@ impl LeaseSource {
         let daemon = reading.daemon;
         let readings = reading.lockspaces.into_iter().map(|lockspace| LeaseReading {
             read_at,
-            daemon: daemon_run(&daemon, &lockspace),
+            daemon: daemon_run_id(&daemon, &lockspace),
             observer: observer(&daemon, &lockspace),
             hosts: lockspace.hosts.into_iter().map(host).collect(),
             lockspace: lockspace.name,
@@ -84,8 +84,8 @@ impl LeaseReadings {
 
 /// Identifies one run of the daemon in one lockspace. After a restart, its leases must be observed from the beginning.
 ///
-/// The daemon's name alone is not enough: it may be configured, and then stays the same.
-fn daemon_run(daemon: &DaemonStatus, lockspace: &Lockspace) -> String {
+/// The daemon's name alone is not enough, because a configured name stays the same across restarts.
+fn daemon_run_id(daemon: &DaemonStatus, lockspace: &Lockspace) -> String {
     let pid = daemon.pid.map_or_else(|| "unknown".to_owned(), |pid| pid.to_string());
     format!(
         "{}, process {pid}, host {} generation {}",
@@ -131,17 +131,17 @@ fn host(host: apelora_sanlock::Host) -> HostRow {
 /// Why the file `APELORA_SANLOCK_HOSTS` cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseHostsError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error(
         "APELORA_SANLOCK_HOSTS: {path} cannot be read: {error}; correct the path or its permissions, or unset it"
     )]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         error: io::Error,
     },
-    /// Its content is invalid.
+    /// The file's content is invalid.
     #[error(
         "APELORA_SANLOCK_HOSTS: {path}: {error}; correct the file (docs/storage-leases.md), or unset the setting"
     )]

@@ -61,15 +61,15 @@ pub(crate) struct Metrics {
     passes: Family<Labels<1>, Counter>,
     observer_age: Family<NameLabel, Gauge>,
     /// Labels that currently have a series.
-    labels: Mutex<ShownLabels>,
+    labels: Mutex<ActiveLabels>,
     recoveries: Family<Labels<1>, Counter>,
     may_run_twice: Counter,
     restart_seconds: Histogram,
 }
 
-/// Labels of the gauges that are removed when they go stale.
+/// Label values of the current gauge series, tracked so that stale series can be removed.
 #[derive(Default)]
-struct ShownLabels {
+struct ActiveLabels {
     members: BTreeSet<String>,
     lockspaces: BTreeSet<String>,
 }
@@ -259,7 +259,7 @@ impl Metrics {
         self.open_records.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// Sets the gauges of the BMC map. Removes the checks of members that it does not name.
+    /// Sets the gauges of the BMC map. Removes the check gauges of members that are not in the map.
     pub(crate) fn set_map(&self, map: &MapState) {
         let members = match map {
             MapState::Valid(map) => map.len(),
@@ -270,12 +270,13 @@ impl Metrics {
         match map {
             MapState::Valid(map) => self.retain_checks(|member| map.get(&member.into()).is_some()),
             MapState::Absent => self.retain_checks(|_| false),
-            // The corrected map may name the same members.
+            // Keep the gauges: once corrected, the map may name the same members.
             MapState::Invalid => {}
         }
     }
 
-    /// Removes the check gauges of other members. Their age would grow and raise a false alert.
+    /// Removes the check gauges of members that `is_kept` rejects. Left to age, they would raise false
+    /// alerts.
     fn retain_checks(&self, is_kept: impl Fn(&str) -> bool) {
         self.labels.lock().unwrap_or_else(PoisonError::into_inner).members.retain(|member| {
             let kept = is_kept(member);
@@ -297,7 +298,8 @@ impl Metrics {
         self.check_time.get_or_create(&label).set(i64::try_from(at.as_secs()).unwrap_or(i64::MAX));
     }
 
-    /// Sets when the certificate of a member's BMC ends, in seconds since the Unix epoch. `None` removes the gauge.
+    /// Sets when the certificate of a member's BMC expires, in seconds since the Unix epoch. `None` removes
+    /// the gauge.
     pub(crate) fn bmc_certificate(&self, member: &MemberName, end: Option<i64>) {
         let label = [("member", member.as_str().to_owned())];
         match end {

@@ -15,7 +15,7 @@ use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
 use tokio::sync::mpsc;
 use tracing::{Level, debug, error, info, warn};
 
-/// An event that an operator may want to follow. `Display` gives one sentence.
+/// An event that an operator may want to follow. `Display` formats it as one sentence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "a field without a comment is what its name says")]
 pub enum Notice {
@@ -30,10 +30,10 @@ pub enum Notice {
     SteppedDown { why: StepDownReason },
     /// The condition of a member has changed.
     State { member: MemberName, condition: Condition },
-    /// The cluster's status of a member has changed; Offline is [`Self::Grace`].
+    /// A member's status in the cluster has changed. A change to Offline is reported as [`Self::Grace`].
     Seen {
         member: MemberName,
-        /// Its new status; absent if it is not listed any more.
+        /// The member's new status; absent if it is not listed any more.
         status: Option<Status>,
     },
     /// A member is Offline. It may be switched off after the grace period.
@@ -42,7 +42,7 @@ pub enum Notice {
     Refused {
         member: MemberName,
         reasons: Vec<ReasonCode>,
-        /// The first reason, with its numbers.
+        /// The first reason, with the measured values.
         sentence: String,
     },
     /// The decision to switch a member off was stored.
@@ -72,7 +72,7 @@ pub enum Notice {
         member: MemberName,
         provider: Provider,
         reason: ReasonCode,
-        /// The BMC's words, shortened and without secrets.
+        /// The error message, truncated and without secrets.
         detail: String,
     },
     /// A member is proven off. Its instances may start elsewhere.
@@ -85,12 +85,12 @@ pub enum Notice {
     Ended {
         member: MemberName,
         outcome: Outcome,
-        /// The reason of the result.
+        /// The reason for the outcome.
         reason: ReasonCode,
     },
     /// A member that was proven off is Online again.
     Returned { member: MemberName },
-    /// A proof was withdrawn. The BMC reads On, or another member fell silent with the power-off.
+    /// A proof was withdrawn. The BMC reads On, or another member fell silent right after the power-off.
     Withdrawn {
         member: MemberName,
         /// What contradicts the proof.
@@ -112,14 +112,14 @@ pub enum Notice {
     ClusterUnreadable { problem: String },
     /// The cluster can be read again.
     ClusterReadable {
-        /// Number of members that it lists.
+        /// Number of members that the cluster lists.
         members: usize,
     },
     /// The database cannot be read.
     StoreUnreadable { problem: String },
     /// The database can be read again.
     StoreReadable,
-    /// The instances of the cluster cannot be listed, so the stored inventory gets old.
+    /// The instances of the cluster cannot be listed, so the stored inventory goes stale.
     InstancesUnreadable { problem: String },
     /// The instances of the cluster can be listed again.
     InstancesReadable,
@@ -131,7 +131,7 @@ pub enum Notice {
     Started {
         project: String,
         instance: String,
-        /// The member that runs it.
+        /// The member that runs the instance.
         on: MemberName,
     },
     /// An instance could not be moved or started.
@@ -157,13 +157,14 @@ pub enum Notice {
         /// The reason, as a sentence.
         sentence: String,
     },
-    /// The restart of an instance failed for good.
+    /// The restart of an instance failed permanently.
     GaveUp {
         project: String,
         instance: String,
         member: MemberName,
         why: String,
-        /// Whether it may still run on its old member. Starting it elsewhere would then damage its data.
+        /// Whether the instance may still run on its old member. Starting it elsewhere would then damage its
+        /// data.
         doubtful: bool,
     },
     /// All restarts of a fenced member have ended.
@@ -183,7 +184,7 @@ pub enum Notice {
         member: MemberName,
         /// The instances, as `project/name`.
         instances: Vec<String>,
-        /// The evidence.
+        /// Why the instances are suspected of running twice.
         because: String,
     },
 }
@@ -209,7 +210,7 @@ impl StepDownReason {
 }
 
 impl Notice {
-    /// Returns the kind, a stable word for log filters.
+    /// Returns the kind, a stable identifier for log filters.
     pub fn kind(&self) -> &'static str {
         self.kind_and_level().0
     }
@@ -224,7 +225,7 @@ impl Notice {
             ),
             Self::State { condition, .. } => ("state", warn_if(condition.needs_person)),
             Self::Seen { status, .. } => ("seen", warn_if(!status.as_ref().is_some_and(Status::is_alive))),
-            // `State` says the same, shorter.
+            // Debug level, because the `State` notice reports the same more briefly.
             Self::Grace { .. } => ("grace", Level::DEBUG),
             Self::Refused { .. } => ("refused", Level::DEBUG),
             Self::Intent { .. } => ("intent", Level::WARN),

@@ -29,7 +29,7 @@ pub trait SecretSource: Send + Sync {
 pub struct SecretError {
     /// The name of the variable.
     pub name: String,
-    /// What is wrong with it.
+    /// What is wrong with the secret.
     pub problem: SecretProblem,
 }
 
@@ -38,11 +38,11 @@ pub struct SecretError {
 pub enum SecretProblem {
     /// There is no secret with this name.
     Missing,
-    /// It is empty.
+    /// The secret is empty.
     Empty,
-    /// It is not UTF-8, or contains a NUL byte.
+    /// The secret is not UTF-8, or contains a NUL byte.
     NotText,
-    /// It is longer than 4096 bytes.
+    /// The secret is longer than 4096 bytes.
     TooLong,
 }
 
@@ -134,7 +134,7 @@ mod tests {
 
     const VALUE: &str = "hunter2-marker";
 
-    /// A name as the map gives it: there is no other way to one.
+    /// Creates a `SecretName` by parsing a BMC map, which is the only way to get one.
     fn name(text: &str) -> SecretName {
         let map = format!(
             r#"{{"members": {{"s1": {{"provider": "redfish", "address": "10.0.0.1", "user": "a", "secret": "{text}",

@@ -29,7 +29,7 @@ pub(crate) struct LastCheck {
     pub(crate) detail: String,
 }
 
-/// Collects the facts for the document that the state machine does not have.
+/// Collects the facts that the status document needs but the state machine does not track.
 #[derive(Debug)]
 pub(crate) struct StatusBuilder {
     /// The latest member list; absent when it could not be read.
@@ -90,7 +90,7 @@ impl Default for StatusBuilder {
 }
 
 impl StatusBuilder {
-    /// Takes over the results of a pass.
+    /// Records the results of a pass.
     pub(crate) fn pass_read(&mut self, reading: &PassReading) {
         let pass = &reading.pass;
         self.problem = pass.view.as_ref().err().map(ToString::to_string);
@@ -256,7 +256,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Summarizes a document without the ages in it. A document with a new summary is published at once.
+/// Summarizes a document, ignoring ages, to detect changes. A changed document is published at once.
 pub(crate) fn summary(status: &Status) -> String {
     let mut summary = String::new();
     if let Some(pass) = &status.pass {
@@ -270,7 +270,7 @@ pub(crate) fn summary(status: &Status) -> String {
         let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();
         let check = member.check.as_ref().map(|check| (&check.reason, &check.detail));
         let power = member.power.as_ref().map(|power| &power.state);
-        // The sentence contains seconds while something is in progress, so that each pass is published then.
+        // While something is in progress, the sentence includes elapsed seconds, so every pass is published.
         let condition = member.condition.as_ref().map(|condition| &condition.sentence);
         let _ = write!(
             summary,

@@ -53,7 +53,7 @@ pub struct Worker {
 /// Checks the configuration, loads the certificates, and listens on the configured address.
 ///
 /// # Errors
-/// The invalid setting, with the remedy.
+/// Names the invalid setting, with the remedy.
 pub async fn bind(config: WorkerConfig, dependencies: Dependencies) -> Result<Worker, WorkerError> {
     config.check()?;
     let access = config.incus.access()?;
@@ -85,13 +85,13 @@ pub async fn bind(config: WorkerConfig, dependencies: Dependencies) -> Result<Wo
 }
 
 impl Worker {
-    /// Returns the address on which it listens.
+    /// Returns the address on which the worker listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Returns the base URL of its HTTP endpoints, such as `http://127.0.0.1:9642`.
+    /// Returns the base URL of the worker's HTTP endpoints, such as `http://127.0.0.1:9642`.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://{}", self.address)

@@ -1,6 +1,6 @@
 //! Explains reason codes and obstacles as clauses of a sentence.
 //!
-//! The matches are complete, so a new reason does not compile without its text.
+//! The `match` expressions are exhaustive, so a new reason does not compile until it has a text.
 
 use crate::name::MemberName;
 use crate::reason::ReasonCode;

@@ -15,7 +15,7 @@ const fn secs(n: u64) -> Duration {
 /// 2026-11-30, 01:57 UTC.
 const NOW: Duration = secs(1_796_003_820);
 
-/// The state of member `s4`, which each test modifies.
+/// Test fixture: the state of member `s4`, which each test modifies.
 struct MemberCase {
     world: World,
     row: MemberRow,
@@ -81,7 +81,7 @@ impl MemberCase {
         &mut self.world.members[3]
     }
 
-    /// Proven off 40 s ago.
+    /// Marks the member as proven off 40 s ago.
     fn proven(mut self, kind: ProofKind) -> Self {
         self.facts().proof = Some(kind);
         let (incarnation, age) = (self.row.incarnation, secs(40));
@@ -203,7 +203,7 @@ fn a_member_that_is_silent() {
     says(&case, NotProvenOff, true, unreachable);
     (case.power_off, case.world.open) = (None, None);
     says(&case, NotProvenOff, true, unreachable);
-    // The result of the power-off says more than the fact that it was attempted.
+    // The sentence reports why the power-off failed, not merely that one was sent recently.
     case.facts().last_send = Some(secs(60));
     case.failed = Some(ReasonCode::NeverOff);
     assert_eq!(case.condition().reason.as_deref(), Some("never_off"));

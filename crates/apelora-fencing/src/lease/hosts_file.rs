@@ -17,7 +17,7 @@ const MAX_NAME_BYTES: usize = 48;
 /// The highest host id of a lockspace.
 const MAX_HOST_ID: u64 = 2000;
 
-/// Why the file is invalid. Then leases prove nothing.
+/// Why the file is invalid. With an invalid file, leases prove nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LeaseConfigError {
     /// The file is too large.
@@ -109,7 +109,7 @@ impl LeaseConfig {
     /// true}}}`. The default of `watchdog` is `false`.
     ///
     /// # Errors
-    /// Any problem makes the whole file invalid. A partly read file could confuse two servers.
+    /// Any problem makes the whole file invalid. Using only part of it could mistake one server for another.
     pub fn parse(bytes: &[u8]) -> Result<Self, LeaseConfigError> {
         if bytes.len() > MAX_BYTES {
             return Err(LeaseConfigError::TooLarge(bytes.len()));

@@ -1,4 +1,4 @@
-//! Checks by its owner's name that a lease belongs to the expected member.
+//! Checks the owner name in a lease to verify that the lease belongs to the expected member.
 //!
 //! Host ids are configured twice, on each server and in `APELORA_SANLOCK_HOSTS`. If two ids were swapped, the
 //! wrong server would be proven dead.
@@ -14,7 +14,7 @@ const NAME_BYTES: usize = 48;
 const UUID_BYTES: usize = 36;
 
 impl LeaseConfig {
-    /// Returns the other host or member that a lease's owner name refers to.
+    /// Returns the host or member named in `owner_name`, if it is not `member`.
     ///
     /// `None` if the name matches `member` or does not identify a host. By default a daemon uses the name
     /// `UUID.HOST`, cut to 48 bytes (tests/data/fencing/sanlock.md section 6).
@@ -31,7 +31,7 @@ impl LeaseConfig {
     }
 }
 
-/// Whether `host` may be the member's host name. If `cut`, its end may be missing.
+/// Whether `host` may be the member's host name. If `cut` is true, `host` may be truncated.
 ///
 /// Domains are not compared, because either name may lack one.
 fn is_host(member: &str, host: &str, cut: bool) -> bool {

@@ -1,6 +1,6 @@
 //! Explains what each lease proves, for `apelora lease check`.
 //!
-//! It uses the same [`LeaseWatch`] as a leader, so the table cannot contradict the proof.
+//! It uses the same [`LeaseWatch`] as a leader, so the report always agrees with what a leader would prove.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +13,9 @@ use crate::name::MemberName;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Proves {
-    /// Nothing.
+    /// The readings prove nothing.
     Nothing,
-    /// One of the two necessary readings. The other is made one renewal later.
+    /// One reading shows the host dead. A proof needs a second one, a renewal interval later.
     OneOfTwo,
     /// The host is dead in this lockspace, but not in every other one.
     ThisLockspace,
@@ -32,7 +32,7 @@ pub struct LeaseReason {
     pub sentence: String,
     /// What to do about it, if anything.
     pub remedy: Option<&'static str>,
-    /// Whether it would also prevent a proof if the host died now.
+    /// Whether this reason would also prevent a proof if the host died now.
     ///
     /// The other reasons only describe the host's current state.
     pub lasting: bool,
@@ -47,7 +47,7 @@ pub struct LeaseRow {
     pub host_id: Option<u64>,
     /// The member to which the host id is assigned.
     pub member: Option<MemberName>,
-    /// The daemon's state name.
+    /// The host's state as the daemon reports it.
     ///
     /// `None` if the lease is released, was never used, or could not be read.
     pub state: Option<HostState>,
@@ -57,17 +57,17 @@ pub struct LeaseRow {
     pub generation: Option<u64>,
     /// How long ago the observer read the lease.
     pub checked_s: Option<u64>,
-    /// How long its readings have shown no change.
+    /// How long the observer's readings have shown no change.
     pub unchanged_s: Option<u64>,
-    /// How long there must be no change before the host is dead.
+    /// How long the lease must stay unchanged before the host counts as dead.
     pub dead_after_s: Option<u64>,
     /// Whether an operator attests the member's watchdog.
     pub watchdog: bool,
-    /// What it proves now.
+    /// What the lease proves now.
     pub proves: Proves,
     /// Whether the lease would prove the member dead if it died now.
     pub prepared: bool,
-    /// Why it does not prove the member dead.
+    /// Why the lease does not prove the member dead.
     pub reasons: Vec<LeaseReason>,
 }
 

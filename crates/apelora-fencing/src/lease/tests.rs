@@ -112,7 +112,7 @@ fn an_observer_in_doubt_and_another_generation_prove_nothing() {
 
 #[test]
 fn the_boundary_of_the_dead_time_is_strict() {
-    // 8 × 10 + 60 = 140
+    // A host is dead after 140 s: 8 I/O timeouts of 10 s, plus 60 s for the watchdog.
     assert!(!row(2, HostState::Dead, 860).says_dead());
     assert!(row(2, HostState::Dead, 859).says_dead());
 }

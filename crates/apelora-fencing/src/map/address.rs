@@ -15,17 +15,17 @@ pub struct Address {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Host {
     Ip(IpAddr),
-    /// In lower case, without a final dot.
+    /// A host name in lower case, without a trailing dot.
     Name(String),
 }
 
-/// Why a text is not an address.
+/// Why a string is not a valid address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum AddressError {
     /// The text is empty.
     #[error("is empty: give a host name or IP address, with `:port` if it is not the usual one")]
     Empty,
-    /// It also contains a scheme, user, path or zone.
+    /// The text contains more than host and port: a scheme, user, path or zone.
     #[error("holds more than a host and a port: leave out scheme, user, path and zone")]
     More,
     /// The port is invalid.
@@ -100,7 +100,7 @@ impl Address {
         self.port
     }
 
-    /// Whether both have the same host. The ports may differ.
+    /// Whether both addresses have the same host. The ports may differ.
     pub(crate) fn same_host(&self, other: &Self) -> bool {
         self.host == other.host
     }

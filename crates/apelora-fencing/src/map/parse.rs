@@ -44,7 +44,8 @@ struct RawEntry {
     secret: Option<String>,
     kg_secret: Option<String>,
     ca_file: Option<String>,
-    /// One text or a list of texts. Even null is a value: a pin that is not one must not mean "no pin".
+    /// A string or a list of strings. An explicit null is kept, so that an invalid pin is never taken for "no
+    /// pin".
     #[serde(default, deserialize_with = "present")]
     certificate_sha256: Option<serde_json::Value>,
     uuid: Option<String>,
@@ -152,7 +153,7 @@ impl EntryChecker<'_> {
             && name.len() <= 128
             && tail.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_');
         if !fine {
-            // Do not repeat the value: it may be the password itself.
+            // Do not quote the value in the error: it may be the password itself.
             return self.wrong(
                 key,
                 format!("must be the name of a variable: {SECRET_PREFIX} and then A-Z, 0-9 and _"),
@@ -256,7 +257,7 @@ fn is_segment(s: &str) -> bool {
         && s.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-' | b'~' | b':'))
 }
 
-/// Checks an entry with its second provider.
+/// Validates an entry, including its second provider.
 fn check_entry(member: &str, mut raw: RawEntry, never_stop: &[String]) -> Result<MapEntry, MapError> {
     let e = EntryChecker { member };
     let Some(mut second) = raw.second.take() else { return check_access(&e, raw, never_stop) };
@@ -416,7 +417,7 @@ fn check_no_twins(members: &BTreeMap<MemberName, Arc<MapEntry>>) -> Result<(), M
 
 /// Whether two entries lead to the same server.
 ///
-/// A Redfish service may manage several servers, which `system` distinguishes.
+/// A Redfish service may manage several servers, each with its own `system` path.
 fn is_same_bmc(a: &MapEntry, b: &MapEntry) -> bool {
     match (&a.access, &b.access) {
         (Access::Redfish { address: at, system: a, .. }, Access::Redfish { address: bt, system: b, .. }) => {

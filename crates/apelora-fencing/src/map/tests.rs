@@ -243,7 +243,7 @@ fn a_second_provider_leads_to_the_same_server() {
         let error = parse(&members(&[("s1", entry)])).unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
     }
-    // The BMC of another member must not be reached by a second way either.
+    // A second provider must not point to another member's BMC either.
     let other = redfish("b", UUID_B, &second(&over_ipmi("a")));
     let error = parse(&members(&[("s1", redfish("a", UUID_A, "")), ("s2", other)])).unwrap_err();
     assert!(error.contains("lead to one BMC"), "{error}");

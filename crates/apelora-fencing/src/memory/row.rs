@@ -26,7 +26,7 @@ pub struct LeaseRow {
     pub expires_at: DbTime,
 }
 
-/// A fence record.
+/// The record of one power-off.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RecordRow {
     /// Its id.
@@ -54,11 +54,11 @@ pub struct RecordRow {
 pub struct StoredProof {
     /// The kind of proof.
     pub kind: ProofKind,
-    /// The incarnation that it proves off.
+    /// The incarnation that the proof is for.
     pub incarnation: Incarnation,
-    /// When it was stored.
+    /// When the proof was stored.
     pub at: DbTime,
-    /// Whether instances are already being restarted because of it.
+    /// Whether instances are already being restarted on the basis of this proof.
     pub recovery_started: bool,
     /// Whether the member was seen alive although this proof was valid.
     pub seen_alive: bool,
@@ -69,27 +69,27 @@ pub struct StoredProof {
 pub struct StoredMember {
     /// The current incarnation.
     pub incarnation: Incarnation,
-    /// Whether it is stored as Online.
+    /// Whether the member is stored as Online.
     pub online: bool,
-    /// When it last came Online after being away.
+    /// When the member last came Online after being away.
     pub last_online_at: Option<DbTime>,
     /// The latest proof that was not withdrawn.
     pub proof: Option<StoredProof>,
-    /// Whether a maintenance entry locks its power.
+    /// Whether a maintenance entry locks the member's power.
     pub held: bool,
-    /// Whether its map entry is distrusted.
+    /// Whether the member's map entry is distrusted.
     pub distrusted: bool,
-    /// Its storage leases while it was Online.
+    /// The storage leases that the member held while it was Online.
     pub leases: Vec<LeaseSeen>,
     /// The hardware UUID that the member last reported itself.
     pub hardware: Option<SystemUuid>,
-    /// The last heartbeat before it went away.
+    /// The member's last heartbeat before it stopped being Online.
     pub heartbeat: Option<HeartbeatTime>,
-    /// Whether it may be booting, with the start time.
+    /// Whether the member may be booting, and since when.
     pub boot: Boot<DbTime>,
-    /// The node that the BMC map assigns to it.
+    /// The node that the BMC map assigns to the member.
     ///
-    /// While an entry locks its power, it stays bound to the node that it had.
+    /// While a power lock is in place, the member stays bound to its previous node.
     pub node: Option<Uuid>,
 }
 
@@ -117,9 +117,9 @@ impl StoredMember {
         }
     }
 
-    /// Starts a new incarnation, which invalidates its proof and boot state.
+    /// Starts a new incarnation, which invalidates the member's proof and boot state.
     ///
-    /// The hardware UUID remains until the member reports another one, or that it has none.
+    /// The hardware UUID is kept until the member reports a different one or none.
     pub(super) fn start_incarnation(&mut self, now: DbTime) {
         self.incarnation = Incarnation(self.incarnation.0 + 1);
         self.last_online_at = Some(now);

@@ -21,20 +21,20 @@ pub(crate) struct Dialogue {
     pub(crate) last_reading: LastReading,
 }
 
-/// What the dialogue waits for, with the open session.
+/// What the dialogue is waiting for. Each ticket identifies the BMC session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A new session, to continue reading.
+    /// Waiting for a new session to open, in order to continue reading.
     Opening(Ticket),
-    /// The result of a reading.
+    /// Waiting for the result of a reading.
     Reading(Ticket),
-    /// The BMC's answer to the power-off request.
+    /// Waiting for the BMC's answer to the power-off request.
     Sending {
         session: Ticket,
         /// Whether the reading before the request was Off.
         reads_off: bool,
     },
-    /// The time of the next reading.
+    /// Waiting until the next reading is due.
     Waiting(Option<Ticket>, BootTime),
 }
 
@@ -50,16 +50,16 @@ impl Step {
 /// Whether a power-off request was sent, and by whom.
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
-    /// None was sent yet.
+    /// No request has been sent yet.
     Permitted {
         permit: Permit,
-        /// Whether the BMC read Off before this record.
+        /// Whether the BMC read Off before this record was opened.
         was_off: bool,
     },
-    /// This leader sent one, or may have.
+    /// This leader sent a request, or may have.
     Sent {
         permit: Permit,
-        /// How many times it tried to send one.
+        /// The number of attempts to send the request.
         tries: u8,
         /// The latest request that may have reached the BMC.
         last: SendReport,
@@ -67,7 +67,7 @@ pub(crate) enum Request {
         was_off: bool,
         after: AfterRequest,
     },
-    /// An earlier leader sent one, or may have. This one only reads.
+    /// An earlier leader sent a request, or may have. This leader only reads the BMC.
     Adopted(AfterRequest),
 }
 
@@ -89,7 +89,7 @@ pub(crate) enum LastReading {
     Failed(ReasonCode),
 }
 
-/// What follows from a reading.
+/// What to do after a reading.
 #[derive(Debug)]
 pub(crate) enum Next {
     /// Read again later.
@@ -129,7 +129,7 @@ impl Dialogue {
         self.request.after().is_some()
     }
 
-    /// Whether this leader sends or sent a request, so that its effect must be read back.
+    /// Whether this leader is sending or has sent a request, and so must poll the BMC for its effect.
     pub(crate) const fn must_be_read_back(&self) -> bool {
         match self.request {
             Request::Permitted { .. } => matches!(self.step, Step::Sending { .. }),
@@ -180,7 +180,8 @@ impl Dialogue {
         }
         if power == PowerWord::Off {
             if is_adopted && !after.read_off {
-                // If this leader sent no request, the second reading of Off comes much later.
+                // Extend the deadline: without a request from this leader, the two Off readings must be much
+                // further apart.
                 after.read_until = now + limits.off_gap_watched + limits.readback_deadline;
             }
             after.read_off = true;
@@ -190,8 +191,9 @@ impl Dialogue {
 
     /// Whether a second request may be sent under the same permit.
     ///
-    /// The first one must be unanswered, and the new reading must be On. After a reading of Off the first
-    /// request has worked, and somebody switched the server on again.
+    /// The first request must be unanswered, and the new reading must be On. There is no retry once the BMC
+    /// has read Off: the first request worked, and a later On means that somebody switched the server on
+    /// again.
     fn may_send_again(&self, now: BootTime, power: PowerWord, limits: &Limits) -> bool {
         let Request::Sent { permit, tries, last, after, .. } = &self.request else { return false };
         holds(*permit, now)
@@ -237,7 +239,7 @@ impl Dialogue {
         }
     }
 
-    /// The time of the next reading; `None` if the time for it is over.
+    /// The time of the next reading; `None` if the deadline for readings has passed.
     pub(crate) fn next_reading(&self, now: BootTime, limits: &Limits) -> Option<BootTime> {
         let pace: Duration = match &self.request {
             Request::Sent { last, .. } if now.since(last.ended) < limits.readback_fast_for => {
@@ -267,7 +269,7 @@ impl Dialogue {
     }
 }
 
-/// Decides about the first request. It is sent after any verified reading, even Off.
+/// Decides whether to send the first request. It is sent after any verified reading, even Off.
 ///
 /// A BMC that has just restarted reads Off although its server runs. Only a reading of Off after the request
 /// counts.

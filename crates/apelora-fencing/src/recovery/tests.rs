@@ -21,7 +21,7 @@ struct Cluster {
     at: &'static str,
     running: bool,
     gone: bool,
-    /// Whether each next move or start succeeds; `true` when the list is empty.
+    /// Scripted results of the next moves and starts. Once the queue is empty, all succeed.
     answers: VecDeque<bool>,
     stored: Option<RecoveryRow>,
     acts: Vec<Act>,
@@ -143,7 +143,7 @@ fn a_leader_that_dies_anywhere_is_followed_by_one_that_finishes() {
         let mut restart = Restart::planned(row(true));
         for i in 0..=died_after {
             let act = restart.next(Permission::Granted);
-            // The last action is or is not carried out, and its answer is lost.
+            // The leader crashes before or after its last action, depending on `answered`.
             if i < died_after || answered {
                 let Some(heard) = cluster.does(act, Permission::Granted) else { break };
                 restart.heard(heard);
@@ -249,7 +249,7 @@ fn another_target_is_taken_only_before_it_was_seen_at_one() {
     cluster.granted(&mut restart);
     assert_eq!((restart.row().step, restart.row().target.clone()), (Step::Done, Some("s2".into())));
     assert_eq!(cluster.count(|a| *a == Act::Start), 1);
-    // No move there was requested, so somebody else did it.
+    // Apelora requested no move to that member, so somebody else moved the instance.
     let mut cluster = Cluster { at: "s2", ..Cluster::new(&[]) };
     let mut restart = Restart::planned(row(true));
     restart.retarget(Some("s3".into()));
@@ -318,7 +318,7 @@ fn what_runs_at_home_is_not_moved() {
     }
     assert!(restart.row().detail.contains("may be back"), "{:?}", restart.row());
     assert_eq!(restart.row().attempts, 0);
-    // The instance stops there because the server failed again.
+    // The old server fails again, so the instance no longer runs there.
     let mut cluster = Cluster::new(&[]);
     cluster.granted(&mut restart);
     assert_eq!(restart.row().step, Step::Done);

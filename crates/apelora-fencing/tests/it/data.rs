@@ -32,12 +32,12 @@ pub(crate) fn text(path: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// A valid map of lab members. Another `edit` gives another version with the same entries.
+/// A valid map of lab members. Changing `edit` changes the map's digest but not its entries.
 pub(crate) fn lab_map(names: &[MemberName], edit: usize) -> MapState {
     exchanged_lab_map(names, names, edit)
 }
 
-/// Like [`lab_map`], but the entries lead to the machines of `machines`.
+/// Like [`lab_map`], but maps each of `names` to the VM at the same index in `machines`.
 pub(crate) fn exchanged_lab_map(names: &[MemberName], machines: &[MemberName], edit: usize) -> MapState {
     let entry = |(name, machine): (&MemberName, &MemberName)| {
         format!("\"{name}\": {{\"provider\": \"lima\", \"address\": \"apelora-{machine}\"}}")
@@ -54,7 +54,7 @@ pub(crate) fn uuid(n: u8) -> SystemUuid {
 
 /// A valid Redfish map that assigns the BMCs of `servers` to the members.
 ///
-/// Another `edit` gives another version of the map.
+/// Changing `edit` changes the map's digest but not its entries.
 pub(crate) fn redfish_map(names: &[MemberName], servers: &[u8], edit: usize) -> MapState {
     let entry = |(name, server): (&MemberName, &u8)| {
         format!(

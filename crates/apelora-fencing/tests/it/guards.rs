@@ -51,7 +51,7 @@ fn s1(world: &mut World) -> &mut MemberFacts {
 
 type Change = fn(&mut World);
 
-/// Checks guards that the recorded cases do not cover, one change each.
+/// Checks the guards that the recorded cases do not cover, by changing one input at a time.
 #[test]
 fn guards_beyond_the_vectors() {
     let cases: [(&str, Change, &[ReasonCode]); 14] = [
@@ -232,7 +232,7 @@ fn every_finding_says_its_numbers() {
     assert!(verdict.sentence().contains("12.3 s"));
 }
 
-/// A finding shows the values that the guard checked, and a pause its remaining time.
+/// A finding shows the values that the guard checked, including the remaining time of a BMC pause.
 #[test]
 fn a_finding_tells_its_numbers() {
     let said = |change: Change| {

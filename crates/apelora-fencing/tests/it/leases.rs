@@ -25,7 +25,7 @@ fn signed(keys: &Keys, key: &str) -> Option<i64> {
     keys.get(key)?.parse().ok()
 }
 
-/// Parses the three recorded commands of one run; `None` if they are unreadable.
+/// Parses the output of the three recorded commands of one run; `None` if they are unreadable.
 fn reading(commands: &Value, run: &str) -> Option<LeaseReading> {
     let output = |what: &str| {
         let command = &commands[format!("{run}-{what}")];
@@ -128,7 +128,7 @@ fn contract_sanlock_expected() {
             assert_eq!(doubts.is_empty(), expect["fresh"].as_bool().unwrap(), "{at}");
             let row = reading.host(host);
             assert_eq!(row.and_then(|r| r.state).map(word), expect["state"].as_str(), "{at}");
-            // The dead time only applies to a host that still has a lease.
+            // The timeout after which a host counts as dead applies only if the host still has a lease.
             let unchanged = row.is_some_and(|r| r.state.is_some() && r.unchanged_over_dead_time());
             assert_eq!(unchanged, expect["unchanged_over_dead_time"].as_bool().unwrap(), "{at}");
             let says_dead = doubts.is_empty() && row.is_some_and(HostRow::says_dead);

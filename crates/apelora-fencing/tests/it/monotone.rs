@@ -1,6 +1,6 @@
-//! GUARD-MONOTONE: a worse input never turns a refusal into an intent.
+//! Property test GUARD-MONOTONE: making the input less safe never turns a refusal into a power-off.
 //!
-//! It also checks that `decide` accepts every input.
+//! Also checks that `decide` accepts every input.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use apelora_fencing::{Limits, MemberName};
 use proptest::prelude::*;
 
 fn duration() -> impl Strategy<Value = Duration> {
-    // Values around every limit, and far from it.
+    // Generate values both close to each limit and far from it.
     prop_oneof![
         (0_u64..700_000).prop_map(Duration::from_millis),
         prop::sample::select(vec![0, 14_999, 15_000, 19_999, 20_000, 29_999, 30_000, 599_999, 600_000])
@@ -79,7 +79,7 @@ fn world() -> impl Strategy<Value = World> {
     )
 }
 
-/// Changes that make the world worse for one member.
+/// Changes to the input that make switching off one member less safe.
 ///
 /// They may affect other members only through the number of Offline members.
 const WORSE: [fn(&mut World, usize); 21] = [

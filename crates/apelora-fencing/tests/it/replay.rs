@@ -1,4 +1,4 @@
-//! `apelora fence replay`.
+//! Tests of `apelora fence replay`.
 
 use apelora_fencing::replay::{ReplayError, ReplaySummary, replay};
 

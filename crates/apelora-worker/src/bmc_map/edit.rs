@@ -25,7 +25,7 @@ pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &s
     let pin = format!("\"{PIN}\": \"{fingerprint}\"");
     let (at, length, new) = match fields.iter().find(|(name, _)| name == PIN || name == "ca_file") {
         Some((name, value)) => {
-            // The name and its value are replaced together.
+            // The JSON key and its value are replaced together.
             let end = offset(map, value) + value.len();
             let before = fields.iter().take_while(|(other, _)| other != name).last();
             let from = before.map_or(offset(map, entry) + 1, |(_, value)| offset(map, value) + value.len());
@@ -42,19 +42,19 @@ pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &s
     Some(text)
 }
 
-/// Changes a file at once: readers see the old or the new content. Owner, group and permissions stay.
+/// Changes a file atomically, preserving its owner, group and permissions.
 ///
-/// `change` gets the present content. Others who call this at the same time wait for it.
+/// `change` receives the current content. Concurrent callers wait for each other.
 ///
 /// # Errors
-/// `change` refuses, the file cannot be written, or somebody else changes it in the meantime.
+/// `change` fails, the file cannot be written, or somebody else changes it in the meantime.
 pub fn change_file<E: From<io::Error>>(
     path: &Path,
     change: impl FnOnce(&[u8]) -> Result<Vec<u8>, E>,
 ) -> Result<(), E> {
     let wrong =
         |why: io::Error| io::Error::new(why.kind(), format!("{} cannot be written: {why}", path.display()));
-    // A link stays a link.
+    // Resolve symlinks, so that the target is replaced and not the link.
     let target = path.canonicalize().map_err(wrong)?;
     let old = lock(&target).map_err(wrong)?;
     let before = fs::read(&target).map_err(wrong)?;
@@ -62,31 +62,31 @@ pub fn change_file<E: From<io::Error>>(
     Ok(replace(&target, &old, &before, &after).map_err(wrong)?)
 }
 
-/// Replaces a file with the content `before`, which `old` has open and locked.
+/// Replaces the file's content `before` with `after`. `old` is the open, locked file.
 fn replace(path: &Path, old: &File, before: &[u8], after: &[u8]) -> io::Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let new = path.with_file_name(format!(".{name}.new"));
     let written = write_new(&new, &old.metadata()?, after).and_then(|()| {
-        // An editor takes no lock.
+        // Text editors ignore the lock, so check that the file is unchanged.
         if fs::read(path)? != before {
             return Err(io::Error::other("somebody changed it just now; try again"));
         }
         fs::rename(&new, path)
     });
     if written.is_err() {
-        // The first error is the one to report.
+        // Ignore a failed cleanup and report the original error.
         drop(fs::remove_file(&new));
     }
     written
 }
 
-/// Opens a file and waits until nobody else has locked it.
+/// Opens a file and locks it, waiting for any other holder of the lock.
 fn lock(path: &Path) -> io::Result<File> {
     loop {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         file.lock()?;
         let (locked, present) = (file.metadata()?, fs::metadata(path)?);
-        // Whoever had the lock may have replaced the file.
+        // The previous holder of the lock may have replaced the file.
         if (locked.dev(), locked.ino()) == (present.dev(), present.ino()) {
             return Ok(file);
         }
@@ -95,7 +95,7 @@ fn lock(path: &Path) -> io::Result<File> {
 
 /// Writes a new file with the owner, group and permissions of an old one.
 fn write_new(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<()> {
-    // Left behind by a process that was killed.
+    // Remove any temporary file that a killed process left behind.
     match fs::remove_file(path) {
         Err(why) if why.kind() != io::ErrorKind::NotFound => return Err(why),
         _ => {}
@@ -110,7 +110,7 @@ fn write_new(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// The names and values of a JSON object, in file order. The values are parts of the original text.
+/// The names and values of a JSON object, in file order. The values are slices of the original text.
 struct Fields<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Fields<'de> {
@@ -144,7 +144,7 @@ fn value_of<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     fields(object)?.into_iter().find(|(field, _)| field == name).map(|(_, value)| value)
 }
 
-/// The position of a part within the text that it was taken from.
+/// The byte offset of `part`, which must be a slice of `text`.
 fn offset(text: &str, part: &str) -> usize {
     part.as_ptr().addr() - text.as_ptr().addr()
 }
@@ -189,7 +189,7 @@ mod tests {
         fs::write(&path, "old").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        // A process was killed while it wrote.
+        // Simulate a process that was killed while writing.
         fs::write(folder.path().join(".map.json.new"), "half").unwrap();
         change_file::<io::Error>(&link, |old| Ok([old, b" and new"].concat())).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "old and new");

@@ -1,6 +1,6 @@
 //! Compares the hardware UUIDs that members report with the BMC map.
 //!
-//! This finds exchanged or copied map entries, which the BMCs alone cannot reveal.
+//! This finds swapped or copied map entries, which the BMCs alone cannot reveal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::{CONCURRENT_CHECKS, CheckFailure, CheckRow};
 use crate::config::IncusConfig;
 
-/// Time limit for the member list, and then for each member.
+/// Time limit for reading the member list, and for the request to each member.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// The hardware UUID that each cluster member reports, if it reports one.
@@ -23,7 +23,7 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 pub struct ReportedHardware(BTreeMap<MemberName, Option<SystemUuid>>);
 
 impl ReportedHardware {
-    /// Asks each cluster member.
+    /// Asks each cluster member for its hardware UUID.
     ///
     /// # Errors
     /// Why the member list could not be read, as a sentence.
@@ -45,12 +45,12 @@ impl ReportedHardware {
     }
 
     async fn of(client: &Client, members: Vec<apelora_incus::Member>) -> Self {
-        let told = stream::iter(members).map(|member| async move {
+        let reports = stream::iter(members).map(|member| async move {
             let uuid = client.another().hardware_uuid(&member.name, Instant::now() + REQUEST_LIMIT).await;
             let uuid = uuid.ok().flatten().and_then(|uuid| uuid.parse().ok());
             (MemberName::from(member.name.as_str()), uuid.filter(|uuid: &SystemUuid| !uuid.is_placeholder()))
         });
-        Self(told.buffer_unordered(CONCURRENT_CHECKS).collect().await)
+        Self(reports.buffer_unordered(CONCURRENT_CHECKS).collect().await)
     }
 
     /// The members of the cluster, each with its UUID if it reports one.
@@ -91,7 +91,7 @@ impl ReportedHardware {
         own: SystemUuid,
         mapped: SystemUuid,
     ) -> Option<CheckFailure> {
-        if let Some(twin) = self.other_with(own, member) {
+        if let Some(twin) = self.other_member_with(own, member) {
             return Some(CheckFailure {
                 reason: ReasonCode::HardwareUnverified,
                 sentence: "Two members report the same hardware UUID, so their BMCs cannot be distinguished."
@@ -105,7 +105,7 @@ impl ReportedHardware {
         }
         let entry =
             map.iter().find(|(_, entry)| entry.identity.uuid().is_some_and(|uuid| uuid.could_be(own)));
-        let (owner, entry) = (self.other_with(mapped, member), entry.map(|(name, _)| name));
+        let (owner, entry) = (self.other_member_with(mapped, member), entry.map(|(name, _)| name));
         let why = match (owner, entry) {
             (Some(owner), Some(entry)) if owner == entry => {
                 format!("which is {owner}: the entries of {member} and {owner} are exchanged")
@@ -122,7 +122,7 @@ impl ReportedHardware {
     }
 
     /// Finds another member with this UUID.
-    fn other_with(&self, uuid: SystemUuid, member: &MemberName) -> Option<&MemberName> {
+    fn other_member_with(&self, uuid: SystemUuid, member: &MemberName) -> Option<&MemberName> {
         let mut others = self.0.iter().filter(|(name, _)| *name != member);
         others.find(|(_, own)| own.is_some_and(|own| own.could_be(uuid))).map(|(name, _)| name)
     }
@@ -136,7 +136,7 @@ mod tests {
         format!("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b{server:02x}").parse().unwrap()
     }
 
-    /// A map that names for each member the hardware of this server.
+    /// Builds a BMC map from pairs of member name and server number.
     fn map(entries: &[(&str, u8)]) -> BmcMap {
         let entries = entries.iter().map(|(member, server)| {
             let entry = serde_json::json!({
@@ -150,7 +150,8 @@ mod tests {
         BmcMap::parse(text.as_bytes(), &[]).unwrap()
     }
 
-    /// What is found when the member `s1` is server 1, and so on.
+    /// Returns the failure, if any, for each map entry. `own` lists the server number that each member
+    /// reports.
     fn found(own: &[(&str, Option<u8>)], entries: &[(&str, u8)]) -> Vec<Option<String>> {
         let own = own.iter().map(|(member, server)| (MemberName::from(*member), server.map(uuid)));
         let own = ReportedHardware(own.collect());

@@ -13,10 +13,10 @@ use apelora_fencing::{BootTime, MemberName};
 use super::*;
 
 const SPACE: &str = "lvm_lab";
-/// Time until a host is dead, in seconds: 8 I/O timeouts and the watchdog's time.
+/// Time until a host is dead, in seconds: 8 I/O timeouts plus the watchdog timeout.
 const DEAD_AFTER: u64 = 68;
-/// Time limit of each wait. Shorter than the test runner's.
-const PATIENCE: Duration = Duration::from_secs(150);
+/// Timeout of each wait, shorter than the test runner's own timeout.
+const WAIT_LIMIT: Duration = Duration::from_secs(150);
 
 struct SanlockLab {
     folder: tempfile::TempDir,
@@ -100,7 +100,7 @@ impl LeaseObserver {
         let config = config(false);
         let begun = Instant::now();
         while self.stored.len() < 3 {
-            assert!(begun.elapsed() < PATIENCE, "not everybody is alive: {:?}", self.watch);
+            assert!(begun.elapsed() < WAIT_LIMIT, "not everybody is alive: {:?}", self.watch);
             self.look().await;
             for name in config.members.keys() {
                 let alive = self.watch.alive(&config, name);
@@ -141,7 +141,7 @@ async fn a_killed_host_proves_with_an_attested_watchdog_and_no_more_once_it_retu
     let begun = Instant::now();
     let mut said = Vec::new();
     while eye.dead(true).is_empty() {
-        assert!(begun.elapsed() < PATIENCE, "never proven; states {said:?}");
+        assert!(begun.elapsed() < WAIT_LIMIT, "never proven; states {said:?}");
         let look = eye.look().await;
         if let Some((state, _)) = LeaseObserver::state(&look, 2)
             && said.last() != Some(&state)
@@ -172,7 +172,7 @@ async fn a_killed_host_proves_with_an_attested_watchdog_and_no_more_once_it_retu
     let begun = Instant::now();
     let mut returned = 0;
     while returned < 10 {
-        assert!(begun.elapsed() < PATIENCE, "it never returned");
+        assert!(begun.elapsed() < WAIT_LIMIT, "it never returned");
         let look = eye.look().await;
         if LeaseObserver::state(&look, 2) == Some((HostState::Live, 2)) {
             returned += 1;
@@ -193,9 +193,10 @@ async fn a_host_that_lost_its_storage_proves_nothing_as_observer_and_is_not_dead
     lab.tell("cut", &["s2"]);
     let begun = Instant::now();
     let mut others_called_dead = 0;
-    // Its processes run on, so the attestation that is assumed here is a lie, and this is what a lie leads to.
+    // The processes of `s2` keep running, yet it is proven dead: the result of attesting a watchdog that does
+    // not exist.
     while well.dead(true).is_empty() || others_called_dead < 5 {
-        assert!(begun.elapsed() < PATIENCE, "dead for s1: {:?}; s2: {:?}", well.dead(true), lost.watch);
+        assert!(begun.elapsed() < WAIT_LIMIT, "dead for s1: {:?}; s2: {:?}", well.dead(true), lost.watch);
         well.look().await;
         let look = lost.look().await;
         let dead = |id| LeaseObserver::state(&look, id).is_some_and(|(state, _)| state == HostState::Dead);
@@ -209,7 +210,7 @@ async fn a_host_that_lost_its_storage_proves_nothing_as_observer_and_is_not_dead
     let begun = Instant::now();
     let mut back = 0;
     while back < 10 {
-        assert!(begun.elapsed() < PATIENCE, "it never came back");
+        assert!(begun.elapsed() < WAIT_LIMIT, "it never came back");
         let look = well.look().await;
         if LeaseObserver::state(&look, 2) == Some((HostState::Live, 1)) {
             back += 1;
@@ -236,7 +237,7 @@ async fn an_observer_that_was_stopped_proves_nothing_when_it_goes_on() {
 
     let begun = Instant::now();
     while well.dead(true).is_empty() {
-        assert!(begun.elapsed() < PATIENCE, "s3 is never dead for s1");
+        assert!(begun.elapsed() < WAIT_LIMIT, "s3 is never dead for s1");
         well.look().await;
         pause().await;
     }
@@ -244,7 +245,7 @@ async fn an_observer_that_was_stopped_proves_nothing_when_it_goes_on() {
 
     let begun = Instant::now();
     let mut others_called_dead = 0;
-    // It is asked before it goes on, so that it answers before it has read anybody's lease again.
+    // Query the stopped daemon before resuming it, so that it answers before it has reread any lease.
     let resume = async {
         pause().await;
         lab.tell("resume", &["s3"]);

@@ -26,7 +26,7 @@ fn soon() -> Instant {
     Instant::now() + Duration::from_secs(10)
 }
 
-/// Judges every recorded reading as its expectations say.
+/// Checks that every recorded reading gives its expected result.
 #[tokio::test]
 async fn contract_sanlock_recordings() {
     let expected: Value = recorded::file("sanlock-expected.json");
@@ -105,7 +105,7 @@ fn a_hosts_file_that_cannot_be_used_is_named() {
     assert!(load_hosts(&path).unwrap_err().to_string().contains("larger than 4 MiB"));
     let pipe = folder.path().join("pipe");
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-    // Both would be read for ever.
+    // Reading either of these would never end.
     for path in [&pipe, Path::new("/dev/zero")] {
         assert!(load_hosts(path).unwrap_err().to_string().contains("not a regular file"));
     }

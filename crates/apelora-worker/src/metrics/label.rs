@@ -43,11 +43,11 @@ label_values! {
 label_values! {
     /// Result of an instance's restart.
     enum RestartOutcome {
-        /// It runs on another member.
+        /// The instance runs on another member.
         Restarted = "restarted",
-        /// It was moved and is configured not to start.
+        /// The instance was moved and is configured not to start.
         Moved = "moved",
-        /// It cannot run on another member.
+        /// The instance cannot run on another member.
         Stayed = "stayed",
         /// The restart failed.
         GaveUp = "gave_up",

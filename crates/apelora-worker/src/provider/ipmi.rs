@@ -1,4 +1,4 @@
-//! The IPMI 2.0 provider: connects [`apelora_ipmi`] to BMC map entries, reason codes and readings.
+//! The IPMI 2.0 provider: adapts [`apelora_ipmi`] to BMC map entries, reason codes and readings.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Providers, Redactor, SendGate, SessionDetails, invalid_entry, invalid_secret};
 
-/// Number of addresses of a host name that are tried.
+/// Maximum number of resolved addresses that are tried for one host name.
 const MAX_ADDRESSES: usize = 4;
 
 /// An open IPMI session.
@@ -40,9 +40,9 @@ impl IpmiSession {
         let reveal = |name| providers.secrets.reveal(name).map_err(|why| invalid_secret(why.to_string()));
         let password = reveal(secret)?;
         let key = kg_secret.as_ref().map(reveal).transpose()?;
-        let mut redactor = Redactor::default().without(&password);
+        let mut redactor = Redactor::default().redact(&password);
         if let Some(key) = &key {
-            redactor = redactor.without(key);
+            redactor = redactor.redact(key);
         }
         let credentials = Credentials::new(user, &password, key.as_ref()).map_err(|why| {
             let key_is_wrong = matches!(why, CredentialsError::NoBmcKey | CredentialsError::BmcKeyTooLong(_));
@@ -238,7 +238,7 @@ fn bmc_error(why: &IpmiError, redactor: &Redactor) -> BmcError {
         }
         IpmiError::NoSystemGuid(_) => (UuidMissing, false),
         IpmiError::Failed { completion: INSUFFICIENT_PRIVILEGE, .. } => (IpmiPrivilege, false),
-        // Busy, timeout, unspecified.
+        // The completion codes for "busy", "timeout" and "unspecified error" are transient.
         IpmiError::Failed { completion, .. } => (Protocol, matches!(completion.0, 0xc0 | 0xc3 | 0xff)),
         IpmiError::OtherSystem { .. } => (UuidMismatch, false),
     };
@@ -280,12 +280,12 @@ mod tests {
             let credentials = Credentials::new(USER, &password.into(), None).unwrap();
             open_any(addresses, credentials, Suites::Only17, timers, bmcs::soon()).await
         };
-        // Where an answer is expected, a busy machine needs the usual time for it.
+        // Use the default timeouts where an answer is expected, because the test machine may be busy.
         let usual = Timers::DEFAULT;
         open(PASSWORD, &[silent, good], usual).await.unwrap().close(bmcs::soon()).await;
         let short = Timers { step: Duration::from_millis(20), ..usual };
         assert!(matches!(open(PASSWORD, &[silent, silent], short).await, Err(IpmiError::Silent { .. })));
-        // Whoever answers is the one: a refusal is not asked for a second time elsewhere.
+        // The first address that answers is final: a rejected login is not retried at the next one.
         assert_eq!(open("another", &[good, silent], usual).await.unwrap_err(), IpmiError::Password);
     }
 
@@ -294,7 +294,7 @@ mod tests {
         let address = Address::parse("bmc.invalid", 623).unwrap();
         let deadline = Instant::now() + std::time::Duration::from_secs(10);
         let error = resolve(&address, deadline).await.unwrap_err();
-        // A resolver that nobody answers is late instead.
+        // If no DNS server answers, the lookup times out instead of failing.
         assert!([ReasonCode::BmcUnreachable, ReasonCode::Deadline].contains(&error.reason));
         assert!(error.transient && error.detail.contains("bmc.invalid:623"), "{error:?}");
     }
@@ -340,7 +340,7 @@ mod tests {
         );
     }
 
-    /// What concerns the account must lead to the longer pause: some BMCs lock accounts.
+    /// Account errors must cause the longer pause, because some BMCs lock an account after failed logins.
     #[test]
     fn what_concerns_the_account_pauses_longest() {
         let account = [ReasonCode::IpmiAuth, ReasonCode::IpmiPrivilege];

@@ -162,19 +162,20 @@ impl LimaSession {
         command.envs(variables.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));
         let mut child = command.spawn().map_err(CommandError::Start)?;
         let (output, error) = (child.stdout.take(), child.stderr.take());
-        let told = async {
+        let collected = async {
             tokio::try_join!(
                 async { child.wait().await.map_err(CommandError::Io) },
                 read_all(output, MAX_OUTPUT),
                 async { Ok(read_start(error, MAX_ERROR).await) },
             )
         };
-        match timeout_at(deadline, told).await {
+        match timeout_at(deadline, collected).await {
             Ok(Ok((status, output, error))) => Ok(CommandOutput { status, output, error }),
             failed => {
                 drop(child.kill().await);
-                Err(failed
-                    .map_or(CommandError::Deadline, |told| told.err().unwrap_or(CommandError::Deadline)))
+                Err(failed.map_or(CommandError::Deadline, |collected| {
+                    collected.err().unwrap_or(CommandError::Deadline)
+                }))
             }
         }
     }
@@ -193,7 +194,7 @@ async fn read_all(from: Option<impl AsyncRead + Unpin>, max: usize) -> Result<Ve
 async fn read_start(from: Option<impl AsyncRead + Unpin>, max: usize) -> Vec<u8> {
     let mut read = Vec::new();
     if let Some(mut from) = from {
-        // The text is only displayed, so a part of it is enough after an error.
+        // Ignore read errors: the text is only displayed, so partial output will do.
         drop((&mut from).take(max as u64).read_to_end(&mut read).await);
         drop(tokio::io::copy(&mut from, &mut tokio::io::sink()).await);
     }

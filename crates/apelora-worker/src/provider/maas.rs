@@ -1,4 +1,4 @@
-//! The MAAS provider: connects [`apelora_maas`] to BMC map entries, reason codes and readings.
+//! The MAAS provider: adapts [`apelora_maas`] to BMC map entries, reason codes and readings.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,20 +16,21 @@ use tokio::time::Instant;
 use super::{Redactor, SendGate, SessionDetails, invalid_entry, invalid_secret};
 use crate::secret::SecretSource;
 
-/// For how long an On is used again before a power-off. The cluster is read in between, which takes 15 s at most.
-const ON_LASTS: Duration = Duration::from_secs(20);
+/// How long an On reading is cached before a power-off. This covers reading the cluster, which takes at most
+/// 15 s.
+const ON_CACHE_LIFETIME: Duration = Duration::from_secs(20);
 
-/// An open session with a MAAS about one machine.
+/// An open MAAS session for one machine.
 pub(super) struct MaasSession {
     client: Conversation,
     /// When the BMC last read On. `None` after a power-off.
     ///
-    /// A power-off must begin within seconds after the cluster was read, and MAAS may need as long to ask the BMC. An On that
-    /// is a few seconds old does no harm, because On never proves anything. Off is always read anew.
+    /// A power-off must begin within seconds of reading the cluster, and MAAS may take just as long to query
+    /// the BMC. Caching On is harmless, because On never proves anything. Off is never cached.
     on_at: Option<Instant>,
-    /// Whether a power-off may have been sent. Then every reading asks the BMC.
+    /// Whether a power-off may have been sent. From then on, readings are not cached.
     has_sent: bool,
-    /// How long MAAS needed to ask the BMC the last time.
+    /// How long the latest BMC query through MAAS took.
     query_time: Duration,
     redactor: Redactor,
     certificate: Option<CertificateSummary>,
@@ -42,23 +43,23 @@ impl MaasSession {
         deadline: Instant,
     ) -> Result<Self, BmcError> {
         let (to, key) = resolve(target, secrets)?;
-        let mut redactor = Redactor::default().without(&key);
+        let mut redactor = Redactor::default().redact(&key);
         for part in key.expose_secret().split(':') {
-            redactor = redactor.without(&part.into());
+            redactor = redactor.redact(&part.into());
         }
         let client =
             Conversation::open(&to, &key, deadline).await.map_err(|why| bmc_error(&why, &redactor))?;
         let certificate = client.certificate().map(CertificateSummary::of);
         let mut session =
             Self { client, on_at: None, has_sent: false, query_time: Duration::ZERO, redactor, certificate };
-        // A MAAS that is too slow for a reading could not be read after a power-off either. It is found here.
+        // Read once now, to detect early if MAAS is too slow to verify a power-off.
         session.read(deadline.min(Instant::now() + Limits::PRODUCTION.read_deadline)).await?;
         Ok(session)
     }
 
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
         let uuid = self.client.identity(deadline).await.map_err(|why| bmc_error(&why, &self.redactor))?;
-        let age = self.on_at.map(|at| at.elapsed()).filter(|age| *age < ON_LASTS);
+        let age = self.on_at.map(|at| at.elapsed()).filter(|age| *age < ON_CACHE_LIFETIME);
         let (power, word) = if let Some(age) = age {
             (Power::On, format!("on {} s ago", age.as_secs()))
         } else {
@@ -166,7 +167,7 @@ fn answer(sent: &SendReport) -> SendAnswer {
     }
 }
 
-/// Returns the meaning of a reason and the remedy, where the usual words about the BMC would mislead.
+/// Returns a MAAS-specific explanation and remedy, for reasons whose standard text about BMCs would mislead.
 pub(crate) const fn explain(reason: ReasonCode) -> Option<(&'static str, &'static str)> {
     Some(match reason {
         ReasonCode::BmcUnreachable => (

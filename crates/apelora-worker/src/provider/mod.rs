@@ -31,7 +31,7 @@ use self::ipmi::IpmiSession;
 use self::lima::LimaSession;
 use self::maas::MaasSession;
 use self::redfish::RedfishSession;
-use self::second::Second;
+use self::second::Fallback;
 use crate::secret::SecretSource;
 pub(crate) use maas::explain as explain_maas;
 pub(crate) use redact::Redactor;
@@ -49,7 +49,7 @@ pub struct ProviderSettings {
     pub limactl: PathBuf,
     /// VMs that the Lima provider never stops (`APELORA_LAB_SAN_VMS`).
     pub lab_san_vms: Vec<String>,
-    /// `PATH` for `limactl`. It gets no other environment variables than this and `HOME`.
+    /// `PATH` for `limactl`, which gets no environment variables except `PATH` and `HOME`.
     pub path: Option<OsString>,
     /// `HOME` for `limactl`, where Lima keeps its VMs.
     pub home: Option<OsString>,
@@ -73,7 +73,8 @@ pub struct Providers {
     secrets: Arc<dyn SecretSource>,
     /// Members whose BMC has used cipher suite 17. Suite 3 is not accepted from them any more.
     ///
-    /// A BMC's refusal of suite 17 is not authenticated, so an attacker could forge it.
+    /// This prevents a downgrade: a BMC's refusal of suite 17 is not authenticated, so an attacker could
+    /// forge it.
     used_suite_17: Mutex<BTreeSet<MemberName>>,
     /// The timeouts of IPMI sessions.
     pub(crate) timers: apelora_ipmi::Timers,
@@ -114,13 +115,13 @@ impl Providers {
         deadline: Instant,
     ) -> Result<ProviderSession, BmcError> {
         let (session, second) = match &target.entry.second {
-            Some(second) => self.open_either(target, second, deadline).await?,
+            Some(second) => self.open_with_fallback(target, second, deadline).await?,
             None => (self.open_protocol(target, deadline).await?, None),
         };
         Ok(ProviderSession { id, target: target.clone(), latest: None, session, second })
     }
 
-    /// Opens a session through the entry's own provider.
+    /// Opens a session through the entry's first provider.
     async fn open_protocol(&self, target: &Target, deadline: Instant) -> Result<ProtocolSession, BmcError> {
         Ok(match &target.entry.access {
             Access::Redfish { .. } => ProtocolSession::Redfish(Box::new(
@@ -154,7 +155,7 @@ pub(crate) struct ProviderSession {
     latest: Option<Reported>,
     session: ProtocolSession,
     /// Set if the session uses the entry's second provider.
-    second: Option<Second>,
+    second: Option<Fallback>,
 }
 
 #[derive(Debug)]
@@ -192,9 +193,9 @@ pub(crate) struct SessionDetails {
     pub(crate) privilege: Option<&'static str>,
     /// Number of requests in one reading.
     pub(crate) requests: u32,
-    /// How long MAAS needed to ask the BMC for the power state.
+    /// How long MAAS took to query the BMC for the power state.
     pub(crate) query_time: Option<Duration>,
-    /// Why the server cannot be switched off, although it can be read.
+    /// Why the server cannot be switched off, although its power state can be read.
     pub(crate) obstacle: Option<(ReasonCode, String)>,
 }
 
@@ -260,7 +261,7 @@ impl ProviderSession {
             let matched = self.target.entry.identity.check(&latest.identity);
             latest.power == fresh.power() && matched.as_ref() == Ok(fresh.matched())
         });
-        // A used reading, or one of another session, counts like an expired permit.
+        // A reading that was already used, or comes from another session, is treated like an expired permit.
         if fresh.session() != self.id || !is_latest || !permit.allows(now) {
             return Err(ReasonCode::PermitExpired);
         }
@@ -278,10 +279,10 @@ impl ProviderSession {
         }
     }
 
-    /// Returns when the BMC's certificate ends, in seconds since the Unix epoch. The end of a pinned one does not matter.
+    /// Returns when the BMC's certificate expires, in seconds since the Unix epoch; `None` if it is pinned.
     pub(crate) fn certificate_end(&self) -> Option<i64> {
         let certificate = self.details().certificate?;
-        let way = self.second.as_ref().map_or(&self.target.entry, Second::entry);
+        let way = self.second.as_ref().map_or(&self.target.entry, Fallback::entry);
         let is_pinned = matches!(&way.access, Access::Redfish { certificate_sha256, .. } if !certificate_sha256.is_empty());
         certificate.not_after.filter(|_| !is_pinned).map(OffsetDateTime::unix_timestamp)
     }
@@ -302,7 +303,8 @@ impl ProviderSession {
 struct SendGate<'a> {
     permit: &'a SendPermit,
     clock: &'a dyn Clock,
-    /// Time of the latest check. The first byte may have been sent then.
+    /// When the permit was last checked. This is the earliest time at which the first byte can have been
+    /// sent.
     checked_at: Option<BootTime>,
 }
 
@@ -316,13 +318,14 @@ impl SendGate<'_> {
 
     /// Returns the latest time for sending the power-off; `None` if the permit has expired.
     fn closes_at(&mut self) -> Option<Instant> {
-        // Read before the boot clock, so that a pause between the two makes the result earlier, not later.
+        // Read this clock before the boot clock, so that a stall between the two can only make the deadline
+        // earlier.
         let now = Instant::now();
         if !self.is_open() {
             return None;
         }
         let left = self.permit.until().since(self.checked_at?);
-        // The end of the permit itself is too late.
+        // Subtract 1 ns, because the permit's deadline is exclusive.
         Some(now + left.saturating_sub(Duration::from_nanos(1)))
     }
 }

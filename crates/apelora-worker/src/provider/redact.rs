@@ -1,4 +1,4 @@
-//! Removes secrets from texts about a BMC, and limits their length.
+//! Removes secrets from BMC messages, and limits their length.
 
 use std::fmt::{self, Display, Write as _};
 
@@ -7,18 +7,19 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use secrecy::{ExposeSecret as _, SecretString};
 use zeroize::Zeroizing;
 
-/// Maximum length of a detail, in characters.
+/// Maximum length of an error detail, in characters.
 const MAX_DETAIL: usize = 400;
 
 /// Maximum length of a BMC's answer to a power-off, in characters.
 const MAX_ANSWER: usize = 200;
 
-/// Shorter secrets are not removed: they would match parts of ordinary words. In bytes.
+/// Minimum length of a secret to redact, in bytes. Shorter ones would match parts of ordinary words.
 const MIN_SECRET: usize = 4;
 
 /// Removes secrets from texts that a BMC may have influenced.
 ///
-/// The clients' own errors contain no secrets. But a hostile BMC may return a password that it was sent, as a path or UUID.
+/// The clients' own errors contain no secrets. But a hostile BMC may echo the password back, for example as a
+/// path or UUID.
 #[derive(Default)]
 pub(crate) struct Redactor {
     /// Each secret in each encoding.
@@ -26,16 +27,16 @@ pub(crate) struct Redactor {
 }
 
 impl Redactor {
-    /// Adds a secret, also encoded as base64 and as hexadecimal digits.
+    /// Adds a secret to redact, along with its base64 and hexadecimal encodings.
     #[must_use]
-    pub(crate) fn without(mut self, secret: &SecretString) -> Self {
+    pub(crate) fn redact(mut self, secret: &SecretString) -> Self {
         self.add(secret.expose_secret());
         self
     }
 
-    /// Adds the credentials in the form of HTTP basic authentication.
+    /// Adds credentials to redact, encoded as for HTTP basic authentication.
     #[must_use]
-    pub(crate) fn without_pair(mut self, user: &str, password: &SecretString) -> Self {
+    pub(crate) fn redact_basic_auth(mut self, user: &str, password: &SecretString) -> Self {
         let password = password.expose_secret();
         let mut pair = Zeroizing::new(String::with_capacity(user.len() + 1 + password.len()));
         pair.push_str(user);
@@ -66,15 +67,15 @@ impl Redactor {
 
     /// Returns the text without secrets and control characters, cut to 400 characters.
     pub(crate) fn text(&self, text: impl Display) -> String {
-        self.redact(text, MAX_DETAIL)
+        self.redact_and_truncate(text, MAX_DETAIL)
     }
 
     /// Like [`text`](Self::text), cut to 200 characters: for a BMC's answer to a power-off.
     pub(crate) fn answer(&self, text: impl Display) -> String {
-        self.redact(text, MAX_ANSWER)
+        self.redact_and_truncate(text, MAX_ANSWER)
     }
 
-    fn redact(&self, text: impl Display, max: usize) -> String {
+    fn redact_and_truncate(&self, text: impl Display, max: usize) -> String {
         let mut text = Zeroizing::new(text.to_string());
         for secret in &self.secrets {
             let secret = secret.expose_secret();
@@ -103,7 +104,7 @@ mod tests {
     #[test]
     fn a_secret_is_taken_out_in_every_form() {
         let password = SecretString::from("p\"4ss?>word");
-        let redactor = Redactor::default().without(&password).without_pair("apelora", &password);
+        let redactor = Redactor::default().redact(&password).redact_basic_auth("apelora", &password);
         let pair = format!("apelora:{}", password.expose_secret());
         let hex = |text: &str| text.bytes().map(|b| format!("{b:02x}")).collect::<String>();
         for text in [password.expose_secret(), &pair] {
@@ -123,15 +124,15 @@ mod tests {
 
     #[test]
     fn a_detail_is_one_bounded_line() {
-        let redactor = Redactor::default().without(&"abc".into());
+        let redactor = Redactor::default().redact(&"abc".into());
         assert_eq!(redactor.text("abc\r\n\u{1b}[31mred"), "abc   [31mred");
         let long = redactor.text("ä".repeat(10_000));
         assert_eq!(long.chars().count(), MAX_DETAIL);
         assert_eq!(redactor.answer(long).chars().count(), MAX_ANSWER);
-        // A secret that the cut would go through is taken out before.
+        // Redaction comes before truncation, so a secret that spans the cut does not leak in part.
         let secret = SecretString::from("secret-marker");
         let said =
-            Redactor::default().without(&secret).text(format!("{}secret-marker", "x".repeat(MAX_DETAIL - 4)));
+            Redactor::default().redact(&secret).text(format!("{}secret-marker", "x".repeat(MAX_DETAIL - 4)));
         assert!(!said.contains("secr") || said.contains("(sec"), "{said}");
     }
 }

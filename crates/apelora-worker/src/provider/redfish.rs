@@ -1,4 +1,4 @@
-//! The Redfish provider: connects [`apelora_redfish`] to BMC map entries, reason codes and readings.
+//! The Redfish provider: adapts [`apelora_redfish`] to BMC map entries, reason codes and readings.
 
 use std::fmt;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl RedfishSession {
         deadline: Instant,
     ) -> Result<Self, BmcError> {
         let (to, password) = resolve(target, secrets)?;
-        let redactor = Redactor::default().without(&password).without_pair(&to.user, &password);
+        let redactor = Redactor::default().redact(&password).redact_basic_auth(&to.user, &password);
         let client =
             Conversation::open(&to, &password, deadline).await.map_err(|why| bmc_error(&why, &redactor))?;
         let certificate = client.certificate().map(CertificateSummary::of);
@@ -102,7 +102,7 @@ impl fmt::Debug for RedfishSession {
     }
 }
 
-/// Returns the certificate that an entry's Redfish BMC shows. Sends no credentials.
+/// Returns the certificate that an entry's Redfish BMC presents. Sends no credentials.
 ///
 /// # Errors
 /// The BMC cannot be reached, or its certificate can never be trusted. The text names the remedy.
@@ -143,7 +143,7 @@ fn resolve(
     Ok((apelora_redfish::Target { endpoint, trust, user: user.clone(), system }, password))
 }
 
-/// Converts a reason of the Redfish client. Both use the same words; a test checks each of them.
+/// Converts a reason string of the Redfish client to the reason code of that name. A test covers all of them.
 pub(super) fn reason(word: &str) -> ReasonCode {
     word.parse().unwrap_or(ReasonCode::Protocol)
 }

@@ -1,4 +1,4 @@
-//! The second provider of a BMC map entry, for when the first one does not answer.
+//! Falls back to the second provider of a BMC map entry when the first one does not answer.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{ProtocolSession, Providers};
 
 /// The second provider that a session uses, and why.
 #[derive(Debug)]
-pub(super) struct Second {
+pub(super) struct Fallback {
     entry: Arc<MapEntry>,
     /// Why the first provider is not used.
     reason: String,
@@ -21,17 +21,18 @@ pub(super) struct Second {
 impl Providers {
     /// Opens a session through the first provider that answers.
     ///
-    /// The first provider has half of the time for opening and one reading. Only if it cannot answer at the moment, the
-    /// second one is tried. A refusal is final: a wrong certificate, password or identity needs a person.
-    pub(super) async fn open_either(
+    /// The first provider gets half of the time to open a session and read once. The second is tried only if
+    /// the first is temporarily unavailable. A refusal is final: a wrong certificate, password or identity
+    /// needs a person.
+    pub(super) async fn open_with_fallback(
         &self,
         target: &Target,
         second: &Arc<MapEntry>,
         deadline: Instant,
-    ) -> Result<(ProtocolSession, Option<Second>), BmcError> {
+    ) -> Result<(ProtocolSession, Option<Fallback>), BmcError> {
         let now = Instant::now();
         let half = now + deadline.saturating_duration_since(now) / 2;
-        let silence = match timeout_at(half, self.open_answering(target, half)).await {
+        let silence = match timeout_at(half, self.open_and_probe(target, half)).await {
             Ok(Err(why)) if why.transient => why.detail,
             Ok(opened) => return opened.map(|session| (session, None)),
             Err(_) => "it did not answer in time".to_owned(),
@@ -43,7 +44,7 @@ impl Providers {
         );
         let other = Target { entry: Arc::clone(second), ..target.clone() };
         match self.open_protocol(&other, deadline).await {
-            Ok(session) => Ok((session, Some(Second { entry: Arc::clone(second), reason: first }))),
+            Ok(session) => Ok((session, Some(Fallback { entry: Arc::clone(second), reason: first }))),
             Err(why) => Err(BmcError {
                 detail: format!("{}: {}; before that, {first}", second.provider().as_str(), why.detail),
                 ..why
@@ -52,23 +53,23 @@ impl Providers {
     }
 
     /// Opens a session and reads the BMC once, because some BMCs accept connections and then hang.
-    async fn open_answering(&self, target: &Target, deadline: Instant) -> Result<ProtocolSession, BmcError> {
+    async fn open_and_probe(&self, target: &Target, deadline: Instant) -> Result<ProtocolSession, BmcError> {
         let mut session = self.open_protocol(target, deadline).await?;
         match session.read(&target.entry.identity, deadline).await {
             Err(why) if why.transient => Err(why),
-            // The caller reads again, and judges that answer.
+            // The BMC answered. The caller reads again and evaluates that result.
             _ => Ok(session),
         }
     }
 }
 
-impl Second {
+impl Fallback {
     /// The entry of the second provider.
     pub(super) const fn entry(&self) -> &Arc<MapEntry> {
         &self.entry
     }
 
-    /// Checks the identity, and expresses the reading in the terms of the first provider.
+    /// Checks the identity, and converts it to the format of the first provider.
     ///
     /// The state machine compares every reading with the entry's own identity, and the providers report it differently:
     /// Redfish as text, IPMI as bytes in one of three orders.

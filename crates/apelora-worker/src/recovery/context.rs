@@ -35,11 +35,11 @@ pub(super) struct RecoveryContext {
     pub(super) locator: InstanceLocator,
     pub(super) liveness: LivenessProbe,
     pub(super) rows: RestartRows,
-    /// Limits how many instances are worked on at once.
+    /// Limits how many instances are moved or started at once.
     pub(super) slots: Semaphore,
     /// Fenced members whose restarts may continue. Sent again after each pass.
     pub(super) ready: watch::Sender<BTreeSet<MemberName>>,
-    /// What the latest pass knew.
+    /// The snapshot of the latest pass.
     latest: Mutex<PassSnapshot>,
     /// The latest restart plans, by member.
     pub(super) plans: Mutex<BTreeMap<MemberName, Vec<InstanceStatus>>>,
@@ -53,7 +53,7 @@ pub(super) struct RecoveryContext {
 pub(super) enum SaveOutcome {
     /// The row is stored. Contains the step that was stored before.
     Saved(Option<Step>),
-    /// The row may not be stored. Retry before doing anything else.
+    /// The row might not have been stored. Retry before doing anything else.
     Retry,
     /// Another worker leads.
     LeaseLost,
@@ -77,7 +77,7 @@ impl RecoveryContext {
         }
     }
 
-    /// Replaces what the latest pass knew.
+    /// Replaces the snapshot of the latest pass.
     pub(super) fn set_latest(&self, snapshot: PassSnapshot) {
         *self.latest() = snapshot;
     }
@@ -91,10 +91,10 @@ impl RecoveryContext {
         self.latest().fenced.get(member).copied()
     }
 
-    /// Returns an earlier server of an instance, if the instance may still run there.
+    /// Returns a previous server on which the instance may still be running.
     ///
-    /// The instance was moved from there, but its restart did not end well. That server is neither back nor proven
-    /// off any more.
+    /// This applies if a restart moved the instance off that server but did not complete, and the server has
+    /// since lost its proof without returning to the cluster.
     pub(super) async fn unproven_origin(&self, key: &RestartKey) -> Option<MemberName> {
         for (member, incarnation) in self.rows.origins(key) {
             let permission = self.leader_loop.may_recover(&member, incarnation).await;
@@ -115,9 +115,10 @@ impl RecoveryContext {
         }
     }
 
-    /// Stores that a fenced member was seen alive, unless that is known. The next leader has to know it too.
+    /// Stores that a fenced member was seen alive despite `proof`, so that the next leader knows too.
     ///
-    /// `proof` is the one that it contradicts. Called before each refused step, so a failure is repaired soon.
+    /// Does nothing if this is already stored. Called for each refused step, so a failed write is soon
+    /// retried.
     pub(super) async fn store_seen_alive(&self, member: &MemberName, proof: &StandingProof) {
         if proof.seen_alive {
             return;
@@ -138,7 +139,7 @@ impl RecoveryContext {
         }
     }
 
-    /// Returns why restarts of a fenced member wait although its proof allows them: it may be alive.
+    /// Returns the sign of life, if any, that blocks a fenced member's restarts despite its proof.
     pub(super) fn alive(&self, member: &MemberName) -> Option<Obstacle> {
         let fenced = (member.clone(), self.proof(member)?.incarnation);
         self.alive.lock().unwrap_or_else(PoisonError::into_inner).get(&fenced).cloned()
@@ -224,7 +225,7 @@ impl RestartRows {
         self.lock().iter().filter(|(key, _)| key.fenced == *fenced).map(|(_, row)| row.clone()).collect()
     }
 
-    /// Returns the latest restart of an instance, of this incarnation of the member or an earlier one.
+    /// Returns the latest restart of an instance from this member, in this or an earlier incarnation.
     pub(super) fn latest(&self, key: &RestartKey) -> Option<RecoveryRow> {
         let rows = self.lock();
         // Sorted by incarnation.
@@ -233,9 +234,9 @@ impl RestartRows {
         all.rfind(|row| (&row.project, &row.instance) == (&key.project, &key.name)).cloned()
     }
 
-    /// Returns the restarts of this instance from other members, if it may still run on those.
+    /// Returns this instance's restarts from other members on which it may still be running.
     ///
-    /// They have not ended, or have lost their proof.
+    /// These are the restarts that are unfinished or have lost their proof.
     pub(super) fn unsafe_elsewhere(&self, key: &RestartKey) -> Vec<RecoveryRow> {
         let rows = self.lock();
         let same = rows.values().filter(|row| (&row.project, &row.instance) == (&key.project, &key.name));
@@ -243,7 +244,7 @@ impl RestartRows {
         elsewhere.filter(|row| !row.step.is_end() || row.step == Step::ProofLost).cloned().collect()
     }
 
-    /// Returns the members from which an instance was moved to this one by restarts that did not end well.
+    /// Returns the members from which incomplete restarts moved the instance to its current member.
     fn origins(&self, key: &RestartKey) -> Vec<MemberIncarnation> {
         let rows = self.lock();
         let mut origins = vec![key.fenced.clone()];
@@ -273,7 +274,7 @@ impl RestartRows {
 /// What the leader loop knew after one pass, for the restart tasks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PassSnapshot {
-    /// When the pass was judged.
+    /// When the pass was evaluated.
     pub(super) at: BootTime,
     /// The member list; absent when it could not be read.
     pub(super) view: Option<ClusterView>,
@@ -343,7 +344,7 @@ impl PassSnapshot {
         snapshot
     }
 
-    /// Explains why a member's instances are not restarted now. A clause, with the remedy.
+    /// Explains why a member's instances are not restarted now. Returns a clause that includes the remedy.
     pub(super) fn wait_reason(&self, member: &MemberName, dry_run: bool) -> String {
         if dry_run {
             return "this worker runs with --dry-run and carries nothing out".to_owned();

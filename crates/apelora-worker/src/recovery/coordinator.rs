@@ -24,7 +24,8 @@ use crate::metrics::RestartOutcome;
 use crate::notice::Notice;
 use crate::shell::LoopMessage;
 
-/// Interval at which the instances on a fenced member are listed again. Somebody may move one there late.
+/// Interval at which the instances on a fenced member are listed again. Somebody may have moved one there
+/// since.
 const LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// Time limit for reading the stored restarts.
 const LOAD_LIMIT: Duration = Duration::from_secs(5);
@@ -49,9 +50,9 @@ struct Coordinator {
     started: BTreeSet<MemberIncarnation>,
     /// When the instances on each fenced member were last listed.
     listed: BTreeMap<MemberIncarnation, BootTime>,
-    /// Members whose instances could not be listed. This was logged.
+    /// Members whose instances could not be listed, kept so that the failure is logged only once.
     unlistable: BTreeSet<MemberIncarnation>,
-    /// Whether restarts wait because the cluster or the inventory cannot be read. This was logged.
+    /// Whether it was already logged that restarts are waiting for an unreadable cluster or inventory.
     lacks_data: bool,
     /// Members with restarts whose summary was not sent yet.
     unsummarized: BTreeSet<MemberIncarnation>,
@@ -119,7 +120,7 @@ impl Coordinator {
         self.publish_plans(snapshot);
     }
 
-    /// Lets a member's next proof begin like its first one, even in the same incarnation.
+    /// Resets the state of members that lost their proof, so that a new proof starts recovery from scratch.
     fn forget_lost_proofs(&mut self, snapshot: &PassSnapshot) {
         let is_fenced = |(member, incarnation): &MemberIncarnation| {
             snapshot.fenced.get(member).is_some_and(|proof| proof.incarnation == *incarnation)
@@ -157,7 +158,7 @@ impl Coordinator {
         if unfinished.iter().any(needs_target) {
             return Some(snapshot.at);
         }
-        // An inventory read before the latest proof may miss instances that were stored last.
+        // An inventory read before the latest proof may lack the most recently stored instances.
         let new = snapshot.ready.iter().filter_map(|member| {
             let proof = snapshot.fenced.get(member)?;
             let fenced = (member.clone(), proof.incarnation);
@@ -166,7 +167,7 @@ impl Coordinator {
         new.max()
     }
 
-    /// Continues restarts of an earlier leader, and ends those whose permission is over.
+    /// Continues restarts of an earlier leader, and ends those that are no longer permitted.
     async fn resume(&mut self, snapshot: &PassSnapshot) {
         for row in self.context.rows.unfinished() {
             let key = RestartKey::of(&row);
@@ -175,7 +176,7 @@ impl Coordinator {
             }
             let (member, incarnation) = (&row.member, row.incarnation);
             if snapshot.is_over(member, incarnation) {
-                // The task learns that its permission is over, and ends.
+                // The task will find that the restart is no longer permitted, and end it.
                 self.spawn(Restart::resumed(row), None);
                 continue;
             }
@@ -244,7 +245,7 @@ impl Coordinator {
         let mut instances = Vec::new();
         let now = self.context.worker.clock.boot();
         if self.listed.get(&fenced).is_none_or(|at| now.since(*at) >= LIST_INTERVAL) {
-            // Removed again if something cannot be stored.
+            // This entry is removed again if a restart cannot be stored.
             self.listed.insert(fenced.clone(), now);
             match self.find_new_instances(&fenced, proof).await {
                 Ok(new) => {
@@ -259,7 +260,7 @@ impl Coordinator {
                 }
             }
         }
-        // After the listing: it starts tasks for instances that are elsewhere now.
+        // This must follow the listing, which starts tasks for instances that are no longer on this member.
         instances.extend(self.without_target(&fenced));
         sort(&mut instances);
         let unfinished = self.context.rows.unfinished();
@@ -294,7 +295,7 @@ impl Coordinator {
             let has_no_task = !row.step.is_end()
                 && row.target.is_none()
                 && !self.running.contains_key(&RestartKey::of(&row));
-            // Somebody moved or deleted it while it had no target. Its task finds that out, and ends.
+            // Somebody moved or deleted the instance while it had no target. Its task will notice and end.
             if has_no_task && list.get(&name).is_none_or(|listed| !is_here(listed)) {
                 self.spawn(Restart::resumed(row), None);
             }
@@ -326,7 +327,8 @@ impl Coordinator {
 
     /// Returns a new restart for an instance that was moved after an earlier proof and not started.
     ///
-    /// That restart ended when the member was no longer proven off: the instance might have run there.
+    /// The earlier restart was abandoned when the member lost its proof, because the instance might still
+    /// have been running on that member.
     fn left_at_target(&self, key: &RestartKey, listed: &ListedInstance) -> Option<RecoveryRow> {
         let Place::At { member: at, running: false } = &listed.place else { return None };
         let is_left = |row: &RecoveryRow| {
@@ -335,7 +337,7 @@ impl Coordinator {
         let left = self.context.rows.latest(key).filter(is_left)?;
         // An instance that somebody has stopped since then stays stopped.
         let is_wanted = listed.was_running && self.context.proof(at).is_none();
-        // Another member may have run it since then. This member's proof says nothing about that one.
+        // The instance may have run on another member since. This member's proof does not cover that member.
         let may_start = is_wanted && self.context.rows.unsafe_elsewhere(key).is_empty();
         may_start.then(|| RecoveryRow { target: left.target, start: true, step: Step::Moved, ..new_row(key) })
     }
@@ -377,7 +379,7 @@ impl Coordinator {
         {
             self.spawn(Restart::resumed(row), Some(proof.proven_at));
         } else {
-            // The next pass lists it again.
+            // Make the next pass list the member's instances again.
             self.listed.remove(fenced);
         }
     }
@@ -520,7 +522,7 @@ mod tests {
         let (worker, _notices) = harness.context(|_| {});
         let clock = Arc::clone(&harness.clock) as Arc<dyn Clock>;
         let lease = worker.database.campaign(HolderId(Uuid::from_u128(1)), clock).await.unwrap().unwrap();
-        // Nobody answers the tasks, so they wait.
+        // No leader loop answers the tasks' requests for permission, so they keep waiting.
         let (leader_loop, _questions) = LoopSender::channel();
         let mut coordinator = Coordinator::new(Arc::new(RecoveryContext::new(worker, lease, leader_loop)));
         let fenced = (MemberName::from("s3"), Incarnation(1));

@@ -20,13 +20,13 @@ use crate::notice::Notice;
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
 /// Time limit for a move, which only changes the cluster's database.
 const MOVE_LIMIT: Duration = Duration::from_secs(60);
-/// Time limit for a start. After it the start continues in the cluster, and the instance is checked again.
+/// Time limit for a start. On timeout, the start continues in the cluster and the instance is checked again.
 const START_LIMIT: Duration = Duration::from_secs(180);
-/// A problem of reading the cluster is reported after this long.
+/// How long the cluster may be unreadable before this is reported.
 const UNREADABLE_LIMIT: Duration = Duration::from_secs(60);
 /// Pause before the database, or the fenced member, is asked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
-/// Longest sleep without a look at the boot clock: timers stand still during a suspend.
+/// Longest sleep between two checks of the boot clock. Timers stop during a suspend; that clock does not.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
 /// Restarts one instance, as a task of its own.
@@ -39,9 +39,9 @@ pub(super) struct RestartTask {
     ready: watch::Receiver<BTreeSet<MemberName>>,
     /// When the member was proven off, if known.
     proven_at: Option<BootTime>,
-    /// Since when the cluster cannot be asked about the instance.
+    /// Since when queries about the instance have been failing.
     unreadable_since: Option<BootTime>,
-    /// Whether that was reported.
+    /// Whether the failing queries were reported.
     unreadable_reported: bool,
     /// Problems that were already reported.
     reported: BTreeSet<String>,
@@ -51,7 +51,8 @@ pub(super) struct RestartTask {
 enum Pause {
     /// The state machine wants to wait.
     Wait(Duration),
-    /// The restart may not continue at the moment. Contains the time after which it asks again.
+    /// The restart may not continue at the moment. Contains the time to wait before asking for permission
+    /// again.
     NotNow(Duration),
     /// The database did not answer. The same step is tried again.
     Retry,
@@ -83,7 +84,8 @@ impl RestartTask {
         loop {
             let pause = {
                 let context = Arc::clone(&self.context);
-                // The slot is free during a pause. An instance whose storage is still locked delays no other.
+                // The slot is released during a pause, so an instance whose storage is still locked does not
+                // delay others.
                 let Ok(_slot) = context.slots.acquire().await else { return };
                 self.run_steps().await
             };
@@ -123,7 +125,7 @@ impl RestartTask {
             let refusal = match &act {
                 Act::Move(_) | Act::Start => {
                     let refusal = self.liveness_refusal(&member, incarnation).await;
-                    // Asking the fenced member may have taken a second.
+                    // Ask for permission again, because probing the fenced member may have taken a second.
                     let permission = self.context.leader_loop.may_recover(&member, incarnation).await;
                     if refusal.is_none() && permission != Permission::Granted {
                         return Pause::NotNow(RETRY_PAUSE);
@@ -261,7 +263,7 @@ impl RestartTask {
         let member = self.restart.row().member.clone();
         let mut ready = self.ready.clone();
         let allowed = async {
-            // The permission was refused after the pass that is known already.
+            // Wait for the next pass first: the refusal is newer than the value that the channel holds now.
             let _ = ready.changed().await;
             let _ = ready.wait_for(|ready| ready.contains(&member)).await;
         };
@@ -276,7 +278,7 @@ impl RestartTask {
         self.unreadable_reported = false;
     }
 
-    /// Reports a lasting problem of reading the cluster once, whatever each endpoint says about it.
+    /// Reports once that the cluster remains unreadable, even if each endpoint fails with a different error.
     fn report_unreadable(&mut self, why: &str) {
         let now = self.context.worker.clock.boot();
         let since = *self.unreadable_since.get_or_insert(now);

@@ -44,7 +44,7 @@ impl Recovery {
 
     /// Hands the result of a pass to the recovery task.
     ///
-    /// `view` is the member list, if it could be read. `stored` are the rows of the latest pass that could read them.
+    /// `view` is the member list, if it could be read. `stored` holds the most recently read database rows.
     pub(crate) fn update(
         &mut self,
         now: BootTime,
@@ -55,7 +55,7 @@ impl Recovery {
         let Some(snapshots) = &self.snapshots else { return };
         let mut snapshot = PassSnapshot::new(now, supervisor, view, stored);
         if self.context.worker.config.dry_run {
-            // The plan is still published, but nothing is restarted.
+            // In a dry run, the plan is still published, but nothing is restarted.
             snapshot.ready.clear();
         }
         self.context.ready.send_replace(snapshot.ready.clone());
@@ -80,8 +80,8 @@ impl Recovery {
 
 /// Decides whether a restart may continue.
 ///
-/// `may` is the supervisor's answer, `stored` the rows of the latest pass. The permission is over for good when this incarnation
-/// of the member is not the current one any more, or has lost its proof.
+/// `may` is the supervisor's answer, `stored` the rows of the latest pass. The permission ends permanently
+/// when the member has a newer incarnation or has lost its proof.
 pub(crate) fn permission(
     may: bool,
     stored: &Persisted,
@@ -93,7 +93,7 @@ pub(crate) fn permission(
     match (may && is_proven, row) {
         (true, _) => Permission::Granted,
         (false, Some(_)) if !is_proven => Permission::Over,
-        // There are no rows yet, or the supervisor forbids it at this moment.
+        // No database rows were read yet, or the supervisor forbids restarts for now.
         (false, _) => Permission::NotNow,
     }
 }

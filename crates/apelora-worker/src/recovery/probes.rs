@@ -17,18 +17,21 @@ use crate::shell::Cluster;
 
 /// Time limit for asking about one instance.
 ///
-/// The cluster forwards this request to the instance's member. If that member is gone, the request hangs for 10 s, for up to
-/// half a minute after the member is listed as Offline. The list of all instances answers at once then.
+/// The cluster forwards this request to the instance's member. If that member is down, the request hangs for
+/// 10 s. This can happen until half a minute after the member is listed as Offline. Listing all instances
+/// returns immediately during that time.
 const INSTANCE_LIMIT: Duration = Duration::from_secs(2);
 /// Time limit for the list of all instances (tests/data/incus/README.md section 6).
 const LIST_LIMIT: Duration = Duration::from_secs(35);
 /// Requests about the same member within this time share one answer.
 const SHARED_ANSWER: Duration = Duration::from_millis(500);
-/// An answer this soon after a person's confirmation counts as an answer at that moment.
+/// A member that answers this soon after a person confirmed it off counts as having answered all along.
 const ANSWERED_AT_CONFIRMATION: Duration = Duration::from_secs(60);
-/// A power-off that was proven this long after the member's last answer is a new one. Its time is known to some seconds.
+/// A proof counts as newer than the member's last answer only if it is at least this much later.
+///
+/// The margin is needed because a proof's time is only accurate to a few seconds.
 const NEW_PROOF: Duration = Duration::from_secs(20);
-/// Largest difference between two readings of the time of the same confirmation.
+/// Two confirmation times that differ by at most this much belong to the same confirmation.
 const SAME_CONFIRMATION: Duration = Duration::from_secs(2);
 
 /// Project and name of an instance.
@@ -40,7 +43,8 @@ pub(super) type InstanceList = BTreeMap<InstanceName, ListedInstance>;
 /// What the list of all instances says about one of them.
 pub(super) struct ListedInstance {
     pub(super) place: Place,
-    /// Its last stored power state: false if somebody stopped it, and if its member cannot be reached.
+    /// Whether the last stored power state is "running". False if the instance was stopped or its member is
+    /// unreachable.
     pub(super) was_running: bool,
 }
 
@@ -56,7 +60,7 @@ pub(super) struct InstanceLocator {
 }
 
 impl InstanceLocator {
-    /// Returns a list of all instances that was read after this call. The error text is for people.
+    /// Returns a list of all instances that was read after this call. The error text is human-readable.
     pub(super) async fn list(&self, cluster: &dyn Cluster) -> Result<Arc<InstanceList>, String> {
         let deadline = Instant::now() + LIST_LIMIT;
         let request = self.requests.fetch_add(1, Ordering::SeqCst);
@@ -105,34 +109,37 @@ impl InstanceLocator {
 
 fn place(instance: &apelora_incus::Instance) -> Place {
     let member = MemberName::from(instance.location.as_str());
-    // A frozen instance has its storage open. "Ready" is a running instance that reported itself ready.
+    // A frozen instance counts as running, because it has its storage open. "Ready" is a running instance
+    // that reported itself ready.
     Place::At { member, running: matches!(instance.status.as_str(), "Running" | "Ready" | "Frozen") }
 }
 
 /// Checks whether a fenced member answers at its own address.
 ///
-/// A member that boots answers, and starts its instances a second later. The others list it as Offline until the next round of
-/// heartbeats: 3 s as measured, up to 10 s with the default threshold. An instance that is moved and started in that time runs
-/// twice. So the member's own address is asked directly before each move and each start. Silence is no proof that it is off.
+/// A booting member begins to answer about a second before it starts its instances. The others list it as
+/// Offline until the next round of heartbeats: 3 s as measured, up to 10 s with the default threshold. An
+/// instance that is moved and started in that time runs twice. So the member's own address is asked directly
+/// before each move and each start. Silence is no proof that it is off.
 ///
-/// After it has answered once, the member may run every instance that was not moved by then, even if it falls silent again. The
-/// stored proof says so, too, because the next leader has asked nobody.
-/// Restarts then wait until the others list it as Online, which starts a new incarnation, until it is proven off anew, or until
-/// a person confirms it off.
+/// After it has answered once, the member may run every instance that was not moved by then, even if it falls
+/// silent again. This is stored with the proof, so that the next leader knows it too. Restarts then wait
+/// until the member is listed as Online (a new incarnation), is proven off again, or is confirmed off by a
+/// person.
 ///
-/// A person's confirmation overrules a member that has answered ever since it was given. It does not overrule a member that
-/// fell silent after the confirmation and then answered (PROOF-PERSON-WINS in tests/data/fencing/README.md).
+/// A person's confirmation overrules a member that has answered continuously since the confirmation. It does
+/// not overrule a member that fell silent after the confirmation and then answered (PROOF-PERSON-WINS in
+/// tests/data/fencing/README.md).
 #[derive(Default)]
 pub(super) struct LivenessProbe(SyncMutex<BTreeMap<MemberName, Arc<Mutex<ProbeHistory>>>>);
 
 /// Result of a [`LivenessProbe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Liveness {
-    /// It has not answered since it was proven off, or a person's confirmation counts more.
+    /// The member has not answered since it was proven off, or a person's confirmation overrules its answers.
     Silent,
-    /// It answers now.
+    /// The member answers now.
     Answers,
-    /// It is silent now, but was seen alive after it was proven off.
+    /// The member is silent now, but was seen alive after it was proven off.
     WasAlive,
 }
 
@@ -149,7 +156,7 @@ struct ProbeHistory {
 }
 
 impl ProbeHistory {
-    /// Returns the history of this incarnation. An older one is cleared.
+    /// Returns the history of this incarnation, discarding that of an older one.
     fn of(&mut self, incarnation: Incarnation) -> &mut Self {
         if self.incarnation != incarnation {
             *self = Self { incarnation, ..Self::default() };
@@ -182,7 +189,7 @@ impl LivenessProbe {
         Arc::clone(all.entry(member.clone()).or_default())
     }
 
-    /// Asks a member that is proven off.
+    /// Probes a member that is proven off for signs of life.
     pub(super) async fn check(
         &self,
         cluster: &dyn Cluster,
@@ -221,7 +228,7 @@ impl LivenessProbe {
         Liveness::Silent
     }
 
-    /// Records that the member was seen alive in another way.
+    /// Records that the member was seen alive by other means than a probe.
     pub(super) async fn saw_alive(&self, member: &MemberName, incarnation: Incarnation, at: BootTime) {
         self.history(member).lock().await.of(incarnation).alive_at = Some(at);
     }

@@ -16,7 +16,7 @@ use crate::notice::Notice;
 
 /// Restarts that wait for this long are reported.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
-/// The same, when the wrong server may have been switched off.
+/// Replaces `WAIT_LIMIT` when the wrong server may have been switched off.
 const WAIT_LIMIT_IN_DANGER: Duration = Duration::from_secs(10);
 /// Time limit for asking a member for its uptime.
 const UPTIME_LIMIT: Duration = Duration::from_secs(5);
@@ -87,7 +87,7 @@ fn progress(row: &RecoveryRow) -> InstanceStatus {
     }
 }
 
-/// Warns once when the restarts of a member have to wait for long.
+/// Warns once when the restarts of a member have been waiting for a long time.
 #[derive(Default)]
 pub(super) struct StalledRestarts(BTreeMap<MemberIncarnation, Stall>);
 
@@ -178,7 +178,7 @@ async fn uptime(context: &RecoveryContext, member: &MemberName) -> Option<Durati
     u64::try_from(state.uptime).ok().map(Duration::from_secs)
 }
 
-/// Explains why a returned server was not rebooted. Returns `None` if it was.
+/// Returns the evidence that a returned server has not rebooted; `None` if it has.
 fn not_rebooted(uptime: Duration, proof_age: Duration) -> Option<String> {
     (uptime >= proof_age).then(|| {
         format!(

@@ -17,7 +17,7 @@ use super::context::PassSnapshot;
 use super::probes::InstanceName;
 use crate::shell::Context;
 
-/// Maximum age of both caches while nothing has to be restarted.
+/// Maximum age of the cached inventory and capacities while nothing has to be restarted.
 const CACHE_LIFETIME: Duration = Duration::from_secs(30);
 /// Time limit for reading the stored inventory.
 const INVENTORY_LIMIT: Duration = Duration::from_secs(5);
@@ -43,7 +43,7 @@ pub(super) struct TargetPlanner {
 #[derive(Default)]
 struct Inventory {
     by_name: BTreeMap<InstanceName, Instance>,
-    /// In start order.
+    /// The instances of each member, in start order.
     by_member: BTreeMap<MemberName, Vec<Instance>>,
 }
 
@@ -73,7 +73,7 @@ impl TargetPlanner {
         let now = context.clock.boot();
         let is_stale =
             |at: BootTime| now.since(at) >= CACHE_LIFETIME || since.is_some_and(|since| at < since);
-        // A new leader has just requested the inventory. While it is empty, it is read in each pass.
+        // A new leader may not have stored the inventory yet, so an empty one is reread in every pass.
         if self.inventory.as_ref().is_none_or(|(at, all)| all.by_name.is_empty() || is_stale(*at)) {
             let read = timeout(INVENTORY_LIMIT, context.database.inventory()).await;
             match read.unwrap_or_else(|_| Err("it took too long".into())) {
@@ -127,7 +127,7 @@ impl TargetPlanner {
         is_up && capacity.is_some_and(|capacity| capacity.online && !capacity.in_maintenance)
     }
 
-    /// Returns the capacities, less what unfinished restarts will use.
+    /// Returns each member's capacity minus what unfinished restarts will use.
     fn free_capacities(&self, snapshot: &PassSnapshot, unfinished: &[RecoveryRow]) -> Vec<Room> {
         let mut capacities = self.capacities.as_ref().map(|(_, all)| all.clone()).unwrap_or_default();
         for capacity in &mut capacities {
@@ -146,7 +146,8 @@ impl TargetPlanner {
 
 /// Reads the capacity of each member from the cluster. The number of instances is left at 0.
 ///
-/// `view` is the member list that the leader judged: a member counts as online only if it is Online in both lists.
+/// `view` is the member list of the leader's latest pass. A member counts as online only if it is Online both
+/// there and in the list read here.
 async fn read_capacities(context: &Context, view: &ClusterView) -> Result<Vec<Room>, String> {
     let client = context.cluster.client().ok_or("there is no endpoint of the cluster")?;
     let listed =
@@ -196,7 +197,7 @@ async fn read_free_memory(client: &Client, members: Vec<MemberName>) -> BTreeMap
             let mut found = Vec::new();
             while let Some(member) = next() {
                 if let Ok(state) = client.member_state(member.as_str(), Instant::now() + MEMORY_LIMIT).await {
-                    // The kernel frees its buffers when memory is needed.
+                    // Buffers count as free, because the kernel releases them when memory is needed.
                     found.push((member, state.free_memory.saturating_add(state.buffered_memory)));
                 }
             }

@@ -44,7 +44,8 @@ pub(crate) trait BmcSession: Send {
         clock: &'a dyn Clock,
         deadline: Instant,
     ) -> BoxFuture<'a, SendReport>;
-    /// When the BMC's certificate ends, in seconds since the Unix epoch. `None` if its dates do not matter.
+    /// When the BMC's certificate expires, in seconds since the Unix epoch; `None` if its expiry is
+    /// irrelevant.
     fn certificate_end(&self) -> Option<i64> {
         None
     }

@@ -34,14 +34,14 @@ const READ_SLACK: Duration = Duration::from_millis(500);
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 /// Number of addresses kept for each member.
 const MAX_ADDRESSES: usize = 4;
-/// Number of endpoints, above which no more are learnt from member lists.
+/// Once this many endpoints are known, no more are added from member lists.
 const MAX_ENDPOINTS: usize = 128;
 
 /// The cluster that the worker watches.
 pub(crate) trait Cluster: Send + Sync {
-    /// Reads the member list of two members. Use [`read_cluster`], which also limits the time.
+    /// Reads the member list from two members. Use [`read_cluster`], which also limits the time.
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading>;
-    /// Lists all instances with their configuration. The error text is for people.
+    /// Lists all instances with their configuration. The error text is human-readable.
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>>;
     /// Asks the members of `view` for their hardware and uptime.
     ///
@@ -60,7 +60,7 @@ pub(crate) trait Cluster: Send + Sync {
     fn client(&self) -> Option<Client>;
 }
 
-/// Reads the member list of two members, within a time limit.
+/// Reads the member list from two members, within a time limit.
 pub(super) async fn read_cluster(cluster: &dyn Cluster, clock: &Arc<dyn Clock>) -> ClusterReading {
     timeout(READ_LIMIT + READ_SLACK, cluster.read(clock)).await.unwrap_or_else(|_| {
         ClusterReading::unreadable(ViewError::Unreadable("the cluster did not answer in time".into()))
@@ -84,7 +84,7 @@ pub(crate) struct Endpoints {
     /// The names of this host.
     host_names: Vec<String>,
     table: Mutex<EndpointTable>,
-    /// What each member reported since it is Online.
+    /// What each member reported since it came Online.
     reports: Mutex<BTreeMap<MemberName, CachedReport>>,
 }
 
@@ -99,9 +99,9 @@ struct EndpointTable {
 
 struct KnownEndpoint {
     client: Arc<Client>,
-    /// Whether it comes from a member list, not from the configuration.
+    /// Whether the endpoint comes from a member list, not from the configuration.
     learnt: bool,
-    /// Whether the latest request that ended was successful. A request that hangs does not end.
+    /// Whether the last completed request succeeded. A request that hangs leaves this unchanged.
     good: bool,
     answered_at: Option<Instant>,
 }
@@ -130,7 +130,7 @@ impl Endpoints {
         Self::with_dial(Arc::new(Network), config, access, host_names)
     }
 
-    /// Like [`new`](Self::new), with another way to open connections.
+    /// Like [`new`](Self::new), but with a custom connector.
     pub(crate) fn with_dial(
         dial: Arc<dyn Dial>,
         config: &IncusConfig,
@@ -228,7 +228,7 @@ impl Endpoints {
         }
     }
 
-    /// Adds the members' own addresses as endpoints. They only answer a client certificate.
+    /// Adds the members' own addresses as endpoints. These addresses require a client certificate.
     fn learn_endpoints(&self, lists: &[View]) {
         let Some(list) = lists.first().filter(|_| self.identity.is_some()) else { return };
         let address =
@@ -274,7 +274,8 @@ impl Endpoints {
                     // The address belongs to another member now.
                     Ok(Ok(server)) if server.name != member.as_str() => {}
                     Ok(Err(failure)) if !failure.may_have_been_sent() => {}
-                    // Any other answer of a trusted server counts, such as an error while it starts.
+                    // Any other response from a trusted server is a sign of life, even an error during
+                    // startup.
                     Ok(_) => return true,
                     Err(_) => {}
                 }
@@ -296,7 +297,7 @@ impl Cluster for Endpoints {
                 client.instances_in_full(deadline).await.map_err(|failure| failure.to_string())?;
             let pools = match client.pools(deadline).await {
                 Ok(pools) => Some(pools),
-                // A restricted certificate may not read pools. The configured list counts then.
+                // A restricted certificate is not allowed to read pools, so fall back to the configured list.
                 Err(failure) if failure.refusal() == Some(Refusal::Restricted) => None,
                 // After any other failure it is unknown which pools are shared.
                 Err(failure) => return Err(failure.to_string()),
@@ -346,7 +347,7 @@ async fn request_members(client: Arc<Client>, clock: Arc<dyn Clock>) -> MembersA
     (client, result)
 }
 
-/// Whether this host has the address: it would be the source of packets to it. Nothing is sent.
+/// Whether `address` is local, that is, the kernel picks it as the source for packets to it. Sends nothing.
 fn is_own_address(address: IpAddr) -> bool {
     let any: (IpAddr, u16) = match address {
         IpAddr::V4(_) => (std::net::Ipv4Addr::UNSPECIFIED.into(), 0),

@@ -40,9 +40,9 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Converts a boot time to the clock of the timers.
+    /// Converts a [`BootTime`] to an `Instant` for timers.
     ///
-    /// Timers stand still during a suspend. Compare critical deadlines with the boot clock again.
+    /// Timers stop during a suspend, so check critical deadlines against the boot clock again after waiting.
     pub(crate) fn instant(&self, at: BootTime) -> Instant {
         Instant::now() + at.since(self.clock.boot())
     }

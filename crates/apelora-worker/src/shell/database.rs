@@ -21,7 +21,7 @@ use tracing::warn;
 /// Result of a write, and the audit rows that it wrote.
 pub(crate) type WriteResult<T> = (Result<T, CommitError>, Vec<AuditRow>);
 
-/// Reads that any worker may make. Error texts are for people.
+/// Reads that any worker may make. Error texts are human-readable.
 pub(crate) trait Database: Send + Sync {
     /// Acquires the leader's lease, if nobody holds it.
     fn campaign(
@@ -31,7 +31,7 @@ pub(crate) trait Database: Send + Sync {
     ) -> BoxFuture<'_, Result<Option<Arc<dyn LeaderLease>>, String>>;
     /// Reads all fencing rows in one snapshot.
     fn persisted(&self) -> BoxFuture<'_, Result<Persisted, String>>;
-    /// Reads which maintenance entries forbid to switch members off. Members that cannot be read are left out.
+    /// Reads the members' power locks. Omits members whose locks cannot be read.
     fn power_locks<'a>(&'a self, stored: &'a Persisted) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>>;
     /// Reads the restarts of all members, the oldest first.
     fn restarts(&self) -> BoxFuture<'_, Result<Vec<RecoveryRow>, String>>;
@@ -48,9 +48,9 @@ pub(crate) trait Database: Send + Sync {
 pub(crate) trait LeaderLease: Send + Sync {
     /// The fencing token of this leadership.
     fn epoch(&self) -> Epoch;
-    /// The end of the lease on the local clock.
+    /// The lease's deadline on the local clock.
     fn deadline(&self) -> BootTime;
-    /// Makes one write.
+    /// Commits one write.
     fn commit(&self, write: Write) -> BoxFuture<'_, WriteResult<Committed>>;
     /// Writes the permit for a power-off.
     fn permit(&self, request: PermitRequest) -> BoxFuture<'_, WriteResult<SendPermit>>;
@@ -70,7 +70,7 @@ pub(crate) trait LeaderLease: Send + Sync {
     fn resign(&self) -> BoxFuture<'_, ()>;
 }
 
-/// A [`Database`] on [`apelora_store`].
+/// A [`Database`] backed by [`apelora_store`].
 pub(crate) struct StoreDatabase {
     pub(crate) store: Store,
     pub(crate) config: LeaderConfig,

@@ -15,7 +15,7 @@ use super::messages::LoopMessage;
 use super::pass::read_pass;
 use crate::notice::StepDownReason;
 
-/// Time limit for a write. The store has its own, shorter limits. After it, the write may or may not have been made.
+/// Time limit for a write, on top of the store's own shorter limits. On timeout, the outcome is unknown.
 const COMMIT_LIMIT: Duration = Duration::from_secs(10);
 
 impl LeaderLoop {

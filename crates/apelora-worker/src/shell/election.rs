@@ -20,7 +20,7 @@ use crate::notice::{Notice, StepDownReason};
 /// Time limit for one attempt to acquire the lease.
 const CAMPAIGN_LIMIT: Duration = Duration::from_secs(5);
 
-/// The state of a worker between two leaderships.
+/// The state of a worker while it is not the leader.
 struct Follower {
     context: Arc<Context>,
     /// Identifies this process as holder of the lease.
@@ -29,7 +29,8 @@ struct Follower {
     own_host: Option<MemberName>,
     /// Whether `own_host` comes from the cluster, not from the configured name.
     knows_own_host: bool,
-    /// Whether the worker's own host was Offline. It does not campaign until that host is Online.
+    /// Whether the worker's own host was Offline. If so, the worker does not campaign until that host is
+    /// Online.
     own_host_offline: bool,
     /// Whether the database belongs to another cluster. The worker does not campaign until it is restarted.
     other_cluster: bool,
@@ -42,7 +43,8 @@ struct Follower {
 pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) {
     let mut follower = Follower {
         holder: HolderId((context.new_id)()),
-        // Until the cluster can be read, a member with this host's name is not switched off.
+        // Until the cluster can be read, assume that the member with this host's name is the worker's own
+        // host.
         own_host: Some(context.config.host.as_str().into()),
         knows_own_host: false,
         own_host_offline: false,
@@ -132,7 +134,7 @@ impl Follower {
             self.other_cluster = is_other;
         }
         let own_status = self.own_host.as_ref().and_then(|host| view.status(host));
-        // A host that is not a member any more does not matter.
+        // A host that has left the cluster no longer keeps this worker from campaigning.
         self.own_host_offline &= own_status.is_some_and(|status| *status != Status::Online);
     }
 

@@ -22,7 +22,7 @@ use crate::notice::Notice;
 
 /// Time limit for the list of all instances. The cluster asks every member for it.
 const LIST_LIMIT: Duration = Duration::from_secs(35);
-/// Pause after a change of the members. A member that just returned needs it before it can answer.
+/// Delay after the set of Online members changes. A member that has just returned cannot answer at once.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Consecutive failures before a warning is sent. One or two are normal when a member fails.
 const FAILURES_BEFORE_WARNING: u32 = 3;
@@ -70,7 +70,7 @@ async fn run(
         tokio::select! {
             () = sleep(context.config.intervals.inventory) => {}
             changed = online.changed() => match changed {
-                // Read at once after the first list: a member may fail in the next seconds.
+                // Skip the delay after the first member list, because a member may fail within seconds.
                 Ok(()) if std::mem::take(&mut is_first) => {}
                 Ok(()) => sleep(SETTLE_TIME).await,
                 Err(_) => return,
@@ -90,11 +90,11 @@ async fn run(
                 continue;
             }
         };
-        // Only members that were Online before and after the request.
+        // Keep only members that were Online both before and after the request.
         let online: BTreeSet<_> = online.borrow().intersection(&online_before).cloned().collect();
         let inventory = cluster_view::inventory(&listed.instances, &online, &listed.shared_pools);
         match online.iter().find(|member| !inventory.contains_key(*member)) {
-            // The member just failed, or one hanging instance keeps it from listing any.
+            // The member has just failed, or a hung instance prevents it from listing its instances.
             Some(silent) => {
                 failures += 1;
                 if failures == FAILURES_BEFORE_WARNING {

@@ -28,7 +28,8 @@ use crate::notice::{Notice, StepDownReason};
 use crate::recovery::{self, Recovery};
 use crate::status::Restarts;
 
-/// Longest sleep of the loop. Timers stand still during a suspend, but the lease expires.
+/// Longest sleep of the loop. It is short because timers stop during a suspend while the lease keeps running
+/// out.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 /// Shortest sleep of the loop: the resolution of timers.
 const SHORTEST_SLEEP: Duration = Duration::from_millis(1);
@@ -37,7 +38,7 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(4);
 /// Time limit for releasing the lease.
 const RESIGN_LIMIT: Duration = Duration::from_secs(3);
 
-/// What a leadership hands back when it ends.
+/// The result of the leader loop, returned when leadership ends.
 pub(super) struct EndedLeadership {
     pub(super) why: StepDownReason,
     /// The member that this worker runs on, as far as is known.
@@ -60,9 +61,9 @@ pub(super) struct LeaderLoop {
     pub(super) tasks: JoinSet<()>,
     pub(super) session_tasks: JoinSet<()>,
     pub(super) sessions: BTreeMap<Ticket, SessionHandle>,
-    /// The permit for the current power-off. It is with the session while a request is sent.
+    /// The permit for the current power-off. The BMC session holds it while a request is being sent.
     pub(super) permit: Option<SendPermit>,
-    /// Whether a power-off request may be on its way.
+    /// Whether a power-off request may be in flight.
     pub(super) is_sending: bool,
     pub(super) pass_task: Option<AbortHandle>,
     /// When the state machine wants to be woken.
@@ -185,7 +186,7 @@ impl LeaderLoop {
 
     /// Handles due timers, then the message, then publishes the status document.
     ///
-    /// Timers come first: after a suspend, an expired lease must be noticed before any message counts.
+    /// Timers come first: after a suspend, an expired lease must be noticed before any message is handled.
     fn turn(&mut self, message: Option<LoopMessage>) {
         let now = self.context.clock.boot();
         if now >= self.deadline || self.wake_at.is_some_and(|at| now >= at) {
@@ -204,7 +205,10 @@ impl LeaderLoop {
         }
     }
 
-    /// Ends the leadership if a task panicked: the state machine may wait for its answer. The next leader adopts open records.
+    /// Ends the leadership if a task panicked.
+    ///
+    /// The state machine might otherwise wait forever for that task's result. The next leader adopts open
+    /// records.
     fn task_ended(&mut self, ended: &Result<(), JoinError>) {
         if ended.as_ref().is_err_and(JoinError::is_panic) {
             error!("a task of the leader panicked; the leadership ends and starts again");
@@ -278,7 +282,8 @@ impl LeaderLoop {
 
     fn handle_pass(&mut self, reading: PassReading) {
         if reading.own_host.is_some() && reading.own_host != self.own_host {
-            // The state machine must know which member it may never switch off before it judges anything.
+            // Before it decides anything, the state machine must know the worker's own host, which it must
+            // never switch off.
             self.own_host = reading.own_host;
             self.ended = Some(StepDownReason::OwnHostLearnt);
             return;
@@ -312,7 +317,8 @@ impl LeaderLoop {
         let _ = timeout(CLOSE_LIMIT, closed).await;
         self.session_tasks.shutdown().await;
         self.tasks.shutdown().await;
-        // While a power-off may be on its way, the lease is kept until it expires, so that nobody else acts meanwhile.
+        // If a power-off may be in flight, let the lease expire instead of releasing it, so that no other
+        // worker acts yet.
         if !self.is_sending && why.may_resign() {
             let _ = timeout(RESIGN_LIMIT, self.lease.resign()).await;
         }

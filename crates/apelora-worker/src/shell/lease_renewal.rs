@@ -20,7 +20,7 @@ use crate::status::millis;
 const STUCK_AFTER_PASSES: u32 = 3;
 /// How much earlier than required a renewal begins, because timers and answers take time.
 const MARGIN: Duration = Duration::from_secs(1);
-/// Pause after a renewal that failed or was withheld.
+/// Pause after a renewal that failed or was skipped because the leader loop was stuck.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// When the leader loop last made progress, in milliseconds of the boot clock.

@@ -16,13 +16,14 @@ use super::cluster::{Cluster as _, Endpoints};
 
 /// Time limit for a member that is down to answer at its own address.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
-/// Time limit for a member that is up. It may be busy, and its silence after a power-off stops all restarts.
+/// Time limit for a member that is up. It is longer, because a busy member that seems silent after a
+/// power-off would stop all restarts.
 const REPORT_LIMIT: Duration = Duration::from_secs(2);
 /// Number of members asked for a report in one pass.
 const REPORTS_PER_PASS: usize = 16;
-/// Lifetime of a complete report.
+/// How long a complete report is cached.
 const REPORT_LIFETIME: Duration = Duration::from_secs(900);
-/// Pause before a member is asked again that did not answer completely.
+/// Delay before a member whose report was incomplete is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The latest report of a member that is Online.

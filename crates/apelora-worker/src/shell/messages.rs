@@ -11,7 +11,7 @@ use super::pass::PassReading;
 
 /// A message to the leader loop. A ticket names the effect that it answers.
 pub(crate) enum LoopMessage {
-    /// A pass was read.
+    /// The input of a pass was read.
     PassRead(Box<PassReading>),
     /// A write ended. Contains the audit rows that it wrote.
     WriteEnded(Ticket, Box<Write>, Result<Committed, CommitError>, Vec<AuditRow>),
@@ -33,7 +33,7 @@ pub(crate) enum LoopMessage {
     MayRecover {
         /// The fenced member.
         member: MemberName,
-        /// The incarnation of it that is proven off.
+        /// The member's incarnation that is proven off.
         incarnation: Incarnation,
         /// Receives the answer.
         reply: oneshot::Sender<Permission>,
@@ -50,7 +50,8 @@ impl LoopSender {
         (Self(sender), receiver)
     }
 
-    /// Sends a message, unless the loop has ended. Each effect causes one message, which bounds the channel.
+    /// Sends a message, unless the loop has ended. Each effect causes one message, so the queue cannot grow
+    /// without limit.
     pub(crate) fn send(&self, message: LoopMessage) {
         let _ = self.0.send(message);
     }

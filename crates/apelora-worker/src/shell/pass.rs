@@ -36,7 +36,7 @@ pub(crate) struct PassReading {
     pub(crate) map_warnings: Vec<String>,
     /// The member that this worker runs on, if it runs on one.
     pub(crate) own_host: Option<MemberName>,
-    /// Maintenance entries that forbid to switch members off.
+    /// Maintenance entries that forbid switching members off.
     pub(crate) power_locks: BTreeMap<MemberName, PowerLock>,
 }
 

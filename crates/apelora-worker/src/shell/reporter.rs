@@ -21,15 +21,15 @@ use crate::metrics::PassResult;
 use crate::notice::Notice;
 use crate::status::{LastCheck, Restarts, StatusBuilder, StatusInput};
 
-/// Remembers what was reported, so that only changes are. Outlives a leadership.
+/// Remembers the last reported state, so that only changes are reported. Persists across leadership terms.
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
     status: StatusBuilder,
     /// The cluster's status of each member.
     member_statuses: BTreeMap<MemberName, Status>,
-    /// `None` before the first pass.
+    /// Whether the cluster was readable in the latest pass; `None` before the first pass.
     cluster_readable: Option<bool>,
-    /// `None` before the first pass.
+    /// Whether the database was readable in the latest pass; `None` before the first pass.
     database_readable: Option<bool>,
     /// The BMC map, or why it is invalid.
     map: Option<Result<MapState, Option<String>>>,
@@ -71,9 +71,9 @@ impl Reporter {
         status
     }
 
-    /// Sends a notice if more than the elapsed time has changed.
+    /// Sends a notice if a member's condition has changed in anything but the elapsed time.
     fn report_condition(&mut self, context: &Context, member: &MemberName, condition: &Condition) {
-        // Other notices tell once for all members that nothing can be read.
+        // A read failure has its own notice, so it is not repeated for each member.
         let is_unreadable = condition.state == MemberState::Unknown && condition.reason.is_some();
         let key = |of: &Condition| (of.state, of.needs_person, of.reason.clone());
         let before = self.conditions.get(member);
@@ -121,7 +121,8 @@ impl Reporter {
         self.status.pass_read(reading);
     }
 
-    /// Reports members that a person confirmed off. The API server writes that without the worker.
+    /// Reports members that a person confirmed off. The API server stores confirmations without involving the
+    /// worker.
     fn report_confirmations(&mut self, context: &Context, stored: &Persisted) {
         for (member, row) in &stored.members {
             let by_person = row.standing_proof().is_some_and(|proof| proof.kind == ProofKind::Person);
@@ -217,7 +218,7 @@ impl Reporter {
         self.report_audit(context, audit, Some(write));
     }
 
-    /// Reports the result of a power-off permit's write.
+    /// Reports the result of committing a power-off permit.
     pub(super) fn permit_ended(
         &mut self,
         context: &Context,
@@ -257,7 +258,7 @@ impl Reporter {
             AuditAction::Returned => Notice::Returned { member },
             AuditAction::ProofWithdrawn => Notice::Withdrawn { member, reason: row.reason },
             AuditAction::BmcDistrusted => {
-                // The reading that led to this was reported as good when it ended.
+                // Correct the gauge: the reading that led to the distrust was first recorded as good.
                 context.metrics.bmc_checked(&member, false, (context.wall_clock)());
                 let at = context.clock.boot();
                 let detail = row.reason.map_or_else(reads_off, |reason| reason.sentence().to_owned());
@@ -349,7 +350,7 @@ impl Reporter {
     }
 }
 
-/// The detail of a BMC that reads Off while its member is Online.
+/// The message for a BMC that reads Off while its member is Online.
 fn reads_off() -> String {
     format!("the mapped server reads {}", PowerWord::Off.as_str())
 }

@@ -1,4 +1,5 @@
-//! Publishes the status document in the database. News is published at once, an unchanged document at a fixed interval.
+//! Publishes the status document in the database. Changes are published at once, an unchanged document at a
+//! fixed interval.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +43,7 @@ impl StatusPublisher {
         has_news || self.last.as_ref().is_none_or(|(at, _)| now.since(*at) >= INTERVAL)
     }
 
-    /// Publishes the document if it has news, or if the last one is old.
+    /// Publishes the document if it has changed, or if the last one is old.
     pub(super) fn publish(&mut self, now: BootTime, status: &Status) {
         let summary = summary(status);
         if self.last.as_ref().is_some_and(|(at, before)| now.since(*at) < INTERVAL && *before == summary) {

@@ -23,10 +23,10 @@ use crate::secret::{SecretError, SecretSource};
 use crate::{ProviderSettings, Providers};
 
 const NOW: OffsetDateTime = datetime!(2026-11-30 9:00 UTC);
-const EACH: Duration = Duration::from_secs(20);
+const CHECK_LIMIT: Duration = Duration::from_secs(20);
 
 async fn row(entry: &Value) -> CheckRow {
-    let by = tokio::time::Instant::now() + EACH;
+    let by = tokio::time::Instant::now() + CHECK_LIMIT;
     let row = check_one(&providers(), &target(entry), by, NOW).await;
     let json = serde_json::to_string(&row).unwrap();
     assert_eq!(serde_json::from_str::<CheckRow>(&json).unwrap(), row);
@@ -152,7 +152,7 @@ async fn certificates_are_judged_and_their_end_is_told() {
     failed(&row(&entry).await, ReasonCode::TlsIssuer, "trusted authority");
 
     let served = site.redfish().await;
-    let by = tokio::time::Instant::now() + EACH;
+    let by = tokio::time::Instant::now() + CHECK_LIMIT;
     let near = check_one(&providers(), &target(&served.entry), by, datetime!(2119-12-20 0:00 UTC)).await;
     assert!(near.is_good() && near.advice[0].contains("ends in 12 days"), "{near:?}");
 }
@@ -179,7 +179,7 @@ async fn two_pinned_bmcs_with_one_key_are_refused() {
     ] {
         let (one, two) = (pinned(&site, UUID, &first).await, pinned(&site, OTHER_UUID, &second).await);
         let map = map_of([("s1", one.1), ("s2", two.1)]);
-        let rows = check(&providers(), &map, &[], EACH, NOW).await.unwrap();
+        let rows = check(&providers(), &map, &[], CHECK_LIMIT, NOW).await.unwrap();
         let found: Vec<_> = rows.iter().map(|row| row.failure.as_ref().map(|why| why.reason)).collect();
         assert_eq!(found, [reason, reason], "{rows:?}");
         // The dates of a pinned certificate do not matter, so there is no advice about them.
@@ -198,21 +198,22 @@ async fn members_are_checked_by_name_or_all_of_them() {
         bmcs.push((format!("s{n:02}"), entry, bmc));
     }
     let map = map_of(bmcs.iter().map(|(name, entry, _)| (name.as_str(), entry.clone())));
-    let rows = check(&providers(), &map, &[], EACH, NOW).await.unwrap();
+    let rows = check(&providers(), &map, &[], CHECK_LIMIT, NOW).await.unwrap();
     assert_eq!(rows.len(), 12);
     assert!(rows.iter().all(CheckRow::is_good) && rows.is_sorted_by_key(|row| row.member.clone()));
-    let one = check(&providers(), &map, &["s03".into()], EACH, NOW).await.unwrap();
+    let one = check(&providers(), &map, &["s03".into()], CHECK_LIMIT, NOW).await.unwrap();
     assert_eq!(one.iter().map(|row| row.member.as_str()).collect::<Vec<_>>(), ["s03"]);
-    let missing = check(&providers(), &map, &["s03".into(), "s99".into()], EACH, NOW).await.unwrap_err();
+    let missing =
+        check(&providers(), &map, &["s03".into(), "s99".into()], CHECK_LIMIT, NOW).await.unwrap_err();
     assert!(missing.to_string().contains("does not name s99"), "{missing}");
     assert!(bmcs.iter().all(|(_, _, bmc)| bmc.bmc.power_offs() == 0));
 }
 
 /// Counts the requests for secrets. Each session that is opened makes one.
 #[derive(Default)]
-struct Counting(AtomicUsize);
+struct CountingSecrets(AtomicUsize);
 
-impl SecretSource for Counting {
+impl SecretSource for CountingSecrets {
     fn reveal(&self, _name: &SecretName) -> Result<SecretString, SecretError> {
         self.0.fetch_add(1, Ordering::SeqCst);
         Ok(PASSWORD.into())
@@ -232,14 +233,14 @@ async fn eight_are_checked_at_once_and_each_within_its_time() {
         })
         .collect();
     let map = map_of(entries.iter().map(|(name, entry)| (name.as_str(), entry.clone())));
-    let counting = Arc::new(Counting::default());
+    let counting = Arc::new(CountingSecrets::default());
     let providers = Providers::new(ProviderSettings::default(), counting.clone());
     let all = check(&providers, &map, &[], Duration::from_secs(600), NOW);
     let enough = async {
         while slow.server.stats().requests() < CONCURRENT_CHECKS as u64 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        // A ninth session would have been opened by now.
+        // Yield long enough for a ninth session to open if the concurrency limit were broken.
         for _ in 0..1000 {
             tokio::task::yield_now().await;
         }
@@ -274,7 +275,7 @@ async fn contract_redfish_personalities_are_checked() {
         vendors.extend(row.vendor);
     }
     println!("{} recorded BMCs", Personality::names().count());
-    // This Gigabyte board reports its seller, Cray.
+    // This Gigabyte board reports its reseller, Cray, as the vendor.
     assert_eq!(
         vendors,
         ["Dell", "HPE", "Lenovo", "Supermicro", "Supermicro", "HPE Cray", "Cisco", "NVIDIA", "HPE Cray"]
@@ -284,7 +285,7 @@ async fn contract_redfish_personalities_are_checked() {
 #[tokio::test]
 async fn a_secret_that_is_missing_and_a_lab_that_is_not_allowed_are_told() {
     let bmc = ipmi().await;
-    let by = tokio::time::Instant::now() + EACH;
+    let by = tokio::time::Instant::now() + CHECK_LIMIT;
     let none = check_one(&providers_with(&[]), &target(&bmc.entry), by, NOW).await;
     failed(&none, ReasonCode::SecretMissing, SECRET);
     let providers = providers_with(&[(SECRET, "123456789012345678901")]);

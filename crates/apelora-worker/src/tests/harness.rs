@@ -1,7 +1,7 @@
 //! Runs the fencing state machine with real providers, until one member is switched off.
 //!
-//! The cluster has three members, and `s1` goes Offline. The boot clock stands still during BMC requests, and otherwise jumps to
-//! the next wake-up, so that a failure of minutes takes milliseconds.
+//! The cluster has three members, and `s1` goes Offline. The boot clock is frozen during BMC requests, and
+//! otherwise jumps to the next wake-up, so that a scenario of several minutes takes milliseconds.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use crate::provider::ProviderSession;
 
 const VICTIM: &str = "s1";
 
-/// Passes in which all members are Online. The BMC map is empty until the grace period is over, so that only the power-off
-/// opens a BMC session.
+/// Number of initial passes in which all members are Online. The BMC map is empty until the grace period is
+/// over, so that only the power-off opens a BMC session.
 const ONLINE_PASSES: u32 = 3;
 const SPARE_PASSES: u32 = 3;
 
@@ -71,7 +71,7 @@ pub(super) enum PowerOffEvent {
 }
 
 struct PowerOffRun<'a> {
-    /// `None` if no BMC is used. Sessions then open without one.
+    /// If `None`, no BMC is contacted and opening a session always succeeds.
     providers: Option<&'a Providers>,
     clock: Arc<ManualClock>,
     supervisor: Supervisor,
@@ -86,8 +86,8 @@ struct PowerOffRun<'a> {
     events: VecDeque<Event>,
     sends: Vec<SendReport>,
     last: Option<Final>,
-    told: Box<dyn FnMut(PowerOffEvent) + 'a>,
-    /// Real time that each jump of the clock takes after the power-off.
+    on_event: Box<dyn FnMut(PowerOffEvent) + 'a>,
+    /// Real time to sleep for each jump of the simulated clock after the power-off.
     pace: Duration,
 }
 
@@ -96,13 +96,15 @@ pub(super) async fn fence(providers: &Providers, map: &Arc<BmcMap>) -> PowerOffE
     fence_with_events(providers, map, |_| ()).await
 }
 
-/// Like [`fence`], and calls `told` for each event.
+/// Like [`fence`], and calls `on_event` for each event.
 pub(super) async fn fence_with_events<'a>(
     providers: &'a Providers,
     map: &Arc<BmcMap>,
-    told: impl FnMut(PowerOffEvent) + 'a,
+    on_event: impl FnMut(PowerOffEvent) + 'a,
 ) -> PowerOffEnd {
-    PowerOffRun { told: Box::new(told), ..PowerOffRun::new(Some(providers), map, Arc::default()) }.run().await
+    PowerOffRun { on_event: Box::new(on_event), ..PowerOffRun::new(Some(providers), map, Arc::default()) }
+        .run()
+        .await
 }
 
 /// Like [`fence`], for a BMC that needs real time to switch off its server.
@@ -149,7 +151,7 @@ impl<'a> PowerOffRun<'a> {
             events: VecDeque::new(),
             sends: Vec::new(),
             last: None,
-            told: Box::new(|_| ()),
+            on_event: Box::new(|_| ()),
             pace: Duration::ZERO,
         }
     }
@@ -215,7 +217,7 @@ impl<'a> PowerOffRun<'a> {
                     }),
                 };
                 if opened.is_err() {
-                    (self.told)(PowerOffEvent::Trouble);
+                    (self.on_event)(PowerOffEvent::Trouble);
                 }
                 self.done(ticket, Outcome::Opened(opened));
             }
@@ -226,7 +228,7 @@ impl<'a> PowerOffRun<'a> {
                 let began = self.clock.boot();
                 let result = session.read(by).await;
                 if result.is_err() {
-                    (self.told)(PowerOffEvent::Trouble);
+                    (self.on_event)(PowerOffEvent::Trouble);
                 }
                 self.clock.advance(Duration::from_millis(1));
                 let ended = self.clock.boot();
@@ -238,7 +240,7 @@ impl<'a> PowerOffRun<'a> {
                 let report =
                     self.sessions.get_mut(&ticket).unwrap().force_off(permit, &fresh, clock, by).await;
                 self.sends.push(report.clone());
-                (self.told)(PowerOffEvent::Sent);
+                (self.on_event)(PowerOffEvent::Sent);
                 self.done(ticket, Outcome::Sent(report));
             }
             Effect::Close(ticket) => {

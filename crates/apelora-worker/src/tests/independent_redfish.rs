@@ -82,7 +82,7 @@ async fn good_and_bad_bmcs_are_told_apart_by_the_check() {
     assert_eq!(rows[0].failure.as_ref().unwrap().reason, ReasonCode::Credential, "{rows:?}");
 }
 
-/// Switches off a server whose BMC needs some time for it.
+/// Switches off a server whose BMC takes a while to cut the power.
 #[tokio::test]
 #[ignore = "needs sushy-emulator: scripts/suites/redfish"]
 async fn a_server_is_fenced_through_the_provider() {

@@ -77,7 +77,7 @@ fn of(settings: ProviderSettings) -> Providers {
     Providers::new(settings, Arc::new(EnvironmentSecrets::new::<&str, &str>([])))
 }
 
-/// Creates a target that may have an invalid name, unlike one of the BMC map.
+/// Creates a target directly, bypassing the BMC map's validation of VM names.
 fn target(vm: &str) -> Target {
     let entry = MapEntry {
         access: Access::Lima { vm: vm.into() },
@@ -99,7 +99,7 @@ async fn a_vm_is_stopped_and_read_back() {
     assert_eq!(vms, "apelora-s1 Stopped\napelora-s11 Running\napelora-san Running\n");
     assert_eq!(lab.stops(), 1);
     assert!(lab.asked().contains(&"stop --force -- apelora-s1".to_owned()));
-    // Only these two variables, besides those that a shell sets itself.
+    // The command sees only `PATH` and `HOME`, plus the variables that a shell sets itself.
     let environment = fs::read_to_string(lab.file("environment")).unwrap();
     let names: Vec<_> = environment.lines().filter_map(|line| Some(line.split_once('=')?.0)).collect();
     let own = |name: &&str| !["PWD", "SHLVL", "_", "OLDPWD"].contains(name);

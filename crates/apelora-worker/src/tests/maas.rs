@@ -59,8 +59,8 @@ async fn a_server_that_is_off_gets_the_power_off_too() {
     assert_eq!(lab.maas().power_offs_asked(), 1);
 }
 
-/// A power-off must begin within seconds after the cluster was read. So MAAS is asked for the power state before. An Off is
-/// always read anew, because it can prove something.
+/// A power-off must begin within seconds of reading the cluster, so an On is read in advance and cached. An
+/// Off is never cached, because it can be part of a proof.
 #[tokio::test]
 async fn an_on_may_come_from_the_opening_and_no_off_does() {
     let site = Site::new();
@@ -143,7 +143,7 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
         let failure = row.failure.unwrap();
         assert_eq!(failure.reason, reason, "{failure:?}");
         assert!(failure.detail.contains(found), "{failure:?}");
-        // Nobody is sent to a BMC for a fault of MAAS.
+        // A fault of MAAS must be reported as such, not blamed on the BMC.
         assert!(
             format!("{} {}", failure.sentence, failure.remedy).contains("MAAS")
                 || reason == ReasonCode::UuidMismatch
@@ -178,7 +178,7 @@ async fn a_slow_maas_is_found_by_day() {
     lab.maas().set_fault(Some(Fault::Slow(Duration::from_millis(3200))));
     let slow = row(&lab.entry, API_KEY).await;
     assert!(slow.is_good() && slow.advice[0].contains("MAAS needed 3 s"), "{slow:?}");
-    // Longer than a reading may take.
+    // This delay exceeds the timeout of a reading.
     lab.maas().set_fault(Some(Fault::Slow(Duration::from_secs(60))));
     let row = row(&lab.entry, API_KEY).await;
     assert_eq!(row.failure.unwrap().reason, ReasonCode::Deadline);

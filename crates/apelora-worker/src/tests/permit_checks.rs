@@ -16,14 +16,14 @@ use super::simulated_bmcs::{
 };
 use crate::provider::ProviderSession;
 
-/// One BMC of each protocol, and the number of its power-offs.
-struct Both {
+/// One simulated Redfish BMC and one simulated IPMI BMC.
+struct BmcPair {
     redfish: Redfish,
     ipmi: Ipmi,
     _site: Site,
 }
 
-impl Both {
+impl BmcPair {
     async fn new() -> Self {
         let site = Site::new();
         Self { redfish: site.redfish().await, ipmi: ipmi().await, _site: site }
@@ -33,13 +33,13 @@ impl Both {
         [&self.redfish.entry, &self.ipmi.entry]
     }
 
-    fn told(&self) -> u32 {
+    fn power_offs(&self) -> u32 {
         self.redfish.bmc().resets() + self.ipmi.bmc.power_offs()
     }
 }
 
 /// An open session with a running server, a fresh reading, and a permit.
-struct Ready {
+struct ReadySession {
     session: ProviderSession,
     reading: Reading,
     permit: SendPermit,
@@ -56,17 +56,17 @@ async fn read(session: &mut ProviderSession, id: Ticket, target: &Target, clock:
     Reading::verify(&reported, &target.entry.identity, id, (now, now)).unwrap()
 }
 
-async fn ready(entry: &Value) -> Ready {
+async fn ready(entry: &Value) -> ReadySession {
     let map = map_of([("s1", entry.clone())]);
     let clock = Arc::default();
     let permit = permit(&map, &clock).await;
     let target = target(&map);
     let mut session = providers().open(Ticket(5), &target, soon()).await.unwrap();
     let reading = read(&mut session, Ticket(5), &target, &clock).await;
-    Ready { session, reading, permit, clock }
+    ReadySession { session, reading, permit, clock }
 }
 
-impl Ready {
+impl ReadySession {
     async fn send(&mut self) -> SendReport {
         self.session.force_off(&self.permit, &self.reading, &*self.clock, soon()).await
     }
@@ -78,7 +78,7 @@ fn not_sent(report: &SendReport, reason: ReasonCode) -> bool {
 
 #[tokio::test]
 async fn a_permit_that_has_ended_sends_nothing() {
-    let both = Both::new().await;
+    let both = BmcPair::new().await;
     for entry in both.entries() {
         let mut ready = ready(entry).await;
         ready.clock.set(ready.permit.until());
@@ -86,17 +86,17 @@ async fn a_permit_that_has_ended_sends_nothing() {
         assert!(not_sent(&report, ReasonCode::PermitExpired), "{report:?}");
         ready.session.close().await;
     }
-    assert_eq!(both.told(), 0);
+    assert_eq!(both.power_offs(), 0);
 }
 
-/// A clock that jumps between two readings, as in a suspend.
-struct Jumping {
+/// A clock that jumps between two calls, as in a suspend.
+struct JumpingClock {
     to: BootTime,
     looks: std::sync::atomic::AtomicU32,
     before: BootTime,
 }
 
-impl Clock for Jumping {
+impl Clock for JumpingClock {
     fn boot(&self) -> BootTime {
         let looked = self.looks.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
         if looked == 0 { self.before } else { self.to }
@@ -105,21 +105,21 @@ impl Clock for Jumping {
 
 #[tokio::test]
 async fn the_clock_is_looked_at_directly_before_the_first_byte() {
-    let both = Both::new().await;
+    let both = BmcPair::new().await;
     for entry in both.entries() {
         let mut ready = ready(entry).await;
         let jumping =
-            Jumping { before: ready.clock.boot(), to: ready.permit.until(), looks: Default::default() };
+            JumpingClock { before: ready.clock.boot(), to: ready.permit.until(), looks: Default::default() };
         let report = ready.session.force_off(&ready.permit, &ready.reading, &jumping, soon()).await;
         assert!(not_sent(&report, ReasonCode::PermitExpired), "{report:?}");
         assert_eq!((report.began, report.ended), (jumping.to, jumping.to));
     }
-    assert_eq!(both.told(), 0);
+    assert_eq!(both.power_offs(), 0);
 }
 
 #[tokio::test]
 async fn a_reading_of_another_conversation_sends_nothing() {
-    let both = Both::new().await;
+    let both = BmcPair::new().await;
     for entry in both.entries() {
         let mut ready = ready(entry).await;
         let target = target(&map_of([("s1", entry.clone())]));
@@ -131,12 +131,12 @@ async fn a_reading_of_another_conversation_sends_nothing() {
         let report = ready.send().await;
         assert!(not_sent(&report, ReasonCode::PermitExpired), "{report:?}");
     }
-    assert_eq!(both.told(), 0);
+    assert_eq!(both.power_offs(), 0);
 }
 
 #[tokio::test]
 async fn a_permit_for_another_map_sends_nothing() {
-    let both = Both::new().await;
+    let both = BmcPair::new().await;
     for entry in both.entries() {
         let mut ready = ready(entry).await;
         let more = serde_json::json!({"provider": "lima", "address": "apelora-s3"});
@@ -145,12 +145,12 @@ async fn a_permit_for_another_map_sends_nothing() {
         let report = ready.send().await;
         assert!(not_sent(&report, ReasonCode::MappingChanged), "{report:?}");
     }
-    assert_eq!(both.told(), 0);
+    assert_eq!(both.power_offs(), 0);
 }
 
 #[tokio::test]
 async fn a_reading_permits_one_request() {
-    let both = Both::new().await;
+    let both = BmcPair::new().await;
     both.redfish.bmc().set_fault(Some(apelora_lab::redfish::Fault::Ignores));
     both.ipmi.bmc.set_fault(Some(apelora_lab::ipmi::Fault::Rejects(0xc0)));
     for (entry, answer) in both.entries().into_iter().zip([SendAnswer::Accepted, SendAnswer::Declined]) {
@@ -168,19 +168,19 @@ async fn a_reading_permits_one_request() {
 
 #[tokio::test]
 async fn a_reading_that_is_not_the_latest_sends_nothing() {
-    let both = Both::new().await;
+    let both = BmcPair::new().await;
     for entry in both.entries() {
         let mut ready = ready(entry).await;
         both.redfish.bmc().set_power(0, apelora_lab::redfish::Power::Off);
         both.ipmi.bmc.set_power(apelora_lab::ipmi::Power::Off);
-        // The first reading is On, the next one Off.
+        // A newer reading (Off) makes the earlier one (On) stale.
         ready.session.read(soon()).await.unwrap();
         let report = ready.send().await;
         assert!(not_sent(&report, ReasonCode::PermitExpired), "{report:?}");
         both.redfish.bmc().set_power(0, apelora_lab::redfish::Power::On);
         both.ipmi.bmc.set_power(apelora_lab::ipmi::Power::On);
     }
-    assert_eq!(both.told(), 0);
+    assert_eq!(both.power_offs(), 0);
 }
 
 #[tokio::test]
@@ -216,7 +216,7 @@ async fn suite_3_is_not_accepted_from_a_bmc_that_spoke_17() {
 /// After a restart, a BMC may read Off although its server runs.
 #[tokio::test]
 async fn a_reading_of_off_permits_one_request() {
-    let both = Both::new().await;
+    let both = BmcPair::new().await;
     both.redfish.bmc().set_power(0, apelora_lab::redfish::Power::Off);
     both.ipmi.bmc.set_power(apelora_lab::ipmi::Power::Off);
     for entry in both.entries() {
@@ -224,5 +224,5 @@ async fn a_reading_of_off_permits_one_request() {
         assert!(ready.send().await.may_have_been_sent());
         assert!(not_sent(&ready.send().await, ReasonCode::PermitExpired));
     }
-    assert_eq!(both.told(), 2);
+    assert_eq!(both.power_offs(), 2);
 }

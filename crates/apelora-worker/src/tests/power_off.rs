@@ -187,7 +187,7 @@ async fn a_bmc_that_is_not_there_says_nothing_about_its_server() {
 async fn a_bmc_that_restarts_is_read_again_when_it_is_back() {
     let site = Site::new();
     let bmc = site.redfish().await;
-    // The BMC stops answering with the power-off, and answers again after three attempts.
+    // The BMC stops answering when the power-off is sent, and answers again after three attempts.
     bmc.bmc().set_fault(Some(redfish::Fault::Restarts(Duration::from_secs(3600))));
     let mut troubles = 0;
     let providers = providers();

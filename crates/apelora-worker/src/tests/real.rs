@@ -1,8 +1,8 @@
 //! Tests with real BMCs.
 //!
-//! `APELORA_REAL_BMC_MAP` names a BMC map, and the environment contains its passwords. `APELORA_REAL_BMC_OFF` repeats the UUID
-//! of the one server that may be switched off. `scripts/suites/real-bmc` runs the tests for each provider. The same tests also
-//! run with simulated BMCs each time.
+//! `APELORA_REAL_BMC_MAP` names a BMC map, and the environment contains its passwords. `APELORA_REAL_BMC_OFF`
+//! gives the UUID of the one server that may be switched off. `scripts/suites/real-bmc` runs the tests for
+//! each provider. Every normal test run also runs them against simulated BMCs.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use crate::secret::EnvironmentSecrets;
 use crate::{ProviderSettings, Providers};
 
 /// Time limit for one reading, as in `apelora bmc check`.
-const EACH: Duration = Duration::from_secs(30);
+const CHECK_LIMIT: Duration = Duration::from_secs(30);
 /// Real time between two readings after a power-off.
-const PACE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The BMCs under test.
 pub(super) struct Hardware {
@@ -38,7 +38,7 @@ impl Hardware {
         let map = std::env::var_os("APELORA_REAL_BMC_MAP").expect("set APELORA_REAL_BMC_MAP to a BMC map");
         let map = std::fs::read(&map).unwrap_or_else(|why| panic!("{}: {why}", map.display()));
         let off = std::env::var("APELORA_REAL_BMC_OFF").ok();
-        Self { pace: PACE, ..Self::of(&map, EnvironmentSecrets::new(std::env::vars_os()), off) }
+        Self { pace: POLL_INTERVAL, ..Self::of(&map, EnvironmentSecrets::new(std::env::vars_os()), off) }
     }
 
     fn of(map: &[u8], secrets: EnvironmentSecrets, off: Option<String>) -> Self {
@@ -69,7 +69,7 @@ impl Hardware {
         let providers = self.providers();
         let mut last = Vec::new();
         for _ in 0..2 {
-            last = check(&providers, &map, &[], EACH, OffsetDateTime::UNIX_EPOCH).await.unwrap();
+            last = check(&providers, &map, &[], CHECK_LIMIT, OffsetDateTime::UNIX_EPOCH).await.unwrap();
             for row in &last {
                 println!("{}", serde_json::to_string(row).unwrap());
             }
@@ -78,7 +78,7 @@ impl Hardware {
         last
     }
 
-    /// Switches off the server whose UUID was repeated, and no other.
+    /// Switches off only the server whose UUID is given in `APELORA_REAL_BMC_OFF`.
     pub(super) async fn switch_off(self, provider: &str) -> PowerOffEnd {
         let off = self.off.as_deref().expect("APELORA_REAL_BMC_OFF must repeat the UUID of the server");
         let entries = self.entries(provider);

@@ -14,7 +14,8 @@ use super::simulated_bmcs::{
 };
 use crate::check::{check, targets};
 
-/// The same server over both protocols, and both entries in one, with Redfish or IPMI first.
+/// Starts a Redfish and an IPMI BMC for one server. Also returns a map entry with one as the other's
+/// fallback.
 async fn both(site: &Site, redfish_first: bool) -> (Redfish, Ipmi, Value) {
     let (redfish, ipmi) = (site.redfish().await, super::simulated_bmcs::ipmi().await);
     let (first, second) =
@@ -28,7 +29,7 @@ async fn read(entry: &Value) -> Result<Reported, BmcError> {
     let by = Instant::now() + Duration::from_secs(8);
     let mut session = providers().open(Ticket(1), &target, by).await?;
     let reported = session.read(by).await?;
-    // What the state machine does with every reading.
+    // Check the identity, as the state machine does for every reading.
     target.entry.identity.check(&reported.identity).unwrap();
     session.close().await;
     Ok(reported)
@@ -46,7 +47,7 @@ async fn the_second_is_used_only_if_the_first_does_not_answer() {
         };
         assert_eq!(asked(&redfish, &ipmi), 0, "the second one was asked");
 
-        // It accepts connections and hangs, or it is gone.
+        // The first BMC either accepts connections and hangs, or is unreachable.
         for hangs in [true, false] {
             if redfish_first {
                 let fault =

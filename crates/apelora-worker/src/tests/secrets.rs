@@ -1,4 +1,4 @@
-//! Tests that secrets appear nowhere, even if a BMC repeats them.
+//! Tests that secrets appear nowhere, even if a BMC echoes them.
 
 use std::sync::Arc;
 
@@ -37,11 +37,11 @@ fn clean(said: &str) {
     }
 }
 
-/// A BMC that repeats the credentials in each field that a client may quote.
-struct Echo(u16, Place);
+/// A BMC that echoes the credentials in each field that a client may quote.
+struct EchoBmc(u16, EchoField);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Place {
+enum EchoField {
     Members,
     Uuid,
     Power,
@@ -52,7 +52,7 @@ enum Place {
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
 
-impl Service for Echo {
+impl Service for EchoBmc {
     fn answer(&self, request: &Seen) -> Reply {
         let sent = request.header("authorization").unwrap();
         let encoded = sent.trim_start_matches("Basic ").trim_end_matches('=');
@@ -62,18 +62,18 @@ impl Service for Echo {
             return Reply::Whole(Whole::json(self.0, &error).with_header("Location", sent));
         }
         let echoing = format!("/redfish/v1/Systems/{encoded}");
-        let listed = if self.1 == Place::Members { echoing.as_str() } else { SYSTEM };
+        let listed = if self.1 == EchoField::Members { echoing.as_str() } else { SYSTEM };
         if request.path == "/redfish/v1/Systems" {
             return Reply::Whole(Whole::json(200, &json!({"Members": [{"@odata.id": listed}]})));
         }
         let mut body = json!({"@odata.id": listed, "UUID": super::simulated_bmcs::UUID, "PowerState": "On",
             "Actions": {"#ComputerSystem.Reset": {"target": format!("{listed}/Actions/ComputerSystem.Reset")}}});
         match self.1 {
-            Place::Uuid => body["UUID"] = encoded.into(),
-            Place::Power => body["PowerState"] = sent.into(),
-            Place::Target => body["Actions"]["#ComputerSystem.Reset"]["target"] = sent.into(),
-            Place::Maker => body["Manufacturer"] = sent.into(),
-            Place::Members | Place::Location => {}
+            EchoField::Uuid => body["UUID"] = encoded.into(),
+            EchoField::Power => body["PowerState"] = sent.into(),
+            EchoField::Target => body["Actions"]["#ComputerSystem.Reset"]["target"] = sent.into(),
+            EchoField::Maker => body["Manufacturer"] = sent.into(),
+            EchoField::Members | EchoField::Location => {}
         }
         Reply::Whole(Whole::json(200, &body).with_header("Location", sent))
     }
@@ -81,14 +81,14 @@ impl Service for Echo {
 
 #[tokio::test]
 async fn a_bmc_that_repeats_the_credential_is_not_repeated() {
-    use Place::{Location, Maker, Members, Power, Target, Uuid};
+    use EchoField::{Location, Maker, Members, Power, Target, Uuid};
     let site = Site::new();
     let plan = CertificatePlan::for_address([127, 0, 0, 1].into());
     let mut runs = 0;
     let statuses = [301, 400, 401, 403, 404, 500, 503].map(|status| (status, Location));
     let places = [Members, Uuid, Power, Target, Maker, Location].map(|place| (200, place));
     for (status, place) in statuses.into_iter().chain(places) {
-        let bmc = site.serve(Echo(status, place), SYSTEM, &plan).await;
+        let bmc = site.serve(EchoBmc(status, place), SYSTEM, &plan).await;
         let by_uuid = without(&bmc.entry, "system");
         for entry in [&bmc.entry, &by_uuid, &with(&by_uuid, "uuid", OTHER_UUID)] {
             let target = target(entry);
@@ -164,7 +164,7 @@ async fn a_secret_is_asked_for_at_each_opening() {
     there.store(false, std::sync::atomic::Ordering::SeqCst);
     let error = providers.open(Ticket(2), &target(&bmc.entry), soon()).await.unwrap_err();
     assert_eq!(error.reason, ReasonCode::SecretMissing);
-    // The open session continues.
+    // The session that is already open keeps working.
     first.read(soon()).await.unwrap();
     first.close().await;
 }

@@ -27,9 +27,9 @@ pub(crate) const UUID: &str = "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27";
 pub(crate) const OTHER_UUID: &str = "61a39523-78f2-11e5-9862-e6402cfc3223";
 pub(crate) const SECRET: &str = "APELORA_BMC_SECRET_S1";
 
-/// The API key of simulated MAAS. Its last part is the secret one.
+/// The API key of the simulated MAAS. Only its last part is secret.
 pub(crate) const API_KEY: &str = "consumerkey0123456:tokenkey0123456789:tokensecret0123456789abcdefghijk";
-/// The system id of their machine.
+/// The system id of the machine in the simulated MAAS.
 pub(crate) const SYSTEM_ID: &str = "4y3h7n";
 
 /// The bytes of [`UUID`], in printed order.

@@ -40,7 +40,7 @@ async fn site_of_mistakes() -> Harness {
         let first = members["swapped-1"]["address"].take();
         members["swapped-1"]["address"] = members["swapped-2"]["address"].take();
         members["swapped-2"]["address"] = first;
-        // Exchange the passwords too, so that a wrong one does not reveal the fault.
+        // Swap the passwords too, so that a failed login does not reveal the swap.
         members["swapped-1"]["secret"] = "APELORA_BMC_SECRET_SWAPPED_2".into();
         members["swapped-2"]["secret"] = "APELORA_BMC_SECRET_SWAPPED_1".into();
         members["authority"]["ca_file"] = other.to_str().unwrap().into();
@@ -165,7 +165,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     let refused = |result| matches!(result, Err(ConfirmError::Refused(ReasonCode::Distrusted)));
     assert!(refused(harness.trust("s3").await));
 
-    // A new leader does not trust it again either.
+    // The BMC remains distrusted under a new leader.
     worker.stop().await;
     let mut worker = harness.start_worker(harness.config()).await;
     worker.wait_for_kind("elected").await;
@@ -174,7 +174,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     assert_eq!(success(&worker.get("/metrics").await.1, "s3"), Some(false));
     assert!(refused(harness.trust("s3").await));
 
-    // Its server fails, and the BMC's Off proves nothing.
+    // The server fails, but an Off from its distrusted BMC proves nothing.
     harness.site.cluster().crash("s3").unwrap();
     let refusal = worker
         .wait_for("the refusal", |notice| matches!(notice, Notice::Refused { reasons, .. } if reasons.contains(&ReasonCode::Distrusted)))

@@ -9,13 +9,13 @@ use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{Evacuated, Evacuation, EvacuationError, evacuate};
 use tokio::time::Instant;
 
-struct Work {
+struct EvacuationHarness {
     site: Site,
     incus: IncusConfig,
     _folder: tempfile::TempDir,
 }
 
-impl Work {
+impl EvacuationHarness {
     /// Starts three members. `s2` has one instance that can move and one that cannot.
     async fn on(change: impl FnOnce(&mut SitePlan)) -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -48,7 +48,7 @@ impl Work {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_emptied_and_gets_its_instances_back() {
-    let work = Work::on(|_| {}).await;
+    let work = EvacuationHarness::on(|_| {}).await;
     assert_eq!(work.ask("s2", Evacuation::End).await.unwrap(), Evacuated::Already);
     assert_eq!(work.ask("s2", Evacuation::Begin).await.unwrap(), Evacuated::Done);
     assert!(!work.running("web").contains(&"s2".to_owned()) && work.running("web").len() == 1);
@@ -62,7 +62,8 @@ async fn a_member_is_emptied_and_gets_its_instances_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_stands_in_the_way_is_said() {
-    let mut work = Work::on(|plan| plan.cluster.offline_threshold = Duration::from_secs(11)).await;
+    let mut work =
+        EvacuationHarness::on(|plan| plan.cluster.offline_threshold = Duration::from_secs(11)).await;
     let unknown = work.ask("s9", Evacuation::Begin).await.unwrap_err().to_string();
     assert!(unknown.starts_with("the cluster has no member s9"), "{unknown}");
     work.site.cluster().set_status("s3", Some("Restoring")).unwrap();
@@ -86,7 +87,7 @@ async fn what_stands_in_the_way_is_said() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restricted_certificate_is_told_what_to_do_instead() {
-    let work = Work::on(|plan| plan.restricted_to = Some(vec!["default".to_owned()])).await;
+    let work = EvacuationHarness::on(|plan| plan.restricted_to = Some(vec!["default".to_owned()])).await;
     let refused = work.ask("s2", Evacuation::Begin).await.unwrap_err().to_string();
     assert!(refused.contains("with `incus cluster evacuate s2`"), "{refused}");
     assert_eq!(work.running("web"), ["s2"]);

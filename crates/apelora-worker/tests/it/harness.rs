@@ -210,7 +210,7 @@ impl Harness {
             .sum()
     }
 
-    /// Confirms as a person that a member is off.
+    /// Simulates a person's confirmation that a member is off.
     pub(crate) async fn confirm_off(&self, member: &str) {
         let stored = self.store.stored_members().await.unwrap();
         let shown = stored.iter().find(|stored| stored.member.as_str() == member).unwrap().row.incarnation;
@@ -224,7 +224,7 @@ impl Harness {
         self.store.confirm_off(&word, &stamp()).await.unwrap();
     }
 
-    /// Trusts a member's BMC again, as a person.
+    /// Simulates a person who marks a member's BMC as trusted again.
     pub(crate) async fn trust(&self, member: &str) -> Result<bool, ConfirmError> {
         self.store.trust(&member.into(), &anna(), "recabled", &stamp()).await
     }

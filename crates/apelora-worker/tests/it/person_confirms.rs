@@ -35,7 +35,7 @@ async fn a_word_supersedes_a_power_off_that_was_not_sent() {
     worker.wait_for_kind("cluster_readable").await;
     // The inventory is stored once a minute.
     tokio::time::sleep(Duration::from_secs(90)).await;
-    // Its BMC is slow, so the power-off waits for its permit for some seconds.
+    // The member's BMC is slow, so the power-off waits for its permit for some seconds.
     harness.site.bmc("s2").unwrap().set_trouble(Some(&Trouble::Slow(Duration::from_millis(500))));
     harness.site.cluster().crash("s2").unwrap();
     worker.wait_for_kind("grace").await;
@@ -49,7 +49,7 @@ async fn a_word_supersedes_a_power_off_that_was_not_sent() {
         matches!(ended, Notice::Ended { outcome: Outcome::Refused, reason: ReasonCode::PersonConfirmed, .. }),
         "{ended:?}"
     );
-    // Now it is really off. Until then, its storage lease blocks the start elsewhere.
+    // Now the server is really off. Until then, its storage lease blocks the start elsewhere.
     harness.site.lose_power("s2").unwrap();
     pace.set(20);
     runs_again(&mut worker, &harness, "web2", "s2").await;
@@ -133,7 +133,7 @@ async fn a_dry_run_stops_before_the_permit_and_recovers_nothing() {
     assert!(harness.published().await.unwrap().dry_run);
     assert!(harness.site.cluster().has_power("s3").unwrap());
 
-    // Nothing is started elsewhere either, after a person's confirmation.
+    // A dry run starts nothing elsewhere, even after a person's confirmation.
     pace.set(20);
     harness.site.lose_power("s3").unwrap();
     harness.confirm_off("s3").await;

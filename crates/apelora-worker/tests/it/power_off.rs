@@ -70,7 +70,7 @@ async fn from_online_to_fenced() {
     }
     assert!(figures.contains("apelora_fence_proofs_total{kind=\"power-off\"} 1\n"), "{figures}");
 
-    // It returns, and no longer counts as proven off.
+    // The member returns, and no longer counts as proven off.
     pace.set(20);
     harness.site.heal("s3").unwrap();
     let online = |notice: &Notice| matches!(notice, Notice::Seen { member, status: Some(seen) } if member.as_str() == "s3" && seen.is_alive());

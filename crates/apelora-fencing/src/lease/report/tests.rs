@@ -8,7 +8,7 @@ fn stored() -> Stored {
     [("b".into(), seen())].into()
 }
 
-/// The rows after these readings, and the one of host 2.
+/// Returns all report rows for these readings, and separately the row of host 2.
 fn rows(
     readings: Vec<LeaseReading>,
     config: &LeaseConfig,
@@ -21,13 +21,13 @@ fn rows(
     (rows, second)
 }
 
-/// The page that explains the rows.
+/// The text of `docs/storage-leases.md`, which explains the report.
 fn page() -> String {
     let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/storage-leases.md");
     std::fs::read_to_string(&page).unwrap_or_else(|e| panic!("{}: {e}", page.display()))
 }
 
-/// The words of the reasons, all of which are explained.
+/// Returns the row's reason codes, after asserting that each one is documented.
 fn codes(row: &LeaseRow) -> Vec<&str> {
     let page = page();
     let codes: Vec<_> = row.reasons.iter().map(|r| r.code).collect();

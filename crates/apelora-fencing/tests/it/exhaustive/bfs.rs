@@ -1,6 +1,6 @@
 //! Breadth-first search over all states of a model.
 //!
-//! If a state breaks an invariant, it returns the shortest way to that state.
+//! If a state breaks an invariant, the search returns the shortest path to that state.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -17,7 +17,7 @@ pub(crate) trait Model: Sync {
     fn fingerprint(&self, state: &Self::State) -> u64;
     /// The invariants that the last step broke.
     fn broken(&self, state: &Self::State) -> Option<String>;
-    /// The notable situations that were reached so far, as bits.
+    /// A bit set of the notable situations reached so far, used to check coverage.
     fn reached(&self, state: &Self::State) -> u64;
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Found<A> {
     /// Whether all states were explored.
     pub(crate) complete: bool,
     pub(crate) reached: u64,
-    /// The broken invariant and the shortest way to it.
+    /// The broken invariant and the shortest path to it.
     pub(crate) broken: Option<(String, Vec<A>)>,
 }
 
@@ -144,7 +144,7 @@ fn expand<M: Model>(model: &M, level: &[(u64, M::State)], seen: &Seen) -> (Vec<N
 
 /// Reconstructs the actions from the start to `to`.
 ///
-/// It follows the parents and repeats the steps.
+/// Follows the parent links back to the start, then replays the steps.
 fn way<M: Model>(model: &M, seen: &Seen, root: u64, to: u64) -> Vec<M::Action> {
     let mut indices = Vec::new();
     let mut at = to;

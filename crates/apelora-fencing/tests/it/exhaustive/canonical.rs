@@ -9,7 +9,7 @@ use apelora_fencing::view::HeartbeatTime;
 
 /// A fast hash function: it multiplies by an odd number and folds the 128-bit product.
 ///
-/// The inputs are small numbers of our own, so it need not resist chosen ones.
+/// The inputs are small numbers from the model, so the hash need not resist adversarial input.
 #[derive(Clone, Default)]
 struct Mixer(u64);
 

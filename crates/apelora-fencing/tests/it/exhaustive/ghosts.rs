@@ -86,8 +86,9 @@ impl Exploration {
             let m = self.index(&row.member);
             if stored.kind == ProofKind::PowerOff && s.servers[m].runs() {
                 let limit = "limit: proven off by readings that were not true";
-                // Without a request, the two readings are further apart than a BMC can report a false Off. A
-                // member that answers is running.
+                // A false proof is tolerated only within the known limitations. Without a request, the two
+                // readings are too far apart for a false Off to span both. A member that answers is known to
+                // be running.
                 let Server { off_later, requested, deceived, alive, .. } = s.servers[m];
                 let is_limit = off_later == Some(Late::Off)
                     || self.is_back_at_once(s, m)
@@ -101,7 +102,7 @@ impl Exploration {
         answer
     }
 
-    /// Whether a server is back before anybody could notice its absence.
+    /// Whether server `m` came back too quickly for anybody to notice.
     fn is_back_at_once(&self, s: &State, m: usize) -> bool {
         self.boots == 0 && s.servers[m].is_new.is_some()
     }
@@ -112,12 +113,12 @@ impl Exploration {
         let server = s.servers[m];
         let proof = s.store.members[&self.names[m]].proof.map(|proof| proof.kind);
         if server.runs() && proof == Some(ProofKind::Person) && !server.was_off {
-            // Without an earlier Off, an On does not contradict a person's confirmation: the BMC may be
-            // wrong.
+            // An On contradicts a person's confirmation only after an Off, because the BMC may be wrong.
             s.reached |= bit("limit: switched on after a person's word and before its BMC was read");
         } else if server.runs() {
             let limit = "limit: started twice, because the BMC does not tell the truth";
-            // The neighbour that was switched off instead falls silent, and the supervisor notices that.
+            // Swapped map entries are no excuse: the supervisor must notice that the wrong member fell
+            // silent.
             let is_limit =
                 self.behind(m) == m && (server.bmc_mute || server.deceived || self.is_back_at_once(s, m));
             s.unless("TWICE: an instance starts elsewhere although its server runs", limit, is_limit);
@@ -125,7 +126,7 @@ impl Exploration {
         s.servers[m].occupied = false;
     }
 
-    /// Checks the moment in which the first byte of a power-off request is sent.
+    /// Checks the invariants at the moment when the first byte of a power-off request is sent.
     pub(super) fn sends(&self, s: &mut State, w: usize, m: usize) {
         let worker = &s.workers[w];
         let Looked { asked, offline, map } = worker.looked.expect("a send after a look");
@@ -154,8 +155,8 @@ impl Exploration {
         }
         let server = s.servers[m];
         if server.alive {
-            // The member came back after the cluster's last answer. A member that was never away is not
-            // switched off because of a false answer.
+            // Known limitation: the member came back after the cluster's last answer. A false answer alone
+            // never gets a healthy member switched off.
             s.reached |= bit("limit: back in the moment of the power-off");
         }
         // An Off that a leader read but could not store is lost with that leader.

@@ -130,8 +130,8 @@ fn two_of_five_one_at_a_time() {
 
 /// A worker cannot check its clock and send a request in the same instant.
 ///
-/// If it may stall for any time in between, the request is sent when nothing justifies it any more. This
-/// limits every fencing by request, and the test shows that the search finds it.
+/// If it stalls in between, the request may go out after it has ceased to be justified. All fencing that
+/// relies on power-off requests has this limitation. The test shows that the search finds it.
 #[test]
 fn a_stall_between_the_clock_and_the_first_byte_is_the_limit() {
     let mut exploration = Exploration::new(3, 3, Budget { failures: 1, returns: 1, epochs: 2, ..NOTHING });

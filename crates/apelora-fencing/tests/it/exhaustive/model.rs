@@ -2,7 +2,8 @@
 //!
 //! The environment has servers, BMCs, the cluster's member list, the database and a person. A tick of time
 //! may pass at any moment. The limits are scaled down to a few ticks with the same relations as in
-//! production. The ten minutes of the loop guard pass by an action of their own, at any moment.
+//! production. A separate action, possible at any moment, skips the ten minutes required between two
+//! power-offs.
 
 use std::hash::Hash;
 use std::ops::{Deref, DerefMut};
@@ -67,7 +68,7 @@ pub(crate) fn limits() -> Limits {
     }
 }
 
-/// How often each kind of event may happen in one sequence of actions.
+/// How many times each kind of event may happen in one sequence of actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Budget {
     pub(crate) failures: u8,
@@ -102,15 +103,15 @@ pub(crate) struct Exploration {
     pub(crate) own_hosts: bool,
     /// Whether a worker may stall between checking the permit and sending the first byte.
     ///
-    /// No fencing by request can exclude this.
+    /// No fencing that relies on power-off requests can rule this out.
     pub(crate) stalls: bool,
-    /// Whether the first two members' map entries are swapped. Then no hardware UUIDs are known.
+    /// Whether the first two members' map entries are swapped. If so, no hardware UUIDs are known.
     pub(crate) exchanged: bool,
     /// Whether the cluster reports the last heartbeat of a member that is away.
     pub(crate) tells_heartbeats: bool,
     /// Whether all operations except power-off requests take no time.
     pub(crate) quick: bool,
-    /// How many ticks a server boots. With none, it is back before anybody could read On.
+    /// How many ticks a boot takes. With 0, a server is back before its BMC can be read as On.
     pub(crate) boots: u32,
     /// Whether states that differ only by swapped members count as equal.
     pub(crate) symmetric: bool,
@@ -122,7 +123,7 @@ pub(crate) struct Exploration {
 impl Exploration {
     /// The same exploration with operations that take no time.
     ///
-    /// Servers boot for longer than the time in which nobody reads their power.
+    /// A boot lasts longer than the gap between two BMC readings, so it cannot go unnoticed.
     pub(crate) fn quick(mut self) -> Self {
         self.quick = true;
         self.boots = if self.budget.databases > 0 { 5 } else { 3 };
@@ -164,35 +165,35 @@ impl Exploration {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Server {
     pub(super) power: Power,
-    /// Whether it sends heartbeats and answers. It then runs, does not hang, and is not cut off.
+    /// Whether the server sends heartbeats and answers, that is, it is running, not hung and not cut off.
     pub(super) alive: bool,
-    /// Whether the cluster lists it as Online.
+    /// Whether the cluster lists the server as Online.
     pub(super) online: bool,
-    /// Whether an instance is located on it.
+    /// Whether an instance is located on the server.
     pub(super) occupied: bool,
-    /// Its last heartbeat that the cluster knows. Counts how often it was listed again.
+    /// Stands in for the server's last heartbeat: a counter of how many times the cluster listed it again.
     pub(super) heartbeat: u8,
     /// A power-off that the BMC accepted but has not carried out yet.
     pub(super) off_later: Option<Late>,
-    /// Whether its BMC does not answer.
+    /// Whether the server's BMC does not answer.
     pub(super) bmc_mute: bool,
-    /// For how many ticks its BMC reads Off, whatever is true.
+    /// For how many more ticks the BMC reads Off regardless of the real power state.
     pub(super) lies: u8,
     /// Whether the BMC's last reading was a false Off.
     pub(super) deceived: bool,
-    /// For how many ticks a server that runs again is not listed yet.
+    /// Ticks left until a server that runs again may be listed as Online.
     pub(super) is_new: Option<u8>,
-    /// Whether its power was off since it was last Online.
+    /// Whether the server's power was off since it was last Online.
     ///
     /// Either its BMC read Off, or the whole cluster lost power.
     pub(super) was_off: bool,
-    /// Whether a person confirmed it off and no worker has noticed that yet.
+    /// Whether a person confirmed the server off and no worker has noticed that yet.
     pub(super) is_word_new: bool,
     /// Whether a power-off request was sent since its last intent.
     pub(super) requested: bool,
-    /// Whether a power-off was permitted within ten minutes.
+    /// Whether a power-off was permitted within the last ten minutes.
     ///
-    /// It does not count if the member was listed again, or if it is known that nothing was sent.
+    /// Cleared when the member is listed as Online again, or when it is certain that nothing was sent.
     pub(super) sent_lately: bool,
 }
 
@@ -202,11 +203,11 @@ pub(super) enum Power {
     Off,
     /// On for this many ticks, but nothing runs yet.
     Boots(u32),
-    /// Its instances run, even if it hangs or is cut off.
+    /// The server's instances run, even if it hangs or is cut off.
     Runs,
 }
 
-/// What the BMC reads until it carries out a power-off.
+/// What a BMC reports between accepting a power-off and carrying it out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Late {
     Truth,
@@ -218,7 +219,7 @@ impl Server {
         self.power == Power::Runs
     }
 
-    /// Whether its BMC reads Off.
+    /// Whether the server's BMC reads Off.
     pub(super) fn reads_off(&self) -> bool {
         self.power == Power::Off || self.lies > 0 || self.off_later == Some(Late::Off)
     }
@@ -234,14 +235,14 @@ pub(super) enum Doing {
     Send(Ticket, usize),
     /// The permit was checked, but the first byte is not sent yet.
     Stalled(Ticket, usize),
-    /// The request was sent while the worker's loop hangs, so the report waits.
+    /// The request was sent, but its result is held back while the worker's loop is frozen.
     Report(Ticket, usize, SendReport),
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Task {
     pub(super) doing: Doing,
-    /// Whether a tick has passed since it started. It then ends before the next one.
+    /// Whether a tick has passed since the operation started. If so, it must end before the next tick.
     pub(super) late: bool,
 }
 
@@ -269,7 +270,7 @@ pub(super) struct Worker {
     pub(super) barred: bool,
 }
 
-/// A part of a state that its successors share until they change it.
+/// A copy-on-write part of a state, shared with the successor states.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared<T>(Arc<T>);
 
@@ -309,7 +310,7 @@ pub(crate) struct State {
     pub(super) broken: Option<String>,
 }
 
-/// All actions.
+/// The actions that lead from one state of the model to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
     Tick,
@@ -365,7 +366,7 @@ pub(crate) enum Taking {
     Fails,
 }
 
-/// Situations that the search must reach, by bit.
+/// Situations that the search must reach, indexed by bit number.
 pub(crate) const SOMETIMES: [&str; 23] = [
     "fenced by power-off",
     "fenced although already off",
@@ -403,7 +404,7 @@ impl State {
         }
     }
 
-    /// Reports a broken invariant, unless a known limit explains it.
+    /// Reports a broken invariant, unless a known limitation explains it.
     pub(super) fn unless(&mut self, invariant: &str, limit: &str, applies: bool) {
         self.must(invariant, applies);
         self.reached |= bit(limit);

@@ -1,12 +1,12 @@
 //! Explores each rule that keeps an instance from running twice.
 //!
-//! Only power-off requests take time here, and servers boot for some ticks. So the events around the
-//! supervisor can be explored much further than in the other explorations.
+//! Here only power-off requests and boots take time. That shrinks the state space, so much longer sequences
+//! of external events can be explored.
 
 use super::model::{Budget, Exploration};
 use super::{NOTHING, holds};
 
-/// A member fails, is back, gets an instance and fails again. Any part of that may go unnoticed.
+/// A member fails, comes back, gets an instance and fails again. Any part of that may go unnoticed.
 pub(super) const GAP: Budget = Budget { failures: 2, returns: 1, crashes: 1, epochs: 2, ..NOTHING };
 
 #[test]
@@ -59,7 +59,7 @@ fn exchanged_entries_of_the_map() {
     holds("exchanged", &exploration, &[limit, "another fell silent"]);
 }
 
-/// The neighbour is off already. The member itself is listed as Offline although it answers.
+/// The wrongly mapped server is already off. The member itself is listed as Offline although it answers.
 #[test]
 fn exchanged_entries_and_a_member_that_answers() {
     let budget = Budget { failures: 1, false_offline: 1, ..NOTHING };

@@ -66,7 +66,7 @@ impl Exploration {
                 if s.database && s.store.renew(now.since_boot(), epoch, holder(w)).is_ok() {
                     let deadline = now + self.limits.lease_ttl.saturating_sub(self.limits.lease_margin);
                     if let Some(supervisor) = &mut s.workers[w].supervisor {
-                        // At this moment it only changes the deadline.
+                        // At this point the renewal only changes the deadline.
                         let more = supervisor.on(now, Event::Renewed(deadline));
                         more.into_iter().for_each(|e| self.carry_out(s, w, e));
                     }
@@ -84,13 +84,13 @@ impl Exploration {
         }
     }
 
-    /// Carries out operations that need no choice.
+    /// Immediately carries out the operations that the search need not branch on.
     ///
     /// These are passes while nothing is in progress, and writes that only change the audit.
     pub(super) fn at_once(&self, s: &mut State, w: usize) {
         let Some(supervisor) = &s.workers[w].supervisor else { return };
         let in_progress = supervisor.in_progress().map(|(member, _)| self.index(member));
-        // Readings without a record.
+        // BMC readings that are not part of a power-off.
         let reads = s.workers[w].doing.iter().find_map(|task| match task.doing {
             Doing::Open(_, m) | Doing::Read(_, m) if self.quick || in_progress != Some(m) => Some(m),
             _ => None,
@@ -103,7 +103,7 @@ impl Exploration {
         let quick = |d: &Doing| match d {
             Doing::Commit(..) if self.quick => true,
             Doing::Commit(_, Write::Refused(_) | Write::Checked(_)) => true,
-            // Only explore these separately if they can fail.
+            // The search branches on these writes only if their answers can be lost.
             Doing::Commit(_, Write::Observed(_) | Write::Proof(_) | Write::Boots(_) | Write::Withdraw(_)) => {
                 s.budget.lost_answers == 0
             }
@@ -139,7 +139,7 @@ impl Exploration {
             });
             ClusterView::new(asked, self.names[by].clone(), None, listed.collect()).unwrap()
         };
-        // After a power failure the cluster answers when more than half of it is back.
+        // After a power failure the cluster answers when more than half of the members are back.
         let quorum = self.budget.outages == 0 || 2 * alive > self.members;
         let answers = online.last().filter(|_| quorum);
         let view = answers.map(|by| list(*by)).ok_or(apelora_fencing::view::ViewError::Empty);
@@ -165,7 +165,7 @@ impl Exploration {
         for m in 0..self.members {
             let server = &mut s.servers[m];
             if server.online {
-                // It may still be listed although it is off already.
+                // The server may still be listed as Online although it is already off.
                 server.was_off &= server.power == Power::Off;
                 server.sent_lately = false;
             } else {
@@ -298,7 +298,7 @@ impl Exploration {
             true => Err(unreachable_bmc()),
             false => {
                 server.was_off |= server.power == Power::Off;
-                // A reading does not end a person's confirmation that the worker does not know yet.
+                // An On reading does not cancel a person's confirmation that the worker has not seen yet.
                 server.was_off &= !(server.is_word_new && power == PowerWord::On);
                 server.deceived = server.power != Power::Off && power == PowerWord::Off;
                 Ok(Reported { identity, power, detail: String::new() })
@@ -308,7 +308,7 @@ impl Exploration {
         self.tell(s, w, Event::Done(ticket, Outcome::Read(done)));
     }
 
-    /// Resumes a frozen worker, which then receives everything that waited.
+    /// Resumes a frozen worker, which then receives all pending events.
     pub(super) fn thaw(&self, s: &mut State, w: usize) {
         s.workers[w].hung = false;
         while let Some(Doing::Report(ticket, _, report)) =

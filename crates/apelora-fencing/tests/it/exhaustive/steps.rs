@@ -110,7 +110,8 @@ impl Model for Exploration {
                 continue;
             }
             for (m, name) in self.names.iter().enumerate() {
-                // The member itself is asked before each step.
+                // The worker probes the member before each step, so no step is taken while the member
+                // answers.
                 let server = &s.servers[m];
                 let proof = s.store.members[name].proof.filter(|_| server.occupied && !server.alive);
                 if let Some(proof) = proof.filter(|_| supervisor.may_recover(s.now, name)) {
@@ -145,7 +146,7 @@ impl Model for Exploration {
             }
             Act::SwitchOn(m) => {
                 s.budget.returns -= 1;
-                // A hanging server is switched off and on, and nobody reads the Off in between.
+                // A hung server is power-cycled, and no worker sees the Off in between.
                 let was_off = s.servers[m].was_off && s.servers[m].power == Power::Off;
                 s.servers[m] = Server { power: Power::Boots(0), was_off, ..s.servers[m] };
                 if self.boots == 0 {
@@ -162,7 +163,7 @@ impl Model for Exploration {
                 server.online = server.alive;
                 if server.alive {
                     server.heartbeat += 1;
-                    // An instance is placed on it at once.
+                    // An instance is placed on the server at once.
                     server.occupied = true;
                     server.is_new = None;
                     server.sent_lately = false;
@@ -266,7 +267,7 @@ impl Model for Exploration {
     }
 }
 
-/// How many ticks a server that is back is not listed.
+/// How many ticks pass before a returned server is listed as Online.
 ///
 /// By then, every write that started before its return has ended, including retries.
 const NEW: u8 = 6;

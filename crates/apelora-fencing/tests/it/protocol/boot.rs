@@ -10,9 +10,9 @@ use super::rig::{Rig, START, power, trouble};
 
 const BOOT: u64 = Limits::PRODUCTION.boot_time.as_secs() * 1_000;
 
-/// The power state of a server that people and the supervisor switch.
+/// Returns the power state of a server that both people and the supervisor can switch.
 ///
-/// `switched` contains the times at which people switch it.
+/// `switched` lists when people switch it, and to which state.
 fn power_of(rig: &Rig, member: &str, switched: &[(u64, PowerWord)]) -> PowerWord {
     let by_hand = switched.iter().rfind(|(at, _)| *at <= rig.now);
     let sent = rig.calls.iter().rfind(|call| call.what == "send" && call.member == member);
@@ -74,7 +74,7 @@ fn a_boot_longer_than_the_time_needs_a_power_lock() {
 
 #[test]
 fn every_start_of_a_firmware_update_begins_the_time_anew() {
-    // This takes 26 minutes with four starts. Each pause is shorter than a minute.
+    // The server boots four times in 26 minutes. In between, it is off for less than a minute each time.
     let mut switched = Vec::new();
     for start in [100, 460, 880, 1_300] {
         switched.extend([(start * 1_000 - 35_000, PowerWord::Off), (start * 1_000, PowerWord::On)]);
@@ -93,7 +93,7 @@ fn a_person_ends_the_time_of_a_server_that_hangs() {
     assert!(rig.store.end_boot(&name));
     assert!(!rig.store.end_boot(&name), "once");
     rig.run(700_000);
-    // The ten minutes between two power-offs continue.
+    // The minimum of ten minutes between two power-offs still applies.
     let sends = rig.times("send");
     assert_eq!(sends.len(), 2);
     assert!((630_000..640_000).contains(&sends[1]), "{sends:?}");
@@ -109,7 +109,7 @@ fn a_new_leader_does_not_move_the_end() {
     rig.run(100_000 + BOOT + 60_000);
     let sends = rig.times("send");
     assert_eq!(sends.len(), 2);
-    // The second leader is elected before the On was read, and first waits for its margin.
+    // The second leader is elected before the On was read, and first waits out the lease's safety margin.
     assert!((BOOT..BOOT + 30_000).contains(&(sends[1] - 100_000)), "{sends:?}");
 }
 
@@ -123,7 +123,7 @@ fn a_change_of_the_worker_alone_starts_no_boot_time() {
     assert_eq!(rig.store.members[&rig.names[0]].boot, Boot::WasOff);
 }
 
-/// All members lose power. The cluster answers again at `back`, without `m000` and `m001` of six.
+/// All six members lose power. The cluster answers again at `back`, but `m000` and `m001` are still down.
 fn outage(back: u64, switched: Vec<(u64, PowerWord)>) -> Rig {
     let mut rig = Rig::new(6);
     rig.answers = Some(Box::new(move |rig, member, _| {
@@ -142,7 +142,7 @@ fn outage(back: u64, switched: Vec<(u64, PowerWord)>) -> Rig {
 
 #[test]
 fn after_an_outage_each_member_has_its_own_boot_time() {
-    // The delay before a start is up to ten minutes, and the slowest boot took 820 s.
+    // Power-on can be delayed by up to ten minutes, and the slowest real boot took 820 s.
     let on = 300_000 + 600_000;
     let mut rig = outage(300_000, vec![(7_000, PowerWord::Off), (on, PowerWord::On)]);
     rig.run(on + 820_000);
@@ -150,7 +150,8 @@ fn after_an_outage_each_member_has_its_own_boot_time() {
     rig.set(0, "Online");
     rig.run(on + 900_000);
     assert!(rig.store.members[&rig.names[0]].online);
-    // The other member reads On from the first reading on. Its boot time starts there, and it hangs.
+    // The other member hangs. Its BMC reads On from the start, so its boot time counts from the first
+    // reading.
     let sends: Vec<_> = rig.calls.iter().filter(|call| call.what == "send").collect();
     assert_eq!(sends.len(), 1);
     assert_eq!(sends[0].member, "m001");
@@ -193,7 +194,7 @@ fn a_member_that_is_off_after_an_outage_is_proven_by_reading() {
 
 #[test]
 fn an_off_that_was_read_before_a_refused_send_is_remembered() {
-    // The permit has ended when Off is read. Then somebody switches the server on.
+    // The permit has expired by the time the BMC reads Off. Then somebody switches the server on.
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
     rig.answers = Some(Box::new(|rig, member, n| {
@@ -206,7 +207,7 @@ fn an_off_that_was_read_before_a_refused_send_is_remembered() {
     assert_eq!(rig.store.members[&rig.names[0]].boot.as_str(), Some("since"));
 }
 
-/// The database is away when the member falls silent and its BMC reads Off.
+/// The database is unavailable when the member falls silent and its BMC reads Off.
 #[test]
 fn an_off_that_could_not_be_stored_at_once_is_remembered_without_heartbeats() {
     let mut rig = Rig::drilling(3);
@@ -225,7 +226,7 @@ fn an_off_that_could_not_be_stored_at_once_is_remembered_without_heartbeats() {
     assert_eq!(rig.store.members[&rig.names[0]].boot.as_str(), Some("since"));
 }
 
-/// The drill reads Off and then On before the leader knows that the member is away.
+/// The periodic BMC check reads Off and then On before the leader knows that the member is down.
 #[test]
 fn a_power_cut_that_ends_before_the_member_counts_as_away_is_a_boot() {
     for (offline_at, database_away) in [(45_000, None), (31_000, Some((30_500, 45_000)))] {

@@ -1,4 +1,4 @@
-//! Tests the course of a power-off, from its intent to its end.
+//! Tests the steps of a power-off, from the intent until the record is closed.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use apelora_fencing::write::CommitError;
 use super::rig::{Rig, power, trouble};
 use crate::data::lab_map;
 
-/// Three members, of which `m000` has just failed.
+/// Creates three members; `m000` has just failed.
 ///
-/// Its BMC answers by the number of readings since the power-off request.
+/// `by_send` returns its power state, depending on the number of readings since the power-off request.
 pub(super) fn failed(mut by_send: impl FnMut(usize, Option<usize>) -> PowerWord + 'static) -> Rig {
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
@@ -60,7 +60,7 @@ fn the_pace_and_the_end_of_a_read_back() {
     assert_eq!(rig.ends(), [("failed", ReasonCode::NeverOff, true)]);
     let sent = rig.times("send")[0];
     let reads: Vec<_> = rig.times("read").into_iter().filter(|t| *t >= sent).map(|t| t - sent).collect();
-    // The first of them is the reading before the request.
+    // Skip the first reading, which precedes the request.
     let reads = &reads[1..];
     assert_eq!(reads[..9], [0, 250, 500, 750, 1_000, 1_250, 1_500, 1_750, 2_000]);
     assert!(reads[9..].windows(2).all(|w| w[1] - w[0] == 1_000), "{reads:?}");
@@ -166,8 +166,7 @@ fn a_permit_that_ends_before_the_reading_does_sends_nothing() {
     }
 }
 
-/// A pass between permit and request finds the permit in the database. It must not count as an earlier
-/// power-off.
+/// A pass that runs between permit and request must not mistake the stored permit for an earlier power-off.
 #[test]
 fn the_own_permit_does_not_speak_against_the_own_send() {
     for (interval, slow) in [(1, 1_500), (1, 4_000), (2, 2_500), (5, 4_500)] {
@@ -257,8 +256,8 @@ fn a_starting_bmc_is_tried_again_within_the_permit() {
 
 #[test]
 fn seen_online_before_the_send_refuses_and_after_it_proves_nothing() {
-    // The reading takes four seconds. A pass every two seconds notices the return before the permit could be
-    // used.
+    // The reading takes four seconds. Passes run every two seconds, so one notices the member's return before
+    // the permit could be used.
     let mut rig = failed(|_, _| PowerWord::On).limited(|l| l.pass_interval = Duration::from_secs(2));
     rig.answers = Some(Box::new(|_, member, _| (4_000, power(member, PowerWord::On))));
     rig.run(30_500);
@@ -295,7 +294,7 @@ fn seen_online_while_the_request_is_on_its_way_is_recorded_as_sent() {
 
 #[test]
 fn a_proof_that_the_store_learns_too_late_proves_nothing() {
-    // The final commit is not made and its answer is lost. Before the retry, the member was Online and away
+    // The final commit fails and its answer is lost. Before the retry, the member comes Online and goes down
     // again.
     let mut rig = failed(on_until_sent(0));
     rig.fates.push_back(("final", CommitError::Unavailable, false));

@@ -56,7 +56,7 @@ fn a_member_that_was_not_back_stays_proven_off() {
 
 #[test]
 fn a_member_that_was_back_unseen_needs_a_new_proof() {
-    // It is back at 50 s, gets an instance, and is cut off at 70 s but continues to run.
+    // The member returns at 50 s and gets an instance. At 70 s it is cut off but keeps running.
     let mut rig = fenced(|now| now >= 50_000);
     nobody_leads(&mut rig);
     rig.server(0).last_heartbeat = START + 70_000;
@@ -77,14 +77,15 @@ fn without_a_readable_heartbeat_only_the_leader_that_watched_relies_on_the_proof
     nobody_leads(&mut rig);
     let elected = rig.now;
     let from = may_recover_from(&mut rig, elected + 200_000).unwrap();
-    // Nobody saw it Online, so the ten minutes continue, and two readings a minute apart prove it off.
+    // No leader saw the member Online, so a second power-off is still blocked for ten minutes. Instead, two
+    // Off readings a minute apart prove it off.
     assert_eq!(rig.times("send").len(), 1);
     assert!((90_000..100_000).contains(&(from - elected)), "{from}");
 }
 
 #[test]
 fn a_boot_that_nobody_saw_is_not_cut_short() {
-    // A person switches it on at 60 s. It boots, so the cluster knows no new heartbeat.
+    // A person switches the server on at 60 s. It is still booting, so the cluster has seen no new heartbeat.
     for is_mute in [false, true] {
         let mut rig = fenced(|now| now >= 60_000);
         rig.server(0).is_mute = is_mute;
@@ -122,7 +123,7 @@ fn a_return_is_noted_before_the_database_can_take_it() {
     assert_eq!(rig.store.members[&rig.names[0]].incarnation.0, 2);
 }
 
-/// An invalid map does not tell whether the member has a BMC that should be read once more.
+/// With an invalid map, it is unknown whether the member has a BMC that must be read again.
 #[test]
 fn the_next_leader_restarts_nothing_while_the_map_is_invalid() {
     let mut rig = fenced(|_| false);

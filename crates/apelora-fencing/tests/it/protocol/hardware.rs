@@ -55,7 +55,8 @@ fn exchanged_entries_are_neither_sent_to_nor_believed() {
     assert!(!reasons(2).contains(&ReasonCode::HardwareMismatch), "the third entry is right");
 }
 
-/// It failed before anybody had asked it; the neighbour whose BMC it would be still answers.
+/// The member fails before it reports its UUID. The swap is found because a neighbour reports the mapped
+/// UUID.
 #[test]
 fn exchanged_entries_are_found_by_the_neighbour_alone() {
     let mut rig = rig([2, 1, 3], [None, Some(2), Some(3)], Settings::default());
@@ -99,7 +100,7 @@ fn hardware_that_cannot_be_compared_is_switched_off_unless_that_is_forbidden() {
 fn a_member_on_other_hardware_is_another_member() {
     let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], Settings::default());
     rig.run(6_000);
-    // The server was replaced between two passes and has the old name.
+    // Between two passes, the server is replaced by new hardware with the same name.
     rig.server(0).hardware = OwnUuid::Is(uuid(9));
     rig.run(16_000);
     let name = rig.names[0].clone();

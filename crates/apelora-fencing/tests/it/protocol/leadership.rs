@@ -81,7 +81,7 @@ fn a_short_lease_is_renewed_before_the_permit() {
     rig.set(0, "Online");
     rig.run(15_001);
     assert!(rig.times("renew").is_empty());
-    // If the lease is too short for a permit and a request, it is renewed with the intent.
+    // If too little of the lease is left for permit and request, it is renewed when the intent is written.
     let mut rig = failed(on_until_sent(0));
     rig.renewal_every = 12_000;
     rig.run(45_000);

@@ -8,9 +8,9 @@ use apelora_fencing::write::{AuditAction, Write};
 
 use super::rig::{Rig, power, trouble};
 
-/// `m000` of three is Offline. `word` returns its power state.
+/// Creates three members, with `m000` Offline.
 ///
-/// Its arguments are the time and how long ago a power-off request was sent.
+/// `word` returns the power state of `m000`, given the current time and the time since the power-off request.
 fn failed(word: impl Fn(u64, Option<u64>) -> PowerWord + 'static) -> Rig {
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
@@ -23,7 +23,8 @@ fn failed(word: impl Fn(u64, Option<u64>) -> PowerWord + 'static) -> Rig {
 
 #[test]
 fn a_bmc_that_reads_off_after_its_own_restart_proves_nothing_by_that() {
-    // It reads Off until 55 s although the server runs, and switches it off three seconds after the request.
+    // The BMC falsely reads Off until 55 s. It really switches the server off three seconds after the
+    // request.
     let mut rig = failed(|now, sent| match sent {
         Some(3_000..) => PowerWord::Off,
         _ if now < 30_100 => PowerWord::Off,

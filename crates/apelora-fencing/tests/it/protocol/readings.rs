@@ -1,4 +1,4 @@
-//! Tests readings without a record: watches, checks of proofs, and the idle drill.
+//! Tests BMC readings outside a power-off: watches, rechecks of proofs, and the periodic drill.
 
 use apelora_fencing::BootTime;
 use apelora_fencing::lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
@@ -48,7 +48,7 @@ fn a_watched_member_that_runs_is_proven_nothing() {
         rig.run(400_000);
         assert!(!rig.is_fenced(0) && rig.times("send").is_empty(), "{word:?}");
     }
-    // One failed reading in between restarts the minute.
+    // A failed reading restarts the one-minute wait between the two Off readings.
     let mut rig = half_dead(2, PowerWord::Off);
     rig.answers = Some(Box::new(|rig, member, _| {
         let fails = (75_000..85_000).contains(&rig.now);
@@ -290,17 +290,17 @@ fn a_bmc_that_says_off_of_an_online_member_is_distrusted_after_two_minutes() {
     let at = distrusted(u64::MAX, None).expect("distrust");
     assert!((130_000..160_000).contains(&at), "{at}");
     assert_eq!(distrusted(60_000, None), None, "a blip");
-    // This falls between two readings of the drill, so only the status series shows it.
+    // The member is briefly not Online between two BMC readings, so only the tracked status reveals it.
     assert_eq!(distrusted(u64::MAX, Some(112_000)), None, "not Online all along");
 }
 
-/// The drill results of `m000` since `from` that were contradictions, as times.
+/// The times since `from` at which the drill found that the BMC of `m000` contradicts the cluster.
 fn contradictions(rig: &Rig, from: u64) -> Vec<u64> {
     let rows = rig.audit.iter().filter(|(at, r)| *at >= from && r.action == AuditAction::BmcDistrusted);
     rows.map(|(at, _)| *at).collect()
 }
 
-/// The number of other drill results of `m000` since `from`.
+/// The number of drill results for `m000` since `from` that were not contradictions.
 fn other_findings(rig: &Rig, from: u64) -> usize {
     let of_it = |action| {
         let rows = rig.audit.iter();
@@ -317,7 +317,7 @@ fn a_new_leader_does_not_call_a_contradiction_good() {
     }));
     rig.run(200_000);
     assert_eq!((contradictions(&rig, 0).len(), other_findings(&rig, 0)), (1, 0));
-    // Whatever the new leader reads first: if it reported that as good, a person could trust the BMC.
+    // The new leader must not report its first reading as good, or a person might trust the faulty BMC again.
     rig.elect(Settings { allow_lab: true, ..Settings::default() });
     rig.run(310_000);
     assert!(reads_of(&rig, 0).iter().filter(|at| **at > 200_000).count() > 2);
@@ -351,7 +351,7 @@ fn a_contradiction_that_outlives_a_persons_trust_is_found_again() {
         rig.answers = Some(Box::new(|_, member, _| {
             (0, power(member, if member == "m000" { PowerWord::Off } else { PowerWord::On }))
         }));
-        // This is between two readings.
+        // Stop between two BMC readings.
         rig.run(303_000);
         assert_eq!(contradictions(&rig, 0).len(), 1, "once, as long as it stands");
         let name = rig.names[0].clone();
@@ -455,12 +455,12 @@ fn a_dead_lease_proves_with_an_attested_watchdog_and_not_without() {
         assert_eq!(rig.is_fenced(0), watchdog);
         let kind = rig.store.members[&rig.names[0]].proof.map(|p| p.kind);
         assert_eq!(kind, watchdog.then_some(ProofKind::LeaseDead));
-        // A lease that is renewed belongs to a living member.
+        // The BMC is neither read nor sent a power-off.
         assert!(rig.times("send").is_empty() && rig.times("read").is_empty());
     }
 }
 
-/// `m000` is proven off. Then somebody switches it on, and its lease is still the one that died before.
+/// `m000` is proven off and then switched on. While it boots, its old storage lease is still dead.
 #[test]
 fn a_lease_that_died_before_the_power_came_back_proves_nothing_during_the_boot() {
     let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog: true };

@@ -53,7 +53,8 @@ pub(crate) struct Rig {
     pub(crate) send: SendAnswer,
     /// The lease readings at a given time.
     pub(crate) leases: fn(u64) -> Vec<LeaseReading>,
-    /// The results of the next commits of these kinds.
+    /// Injected commit failures: the kind of write, the error to return, and whether the write is applied
+    /// anyway.
     pub(crate) fates: VecDeque<(&'static str, CommitError, bool)>,
     pub(crate) database: bool,
     pub(crate) renews: bool,
@@ -63,9 +64,9 @@ pub(crate) struct Rig {
     pub(crate) send_takes: u64,
     /// How long a pass takes. It reads the database at its start.
     pub(crate) look_takes: u64,
-    /// How much older the cluster's answer is than the request.
+    /// How far each member list is backdated, in milliseconds.
     pub(crate) asked_before: u64,
-    /// The map in force after the next intent.
+    /// A BMC map that replaces the current one after the next intent.
     pub(crate) map_after_intent: Option<MapState>,
     /// Called before each commit with its kind, so that a test can change the environment.
     pub(crate) before: Option<Before>,
@@ -124,7 +125,7 @@ impl Rig {
     }
 
     pub(crate) fn with(members: usize, settings: Settings) -> Self {
-        // Most tests do not need the drill. Its own tests switch it on.
+        // Disable the drill, which most tests do not need. The tests of the drill enable it.
         let never = Duration::from_secs(1 << 30);
         let limits = Limits { drill_pause: never, drill_round: never, ..Limits::PRODUCTION };
         let names: Vec<_> = (0..members).map(|i| MemberName::from(format!("m{i:03}").as_str())).collect();
@@ -193,7 +194,7 @@ impl Rig {
         Self::new(members).limited(|l| *l = Limits::PRODUCTION)
     }
 
-    /// Starts a new leadership of another worker process.
+    /// Makes another worker process the leader.
     pub(crate) fn elect(&mut self, settings: Settings) {
         self.store.lease.expires_at = Duration::ZERO;
         let holder = HolderId(Uuid::from_u128(self.me.1.0.as_u128() + 1));
@@ -238,7 +239,7 @@ impl Rig {
         self.calls.iter().filter(|c| c.what == what).map(|c| c.at).collect()
     }
 
-    /// The audited ends of records: outcome, reason, and whether a request was sent.
+    /// The audit rows of closed records: outcome, reason, and whether a request was sent.
     pub(crate) fn ends(&self) -> Vec<(&'static str, ReasonCode, bool)> {
         let finals = self
             .audit

@@ -66,7 +66,7 @@ fn whatever_is_not_an_unbroken_series_starts_again() {
 
 #[test]
 fn a_gap_of_more_than_two_intervals_breaks_it() {
-    // The member list takes so long that the next pass is late. The rig jumps, as after a suspend.
+    // Delay the next pass by advancing the clock, as a slow member list or a suspend would.
     for (jump, expected) in [(4_000, 30_000), (9_999, 30_000), (12_000, 60_000)] {
         let mut rig = rig();
         rig.run(20_001);
@@ -135,7 +135,7 @@ fn a_refusal_is_audited_when_it_changes_and_every_ten_minutes() {
 
 #[test]
 fn a_renamed_member_does_not_escape_the_loop_guard() {
-    // Power-offs are also remembered by hardware. Lab members have no UUID, so the store is asked directly.
+    // Power-offs are also tracked by hardware UUID. Lab members have no UUID, so the store is asked directly.
     use apelora_fencing::identity::SystemUuid;
     use apelora_fencing::map::{MapSha, Provider};
     use apelora_fencing::write::{CommitError, Intent, Numbers, Write};

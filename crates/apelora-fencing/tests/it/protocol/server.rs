@@ -14,14 +14,14 @@ const TEN_DAYS: Duration = Duration::from_secs(864_000);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Server {
     pub(crate) last_heartbeat: u64,
-    /// Whether the cluster does not report its last heartbeat.
+    /// If true, the cluster does not report this member's last heartbeat.
     pub(crate) is_mute: bool,
-    /// Whether it answers at its own address. By default its status decides.
+    /// Whether the member answers at its own address. If `None`, this follows from its status.
     pub(crate) answers: Option<bool>,
-    /// Whether nobody asks it at its own address.
+    /// If true, the member is never probed at its own address.
     pub(crate) is_unasked: bool,
     pub(crate) hardware: OwnUuid,
-    /// When its operating system started, if that was recently.
+    /// When the server's operating system started, if that was recently.
     pub(crate) started: Option<u64>,
 }
 

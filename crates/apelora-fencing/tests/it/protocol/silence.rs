@@ -1,4 +1,4 @@
-//! Tests another member that falls silent when one is switched off.
+//! Tests what happens if a second member falls silent right after a power-off.
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::proof::PowerWord;

@@ -14,7 +14,7 @@ fn plan(name: &str, member: &str) -> InstancePlan {
     InstancePlan::new("default", name, member)
 }
 
-/// Fences `s3` and waits until an instance of it is being started.
+/// Fences `s3` and waits until one of its instances is being started.
 async fn starting(lab: &RecoveryHarness) {
     lab.fence("s3").await;
     let is = |harness: &Harness| {
@@ -77,7 +77,7 @@ async fn healing_that_is_switched_on_in_the_middle_is_told_and_waited_out() {
     lab.assert_restarted("default", "db", "s3");
 }
 
-/// A restart that asked only now and then could miss every moment at which it was allowed.
+/// A restart that merely polled for permission could miss every window in which it is allowed.
 #[tokio::test(start_paused = true)]
 async fn a_restart_continues_as_soon_as_a_pass_allows_it() {
     for delay in (0..5_000).step_by(1_000) {
@@ -91,7 +91,7 @@ async fn a_restart_continues_as_soon_as_a_pass_allows_it() {
         tokio::time::sleep(Duration::from_millis(60_000 + delay)).await;
         assert_eq!(lab.runs("default", "db").len(), 0);
         lab.cluster.set_healing_threshold(None);
-        // A pass every 5 s, two seconds in which the fenced member does not answer, and the start.
+        // Allow 5 s for the next pass, 2 s for probing the fenced member, and time for the start itself.
         lab.wait_ended(8, 1).await;
         lab.assert_restarted("default", "db", "s3");
     }
@@ -105,7 +105,7 @@ async fn what_goes_on_from_a_second_dead_member_is_not_called_left_to_somebody()
     .await;
     let mut worker = lab.settled().await;
     starting(&lab).await;
-    // A member that falls silent sooner would contradict the first power-off.
+    // Wait, because a second failure soon after the power-off would cast doubt on the first proof.
     wait_secs(70).await;
     let target = lab.row("default", "db").target.unwrap();
     lab.fence(target.as_str()).await;
@@ -119,7 +119,8 @@ async fn what_goes_on_from_a_second_dead_member_is_not_called_left_to_somebody()
     lab.assert_never_twice();
 }
 
-/// Its BMC reads On after the instance was moved and before it was started. Then a person confirms that it is off.
+/// The member's BMC reads On between the instance's move and its start. Then a person confirms the member
+/// off.
 #[tokio::test(start_paused = true)]
 async fn what_was_moved_before_a_proof_was_withdrawn_is_started_after_the_next_proof() {
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
@@ -144,7 +145,7 @@ async fn what_was_moved_before_a_proof_was_withdrawn_is_started_after_the_next_p
     lab.assert_restarted("default", "db", "s3");
 }
 
-/// Its target fails while nobody knows whether the old server runs it.
+/// The instance's target fails while it is unknown whether the old server still runs the instance.
 #[tokio::test(start_paused = true)]
 async fn what_may_run_on_an_earlier_server_waits_for_news_of_it() {
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
@@ -177,7 +178,7 @@ async fn a_restart_from_a_second_server_needs_the_proof_of_the_first_one_too() {
     .await;
     let _worker = lab.settled().await;
     starting(&lab).await;
-    // A member that falls silent sooner would contradict the first power-off.
+    // Wait, because a second failure soon after the power-off would cast doubt on the first proof.
     wait_secs(70).await;
     let target = lab.row("default", "db").target.unwrap();
     lab.fence(target.as_str()).await;
@@ -208,14 +209,15 @@ async fn what_was_moved_before_a_member_came_back_is_started_when_it_fails_again
         lab.wait_ended(120, 1).await;
         let lost = lab.row("default", "db");
         assert_eq!(lost.step, Step::ProofLost);
-        // Until it has booted, its storage lease may count.
+        // Wait for the member to boot: until then, its old storage lease may still count.
         wait_secs(60).await;
         match obstacle {
             Some("somebody stopped it") => {
                 lab.cluster.start_instance("default", "db").await.unwrap();
                 lab.cluster.stop_instance("default", "db").await.unwrap();
             }
-            // It ran there later, and was moved to the same target with a proof that was withdrawn.
+            // The instance later ran on `s2`, and was moved to the same target under a proof that was then
+            // withdrawn.
             Some(_) => {
                 worker.kill().await;
                 let from_s2 = RecoveryRow { member: "s2".into(), ..lost };
@@ -227,7 +229,7 @@ async fn what_was_moved_before_a_member_came_back_is_started_when_it_fails_again
         // The inventory is read once a minute.
         wait_secs(130).await;
         assert_eq!(lab.runs("default", "db").len(), 0, "it may run on s3, so a person decides");
-        // As if it had been stopped after the latest inventory.
+        // As if the instance had been stopped after the latest inventory.
         for instance in lab.harness.database.inventory.lock().unwrap().values_mut().flatten() {
             instance.was_running = true;
         }
@@ -301,7 +303,7 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
         let mut worker = lab.settled().await;
         starting(&lab).await;
         tokio::time::sleep(Duration::from_millis(delay)).await;
-        // Its BMC still reads Off.
+        // The member's BMC still reads Off.
         lab.cluster.heal("s3").unwrap();
         let mut answered = false;
         for _ in 0..100 {
@@ -315,11 +317,11 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
         lab.cluster.cut_off("s3").unwrap();
         wait_secs(300).await;
         lab.assert_never_twice();
-        // The worker did not ask it in that time, or it was listed as Online after all.
+        // Either the worker did not probe the member while it was up, or the cluster did list it as Online.
         if !answered || lab.rows().iter().any(|row| row.step.is_failure()) {
             continue;
         }
-        // The next leader knows it, too.
+        // The next leader must also know that the member was seen alive.
         worker.kill().await;
         let mut worker = lab.worker();
         wait_secs(300).await;
@@ -379,7 +381,7 @@ async fn a_member_that_is_back_and_evacuated_is_left_and_told_of() {
     let first = lab.settled().await;
     starting(&lab).await;
     first.kill().await;
-    // No worker runs while it returns and is evacuated.
+    // No worker runs while the member returns and is evacuated.
     lab.heal("s3");
     wait_secs(60).await;
     lab.cluster.set_status("s3", Some("Evacuated")).unwrap();
@@ -404,7 +406,7 @@ async fn an_instance_that_the_certificate_does_not_show_any_more_is_told_of() {
     wait_secs(200).await;
     let row = lab.row("team", "db");
     assert!(row.step == Step::Starting && row.detail.contains("restricted"), "{row:?}");
-    // The start in progress may have been refused and reported before.
+    // Count only listing errors: the start in progress may also have been refused and reported.
     let told: Vec<_> = worker.notices().iter().map(ToString::to_string).collect();
     let unread =
         |line: &&String| line.contains("GET /1.0/instances") && line.contains("certificate is restricted");

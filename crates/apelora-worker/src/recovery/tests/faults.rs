@@ -264,7 +264,7 @@ async fn what_somebody_moved_by_hand_is_left() {
 async fn an_instance_that_nobody_knows_is_told_and_left() {
     let lab = RecoveryHarness::new(&[plan("a", "s3"), plan("late", "s3")]).await;
     let _worker = lab.settled().await;
-    // As if it had been created after the latest inventory.
+    // As if the instance had been created after the latest inventory.
     lab.harness
         .database
         .inventory

@@ -100,7 +100,7 @@ impl RecoveryHarness {
         self.harness.wait(120, "the proof", |harness| harness.is_fenced(member)).await;
     }
 
-    /// Confirms as a person that a member is off.
+    /// Simulates a person's confirmation that a member is off.
     pub(super) fn person_says_off(&self, member: &str) {
         let mut store = self.harness.database.store.lock().unwrap();
         let now = self.harness.clock.boot().since_boot();
@@ -151,7 +151,7 @@ impl RecoveryHarness {
         self.cluster.running(project, name)
     }
 
-    /// Returns how often an instance was moved, and how often it was started.
+    /// Returns how many times an instance was moved and how many times it was started.
     pub(super) fn times(&self, project: &str, name: &str) -> (usize, usize) {
         let (mut moved, mut started) = (0, 0);
         for happening in self.cluster.happenings() {
@@ -211,7 +211,7 @@ impl Dial for MemoryDial {
     }
 }
 
-/// A connection in memory. Dropping it also ends the member's side.
+/// An in-memory connection. Dropping it also aborts the task on the member's side.
 struct MemoryStream(DuplexStream, AbortHandle);
 
 impl Drop for MemoryStream {

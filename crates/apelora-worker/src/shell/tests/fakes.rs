@@ -61,11 +61,11 @@ pub(crate) struct DatabaseFaults {
     pub(crate) delay: Duration,
     /// Refuses all connections.
     pub(crate) away: bool,
-    /// Number of record writes that are made, but whose answers are lost.
+    /// Number of record writes that are committed, but whose answers are lost.
     pub(crate) lose_answers: u32,
-    /// Number of record writes that hang before they are made.
+    /// Number of record writes that hang before they are committed.
     pub(crate) hang_writes: u32,
-    /// Writes permits, and then panics in the task that waits for one.
+    /// Commits a permit, and then panics in the task that is waiting for it.
     pub(crate) panic_at_permit: bool,
 }
 
@@ -311,11 +311,12 @@ impl LeaderLease for FakeLease {
 /// A cluster whose member list the test sets.
 pub(crate) struct FakeCluster {
     pub(crate) members: Mutex<BTreeMap<MemberName, Status>>,
-    /// The last heartbeat of each member that is down. A number that grows with each outage, and when it was first listed.
+    /// The last heartbeat of each member that is down: an outage counter, and the time at which it was first
+    /// listed.
     heartbeats: Mutex<BTreeMap<MemberName, (i64, Option<BootTime>)>>,
     /// No endpoint answers.
     pub(crate) hangs: Mutex<bool>,
-    /// The list of instances fails.
+    /// If true, listing the instances fails.
     pub(crate) hides_instances: Mutex<bool>,
     /// A status that only the second member reports.
     pub(crate) second_says: Mutex<Option<(MemberName, Status)>>,

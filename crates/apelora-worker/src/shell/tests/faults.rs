@@ -23,7 +23,7 @@ async fn a_suspend_ends_the_leadership_and_starts_every_series_again() {
     let mut worker = harness.start();
     wait_secs(20).await;
     harness.fail("s3");
-    // The grace is nearly over when the machine is suspended.
+    // The grace period is nearly over when the machine is suspended.
     wait_secs(27).await;
     harness.clock.suspend(90);
     wait_secs(2).await;
@@ -173,7 +173,7 @@ async fn a_cluster_that_hangs_is_no_reason_to_act_and_none_to_leave() {
     harness.fail("s3");
     wait_secs(20).await;
     *harness.cluster.hangs.lock().unwrap() = true;
-    // After a minute the whole cluster would count as having been away.
+    // Stay below one minute, after which the whole cluster would count as having been down.
     wait_secs(45).await;
     assert_eq!((harness.sends(), harness.epoch()), (0, 1), "it leads on and waits");
     assert!(worker.notice_kinds().contains(&"cluster_unreadable"));
@@ -239,7 +239,7 @@ async fn a_loop_that_does_not_move_loses_the_lease() {
     let mut led = pin!(leader.run(&mut stopped));
     assert!(timeout(Duration::from_secs(60), &mut led).await.is_err(), "it leads");
     assert!(harness.database.renewals.load(Ordering::Relaxed) >= 5);
-    // From here on nobody drives the loop, while its renewal task runs.
+    // From here on the leader loop is not polled, but its renewal task keeps running.
     wait_secs(60).await;
     let lease = harness.database.store.lock().unwrap().lease;
     assert!(
@@ -247,7 +247,7 @@ async fn a_loop_that_does_not_move_loses_the_lease() {
         "the lease ends although somebody could renew it"
     );
     assert!(context.metrics.text().contains("apelora_supervisor_lease_renewals_total{result=\"withheld\"}"));
-    // It wakes up and finds that its time is over.
+    // The loop resumes and finds that its lease has expired.
     let left = timeout(Duration::from_secs(10), &mut led).await.expect("it leaves");
     assert_eq!(left.why.to_string(), "its lease could not be renewed in time");
 }
@@ -307,7 +307,7 @@ async fn a_member_that_returns_while_the_request_is_on_its_way_is_recorded_as_se
     worker.assert_metrics_match(&harness);
 }
 
-/// What would not be restarted in the night must be known by day.
+/// Operators must learn before a failure that some instances could not be restarted.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_does_not_tell_what_runs_where_is_told_once_and_when_it_does_again() {
     let harness = Harness::new();

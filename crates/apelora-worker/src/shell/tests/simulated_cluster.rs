@@ -123,7 +123,7 @@ async fn what_runs_where_is_kept_while_it_can_be_asked() {
     let s3 = of("s3");
     assert!(matches!(&s3[..], [cache, web] if !cache.shared_storage && web.shared_storage), "{s3:?}");
     assert!(s3.iter().all(|i| i.was_running && !i.has_backups && !i.local_device), "{s3:?}");
-    // A dead member's instances have no configuration any more: what was known stays.
+    // Incus no longer reports the settings of a dead member's instances, so the stored inventory is kept.
     site.cluster().crash("s3").unwrap();
     tokio::time::sleep(Duration::from_secs(150)).await;
     assert_eq!(of("s3"), s3);
