@@ -24,7 +24,7 @@ impl Client {
     /// `stale_only` returns only entries whose project no longer owns or leases the node.
     ///
     /// # Errors
-    /// [`ClientError`]. [`ClientError::Lacks`] if the server has no such list.
+    /// [`ClientError`]. [`ClientError::Unsupported`] if the server has no such list.
     pub async fn entries_of_all_nodes(
         &self,
         stale_only: bool,
@@ -36,7 +36,7 @@ impl Client {
         let call = Call::new(Method::Get, "/apelora/v1/maintenance".to_owned());
         self.pages::<PlacedMaintenanceEntries>(call, &query).await.map_err(|why| match why {
             ClientError::Refused(Refusal { status: 404, .. }) => {
-                ClientError::Lacks { what: "a list of the entries of all nodes" }
+                ClientError::Unsupported { what: "a list of the entries of all nodes" }
             }
             other => other,
         })

@@ -43,7 +43,7 @@ pub enum AuditForm {
     Csv,
 }
 
-/// The start of a page.
+/// The pagination cursor at which a page starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuditPosition(Option<String>);
 
@@ -57,10 +57,10 @@ pub struct AuditPage<T> {
 }
 
 impl Client {
-    /// Reads at most `limit` rows from a position on.
+    /// Reads at most `limit` rows starting at the given position.
     ///
     /// # Errors
-    /// [`ClientError`]. [`ClientError::Lacks`] if the server does not show its audit trail.
+    /// [`ClientError`]. [`ClientError::Unsupported`] if the server does not show its audit trail.
     pub async fn audit(
         &self,
         filter: &AuditFilter,

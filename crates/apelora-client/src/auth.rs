@@ -36,7 +36,7 @@ pub struct LogIn {
     /// Keystone's URL, with or without `/v3`.
     pub url: String,
     /// The credentials.
-    pub proof: Proof,
+    pub proof: Credentials,
     /// The scope of the token.
     pub scope: Scope,
     /// The interface in the catalogue. Used if no endpoint is configured.
@@ -47,7 +47,7 @@ pub struct LogIn {
 
 /// The credentials for Keystone.
 #[derive(Debug, Clone)]
-pub enum Proof {
+pub enum Credentials {
     /// A user with a password.
     Password {
         /// The user.
@@ -97,7 +97,7 @@ pub enum Scope {
     /// The whole deployment (`system: all`).
     System,
     /// Keystone's choice: the application credential's project, or the user's default project.
-    OfProof,
+    Implicit,
 }
 
 /// The interface of a service's endpoint in the catalogue.
@@ -196,7 +196,7 @@ mod tests {
     fn nothing_secret_is_printed() {
         let login = LogIn {
             url: "https://keystone".into(),
-            proof: Proof::Password { user: Named::Id("u".into()), password: "hunter2".into() },
+            proof: Credentials::Password { user: Named::Id("u".into()), password: "hunter2".into() },
             scope: Scope::System,
             interface: Interface::Public,
             region: None,
@@ -204,7 +204,7 @@ mod tests {
         for auth in [
             Auth::HttpBasic { user: "a".into(), password: "hunter2".into() },
             Auth::Token("hunter2".into()),
-            Auth::Keystone(Box::new(LogIn { proof: Proof::Token("hunter2".into()), ..login.clone() })),
+            Auth::Keystone(Box::new(LogIn { proof: Credentials::Token("hunter2".into()), ..login.clone() })),
             Auth::Keystone(Box::new(login)),
         ] {
             assert!(!format!("{auth:?}").contains("hunter2"));

@@ -19,7 +19,7 @@ use crate::address::Address;
 use crate::auth::{LogIn, basic_header, token_header};
 use crate::{Auth, ClientError, Refusal, Retry, Version, keystone};
 
-/// The header for versions of any OpenStack service, and its value for the typed maintenance API.
+/// The generic OpenStack microversion header, and the value that requests the typed maintenance API.
 const SHARED_VERSION: HeaderName = HeaderName::from_static("openstack-api-version");
 const TYPED_MAINTENANCE: HeaderValue = HeaderValue::from_static("baremetal-maintenance 1.0");
 const VERSION: HeaderName = HeaderName::from_static("x-openstack-ironic-api-version");
@@ -84,7 +84,8 @@ pub struct Client {
     session: Mutex<Option<Arc<Session>>>,
     /// The minor number of the API version in requests.
     version: AtomicU16,
-    /// Whether typed maintenance must be requested by its own version, because an Ironic serves the other routes.
+    /// Whether typed maintenance is requested through its separate API version instead of a Bare Metal
+    /// microversion. This is needed if Ironic serves the other routes.
     beside_ironic: OnceCell<bool>,
 }
 
@@ -219,7 +220,7 @@ impl Client {
         }
     }
 
-    /// Sends a request and repeats it if that is useful. Any status except 2xx is an error.
+    /// Sends a request and retries it where appropriate. Any status except 2xx is an error.
     pub(crate) async fn call(&self, call: &Call) -> Result<Answer, ClientError> {
         let began = Instant::now();
         let mut made = 0;
@@ -258,11 +259,11 @@ impl Client {
         }
     }
 
-    /// Asks the server whether typed maintenance can be requested by its own version.
+    /// Asks the server whether it offers typed maintenance under a separate API version.
     async fn offers_own_version(&self, session: &Session, version: Version) -> Result<bool, ClientError> {
         let about = Call::new(Method::Get, "/apelora/v1".to_owned());
         let answer = self.exchange(session, &about, version).await?;
-        // An Ironic has no such document.
+        // A plain Ironic does not serve this route.
         let service = serde_json::from_slice::<Service>(&answer.body).ok().filter(|_| answer.status == 200);
         Ok(service.and_then(|service| service.maintenance).is_some())
     }
@@ -293,7 +294,7 @@ impl Client {
         answer.map_err(|why| no_answer(&session.address, call.is_read(), why))
     }
 
-    /// Changes to the server's highest version. Returns false if that would change nothing.
+    /// Falls back to the server's highest API version. Returns false if that version was already requested.
     fn lower(&self, answer: &Answer, asked: Version) -> Result<bool, ClientError> {
         let told = |name| {
             answer.headers.get(name).and_then(|value: &HeaderValue| Version::read(value.to_str().ok()?))
@@ -360,7 +361,7 @@ impl Client {
         let request = keystone::request(&at, login)?.header(USER_AGENT, AGENT).repeatable();
         let by = Instant::now() + self.config.timeout;
         let answer = self.connection(&at).send(request, by).await;
-        // A second token does no harm, so this counts as a read.
+        // Treat the login as a read: repeating it only creates a second token, which is harmless.
         let answer = answer.map_err(|why| no_answer(&at, true, why))?;
         keystone::read(&answer, &at)
     }
@@ -370,10 +371,10 @@ fn api_address(setting: &str, url: &str, plain_http: bool) -> Result<Address, Cl
     Ok(Address::read(setting, url, plain_http)?.without("v1"))
 }
 
-/// Whether a temporary refusal certainly changed nothing.
+/// Whether a temporarily refused request is known to have had no effect.
 ///
-/// That is so for a read, or if the server asks for a retry. Otherwise a proxy may have refused after the
-/// server had made the change.
+/// This is true for reads, and when the server asks for a retry. In other cases the error may come from a
+/// proxy, after the server has made the change.
 fn nothing_done(call: &Call, refusal: &Refusal) -> bool {
     call.is_read() || refusal.retry_after.is_some()
 }

@@ -1,4 +1,4 @@
-//! The cluster's members, their fencing, and operators' statements about them.
+//! The cluster's members, their fencing, and operator confirmations.
 //!
 //! Source: the document at `/openapi.json`.
 
@@ -19,7 +19,7 @@ impl Client {
     /// Reads the members of the cluster.
     ///
     /// # Errors
-    /// [`ClientError`]. [`ClientError::Lacks`] if the server has no such list.
+    /// [`ClientError`]. [`ClientError::Unsupported`] if the server has no such list.
     pub async fn members(&self) -> Result<Members, ClientError> {
         self.get_json(MEMBERS.to_owned()).await.map_err(|why| lacks(why, "a list of the cluster's members"))
     }
@@ -40,7 +40,7 @@ impl Client {
         self.get_json(format!("{}/explain", member_path(member)?)).await
     }
 
-    /// Confirms that a member is off, in the given incarnation. There is no further question.
+    /// Confirms that a member is off, in the given incarnation. Takes effect without a prompt.
     ///
     /// `although_it_reads_on` is required if its BMC reports On.
     ///
@@ -103,7 +103,7 @@ impl Client {
     /// Reads the current settings.
     ///
     /// # Errors
-    /// [`ClientError`]. [`ClientError::Lacks`] if the server does not show them.
+    /// [`ClientError`]. [`ClientError::Unsupported`] if the server does not show them.
     pub async fn settings(&self) -> Result<Settings, ClientError> {
         let path = "/apelora/v1/settings".to_owned();
         self.get_json(path).await.map_err(|why| lacks(why, "an account of its settings"))
@@ -122,10 +122,10 @@ fn member_path(name: &str) -> Result<String, ClientError> {
     Ok(format!("{MEMBERS}/{}", segment("the member", name)?))
 }
 
-/// Converts a 404 to [`ClientError::Lacks`].
+/// Converts a 404 to [`ClientError::Unsupported`].
 pub(crate) fn lacks(why: ClientError, what: &'static str) -> ClientError {
     match why {
-        ClientError::Refused(Refusal { status: 404, .. }) => ClientError::Lacks { what },
+        ClientError::Refused(Refusal { status: 404, .. }) => ClientError::Unsupported { what },
         other => other,
     }
 }

@@ -24,7 +24,8 @@ impl Client {
 
     /// Asserts an entry.
     ///
-    /// If the caller already has a power lock on the node, it is changed. Omitted values stay.
+    /// If the caller already has a power lock on the node, asserting another updates the existing lock.
+    /// Omitted fields keep their values.
     ///
     /// # Errors
     /// [`ClientError`]. 409 if the caller's project already has an entry of this type and scope. This is not
@@ -54,7 +55,7 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Releases all entries of a node, or none. Works with every API version and server.
+    /// Releases all entries of a node atomically. Works with every API version and server.
     ///
     /// # Errors
     /// [`ClientError`]. 403 names all entries that the caller may not release.

@@ -74,7 +74,7 @@ pub enum ClientError {
     },
     /// The server does not have this resource in any version.
     #[error("this server does not have {what}; upgrade it, or check that the endpoint is an Apelora server")]
-    Lacks {
+    Unsupported {
         /// The requested resource.
         what: &'static str,
     },
@@ -119,10 +119,10 @@ impl Refusal {
         }
     }
 
-    /// Whether somebody else is working on the node, so that a retry makes sense.
+    /// Whether the node is locked by another operation, so that a retry may succeed.
     ///
-    /// All Bare Metal services use the same text for this. Other conflicts, such as a duplicate, do not end
-    /// by themselves.
+    /// All Bare Metal services use the same message for a locked node. Other conflicts, such as a duplicate,
+    /// are permanent.
     #[must_use]
     pub fn is_lock(&self) -> bool {
         self.status == 409 && self.message.contains(" is locked by host ")
@@ -147,8 +147,8 @@ pub(crate) fn request_id(headers: &HeaderMap) -> Option<String> {
 
 /// Extracts the server's message.
 ///
-/// `error_message` is an object, a text that contains one, or a plain text. Authentication and proxies before
-/// the service use other forms. Source: tests/data/ironic/README.md section 1.3.
+/// `error_message` can be a JSON object, a string that encodes such an object, or plain text. Authentication
+/// middleware and proxies use other formats. Source: tests/data/ironic/README.md section 1.3.
 fn message(answer: &Answer) -> String {
     let text = match serde_json::from_slice::<Value>(&answer.body) {
         Ok(body) => words(&body),

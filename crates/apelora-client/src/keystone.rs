@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use crate::ClientError;
 use crate::address::Address;
-use crate::auth::{Domain, LogIn, Named, Proof, Scope, token_header};
+use crate::auth::{Credentials, Domain, LogIn, Named, Scope, token_header};
 use crate::error::request_id;
 
 const X_SUBJECT_TOKEN: HeaderName = HeaderName::from_static("x-subject-token");
@@ -33,16 +33,15 @@ pub(crate) fn address(login: &LogIn, plain_http: bool) -> Result<Address, Client
     Ok(Address::read("OS_AUTH_URL", &login.url, plain_http)?.without("v3"))
 }
 
-/// Creates the login request. Its body is overwritten when it is dropped.
+/// Creates the login request. Its body is zeroized when it is dropped.
 pub(crate) fn request(at: &Address, login: &LogIn) -> Result<Request, ClientError> {
     let body = login_body(&login.proof, &login.scope);
     let secret = match &login.proof {
-        Proof::Password { password, .. } => password.expose_secret(),
-        Proof::Token(token) => token.expose_secret(),
-        Proof::ApplicationCredential { secret, .. } => secret.expose_secret(),
+        Credentials::Password { password, .. } => password.expose_secret(),
+        Credentials::Token(token) => token.expose_secret(),
+        Credentials::ApplicationCredential { secret, .. } => secret.expose_secret(),
     };
-    // The buffer has room for the names and the longest escapes. If it had to grow, a copy of the secret
-    // would stay in memory.
+    // Reserve room for the worst-case escaping. Reallocating would leave a copy of the secret in memory.
     let mut written = Zeroizing::new(Vec::with_capacity(6 * secret.len() + 16 * 1024));
     serde_json::to_writer(&mut *written, &body)
         .map_err(|_| ClientError::LogIn("the login request cannot be encoded".to_owned()))?;
@@ -53,7 +52,7 @@ pub(crate) fn request(at: &Address, login: &LogIn) -> Result<Request, ClientErro
         .body(Bytes::from_owner(written)))
 }
 
-/// Parses the answer. Its messages are dropped, because some repeat the request.
+/// Parses Keystone's response. Its error messages are discarded, because some echo the request.
 pub(crate) fn read(answer: &Answer, at: &Address) -> Result<LoggedIn, ClientError> {
     let id = request_id(&answer.headers).map(|id| format!(" (request {id})")).unwrap_or_default();
     let status = answer.status;
@@ -142,7 +141,7 @@ struct CatalogueEndpoint {
     region_id: Option<String>,
 }
 
-/// JSON that borrows its texts, so that no copy of a secret stays in memory.
+/// JSON that borrows its strings, so that no copy of a secret stays in memory.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Json<'a> {
@@ -157,15 +156,15 @@ fn object<'a, const N: usize>(members: [(&'static str, Json<'a>); N]) -> Json<'a
 }
 
 /// The body of the login request.
-fn login_body<'a>(proof: &'a Proof, scope: &'a Scope) -> Json<'a> {
+fn login_body<'a>(proof: &'a Credentials, scope: &'a Scope) -> Json<'a> {
     let (method, details) = match proof {
-        Proof::Password { user, password } => {
+        Credentials::Password { user, password } => {
             let mut user = named(user);
             user.insert("password", Json::Text(password.expose_secret()));
             ("password", object([("user", Json::Object(user))]))
         }
-        Proof::Token(token) => ("token", object([("id", Json::Text(token.expose_secret()))])),
-        Proof::ApplicationCredential { id, secret } => (
+        Credentials::Token(token) => ("token", object([("id", Json::Text(token.expose_secret()))])),
+        Credentials::ApplicationCredential { id, secret } => (
             "application_credential",
             object([("id", Json::Text(id)), ("secret", Json::Text(secret.expose_secret()))]),
         ),
@@ -174,7 +173,7 @@ fn login_body<'a>(proof: &'a Proof, scope: &'a Scope) -> Json<'a> {
     let scope = match scope {
         Scope::Project(project) => object([("project", Json::Object(named(project)))]),
         Scope::System => object([("system", object([("all", Json::Flag(true))]))]),
-        Scope::OfProof => return object([("auth", object([("identity", identity)]))]),
+        Scope::Implicit => return object([("auth", object([("identity", identity)]))]),
     };
     object([("auth", object([("identity", identity), ("scope", scope)]))])
 }
@@ -200,14 +199,14 @@ mod tests {
     use super::*;
     use crate::Interface;
 
-    fn body(proof: &Proof, of: &Scope) -> Value {
+    fn body(proof: &Credentials, of: &Scope) -> Value {
         serde_json::to_value(login_body(proof, of)).unwrap()
     }
 
     #[test]
     fn every_form_of_log_in_is_as_the_api_wants_it() {
         let user = Named::Name { name: "alice".into(), domain: Domain::Name("Default".into()) };
-        let by_password = Proof::Password { user, password: "s\"cret".into() };
+        let by_password = Credentials::Password { user, password: "s\"cret".into() };
         assert_eq!(
             body(&by_password, &Scope::System),
             json!({"auth": {
@@ -215,7 +214,7 @@ mod tests {
                     "name": "alice", "domain": {"name": "Default"}, "password": "s\"cret"}}},
                 "scope": {"system": {"all": true}}}})
         );
-        let by_id = Proof::Password { user: Named::Id("u1".into()), password: "p".into() };
+        let by_id = Credentials::Password { user: Named::Id("u1".into()), password: "p".into() };
         let project = Named::Name { name: "rack".into(), domain: Domain::Id("default".into()) };
         assert_eq!(
             body(&by_id, &Scope::Project(project)),
@@ -224,7 +223,7 @@ mod tests {
                 "scope": {"project": {"name": "rack", "domain": {"id": "default"}}}}})
         );
         assert_eq!(
-            body(&Proof::Token("t1".into()), &Scope::Project(Named::Id("p1".into()))),
+            body(&Credentials::Token("t1".into()), &Scope::Project(Named::Id("p1".into()))),
             json!({"auth": {
                 "identity": {"methods": ["token"], "token": {"id": "t1"}},
                 "scope": {"project": {"id": "p1"}}}})
@@ -243,7 +242,7 @@ mod tests {
         let found = LoggedIn { credential: token_header(b"t").unwrap(), catalogue: answer.catalog };
         let login = |interface, region: Option<&str>| LogIn {
             url: "https://k".into(),
-            proof: Proof::Token("t".into()),
+            proof: Credentials::Token("t".into()),
             scope: Scope::System,
             interface,
             region: region.map(str::to_owned),

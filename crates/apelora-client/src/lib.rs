@@ -34,7 +34,7 @@ pub use address::Address;
 pub use apelora_api as api;
 pub use apelora_http::Trust;
 pub use audit::{AuditFilter, AuditForm, AuditPage, AuditPosition};
-pub use auth::{Auth, Domain, Interface, LogIn, Named, Proof, Scope};
+pub use auth::{Auth, Credentials, Domain, Interface, LogIn, Named, Scope};
 pub use client::{Client, Config};
 pub use error::{ClientError, Refusal};
 pub use history::HistoryRecord;

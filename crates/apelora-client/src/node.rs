@@ -51,7 +51,7 @@ pub struct NodeQuery {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "op", rename_all = "lowercase")]
 pub enum PatchOp {
-    /// Sets a value, also if there already is one.
+    /// Sets a value, replacing any existing one.
     Add {
         /// The path, such as `/owner` or `/extra/rack`.
         path: String,

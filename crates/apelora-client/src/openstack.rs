@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use secrecy::SecretString;
 
 use crate::auth::Domain;
-use crate::{Auth, ClientError, Interface, LogIn, Named, Proof, Scope};
+use crate::{Auth, ClientError, Credentials, Interface, LogIn, Named, Scope};
 
 /// The settings from the variables.
 #[derive(Debug, Clone, Default)]
@@ -58,19 +58,19 @@ pub fn from_variables(get: &dyn Fn(&str) -> Option<String>) -> Result<Variables,
         "none" => Auth::None,
         "http_basic" => Auth::HttpBasic { user: needed("OS_USERNAME")?, password: secret("OS_PASSWORD")? },
         "admin_token" | "token_endpoint" => Auth::Token(secret("OS_TOKEN")?),
-        "token" | "v3token" => log_in(&get, needed("OS_AUTH_URL")?, Proof::Token(secret("OS_TOKEN")?))?,
+        "token" | "v3token" => log_in(&get, needed("OS_AUTH_URL")?, Credentials::Token(secret("OS_TOKEN")?))?,
         "password" | "v3password" => {
             let url = needed("OS_AUTH_URL")?;
             let user = named(&get, "OS_USERNAME", "OS_USER_ID", "OS_USER_DOMAIN").ok_or_else(|| {
                 ClientError::Setting(format!("OS_USERNAME: not set, and OS_AUTH_TYPE {kind} needs it"))
             })?;
-            log_in(&get, url, Proof::Password { user, password: secret("OS_PASSWORD")? })?
+            log_in(&get, url, Credentials::Password { user, password: secret("OS_PASSWORD")? })?
         }
         "v3applicationcredential" => {
             let url = needed("OS_AUTH_URL")?;
             let id = needed("OS_APPLICATION_CREDENTIAL_ID")?;
             let secret = secret("OS_APPLICATION_CREDENTIAL_SECRET")?;
-            log_in(&get, url, Proof::ApplicationCredential { id, secret })?
+            log_in(&get, url, Credentials::ApplicationCredential { id, secret })?
         }
         other => {
             return Err(ClientError::Setting(format!(
@@ -82,11 +82,15 @@ pub fn from_variables(get: &dyn Fn(&str) -> Option<String>) -> Result<Variables,
     Ok(Variables { endpoint, auth, ca_file: get("OS_CACERT").map(PathBuf::from) })
 }
 
-fn log_in(get: &dyn Fn(&str) -> Option<String>, url: String, proof: Proof) -> Result<Auth, ClientError> {
+fn log_in(
+    get: &dyn Fn(&str) -> Option<String>,
+    url: String,
+    proof: Credentials,
+) -> Result<Auth, ClientError> {
     let project = named(get, "OS_PROJECT_NAME", "OS_PROJECT_ID", "OS_PROJECT_DOMAIN");
     let scope = match (get("OS_SYSTEM_SCOPE").as_deref(), project) {
         // Keystone refuses an explicit scope with an application credential.
-        _ if matches!(proof, Proof::ApplicationCredential { .. }) => Scope::OfProof,
+        _ if matches!(proof, Credentials::ApplicationCredential { .. }) => Scope::Implicit,
         (None, Some(project)) => Scope::Project(project),
         (Some("all"), None) => Scope::System,
         (Some("all"), Some(_)) => {
@@ -157,22 +161,22 @@ mod tests {
         assert!(matches!(read(&basic).unwrap().auth, Auth::HttpBasic { user, .. } if user == "u"));
         assert!(matches!(read(&[("OS_TOKEN", "t")]).unwrap().auth, Auth::Token(_)));
         let token = login(&[("OS_TOKEN", "t"), ("OS_AUTH_URL", "https://k"), ("OS_PROJECT_ID", "p")]);
-        assert!(matches!(token.proof, Proof::Token(_)));
+        assert!(matches!(token.proof, Credentials::Token(_)));
         let credential = login(&[
             ("OS_AUTH_TYPE", "v3applicationcredential"),
             ("OS_AUTH_URL", "https://k"),
             ("OS_APPLICATION_CREDENTIAL_ID", "c"),
             ("OS_APPLICATION_CREDENTIAL_SECRET", "s"),
         ]);
-        assert!(matches!(&credential.proof, Proof::ApplicationCredential { id, .. } if id == "c"));
-        assert_eq!(credential.scope, Scope::OfProof);
+        assert!(matches!(&credential.proof, Credentials::ApplicationCredential { id, .. } if id == "c"));
+        assert_eq!(credential.scope, Scope::Implicit);
     }
 
     #[test]
     fn users_and_projects_are_named_as_the_openstack_command_names_them() {
         let base = [("OS_AUTH_URL", "https://k/v3"), ("OS_USERNAME", "alice"), ("OS_PASSWORD", "p")];
         let user = |login: LogIn| match login.proof {
-            Proof::Password { user, .. } => user,
+            Credentials::Password { user, .. } => user,
             other => panic!("{other:?}"),
         };
         let with = |more: &[(&'static str, &'static str)]| login(&[&base[..], more].concat());

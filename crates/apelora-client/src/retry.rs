@@ -9,7 +9,7 @@ pub struct Retry {
     pub tries: u32,
     /// The pause before the next attempt. The server may ask for a longer one.
     pub pause: Duration,
-    /// The time after the first attempt in which another one may start.
+    /// The retry deadline, measured from the first attempt.
     pub within: Duration,
 }
 
@@ -23,7 +23,8 @@ impl Default for Retry {
 impl Retry {
     /// Returns the pause before the next attempt, or `None` if there is none.
     ///
-    /// There were `made` attempts, and the first one was `since` ago. The server asks for a pause of `asked`.
+    /// `made` is the number of attempts so far, `since` the time since the first, and `asked` the delay that
+    /// the server requested.
     pub(crate) fn next(&self, made: u32, since: Duration, asked: Option<Duration>) -> Option<Duration> {
         let pause = asked.map_or(self.pause, |asked| asked.max(self.pause));
         let in_time = since.checked_add(pause).is_some_and(|at| at <= self.within);

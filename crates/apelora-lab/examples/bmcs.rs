@@ -1,18 +1,18 @@
-//! The BMCs of machines that somebody else runs: simulated ones, Redfish and IPMI in turn, that really end a machine.
-//! `MEMBER=maas` is reached through a simulated MAAS instead.
+//! Simulated BMCs that really stop externally managed machines, by running a hook. Members alternate between
+//! Redfish and IPMI. `MEMBER=maas` uses a simulated MAAS instead.
 //!
 //! ```text
 //! bmcs FOLDER HOOK MEMBER[=maas]...
 //! ```
 //!
-//! Writes the BMC map, the certificate of its authority and the passwords (`secrets.env`, lines of `NAME=VALUE`) into FOLDER.
-//! When a BMC is asked for a power-off, `HOOK MEMBER` is run at once. The BMC reads Off when that has ended well and the
-//! member's delay is over, and never before: a machine is not called off while it still writes. When the hook fails, the
-//! power stays On.
+//! Writes the BMC map, the CA certificate and the passwords (`secrets.env`, lines of `NAME=VALUE`) to FOLDER.
+//! A power-off request immediately runs `HOOK MEMBER`. The BMC reports Off only after the hook has succeeded
+//! and the member's delay has passed, so a machine that can still write is never reported Off. If the hook
+//! fails, the power stays On.
 //!
-//! Lines on standard input: `on MEMBER` (the power is back), `lose MEMBER` (mains power is lost: the hook is run, then the
-//! BMC reads Off), `trouble MEMBER unreachable|rejects|ignores|none`, `delay MEMBER SECONDS`, `status`. Each is answered
-//! with one line. It ends with its standard input.
+//! Lines on standard input: `on MEMBER` (the power is back), `lose MEMBER` (mains power is lost: the hook is
+//! run, then the BMC reads Off), `trouble MEMBER unreachable|rejects|ignores|none`, `delay MEMBER SECONDS`,
+//! `status`. Each command gets a one-line reply. The program exits at end of input.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod orders;
@@ -32,11 +32,11 @@ use tokio::task::{LocalSet, spawn_blocking, spawn_local};
 use self::orders::{lines, say};
 use tokio::time::{Instant, sleep};
 
-/// A BMC alone never gets this far: its machine is switched off when the hook has ended.
+/// A power-off delay that never elapses. The power is switched off explicitly once the hook has finished.
 const NEVER: Duration = Duration::from_secs(86_400 * 365);
-/// How soon a request is seen.
-const LOOK: Duration = Duration::from_millis(10);
-/// Between the end of a machine and the reading Off, unless `delay` says otherwise.
+/// The poll interval for power-off requests.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The default delay between stopping a machine and reporting Off. The `delay` command changes it.
 const DELAY: Duration = Duration::from_secs(1);
 
 const USAGE: &str = "usage: bmcs FOLDER HOOK MEMBER[=maas]...";
@@ -56,13 +56,13 @@ fn main() -> ExitCode {
     }
 }
 
-/// One machine as its BMC has it.
+/// The state of one machine and its BMC.
 struct Machine {
     name: String,
     switch: Arc<Switch>,
     hook: PathBuf,
     delay: Cell<Duration>,
-    /// Power-offs that were asked for and not carried out yet.
+    /// The number of pending power-offs.
     busy: Cell<u32>,
 }
 
@@ -77,7 +77,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     }
     let hook = Path::new(&hook).canonicalize().map_err(|why| format!("{hook}: {why}"))?;
     let names: Vec<&str> = members.iter().map(String::as_str).collect();
-    // Its simulated cluster is not asked by anybody; the machines are elsewhere.
+    // The site's simulated cluster is unused, because the machines are external.
     let mut plan = SitePlan::new(&names, Path::new(&folder));
     for (member, argument) in plan.members.iter_mut().zip(&arguments) {
         if through_maas(argument).is_some() {
@@ -110,7 +110,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
                 Some(line) => say(&obey(&site, &machines, &line).unwrap_or_else(|why| format!("error {why}")))?,
                 None => return Ok(()),
             },
-            () = sleep(LOOK) => {
+            () = sleep(POLL_INTERVAL) => {
                 for (name, machine) in &machines {
                     let asked = site.bmc(name)?.power_offs();
                     if asked > seen.insert(name, asked).unwrap_or(0) {
@@ -122,7 +122,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Takes the machine away, and then the power.
+/// Runs the hook to stop the machine, then switches the simulated power off.
 fn end(machine: &Rc<Machine>) {
     let machine = Rc::clone(machine);
     machine.busy.set(machine.busy.get() + 1);

@@ -7,10 +7,10 @@
 //! Listens on ADDRESS. Writes the worker's files into FOLDER, with its settings in `worker.env`. Each member has one instance
 //! with its name.
 //!
-//! Lines on standard input: `lose MEMBER` (mains power is lost, and its BMC reads Off), `cut MEMBER` (it loses all networks
-//! and runs on), `heal MEMBER` (everything is repaired), `truth`. Each is answered with one line. `truth` is answered with JSON:
-//! where each instance runs, how many power-offs each BMC was asked for, and how often an instance was started while it ran.
-//! It ends with its standard input.
+//! Commands on standard input: `lose MEMBER` (mains power is lost, and the BMC reads Off), `cut MEMBER` (the
+//! member loses all networks but keeps running), `heal MEMBER` (everything is repaired), `truth`. Each
+//! command gets a one-line reply. `truth` returns JSON: where each instance runs, how many power-off requests
+//! each BMC received, and how often an instance ran twice. The program exits at end of input.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod orders;
@@ -44,7 +44,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         names.iter().map(|name| InstancePlan::new(PROJECT, name, name).autostart(true).memory(64)).collect();
     let mut plan = SitePlan::new(&names, Path::new(&folder)).with_instances(&instances);
     plan.cluster.address = address.parse::<IpAddr>()?;
-    // The shortest that Incus accepts.
+    // The shortest threshold that Incus accepts.
     plan.cluster.offline_threshold = Duration::from_secs(11);
     plan.cluster.boot_time = Duration::from_secs(2);
     let site = Site::start(plan).await?;

@@ -71,12 +71,12 @@ impl Keystone {
             "scope": {"project": {"name": project, "domain": {"name": domain}}}})
     }
 
-    /// Registers a token with the body for its validation.
+    /// Registers a token, and the response body returned when it is validated.
     pub fn know(&self, token: &str, body: Value) {
         self.state().tokens.insert(token.to_owned(), (body, false));
     }
 
-    /// Registers a person: this `auth` object gets this token, whose validation has this body.
+    /// Registers a user. Logging in with `auth` returns `token`, and validating the token returns `body`.
     pub fn admit(&self, auth: Value, token: &str, body: Value) {
         self.state().people.push((auth, token.to_owned()));
         self.know(token, body);
@@ -103,7 +103,7 @@ impl Keystone {
         self.state().account = auth;
     }
 
-    /// Sets the times in new tokens of the service account.
+    /// Sets the issue and expiry times of the service account's new tokens.
     pub fn set_life(&self, issued_at: &str, expires_at: &str) {
         let mut state = self.state();
         state.issued_at = issued_at.to_owned();
@@ -200,7 +200,7 @@ impl State {
             Some((_, true)) if !expired_too => error(404, "Failed to validate token"),
             Some((body, _)) if has_rules(body) && !rules_too => error(404, "Failed to validate token"),
             Some((body, _)) => Whole::json(200, body).with_header("X-Subject-Token", subject),
-            // The real Keystone also repeats the token.
+            // The real Keystone also echoes the token in this error.
             None => error(404, &format!("Could not find token: {subject}.")),
         }
     }

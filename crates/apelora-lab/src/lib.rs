@@ -1,7 +1,7 @@
 //! Simulated external systems with their real protocols on loopback.
 //!
-//! They are for the demo, for tests, and for trying out failures. They do not implement interfaces of the
-//! product's code. Except for the binary, no product crate links them.
+//! They are for the demo, for tests, and for trying out failures. They are network servers, not mocks of
+//! Apelora's traits. Except for the binary, no product crate links them.
 
 pub mod https;
 mod ident;

@@ -1,4 +1,4 @@
-//! A listening simulated system.
+//! The handle of a simulated system's listener.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

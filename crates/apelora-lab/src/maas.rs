@@ -1,6 +1,6 @@
 //! A simulated MAAS that switches its machines over IPMI.
 //!
-//! It answers like MAAS 3.5 and later, where a power-off is answered when the machine is off. It runs on
+//! It behaves like MAAS 3.5 and later, which respond to a power-off only once the machine is off. It runs on
 //! [`Server`](crate::https::Server).
 
 use std::collections::{BTreeMap, HashSet};
@@ -21,7 +21,7 @@ const RECORDED: &str = include_str!("../../../tests/data/maas/machine-ipmi-hpe.j
 /// The time at which each simulated MAAS starts. Clients must not rely on their own clock.
 const START: OffsetDateTime = datetime!(2026-02-28 23:59:00 UTC);
 
-/// A header that is older than this is refused, in seconds.
+/// Maximum age of an OAuth header's timestamp, in seconds.
 const OLDEST: i64 = 300;
 
 /// The user of the API key, who owns all machines.
@@ -40,7 +40,7 @@ pub enum Fault {
     SaysUntil(String, Instant),
     /// Reports off as soon as it accepts a power-off. The power goes off this much later.
     Early(Duration),
-    /// Does not reach the BMCs: all that needs one fails with this status and text.
+    /// Cannot reach the BMCs. Every request that needs a BMC fails with this status and message.
     Cut(u16, String),
     /// Refuses power-offs with this status and text.
     Refuses(u16, String),
@@ -54,9 +54,9 @@ pub enum Fault {
     Hangs,
     /// Reports this hardware UUID for each machine.
     Impostor(String),
-    /// Answers with the first of its machines, whichever was asked for.
+    /// Always returns its first machine, regardless of which one was requested.
     Neighbour,
-    /// Answers each request like this.
+    /// Sends this reply to every request.
     Instead(Reply),
 }
 
@@ -129,7 +129,7 @@ impl Maas {
         }
     }
 
-    /// Connects all machines to the power of another one.
+    /// Rewires all machines to the given power switch.
     pub fn wire(&self, switch: &Arc<Switch>) {
         for machine in self.lock().machines.values_mut() {
             machine.switch = Arc::clone(switch);
@@ -265,7 +265,7 @@ impl Maas {
         let form: BTreeMap<_, _> = form_urlencoded::parse(&request.body).into_owned().collect();
         let answer = Reply::Whole(Whole::json(200, record));
         state.comments.extend(form.get("comment").cloned());
-        // A soft stop asks an operating system that no longer listens.
+        // A soft stop relies on the operating system, which no longer responds.
         let soft = form.get("stop_mode").is_some_and(|mode| mode == "soft");
         if soft || matches!(fault, Some(Fault::Ignores)) {
             return answer;

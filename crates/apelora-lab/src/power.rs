@@ -16,13 +16,13 @@ struct State {
     on: bool,
     /// Whether there is mains power.
     fed: bool,
-    /// When it will go off.
+    /// When the machine will power off.
     off_at: Option<Instant>,
-    /// When it will go on again automatically.
+    /// When the machine will power on again automatically.
     on_at: Option<Instant>,
-    /// The delay after which it goes on automatically.
+    /// The delay before the machine powers on automatically.
     ///
-    /// It starts after a power-off, or when the mains power returns.
+    /// The delay starts after a power-off, or when the mains power returns.
     restore: Option<Duration>,
     changes: Vec<(Instant, bool)>,
 }
@@ -48,7 +48,7 @@ impl State {
 }
 
 impl Switch {
-    /// Creates the power of a machine that has mains power and is on or off.
+    /// Creates a switch in the given state, with mains power present.
     #[must_use]
     pub fn new(on: bool) -> Self {
         let state = State { on, fed: true, off_at: None, on_at: None, restore: None, changes: Vec::new() };
@@ -91,8 +91,8 @@ impl Switch {
 
     /// Cuts or restores the mains power.
     ///
-    /// Without it, the machine goes off. When it returns, the machine only goes on if that is set to happen
-    /// automatically.
+    /// Cutting the mains switches the machine off. When the mains return, the machine powers on only if
+    /// automatic power-on is configured.
     pub fn set_mains(&self, now: Instant, fed: bool) {
         let mut state = self.lock();
         state.settle(now);
@@ -106,7 +106,7 @@ impl Switch {
         }
     }
 
-    /// Sets the delay after which the machine goes on automatically, or `None` for never.
+    /// Sets the delay after which the machine powers on automatically, or `None` for never.
     ///
     /// It applies after each power-off and after the return of mains power.
     pub fn set_restore(&self, after: Option<Duration>) {
@@ -117,7 +117,7 @@ impl Switch {
         }
     }
 
-    /// Returns the changes since the last call, oldest first: the time, and whether it went on.
+    /// Returns the power changes since the last call, oldest first, as `(time, is_on)`.
     pub(crate) fn changes(&self, now: Instant) -> Vec<(Instant, bool)> {
         let mut state = self.lock();
         state.settle(now);

@@ -8,11 +8,11 @@ use crate::layout::Reader;
 use crate::member_state::Tone;
 use crate::text::prose;
 
-/// Where references to schemas begin.
+/// The prefix of `$ref` values that point to schemas.
 const SCHEMAS: &str = "#/components/schemas/";
 /// The methods in the order in which they are shown.
 const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
-/// The groups of paths: title, first characters of the paths, and what they are for. The first match counts.
+/// The groups of routes: title, path prefix and description. The first matching prefix wins.
 const GROUPS: [(&str, &str, &str); 4] = [
     ("Servers, holds and audit", "/apelora/", "The cluster API. Requests and responses are JSON."),
     (
@@ -86,7 +86,7 @@ fn text(value: &Value) -> &str {
 }
 
 fn operation(method: &str, path: &str, described: &Value) -> Markup {
-    // All requests have the header for the version.
+    // Omit the version header, which all requests share.
     let parameters: Vec<_> =
         list(&described["parameters"]).iter().filter(|parameter| parameter["in"] != "header").collect();
     html! {
@@ -110,7 +110,7 @@ fn operation(method: &str, path: &str, described: &Value) -> Markup {
             }
             @if !described["requestBody"].is_null() { p { "Body: " (content(&described["requestBody"])) } }
             dl.facts {
-                // References are to the errors of all requests.
+                // Skip `$ref` responses: they are the errors common to all requests.
                 @for (status, response) in entries(&described["responses"]).filter(|(_, response)| response["$ref"].is_null()) {
                     dt { code { (status) } }
                     dd {

@@ -3,21 +3,21 @@
 use apelora_api::{AuditRow, AuditTrail};
 use maud::{Markup, html};
 
+use crate::clock::Clock;
 use crate::event;
 use crate::headline::Headline;
 use crate::layout::{Reader, Section};
 use crate::member_state::Tone;
 use crate::text::prose;
-use crate::when::Clock;
 
-/// Rows on a page.
+/// Maximum number of rows per page.
 const ROWS: u32 = 50;
 /// Export formats with their names.
 const FORMATS: [(&str, &str); 2] = [("csv", "CSV"), ("json", "JSON")];
 /// Maximum length of shown evidence in bytes. The export has all of it.
 const EVIDENCE_MAX: usize = 4_000;
 
-/// The filters in the address of the Audit page. Their names are those of the API.
+/// The filters in the URL of the Audit page. They have the same names as the API's parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditFilter(Vec<(&'static str, String)>);
 
@@ -38,7 +38,7 @@ impl AuditFilter {
         Self(set)
     }
 
-    /// The API address that returns the rows of the page.
+    /// The API URL that returns the rows of the page.
     pub fn source(&self) -> String {
         self.address("/apelora/v1/audit", &[("sort_dir", "desc"), ("limit", &ROWS.to_string())], true)
     }

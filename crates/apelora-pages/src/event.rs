@@ -4,10 +4,10 @@ use apelora_api::AuditRow;
 use apelora_maintenance::CONDUCTOR;
 use maud::{Markup, html};
 
+use crate::clock::Clock;
 use crate::holds::type_name;
 use crate::member_state::{Tone, state};
 use crate::text::{IN_LIST, node_address, prose, sentence, server_address, short};
-use crate::when::Clock;
 
 /// Maximum number of rows on the Servers page.
 const ROWS: usize = 8;
@@ -20,7 +20,7 @@ pub(crate) fn sentence_of(row: &AuditRow) -> String {
         "maintenance.asserted" => "added",
         "maintenance.amended" => "changed",
         "maintenance.released" => "released",
-        // It begins with the name of the server.
+        // The summary already begins with the server's name.
         _ if row.member.is_some() => return row.summary.clone(),
         _ => return sentence(&row.summary),
     };
@@ -35,7 +35,7 @@ pub(crate) fn outcome(row: &AuditRow) -> Markup {
     html! {
         @match row.outcome.as_str() {
             "success" => {}
-            // What Apelora itself left alone, such as an instance that stays where it is.
+            // No label if Apelora itself chose not to act, for example by leaving an instance in place.
             "refused" if actor(&row.user) == APELORA => {}
             "refused" => { (state(Tone::Wait, "refused")) " " }
             other => { (state(Tone::Wrong, other)) " " }
@@ -64,12 +64,12 @@ fn linked_sentence(row: &AuditRow) -> Markup {
 /// The name of the service itself.
 const APELORA: &str = "Apelora";
 
-/// Who acted.
+/// Returns the display name of the user who acted.
 pub(crate) fn actor(user: &str) -> &str {
     if user.starts_with("system:") || user == CONDUCTOR { APELORA } else { user }
 }
 
-/// Whether a row only says that a regular check found nothing.
+/// Whether a row only reports a periodic check that found no problem.
 fn is_routine(row: &AuditRow) -> bool {
     row.action == "cluster.bmc.checked" && row.outcome == "success"
 }

@@ -1,4 +1,4 @@
-//! A failure step by step, with its evidence.
+//! Renders the timeline of a server failure, with its evidence.
 
 use apelora_api::{FenceRecord, MemberDetail, StoredProof};
 use apelora_fencing::condition::MemberState;
@@ -8,10 +8,10 @@ use apelora_fencing::time::in_words;
 use maud::{Markup, html};
 use std::time::Duration;
 
+use crate::clock::Clock;
 use crate::text::{prose, segment, sentence, server_address};
-use crate::when::Clock;
 
-/// How far a step is.
+/// The progress of a timeline step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Done,
@@ -21,7 +21,7 @@ enum Progress {
 }
 
 impl Progress {
-    /// The class in the style sheet, and the word for screen readers.
+    /// Returns the CSS class and the label for screen readers.
     const fn class_and_word(self) -> (&'static str, &'static str) {
         match self {
             Self::Done => ("done", "done"),
@@ -32,7 +32,7 @@ impl Progress {
     }
 }
 
-/// A step of a failure.
+/// A step in the timeline of a failure.
 #[derive(Debug)]
 struct FailureStep {
     progress: Progress,
@@ -121,7 +121,7 @@ fn steps(clock: Clock, detail: &MemberDetail) -> Vec<FailureStep> {
     steps
 }
 
-/// The restarts of the server's instances.
+/// Builds the timeline step for restarting the server's instances.
 fn restarts(detail: &MemberDetail) -> FailureStep {
     let current = |recovery: &&apelora_api::Recovery| recovery.incarnation == detail.member.incarnation;
     let steps: Vec<Option<Restart>> = detail
@@ -134,7 +134,7 @@ fn restarts(detail: &MemberDetail) -> FailureStep {
         .collect();
     let (done, total) = (steps.iter().filter(|step| **step == Some(Restart::Done)).count(), steps.len());
     let note = Some(html! { (done) " of " (total) " done" });
-    // The proof is there some seconds before the first restart.
+    // The first restart is recorded a few seconds after the server is proven off.
     let is_expected = detail.member.condition.state == MemberState::RestartingElsewhere
         || (detail.member.condition.state != MemberState::ProvenOff
             && detail
@@ -150,7 +150,7 @@ fn restarts(detail: &MemberDetail) -> FailureStep {
     }
 }
 
-/// Says what the steps rely on.
+/// Renders the evidence behind the timeline.
 fn evidence(clock: Clock, detail: &MemberDetail) -> Option<Markup> {
     let record = current_record(detail)?;
     let protocol = protocol(&record.provider);
@@ -176,7 +176,7 @@ fn evidence(clock: Clock, detail: &MemberDetail) -> Option<Markup> {
     })
 }
 
-/// The name of a controller's protocol for people.
+/// Returns the display name of a BMC protocol.
 pub(crate) fn protocol(provider: &str) -> &str {
     match provider {
         "redfish" => "Redfish",

@@ -1,13 +1,13 @@
-//! Forms that change something, and what a page says after one was sent.
+//! Forms that make changes, and the notices shown after submitting them.
 //!
-//! A form is sent to the address of its page. After a refusal, the page shows it again with everything that was typed.
+//! A form posts to the URL of its own page. If it is refused, the page shows it again with the user's input.
 
 use maud::{Markup, html};
 
 use crate::member_state::Tone;
 use crate::text::prose;
 
-/// The fields of a form that a person sent.
+/// The fields of a submitted form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Form(Vec<(String, String)>);
 
@@ -47,7 +47,7 @@ pub enum Action {
     Release,
     /// Confirm that a server is off.
     ConfirmOff,
-    /// Trust the controller of a server again.
+    /// Trust the BMC of a server again.
     Trust,
     /// Confirm that a server hangs and does not boot.
     EndBoot,
@@ -71,7 +71,7 @@ impl Action {
         Self::Simulate,
     ];
 
-    /// The word for it in forms, and in the address of the page that says that it was done.
+    /// The action's identifier, used in forms and in the URL of the success page.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Add => "add",
@@ -85,7 +85,7 @@ impl Action {
         }
     }
 
-    /// Parses the word.
+    /// Parses an action identifier.
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|action| action.word() == word)
     }
@@ -106,7 +106,7 @@ impl Action {
     }
 }
 
-/// What a page says about the reader's last action.
+/// A message about the result of the user's last action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     tone: Tone,
@@ -114,21 +114,21 @@ pub struct Notice {
 }
 
 impl Notice {
-    /// The action was carried out.
+    /// Creates a success notice.
     pub fn done(action: Action) -> Self {
         Self { tone: Tone::Fine, text: action.done().to_owned() }
     }
 
-    /// The action was refused, or the reader must know more about it.
+    /// Creates a notice for a refused action, or for one that needs the user's attention.
     pub fn warning(text: impl Into<String>) -> Self {
         Self { tone: Tone::Wrong, text: text.into() }
     }
 
-    /// Shows it above the page. `None` leaves the place empty.
+    /// Renders the notice at the top of the page. With `None`, the area stays empty.
     pub(crate) fn show(notice: Option<&Self>) -> Markup {
         html! {
             @match notice {
-                // The script leaves elements with `data-keep` as they are.
+                // `live.js` does not update elements that have `data-keep`.
                 Some(Self { tone, text }) => div #notice.notice.(tone.class()) role="alert" data-keep { p { (prose(text)) } },
                 None => div #notice {},
             }
@@ -136,7 +136,7 @@ impl Notice {
     }
 }
 
-/// Shows a text field. After a refusal, it has the text of the refused form.
+/// Renders a text field, prefilled with the submitted value if the form was refused.
 pub(crate) fn text_field(refused: Option<&Form>, name: &str, label: &str, example: &str) -> Markup {
     let typed = refused.map_or("", |form| form.get(name));
     html! {
@@ -149,7 +149,7 @@ pub(crate) fn submit(action: Action, class: &str, text: &str) -> Markup {
     html! { button.(class) name="action" value=(action.word()) { (text) } }
 }
 
-/// The changes of a node's holds that the reader may make.
+/// The changes that the user may make to a node's holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HoldChanges {
     /// The types that the reader may add.

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use crate::text::prose;
 
-/// Explains a guard that holds. `None` for guards of other versions.
+/// Describes a satisfied guard (a condition for a power-off). `None` if this version does not know the guard.
 fn meaning(guard: &str) -> Option<&'static str> {
     Some(match guard {
         "configuration" => "The waiting time before a power-off is long enough",
@@ -34,9 +34,9 @@ fn meaning(guard: &str) -> Option<&'static str> {
     })
 }
 
-/// Shows the conditions that prevent a power-off, each with how it ends. Those that hold are folded away.
+/// Lists the unmet conditions for a power-off, each with its remedy. Satisfied conditions are collapsed.
 ///
-/// `obvious` names guards whose refusal is not shown.
+/// Guards named in `obvious` are not listed as unmet.
 pub(crate) fn list(guards: &[Guard], obvious: &[&str]) -> Markup {
     let (holding, refusing): (Vec<_>, Vec<_>) = guards.iter().partition(|guard| guard.holds);
     html! {
@@ -63,7 +63,7 @@ pub(crate) fn list(guards: &[Guard], obvious: &[&str]) -> Markup {
     }
 }
 
-/// The meaning of a guard that holds, with its measured values.
+/// Describes a satisfied guard, with its measured values.
 fn holds(guard: &Guard) -> Markup {
     let values = guard.sentence.split_once(" holds").map(|(_, values)| values.trim_end_matches('.'));
     html! {

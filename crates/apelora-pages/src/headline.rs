@@ -1,4 +1,4 @@
-//! The first sentence: what is going on, and what is asked of the reader.
+//! The headline of a page: the current situation and what the user needs to do.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use maud::{Markup, html};
 use crate::member_state::{Tone, has_failed, is_alive, was_switched_off};
 use crate::text::{count, join, prose, sentence, short};
 
-/// Members whose condition follows the first sentence.
-const TOLD: usize = 3;
+/// Maximum number of members described below the headline.
+const DESCRIBED_MAX: usize = 3;
 /// Maximum length of a member's condition in characters. It can contain the reason of a power lock.
 const CONDITION_MAX: usize = 1_000;
 const NOBODY: &str = "Nothing is needed from you.";
 
-/// The first sentence of a page and what explains it.
+/// The headline of a page, with its explanations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Headline {
-    /// How serious it is.
+    /// The severity.
     pub tone: Tone,
-    /// What is going on, and what is asked of the reader.
+    /// The current situation and what the user needs to do.
     pub title: String,
     /// Explanations, each one or more sentences.
     pub details: Vec<String>,
@@ -38,7 +38,7 @@ impl Headline {
         self
     }
 
-    /// Shows it at the top of a page. `trail` links to the pages above.
+    /// Renders the headline. `trail` is the breadcrumb navigation.
     pub(crate) fn show(&self, trail: Option<Markup>) -> Markup {
         html! {
             section #now.now.(self.tone.class()) {
@@ -86,7 +86,7 @@ pub fn headline(members: &Members) -> Headline {
     quiet(members, &listed)
 }
 
-/// Says what is wrong with these members, and whether the reader is needed. `None` if nothing is.
+/// Summarizes these members' problems and whether the user must act. `None` if there is no problem.
 pub(crate) fn trouble(members: &[&Member]) -> Option<(Tone, String)> {
     if members.iter().any(|member| is_urgent(member)) {
         return Some((Tone::Wrong, format!("{} You are needed.", urgent_title(members))));
@@ -94,7 +94,7 @@ pub(crate) fn trouble(members: &[&Member]) -> Option<(Tone, String)> {
     members.iter().any(|member| has_failed(member)).then(|| failure_title(members))
 }
 
-/// Whether something is down until a person acts.
+/// Whether the member has an outage that only an operator can end.
 fn is_urgent(member: &Member) -> bool {
     member.condition.needs_person && member.condition.state != MemberState::Unprotected
 }
@@ -160,7 +160,7 @@ fn failure_title(members: &[&Member]) -> (Tone, String) {
 fn about(tone: Tone, title: &str, members: &[&Member], all: &[&Member]) -> Headline {
     let mut headline = Headline::new(tone, title);
     let is_alone = members.len() == 1;
-    for member in members.iter().take(TOLD) {
+    for member in members.iter().take(DESCRIBED_MAX) {
         let clause = explanation(member);
         headline = headline.with(if is_alone { clause } else { format!("{}: {clause}", member.name) });
     }
@@ -175,13 +175,13 @@ fn about(tone: Tone, title: &str, members: &[&Member], all: &[&Member]) -> Headl
     headline
 }
 
-/// The member's condition as a sentence for pages, which show the state themselves.
+/// Describes the member's condition without naming its state, which pages show separately.
 pub(crate) fn explanation(member: &Member) -> String {
     let clause = member.condition.sentence.trim_start_matches("NOT PROVEN OFF, ");
     sentence(&short(clause, CONDITION_MAX))
 }
 
-/// No server has failed.
+/// Builds the headline for a cluster in which no server has failed.
 fn quiet(members: &Members, listed: &[&Member]) -> Headline {
     let total = listed.len();
     let all = match total {

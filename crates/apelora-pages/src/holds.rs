@@ -1,17 +1,17 @@
-//! The Holds page: why nodes are out of service, over all nodes.
+//! The Holds page: the maintenance entries of all nodes.
 
 use apelora_api::{MaintenanceEntry, PlacedMaintenanceEntries, PlacedMaintenanceEntry};
 use apelora_maintenance::{Scope, registry};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 
+use crate::clock::Clock;
 use crate::headline::Headline;
 use crate::layout::{Reader, Section};
 use crate::member_state::Tone;
 use crate::text::{IN_LIST, count, node_address, short};
-use crate::when::Clock;
 
-/// Rows on a page. Filters find the others.
+/// Maximum number of rows shown. Users must filter to see the rest.
 const ROWS: usize = 200;
 /// Ages that the filter offers, in days.
 const AGES: [i64; 4] = [1, 10, 30, 90];
@@ -19,10 +19,10 @@ const AGES: [i64; 4] = [1, 10, 30, 90];
 /// The page that releases the chosen holds.
 const RELEASE: &str = "/ui/holds/release";
 
-/// The filters in the address of the Holds page.
+/// The filters in the URL of the Holds page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HoldFilter {
-    /// Text in the node, the reason, the user, a project or the extra data.
+    /// Search text, matched against the node, reason, user, projects and extra data.
     pub text: String,
     /// The entry type. Empty: all types.
     pub entry_type: String,
@@ -49,7 +49,7 @@ impl HoldFilter {
         filter
     }
 
-    /// Whether only some entries pass.
+    /// Whether any filter is set.
     fn is_set(&self) -> bool {
         *self != Self::default()
     }
@@ -82,7 +82,7 @@ impl HoldFilter {
     }
 }
 
-/// Renders the Holds page. `entries` are the oldest ones if there are too many for a page.
+/// Renders the Holds page. If there are too many entries, `entries` contains only the oldest.
 pub fn holds(reader: &Reader, entries: &PlacedMaintenanceEntries, filter: &HoldFilter) -> String {
     let clock = reader.clock();
     // The API returns the oldest first. People look for the newest.
@@ -171,12 +171,12 @@ fn form(reader: &Reader, filter: &HoldFilter) -> Markup {
     }
 }
 
-/// Whether the page offers the release of the hold. The service ends its faults itself.
+/// Whether the page offers to release the hold. Fault entries are excluded: Apelora releases them itself.
 pub(crate) fn is_releasable(placed: &PlacedMaintenanceEntry) -> bool {
     placed.releasable && placed.entry.entry_type != registry::FAULT
 }
 
-/// Shows holds. Those that the reader may release can be chosen.
+/// Renders a table of holds in which the user can select the ones they may release.
 fn selection(clock: Clock, rows: &[&PlacedMaintenanceEntry]) -> Markup {
     let releasable = rows.iter().any(|placed| is_releasable(placed));
     html! {
@@ -221,7 +221,7 @@ fn table(clock: Clock, rows: &[&PlacedMaintenanceEntry], has_choice: bool) -> Ma
     }
 }
 
-/// The name of an entry type for people.
+/// Returns the display name of an entry type.
 pub(crate) fn type_name(entry_type: &str) -> String {
     match entry_type {
         registry::OPERATOR_HOLD => "hold".to_owned(),
@@ -239,7 +239,7 @@ pub(crate) fn type_tag(entry_type: &str) -> Markup {
     html! { span.tag.(tone.class()) { (type_name(entry_type)) } }
 }
 
-/// Shows who created an entry. Readers with less authority see only its kind.
+/// Shows who created an entry. Users with less authority see only the author's scope, not the name.
 pub(crate) fn author(entry: &MaintenanceEntry) -> Markup {
     let scope = entry.scope.known();
     html! {

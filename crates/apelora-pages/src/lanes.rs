@@ -1,4 +1,4 @@
-//! The last 24 hours as lanes: one for each server, with a piece for each state.
+//! A timeline of the last 24 hours, with one lane per server and one segment per state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,20 +12,20 @@ use crate::layout::Section;
 use crate::text::{count, segment, server_address};
 
 const DAY_SECS: f64 = 24.0 * 3_600.0;
-/// Maximum number of lanes. Servers that only ran are left out first.
+/// Maximum number of lanes. Servers that were running the whole time are omitted first.
 const LANES: usize = 12;
-/// The smallest width of a piece, in seconds. Otherwise nobody would see it.
+/// Minimum width of a segment in seconds, so that short states stay visible.
 const MIN_WIDTH_SECS: f64 = 240.0;
 
-/// A piece of a lane: its class in the style sheet, its meaning, and how long ago it began and ended, in seconds.
-struct Piece {
+/// A segment of a lane: its CSS class, its label, and how many seconds ago it began and ended.
+struct Segment {
     class: &'static str,
     word: &'static str,
     began: f64,
     ended: f64,
 }
 
-/// The class and the meaning of a state. `None` if the state says nothing.
+/// Returns the CSS class and label for a state, or `None` if the state is not drawn.
 const fn look(state: MemberState) -> Option<(&'static str, &'static str)> {
     match state {
         MemberState::Healthy | MemberState::Unprotected => Some(("fine", "running")),
@@ -39,19 +39,19 @@ const fn look(state: MemberState) -> Option<(&'static str, &'static str)> {
     }
 }
 
-/// Shows the lanes of these states. Without states, it shows nothing.
+/// Renders the timeline, or nothing if `states` is empty.
 pub(crate) fn card(leader: &Leader, states: &[PastState]) -> Markup {
     // What happened since the last report is not known.
     let known_until = if leader.current { 0.0 } else { leader.status_age_secs.unwrap_or_default() };
-    let mut lanes: BTreeMap<&str, Vec<Piece>> = BTreeMap::new();
+    let mut lanes: BTreeMap<&str, Vec<Segment>> = BTreeMap::new();
     for past in states {
         let Some((class, word)) = look(past.state) else { continue };
         let (began, ended) = (past.began_secs.min(DAY_SECS), past.ended_secs.unwrap_or(known_until));
         let lane = lanes.entry(&past.member).or_default();
         match lane.last_mut() {
-            // States with the same meaning are one piece.
+            // Merge adjacent states that look the same.
             Some(last) if last.class == class && last.ended - began < 1.0 => last.ended = ended,
-            _ => lane.push(Piece { class, word, began, ended }),
+            _ => lane.push(Segment { class, word, began, ended }),
         }
     }
     let total = lanes.len();
@@ -86,13 +86,13 @@ pub(crate) fn card(leader: &Leader, states: &[PastState]) -> Markup {
 }
 
 /// Shows a lane. Attributes give the widths, because the content security policy forbids inline styles.
-fn lane(name: &str, pieces: &[Piece]) -> Markup {
+fn lane(name: &str, pieces: &[Segment]) -> Markup {
     let audit = format!("{}?member={}", Section::Audit.address(), segment(name));
     html! {
         svg viewBox=(format!("0 0 {DAY_SECS} 10")) preserveAspectRatio="none" {
-            @for Piece { class, word, began, ended } in pieces {
+            @for Segment { class, word, began, ended } in pieces {
                 @let text = format!("{name}: {word}, {}", period(*began, *ended));
-                // A short piece is widened to the left, so that the next one does not cover it.
+                // A short segment is widened to the left, so that the next one does not cover it.
                 @let width = (began - ended).max(MIN_WIDTH_SECS);
                 @let start = DAY_SECS - ended - width;
                 a href=(audit) aria-label=(text) {

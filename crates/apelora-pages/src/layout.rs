@@ -1,10 +1,10 @@
-//! The frame of all pages: title, navigation, reader.
+//! The layout shared by all pages: title, navigation and current user.
 
 use maud::{DOCTYPE, Markup, html};
 use time::PrimitiveDateTime;
 
+use crate::clock::Clock;
 use crate::form::{Action, Form, Notice};
-use crate::when::Clock;
 
 /// A page in the navigation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Section {
     }
 }
 
-/// What the head of every page contains.
+/// Renders the HTML head shared by all pages.
 pub(crate) fn head(title: &str) -> Markup {
     html! {
         meta charset="utf-8";
@@ -58,20 +58,21 @@ pub(crate) fn head(title: &str) -> Markup {
     }
 }
 
-/// The person who reads a page.
+/// The user who is viewing a page.
 #[derive(Clone, Debug)]
 pub struct Reader {
-    /// The user, as entries and the audit trail name people. Empty if the request was not authenticated.
+    /// The user's name as recorded in entries and the audit trail. Empty if the request was not
+    /// authenticated.
     pub name: String,
     /// The sections that the reader may open.
     pub sections: Vec<Section>,
-    /// The name with which the reader logged in on these pages. `None` if the browser sends the password itself.
+    /// The name entered on the login page. `None` if the browser uses HTTP Basic authentication.
     pub logged_in_as: Option<String>,
     /// The time of the response, in UTC.
     pub now: PrimitiveDateTime,
-    /// What became of the reader's last action.
+    /// The result of the user's last action.
     pub notice: Option<Notice>,
-    /// The reader's refused form. The page shows it again with everything that was typed.
+    /// The submitted form, if it was refused. The page shows it again with the user's input.
     pub form: Form,
 }
 
@@ -81,7 +82,7 @@ impl Reader {
         Self { name: name.to_owned(), sections, logged_in_as: None, now, notice: None, form: Form::default() }
     }
 
-    /// Returns the refused form if it asked for this action. `hold`: and if it was about this hold.
+    /// Returns the refused form if it was for `action` and, when `hold` is given, for that hold.
     pub(crate) fn refused(&self, action: Action, hold: Option<&str>) -> Option<&Form> {
         let is_about = |form: &&Form| hold.is_none_or(|hold| form.get("hold") == hold);
         Some(&self.form).filter(|form| form.action() == Some(action)).filter(is_about)

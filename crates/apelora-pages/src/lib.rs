@@ -1,13 +1,15 @@
-//! The HTML pages for people.
+//! The HTML pages of the web interface.
 //!
 //! Each page is a function from responses of the API to HTML. Nothing here does I/O. The pages need no script, and they
 //! load nothing from other hosts.
 
 mod api_reference;
 mod audit;
+mod clock;
 mod documents;
 mod event;
 mod failure;
+mod forecast;
 mod form;
 mod guards;
 mod headline;
@@ -19,14 +21,12 @@ mod member_state;
 mod message;
 mod node;
 mod nodes;
-mod prospect;
 mod release;
 mod server;
 mod servers;
 mod settings;
 mod simulation;
 mod text;
-mod when;
 
 pub use api_reference::api_reference;
 pub use audit::{AuditFilter, audit};

@@ -35,7 +35,7 @@ function clock(at, today) {
   return `${at.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${time}`;
 }
 
-/** Says how long ago the times below `root` were. */
+/** Updates the relative times below `root`. */
 function showAges(root) {
   for (const element of root.querySelectorAll("time[datetime]:not(.clock)")) {
     const text = inWords((Date.now() - aheadMs - new Date(element.dateTime)) / 1000);
@@ -43,7 +43,7 @@ function showAges(root) {
   }
 }
 
-/** In the same words as the server. */
+/** Formats a duration with the same wording as the server. */
 function inWords(seconds) {
   if (seconds < 120) return `${Math.max(0, Math.floor(seconds))} s`;
   if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
@@ -52,7 +52,7 @@ function inWords(seconds) {
 }
 
 /**
- * Changes `old` into `fresh`. Whatever is equal stays, with its focus, selection and typed text.
+ * Patches `old` to match `fresh`. Unchanged elements keep their focus, selection and typed text.
  * Elements are matched by id, others by position. Those with `data-keep` stay as they are.
  */
 function update(old, fresh) {
@@ -60,7 +60,7 @@ function update(old, fresh) {
   if (old.nodeName !== fresh.nodeName || old.id !== fresh.id) return void old.replaceWith(fresh);
   if (old.nodeType !== Node.ELEMENT_NODE) return void (old.data = fresh.data);
   for (const { name } of [...old.attributes]) {
-    // What the reader unfolded stays open.
+    // Keep sections open that the user expanded.
     if (name !== "open" && !fresh.hasAttribute(name)) old.removeAttribute(name);
   }
   for (const { name, value } of fresh.attributes) {
@@ -81,7 +81,7 @@ function update(old, fresh) {
   while (old.childNodes.length > children.length) old.lastChild.remove();
 }
 
-/** Tells whether the page is up to date. */
+/** Shows whether the page is up to date. */
 function show(isLive) {
   if (isLive) lostAt = null;
   else lostAt ??= new Date();
@@ -145,7 +145,7 @@ function expectMore() {
   timer = setTimeout(retry, SILENCE_MS);
 }
 
-/** Asks for the page itself, which also tells whether the server answers. */
+/** Fetches the page, which also checks that the server responds. */
 function retry() {
   events.close();
   refresh();
@@ -153,7 +153,7 @@ function retry() {
   timer = setTimeout(listen, RETRY_MS);
 }
 
-/** Forgets that the address reports an action, so that only this view of the page says it. */
+/** Removes the completed action from the URL, so that its notice is shown only once. */
 function forgetReport() {
   const address = new URL(location.href);
   if (!address.searchParams.has("done")) return;

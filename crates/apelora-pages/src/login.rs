@@ -10,7 +10,7 @@ use crate::layout::Reader;
 pub struct LoginForm<'a> {
     /// Why the last attempt failed. Empty if there was none.
     pub problem: &'a str,
-    /// The address of the page that follows.
+    /// The URL to open after a successful login.
     pub next: &'a str,
     /// The refused form. The page shows it again without the password.
     pub typed: &'a Form,

@@ -1,11 +1,11 @@
-//! The state of a server in two words, with its colour and shape.
+//! The status badge of a server: a short label, a colour and a shape.
 
 use apelora_api::Member;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::record::ProofKind;
 use maud::{Markup, html};
 
-/// What a colour and its shape mean.
+/// The severity of a status, which determines its colour and shape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tone {
     /// Something is wrong, or a person is needed.
@@ -30,7 +30,7 @@ impl Tone {
     }
 }
 
-/// Shows a word with the colour and shape of this tone.
+/// Renders a label with the colour and shape for `tone`.
 pub(crate) fn state(tone: Tone, word: &str) -> Markup {
     html! { span.state.(tone.class()) { (word) } }
 }
@@ -54,7 +54,7 @@ pub(crate) fn of(member: &Member) -> (Tone, &'static str) {
         MemberState::NotAMember => (Tone::Off, "Removed"),
         MemberState::Healthy => (Tone::Fine, "Running"),
     };
-    // A server that runs without protection needs somebody, but nothing is down.
+    // A running server that could not be fenced needs attention, but is not an outage.
     let is_urgent = condition.needs_person && condition.state != MemberState::Unprotected;
     (if is_urgent { Tone::Wrong } else { tone }, word)
 }
@@ -64,7 +64,7 @@ pub(crate) fn was_switched_off(member: &Member) -> bool {
     member.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::PowerOff)
 }
 
-/// Whether the cluster hears the member.
+/// Whether the cluster receives the member's heartbeats.
 pub(crate) fn is_alive(member: &Member) -> bool {
     member.status.as_deref().is_some_and(|status| apelora_fencing::view::Status::from_word(status).is_alive())
 }

@@ -1,4 +1,4 @@
-//! A page that only says something, such as an error.
+//! A page with a single message, such as an error.
 
 use maud::html;
 

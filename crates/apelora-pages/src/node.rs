@@ -6,15 +6,15 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::clock::Clock;
 use crate::form::{Action, HoldChanges, submit, text_field};
 use crate::headline::Headline;
 use crate::holds::{author, type_name, type_tag};
 use crate::layout::{Reader, Section};
 use crate::member_state::Tone;
 use crate::text::{IN_LIST, sentence, short};
-use crate::when::Clock;
 
-/// The fields of a node that its page shows. Null or missing: the reader may not see them.
+/// The fields of a node that its page shows. Fields that the user may not see are null or missing.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Node {
@@ -108,7 +108,7 @@ pub fn node(
     reader.page(Some(Section::Nodes), name, &content)
 }
 
-/// Shows the form for a new hold. `subject` is what goes out of service.
+/// Shows the form for a new hold. `subject` names the nodes to take out of service.
 pub(crate) fn add_form(reader: &Reader, types: &[&str], subject: &str) -> Markup {
     let refused = reader.refused(Action::Add, None);
     let chosen = refused.map_or(registry::OPERATOR_HOLD, |form| form.get("type"));
@@ -131,7 +131,7 @@ pub(crate) fn add_form(reader: &Reader, types: &[&str], subject: &str) -> Markup
     }
 }
 
-/// Whether the page offers the release of the entry. The service ends its faults itself.
+/// Whether the page offers to release the entry. Fault entries are excluded: Apelora releases them itself.
 fn is_releasable(entry: &MaintenanceEntry, changes: &HoldChanges) -> bool {
     entry.entry_type != registry::FAULT && changes.may_release(&entry.uuid)
 }
@@ -183,7 +183,7 @@ fn holds(reader: &Reader, entries: &[MaintenanceEntry], changes: &HoldChanges) -
     }
 }
 
-/// How an entry ends.
+/// Shows how an entry can be released.
 fn end(reader: &Reader, entry: &MaintenanceEntry, changes: &HoldChanges) -> Markup {
     html! {
         @if entry.entry_type == registry::FAULT {
@@ -198,7 +198,7 @@ fn end(reader: &Reader, entry: &MaintenanceEntry, changes: &HoldChanges) -> Mark
     }
 }
 
-/// Releases an entry with one click. A power lock needs two, because the server can be switched off afterwards.
+/// Renders the release button. A power lock needs a second click, because releasing it allows a power-off.
 fn release_form(reader: &Reader, entry: &MaintenanceEntry) -> Markup {
     let hold = html! { input type="hidden" name="hold" value=(entry.uuid); };
     if !registry::locks_power(&entry.entry_type) {
@@ -222,7 +222,7 @@ fn release_form(reader: &Reader, entry: &MaintenanceEntry) -> Markup {
     }
 }
 
-/// Texts without quotes, other values as JSON.
+/// Formats a string without quotes, and any other value as JSON.
 fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
@@ -241,7 +241,8 @@ fn event(clock: Clock, record: &HistoryRecord) -> Markup {
     }
 }
 
-/// Rewrites an event such as `Maintenance asserted: operator_hold (scope system, entry 5d…): new disk`.
+/// Rewrites a history event in plain language. Example input:
+/// `Maintenance asserted: operator_hold (scope system, entry 5d…): new disk`.
 ///
 /// `None` for other events.
 fn in_plain_words(event: &str) -> Option<String> {

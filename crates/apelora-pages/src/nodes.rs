@@ -1,4 +1,4 @@
-//! The Nodes page: search in all nodes, and a hold for several at once.
+//! The Nodes page: search all nodes, and add a hold to several at once.
 
 use apelora_maintenance::registry;
 use maud::{Markup, html};
@@ -12,7 +12,7 @@ use crate::member_state::{Tone, state};
 use crate::node::Node;
 use crate::text::{IN_LIST, count, join, node_address, short};
 
-/// Nodes on a page.
+/// Maximum number of nodes per page.
 const ROWS: usize = 100;
 /// Nodes that one API request returns during a search.
 const SEARCH_ROWS: usize = 1_000;
@@ -21,20 +21,20 @@ const FIELDS: &str = "uuid,name,owner,lessee,provision_state,power_state,resourc
 /// The page that adds a hold to the chosen nodes.
 const ADD: &str = "/ui/holds/add";
 
-/// A part of the node list of the Bare Metal API.
+/// A page of the node list of the Bare Metal API.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub struct NodeList {
     /// The nodes.
     pub nodes: Vec<Node>,
-    /// The URL of the next part, if there may be one.
+    /// The URL of the next page, if there may be one.
     #[serde(default)]
     pub next: Option<String>,
 }
 
-/// The filters in the address of the Nodes page.
+/// The filters in the URL of the Nodes page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFilter {
-    /// Text in the name, the UUID, a project, the state, the resource class, the description or the reason.
+    /// Search text, matched against the name, UUID, projects, state, resource class, description and reason.
     pub text: String,
     /// `true`: only nodes that are out of service. `false`: only others. Empty: all.
     pub maintenance: String,
@@ -56,7 +56,7 @@ impl NodeFilter {
         }
     }
 
-    /// Returns the address of the API for the nodes after this one, sorted by name.
+    /// Returns the API URL that lists the nodes after `marker`, sorted by name.
     pub fn source(&self, marker: &str) -> String {
         let limit = if self.text.is_empty() { ROWS + 1 } else { SEARCH_ROWS }.to_string();
         let pairs = [
@@ -69,7 +69,7 @@ impl NodeFilter {
         format!("/v1/nodes?{}", query(&pairs))
     }
 
-    /// Whether the node has the searched text.
+    /// Whether the node matches the search text.
     pub fn admits(&self, node: &Node) -> bool {
         let wanted = self.text.to_lowercase();
         let texts = [
@@ -99,8 +99,8 @@ fn query(pairs: &[(&str, &str)]) -> String {
 
 /// Renders the Nodes page.
 ///
-/// `found` are the first nodes that the filter admits, after its marker. Only a page of them is shown. `may_add` says
-/// whether the reader may add a hold to a node.
+/// `found` holds the matching nodes after the filter's pagination marker; only the first page is shown.
+/// `may_add` says whether the user may add a hold to a node.
 pub fn nodes(
     reader: &Reader,
     found: &[Node],
@@ -178,7 +178,7 @@ fn form(filter: &NodeFilter) -> Markup {
     }
 }
 
-/// The reasons why a node is out of service. Where the API names the type of a hold, the page uses its name for people.
+/// Returns the node's maintenance reason, with entry types replaced by their display names.
 fn reasons(node: &Node) -> String {
     let plain = |reason: &str| match reason.split_once(": ") {
         Some((word, rest)) if registry::TYPES.iter().any(|known| known.name == word) => {
@@ -190,7 +190,7 @@ fn reasons(node: &Node) -> String {
     all.split("; ").map(plain).collect::<Vec<_>>().join("; ")
 }
 
-/// Shows nodes. `choice` says which of them can be chosen.
+/// Renders a table of nodes. `choice` says which rows are selectable.
 fn table(nodes: &[Node], choice: Option<&[bool]>) -> Markup {
     html! {
         table.stacked {

@@ -1,4 +1,5 @@
-//! The page that releases several holds: what returns to service, and what stays out of it and why.
+//! The page for releasing several holds. It previews which nodes return to service, and why the others do
+//! not.
 
 use std::collections::BTreeMap;
 
@@ -6,20 +7,20 @@ use apelora_api::{MaintenanceEntry, PlacedMaintenanceEntries, PlacedMaintenanceE
 use apelora_maintenance::registry;
 use maud::{Markup, html};
 
+use crate::clock::Clock;
 use crate::form::{Action, Form, submit};
 use crate::headline::Headline;
 use crate::holds::{author, is_releasable, type_name, type_tag};
 use crate::layout::{Reader, Section};
 use crate::member_state::{Tone, state};
 use crate::text::{IN_LIST, count, node_address, short};
-use crate::when::Clock;
 
 /// Maximum number of holds that are released at once.
 const CHOSEN_MAX: usize = 200;
 
 /// Returns the chosen holds that are still active and that the reader may release.
 ///
-/// `query` is that of the page's address. It names each hold as `hold=UUID`.
+/// `query` is the page's query string, with one `hold=UUID` per hold.
 pub fn chosen<'a>(entries: &'a PlacedMaintenanceEntries, query: &str) -> Vec<&'a PlacedMaintenanceEntry> {
     let form = Form::parse(query.as_bytes());
     let is_chosen = |placed: &&PlacedMaintenanceEntry| form.all("hold").any(|uuid| uuid == placed.entry.uuid);
@@ -29,15 +30,15 @@ pub fn chosen<'a>(entries: &'a PlacedMaintenanceEntries, query: &str) -> Vec<&'a
 
 /// The holds of a node: those that are released, and those that stay.
 #[derive(Default)]
-struct OfNode<'a> {
+struct NodeHolds<'a> {
     released: Vec<&'a MaintenanceEntry>,
     staying: Vec<&'a MaintenanceEntry>,
 }
 
-/// Renders the page. `entries` are all holds that the reader may see, and `query` is that of the page's address.
+/// Renders the page. `entries` are all holds that the reader may see, and `query` is the page's query string.
 pub fn release(reader: &Reader, entries: &PlacedMaintenanceEntries, query: &str) -> String {
     let chosen = chosen(entries, query);
-    let mut nodes: BTreeMap<(&str, &str), OfNode<'_>> = BTreeMap::new();
+    let mut nodes: BTreeMap<(&str, &str), NodeHolds<'_>> = BTreeMap::new();
     for placed in &entries.maintenance {
         let node = &placed.node;
         if !chosen.iter().any(|other| other.node.uuid == node.uuid) {
@@ -60,7 +61,7 @@ pub fn release(reader: &Reader, entries: &PlacedMaintenanceEntries, query: &str)
     reader.page(Some(Section::Holds), "Release holds", &content)
 }
 
-fn headline(chosen: &[&PlacedMaintenanceEntry], nodes: &BTreeMap<(&str, &str), OfNode<'_>>) -> Headline {
+fn headline(chosen: &[&PlacedMaintenanceEntry], nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Headline {
     if chosen.is_empty() {
         return Headline::new(Tone::Fine, "There is nothing to release.")
             .with("No hold was chosen, or somebody else has released them.");
@@ -82,7 +83,7 @@ fn returns(nodes: usize) -> String {
     format!("{} return{}", count(nodes, "node"), if nodes == 1 { "s" } else { "" })
 }
 
-fn table(clock: Clock, nodes: &BTreeMap<(&str, &str), OfNode<'_>>) -> Markup {
+fn table(clock: Clock, nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Markup {
     html! {
         table.stacked {
             thead { tr { th { "Node" } th { "Released" } th { "Then" } } }

@@ -7,6 +7,7 @@ use apelora_fencing::recovery::Step;
 use apelora_maintenance::registry::POWER_LOCK;
 use maud::{Markup, html};
 
+use crate::clock::Clock;
 use crate::failure::{self, protocol};
 use crate::form::{Action, HoldChanges, submit, text_field};
 use crate::guards;
@@ -15,9 +16,8 @@ use crate::lanes;
 use crate::layout::{Reader, Section};
 use crate::member_state::{Tone, has_failed, is_alive, state};
 use crate::text::{IN_LIST, count, node_address, prose, segment, sentence, server_address, short};
-use crate::when::Clock;
 
-/// Planned lengths of work that the form offers, in hours.
+/// The durations that the form offers for planned work, in hours.
 const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
 
 /// The changes that the reader may make on a server's page.
@@ -25,7 +25,7 @@ const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
 pub struct ServerChanges {
     /// Confirm that the server is off.
     pub confirm_off: bool,
-    /// Trust its controller again.
+    /// Trust the server's BMC again.
     pub trust: bool,
     /// Confirm that it hangs and does not boot.
     pub end_boot: bool,
@@ -90,7 +90,7 @@ fn headline(detail: &MemberDetail) -> Headline {
     let headline = Headline::new(tone, title);
     match member.condition.state {
         MemberState::Healthy | MemberState::NotAMember => headline,
-        // The page shows the command apart.
+        // The page shows the command separately.
         MemberState::NotProvenOff => {
             let text = explanation(member);
             let why = text.split_once("; if it is off:").map_or(text.as_str(), |(why, _)| why);
@@ -103,7 +103,7 @@ fn headline(detail: &MemberDetail) -> Headline {
 /// Shows which conditions prevent a power-off.
 fn decision(clock: Clock, detail: &MemberDetail) -> Markup {
     let member = &detail.member;
-    // What is obvious is no problem: a server that runs, or is off already, is not switched off.
+    // Do not list obvious reasons as problems, such as that the server is healthy or already off.
     let (title, note, obvious): (_, _, &[&str]) = if member.fenced {
         (
             "Power-off",
@@ -130,7 +130,7 @@ fn decision(clock: Clock, detail: &MemberDetail) -> Markup {
     }
 }
 
-/// Whether a person's confirmation is the way to restart the server's instances.
+/// Whether an operator must confirm that the server is off for its instances to restart.
 fn may_be_confirmed(member: &Member) -> bool {
     let waits_for_nothing = matches!(member.condition.state, MemberState::NotProvenOff | MemberState::Locked)
         || (member.condition.state == MemberState::Silent && !member.condition.will_be_switched_off);
@@ -139,7 +139,7 @@ fn may_be_confirmed(member: &Member) -> bool {
 
 /// Lets the reader confirm that the server is off.
 ///
-/// The form opens in a dialog. After a refusal, it is part of the page.
+/// The form opens in a dialog. If a submission was refused, the form is shown inline instead.
 fn confirmation(reader: &Reader, member: &Member) -> Markup {
     let name = &member.name;
     let refused = reader.refused(Action::ConfirmOff, None);
@@ -290,7 +290,7 @@ fn begin_work(reader: &Reader, member: &Member) -> Markup {
     }
 }
 
-/// Whether the server is switched off as soon as nothing keeps it on.
+/// Whether the server would be switched off as soon as its power lock is released.
 pub fn falls_without_lock(member: &Member) -> bool {
     let is_away = member.status.as_deref().map_or(!member.online, |status| status == "Offline");
     is_away && !member.fenced
@@ -427,7 +427,7 @@ fn instances(detail: &MemberDetail) -> Markup {
     }
 }
 
-/// What happens to an instance.
+/// Describes what happens to an instance when its server fails.
 fn fate(instance: &Instance, member: &Member) -> Markup {
     let target = html! {
         @match &instance.target {

@@ -1,21 +1,21 @@
-//! The Servers page: what is going on, the fleet, and what would happen.
+//! The Servers page: the current situation, all servers, and what would happen if one failed.
 
 use apelora_api::{AuditRow, Leader, LeaderState, Member, MemberDetail, Members, PastState};
 use maud::{Markup, html};
 
 use crate::event;
 use crate::failure;
+use crate::forecast;
 use crate::headline::{explanation, headline};
 use crate::lanes;
 use crate::layout::{Reader, Section};
 use crate::member_state::{self, Tone, state};
-use crate::prospect;
 use crate::simulation::{self, SimulatedServer};
 use crate::text::{count, server_address};
 
-/// Failures that are shown step by step. Their servers' pages have the others.
+/// Maximum number of failure timelines shown. Further failures appear only on their server's page.
 const FAILURES: usize = 3;
-/// From this number of servers on, those without problems are small squares.
+/// With this many servers or more, healthy servers are drawn as small squares.
 const DENSE: usize = 25;
 
 /// Names the failed servers whose details the Servers page shows.
@@ -47,14 +47,14 @@ pub fn servers(
         @for detail in failures { (failure::card(clock, detail, false)) }
         (fleet(&members.members))
         (lanes::card(&members.leader, past))
-        (prospect::table(members))
+        (forecast::table(members))
         (event::latest(clock, latest))
         p.quiet { (watcher(&members.leader)) }
     };
     reader.page(Some(Section::Servers), "Servers", &content)
 }
 
-/// Says who watches the servers. The age of the last look only matters if it is too long ago.
+/// Names the leading worker. The age of its last report is shown only if the report is stale.
 fn watcher(leader: &Leader) -> String {
     let is_well =
         leader.current && leader.state.known() == Some(LeaderState::Leading) && leader.problem.is_none();

@@ -1,14 +1,14 @@
-//! Shows texts of the API.
+//! Helpers for formatting text from API responses.
 
 use std::borrow::Cow;
 
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Characters that a segment of a path may contain as they are.
+/// The characters to percent-encode in a path segment: all but the unreserved ones.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// Maximum length of a person's text in a list, in characters.
+/// Maximum length of user-supplied text in a list, in characters.
 pub(crate) const IN_LIST: usize = 300;
 
 /// Shortens a text to this number of characters.
@@ -21,7 +21,7 @@ pub(crate) fn short(text: &str, max: usize) -> Cow<'_, str> {
 
 /// Shows a sentence. Parts in backticks are commands and identifiers.
 pub(crate) fn prose(text: &str) -> Markup {
-    // The last backtick of an odd number opens nothing.
+    // An unpaired final backtick does not start a code span.
     let is_odd = !text.matches('`').count().is_multiple_of(2);
     let (pairs, rest) = match text.rsplit_once('`') {
         Some((pairs, rest)) if is_odd => (pairs, Some(rest)),
@@ -35,7 +35,7 @@ pub(crate) fn prose(text: &str) -> Markup {
     }
 }
 
-/// Makes a whole sentence of a clause: with a capital and a final period.
+/// Turns a clause into a sentence by capitalizing it and adding a period.
 pub(crate) fn sentence(clause: &str) -> String {
     let clause = clause.trim();
     let mut letters = clause.chars();
@@ -44,7 +44,7 @@ pub(crate) fn sentence(clause: &str) -> String {
     first.chain(letters).chain(end.chars()).collect()
 }
 
-/// Joins names: `s1`, `s1 and s2`, `s1, s2 and s3`. Of more than five, three are named.
+/// Joins names: `s1`, `s1 and s2`, `s1, s2 and s3`. If there are more than five, only three are listed.
 pub(crate) fn join(names: &[&str]) -> String {
     match names {
         [a, b, c, others @ ..] if names.len() > 5 => format!("{a}, {b}, {c} and {} others", others.len()),

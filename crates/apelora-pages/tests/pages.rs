@@ -1,7 +1,7 @@
 //! Every page, rendered from sample data. The files stay in the target directory, so that one can look at them:
 //! `python3 -m http.server -d target/tmp/pages`, then `http://localhost:8000/ui/`.
 
-// Every function here is a test or helps one.
+// This file has only tests and their helpers, which may panic.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -30,7 +30,7 @@ fn read<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
 }
 
-/// Writes a page below the target directory and checks what holds for all pages.
+/// Writes a page below the target directory and checks the invariants of all pages.
 fn save(name: &str, page: &str) {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pages/ui");
     std::fs::create_dir_all(&folder).unwrap();
@@ -292,7 +292,7 @@ fn the_page_of_a_server_says_why_it_is_not_switched_off() {
     assert!(page.contains("It runs, so it is not switched off."));
 }
 
-/// A day in which `s3` was silent, then off, and `s4` was in work.
+/// A day in which `s3` was silent, then off, and `s4` was under planned maintenance.
 fn past() -> Vec<PastState> {
     let state = |member: &str, state: &str, began: f64, ended: Option<f64>| {
         read(json!({"member": member, "state": state, "began_secs": began, "ended_secs": ended}))
@@ -311,7 +311,7 @@ fn all_changes() -> ServerChanges {
     ServerChanges { confirm_off: true, trust: true, end_boot: true, holds: hold_changes() }
 }
 
-/// All changes of the sample entries.
+/// Permissions that allow every change to the sample entries.
 fn hold_changes() -> HoldChanges {
     let uuid = |number| format!("8f5bd07e-f66c-40e1-ad6a-{number:012}");
     HoldChanges {
@@ -482,11 +482,11 @@ fn the_settings_page_names_secrets_and_sources() {
     }
 }
 
-/// Fields whose words select what a page shows.
+/// Enum-like fields, whose values select what a page shows.
 const WORDS: [&str; 10] =
     ["state", "status", "kind", "step", "plan", "scope", "type", "code", "action", "outcome"];
 
-/// Appends hostile text to every text in a response.
+/// Appends an HTML injection payload to every string in a response.
 fn poison(value: &mut Value) {
     match value {
         Value::String(text) => text.push_str(HOSTILE),

@@ -79,7 +79,7 @@ async fn prune_audit(store: Store, days: u32, now: fn() -> PrimitiveDateTime) {
     }
 }
 
-/// Returns an interval that fires immediately, then once per period. Missed ticks are not made up for.
+/// Returns an interval that fires immediately, then once per period. Missed ticks are not caught up.
 pub(crate) fn every(period: Duration) -> tokio::time::Interval {
     let mut due = tokio::time::interval(period);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -21,12 +21,12 @@ pub(crate) use member::{
     Work,
 };
 pub(crate) use node::{
-    AddEntry, CreateNode, DeleteNode, ListEntries, ListNodes, Maintenance, MoreNodes, Node, NodeFields,
-    NodeFilter, OneNode, RemoveEntries, SetMaintenance, SetNode,
+    AddEntry, CreateNode, DeleteNode, ListEntries, ListNodes, Maintenance, Node, NodeFields, NodeFilter,
+    NodeSelection, OneNode, RemoveEntries, SetMaintenance, SetNode,
 };
-pub(crate) use options::{DbVerb, Output, Process, Remote};
+pub(crate) use options::{ConfigArgs, DbArgs, Output, Remote};
 pub(crate) use policy::{CheckPolicy, Persona, Policy};
-pub(crate) use worker::{BmcCertificate, CheckBmc, FirstMap, Lease, MapProvider, Worker};
+pub(crate) use worker::{BmcCertificate, CheckBmc, GenerateMap, Lease, MapProvider, Worker};
 
 use crate::config::{GatewayOptions, ServerOptions};
 
@@ -42,9 +42,9 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
     /// Serve the Bare Metal API and the cluster API.
-    Server(Process<ServerOptions>),
+    Server(ConfigArgs<ServerOptions>),
     /// Add typed maintenance to the API of a running Ironic, as a proxy in front of it.
-    Gateway(Process<GatewayOptions>),
+    Gateway(ConfigArgs<GatewayOptions>),
     /// Watch the cluster: switch failed servers off and restart their instances on other servers.
     Worker(Box<Worker>),
     /// Manage the database: its schema, and nodes that older services changed.
@@ -107,13 +107,14 @@ pub(crate) enum Verb {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Db {
     /// Upgrade the schema to this version, and run the backfill if it is due.
-    Upgrade(DbVerb),
+    Upgrade(DbArgs),
     /// Show the schema version, and whether a backfill is due.
-    Status(DbVerb),
+    Status(DbArgs),
     /// Update the entries of nodes whose maintenance flag was changed by older services.
-    Backfill(DbVerb),
-    /// Record that the database was just restored from a backup. Stored proofs that members are off then end.
-    Restored(DbVerb),
+    Backfill(DbArgs),
+    /// Record that the database was just restored from a backup. Stored proofs that members are off become
+    /// invalid.
+    Restored(DbArgs),
 }
 
 /// Options of `adopt`.
@@ -122,7 +123,8 @@ pub(crate) struct Adopt {
     /// URL of Ironic's API. From then on, nodes can only be created there
     #[arg(long, value_name = "URL", required_unless_present = "undo")]
     pub(crate) ironic_url: Option<String>,
-    /// Also create a database trigger that keeps held nodes in maintenance, whoever clears their flag
+    /// Also create a database trigger that keeps held nodes in maintenance, even if another program clears
+    /// their flag
     #[arg(long, conflicts_with = "undo")]
     pub(crate) guard: bool,
     /// Remove everything that Apelora added to the database. Nodes stay in maintenance, with their reasons
@@ -132,7 +134,7 @@ pub(crate) struct Adopt {
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
-    pub(crate) database: DbVerb,
+    pub(crate) database: DbArgs,
 }
 
 /// Explain and repeat decisions about switching servers off.
@@ -140,7 +142,7 @@ pub(crate) struct Adopt {
 pub(crate) enum Fence {
     /// Repeat decisions from their stored inputs. Reads JSON lines and prints one JSON line for each.
     Replay,
-    /// Explain the latest decision about a member, with all guards and their numbers.
+    /// Explain the latest decision about a member, with all guards and the values they checked.
     Explain(ExplainMember),
 }
 

@@ -14,7 +14,7 @@ use crate::config::{DatabaseSettings, UsageError};
 
 /// The kind of file system that contains a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Home {
+pub(crate) enum FileSystem {
     /// A local file system, as far as can be determined.
     Local,
     /// A network file system of this type.
@@ -23,7 +23,7 @@ pub(crate) enum Home {
     Unclear(String),
 }
 
-/// File systems that their magic number identifies. Source: `statfs(2)` and `linux/magic.h`.
+/// Network file systems, by magic number. Source: `statfs(2)` and `linux/magic.h`.
 const NETWORK: [(u64, &str); 13] = [
     (0x6969, "NFS"),
     (0xff53_4d42, "CIFS"),
@@ -56,14 +56,14 @@ pub(crate) fn check(url: &DatabaseUrl) -> Result<Option<String>, UsageError> {
         _ => Path::new("."),
     };
     // If the directory is inaccessible, opening the database will report it.
-    match home(folder) {
-        Err(_) | Ok(Home::Local) => Ok(None),
-        Ok(Home::Network(kind)) => Err(UsageError::new(format_args!(
+    match file_system(folder) {
+        Err(_) | Ok(FileSystem::Local) => Ok(None),
+        Ok(FileSystem::Network(kind)) => Err(UsageError::new(format_args!(
             "{}: {url} is on a network file system ({kind}), where SQLite loses data and two workers could both \
              lead; put the file on a disk of this host, or use PostgreSQL or MariaDB",
             DatabaseSettings::database_url()
         ))),
-        Ok(Home::Unclear(kind)) => Ok(Some(format!(
+        Ok(FileSystem::Unclear(kind)) => Ok(Some(format!(
             "{url} is on a file system of the type {kind}: if other hosts can access it too, put the file on a disk of \
              this host, or use PostgreSQL or MariaDB"
         ))),
@@ -71,7 +71,7 @@ pub(crate) fn check(url: &DatabaseUrl) -> Result<Option<String>, UsageError> {
 }
 
 /// Determines the file system of a directory.
-fn home(folder: &Path) -> io::Result<Home> {
+fn file_system(folder: &Path) -> io::Result<FileSystem> {
     let magic = u64::try_from(statfs(folder)?.f_type).unwrap_or(0) & 0xffff_ffff;
     let kind = if magic == FUSE {
         let device = stat(folder)?.st_dev;
@@ -83,22 +83,22 @@ fn home(folder: &Path) -> io::Result<Home> {
     Ok(judge(magic, kind.as_deref()))
 }
 
-fn judge(magic: u64, fuse: Option<&str>) -> Home {
+fn judge(magic: u64, fuse: Option<&str>) -> FileSystem {
     if let Some((_, kind)) = NETWORK.iter().find(|(number, _)| *number == magic) {
-        return Home::Network((*kind).to_owned());
+        return FileSystem::Network((*kind).to_owned());
     }
     match magic {
-        NINE_P => Home::Unclear("9p".to_owned()),
+        NINE_P => FileSystem::Unclear("9p".to_owned()),
         FUSE => {
             let kind = fuse.unwrap_or("fuse");
             let program = kind.strip_prefix("fuse.").unwrap_or(kind);
             if FUSE_NETWORK.contains(&program) {
-                Home::Network(kind.to_owned())
+                FileSystem::Network(kind.to_owned())
             } else {
-                Home::Unclear(kind.to_owned())
+                FileSystem::Unclear(kind.to_owned())
             }
         }
-        _ => Home::Local,
+        _ => FileSystem::Local,
     }
 }
 
@@ -117,14 +117,14 @@ mod tests {
 
     #[test]
     fn what_another_host_reaches_is_known_by_its_number_or_its_name() {
-        assert_eq!(judge(0xef53, None), Home::Local);
-        assert_eq!(judge(0x6969, None), Home::Network("NFS".to_owned()));
-        assert_eq!(judge(0xff53_4d42, None), Home::Network("CIFS".to_owned()));
-        assert_eq!(judge(FUSE, Some("fuse.sshfs")), Home::Network("fuse.sshfs".to_owned()));
-        assert_eq!(judge(FUSE, Some("fuse.bindfs")), Home::Unclear("fuse.bindfs".to_owned()));
-        assert_eq!(judge(FUSE, Some("virtiofs")), Home::Unclear("virtiofs".to_owned()));
-        assert_eq!(judge(FUSE, None), Home::Unclear("fuse".to_owned()));
-        assert_eq!(judge(NINE_P, None), Home::Unclear("9p".to_owned()));
+        assert_eq!(judge(0xef53, None), FileSystem::Local);
+        assert_eq!(judge(0x6969, None), FileSystem::Network("NFS".to_owned()));
+        assert_eq!(judge(0xff53_4d42, None), FileSystem::Network("CIFS".to_owned()));
+        assert_eq!(judge(FUSE, Some("fuse.sshfs")), FileSystem::Network("fuse.sshfs".to_owned()));
+        assert_eq!(judge(FUSE, Some("fuse.bindfs")), FileSystem::Unclear("fuse.bindfs".to_owned()));
+        assert_eq!(judge(FUSE, Some("virtiofs")), FileSystem::Unclear("virtiofs".to_owned()));
+        assert_eq!(judge(FUSE, None), FileSystem::Unclear("fuse".to_owned()));
+        assert_eq!(judge(NINE_P, None), FileSystem::Unclear("9p".to_owned()));
     }
 
     #[test]
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_folder_of_this_host_passes_and_a_missing_one_is_left_to_the_store() {
-        assert_eq!(home(Path::new("/proc")).unwrap(), Home::Local);
+        assert_eq!(file_system(Path::new("/proc")).unwrap(), FileSystem::Local);
         for url in ["sqlite:///nonexistent/a.db", "postgresql://h/x"] {
             assert_eq!(check(&DatabaseUrl::parse(url).unwrap()), Ok(None));
         }

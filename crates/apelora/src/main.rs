@@ -15,9 +15,9 @@ mod generated_docs;
 mod logging;
 mod output;
 mod printable;
-mod real;
 mod repair;
 mod signals;
+mod system;
 mod systemd;
 mod table;
 mod verb;
@@ -28,10 +28,10 @@ use clap::Parser as _;
 
 fn main() -> ExitCode {
     let cli = cli::Cli::parse();
-    match verb::run(cli, real::environment()) {
+    match verb::run(cli, system::environment()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            output::complain(&failure);
+            output::print_error(&failure);
             failure.exit_code()
         }
     }

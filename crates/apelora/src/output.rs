@@ -61,7 +61,7 @@ pub(crate) fn say(words: &str) {
 }
 
 /// Prints the error of a command that failed.
-pub(crate) fn complain(failure: &Failure) {
+pub(crate) fn print_error(failure: &Failure) {
     if !matches!(failure, Failure::OutputClosed | Failure::Shown) {
         say(&format!("apelora: {failure}"));
     }

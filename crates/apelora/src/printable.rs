@@ -16,7 +16,7 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// Escapes the same characters in JSON text without changing its meaning.
+/// Escapes the same characters as [`printable`] in JSON text, without changing its meaning.
 ///
 /// They occur only inside strings, where escapes are allowed. Line breaks between values stay.
 pub(crate) fn printable_json(json: &str) -> String {

@@ -6,15 +6,16 @@ use apelora_store::Store;
 
 use crate::cleanup::every;
 use crate::config::{Reconcile, ServerSettings};
-use crate::real;
+use crate::system;
 
-/// Interval between two searches. For so long, a node can be in service although somebody holds it.
+/// Interval between scans. If another service clears the flag of a held node, the node can be in service for
+/// up to this long.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Whether this server repairs nodes.
 ///
-/// By default, it does so if the database is Ironic's, but not during a rolling upgrade. Until the upgrade is complete,
-/// the flag counts, not the entries.
+/// By default, repair is on if the database is Ironic's. It is off during a rolling upgrade, because the
+/// maintenance flag takes precedence over the entries until the upgrade is complete.
 pub(crate) fn is_on(store: &Store, settings: &ServerSettings) -> bool {
     match settings.reconcile {
         Reconcile::On => true,
@@ -29,7 +30,7 @@ pub(crate) async fn run(store: Store, host: String) {
     let mut fails = false;
     loop {
         due.tick().await;
-        match store.repair(&mut || real::stamp(&host)).await {
+        match store.repair(&mut || system::stamp(&host)).await {
             Ok(_) if fails => {
                 tracing::info!("repairing nodes that another service changed works again");
                 fails = false;

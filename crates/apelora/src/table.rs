@@ -12,11 +12,11 @@ const NARROWEST: u16 = 8;
 /// What happens to a column if the terminal is too narrow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// It is never shortened. For values that are copied into the next command.
+    /// Never shorten the column. For values that users copy into another command.
     Whole,
-    /// It is truncated. In a table that also has a wrapped column, it is wrapped.
+    /// Truncate the column, or wrap it if the table also has a `Wrap` column.
     Cut,
-    /// It is wrapped. For text that must be read completely.
+    /// Wrap the column. For text that must be shown in full.
     Wrap,
 }
 
@@ -71,7 +71,7 @@ fn cell(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { printable(text).into_owned() }
 }
 
-/// Formats a table without lines. `gap` is the number of spaces between two columns.
+/// Formats a table without borders. `gap` is the number of spaces between two columns.
 fn format(mut table: comfy_table::Table, fits: &[Fit], gap: u16, columns: Option<usize>) -> String {
     table.load_style(presets::NOTHING);
     let widths = table.column_max_content_widths();

@@ -1,8 +1,9 @@
-//! Repeats recorded logins at a real Keystone: same request, and all used parts of the answer.
+//! Replays logins recorded from a real Keystone. The client must send the same request and understand the
+//! response.
 
 use std::path::{Path, PathBuf};
 
-use apelora_client::{Auth, Client, ClientError, Config, Interface, LogIn, Named, Proof, Scope};
+use apelora_client::{Auth, Client, ClientError, Config, Credentials, Interface, LogIn, Named, Scope};
 use apelora_lab::redfish::{Reply, Whole};
 use serde_json::{Value, json};
 
@@ -21,19 +22,22 @@ pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// The log-in that a recorded request is.
+/// Converts a recorded request into the equivalent login configuration.
 fn log_in(auth: &Value, url: String, region: &str) -> Option<LogIn> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let user = &auth["identity"]["password"]["user"];
     let credential = &auth["identity"]["application_credential"];
     let proof = if let Some(id) = text(&credential["id"]) {
         let secret = text(&credential["secret"])?.into();
-        Proof::ApplicationCredential { id, secret }
+        Credentials::ApplicationCredential { id, secret }
     } else {
-        Proof::Password { user: Named::Id(text(&user["id"])?), password: text(&user["password"])?.into() }
+        Credentials::Password {
+            user: Named::Id(text(&user["id"])?),
+            password: text(&user["password"])?.into(),
+        }
     };
     let scope = match (&auth["scope"], text(&auth["scope"]["project"]["id"])) {
-        (Value::Null, _) => Scope::OfProof,
+        (Value::Null, _) => Scope::Implicit,
         (_, Some(project)) => Scope::Project(Named::Id(project)),
         (scope, None) if scope["system"]["all"] == true => Scope::System,
         _ => return None,
@@ -72,7 +76,7 @@ async fn contract_keystone_log_ins() {
         let sent: Value = serde_json::from_slice(&seen[0].body).unwrap();
         assert_eq!(sent, request["body"], "{name}");
 
-        // The catalogue is read: it has no such region.
+        // The error for an unknown region shows that the client read the catalogue.
         let outcome = client("nowhere", None).unwrap().node("n1").await;
         assert!(
             matches!(&outcome, Err(ClientError::LogIn(why)) if why.contains("in region nowhere")),

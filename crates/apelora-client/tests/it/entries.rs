@@ -1,4 +1,4 @@
-//! Maintenance entries.
+//! Tests the client's methods for maintenance entries.
 
 use apelora_client::ClientError;
 use apelora_client::api::{NewMaintenanceEntry, Word};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::lab::{ControlPlane, Scripted, fault, node, refused};
 
-/// Numbers that no machine number holds.
+/// JSON with a fraction and an integer that does not fit in 64 bits.
 const NUMBERS: &str = r#"{"load":1.5,"big":12345678901234567890123}"#;
 
 fn new(entry_type: &str, reason: Option<&str>) -> NewMaintenanceEntry {
@@ -41,7 +41,7 @@ async fn entries_come_and_go_one_at_a_time() {
     assert_eq!(client.entries("n1").await.unwrap(), [disk]);
     let gone = refused(client.remove_entry("n1", &row.uuid, None).await);
     assert_eq!(gone.status, 404);
-    // The own power lock once more is the same entry, with what was added.
+    // Asserting one's own power lock again updates the existing entry.
     let lock = client.add_entry("n1", &new("power_lock", Some("new disk"))).await.unwrap();
     let until = serde_json::from_str(r#"{"until": "2026-12-01T16:00:00Z"}"#).unwrap();
     let longer = client
@@ -76,7 +76,7 @@ async fn the_servers_refusals_are_told_in_its_words() {
     assert_eq!(client.entries("n1").await.unwrap(), [first], "nothing else was done");
 }
 
-/// An item of the list of all nodes, as `all_entries.rs` describes it.
+/// Builds an item of the response that lists the entries of all nodes.
 fn placed(number: usize, stale: bool) -> Value {
     json!({
         "node": {"uuid": format!("node-{number}"), "name": null, "owner": "p1", "lessee": null},
@@ -129,7 +129,7 @@ async fn a_server_without_the_list_of_all_nodes_is_said_to_lack_it() {
     let server = Scripted::start([Reply::Whole(fault(404, "Not Found"))]).await;
     let outcome = server.client().entries_of_all_nodes(true).await;
     assert!(
-        matches!(&outcome, Err(why @ ClientError::Lacks { .. }) if why.to_string().contains("upgrade")),
+        matches!(&outcome, Err(why @ ClientError::Unsupported { .. }) if why.to_string().contains("upgrade")),
         "{outcome:?}"
     );
 }

@@ -1,6 +1,8 @@
 //! Tests how the client authenticates.
 
-use apelora_client::{Auth, Client, ClientError, Config, Domain, Interface, LogIn, Named, Proof, Scope};
+use apelora_client::{
+    Auth, Client, ClientError, Config, Credentials, Domain, Interface, LogIn, Named, Scope,
+};
 use apelora_lab::keystone::{Call, Keystone};
 use apelora_lab::redfish::{Listening, Reply, Server, Whole};
 use apelora_server::AuthStrategy;
@@ -58,7 +60,7 @@ impl Cloud {
         let name = |name: &str| Named::Name { name: name.into(), domain: Domain::Name("Default".into()) };
         LogIn {
             url: format!("https://{}/v3", self.listening.address()),
-            proof: Proof::Password { user: name("alice"), password: PASSWORD.into() },
+            proof: Credentials::Password { user: name("alice"), password: PASSWORD.into() },
             scope: Scope::Project(name("rack")),
             interface: Interface::Public,
             region: None,
@@ -87,7 +89,7 @@ async fn a_log_in_gives_token_and_address() {
     assert_eq!(body["auth"], Keystone::account("alice", PASSWORD, "rack", "Default"));
     assert!(!format!("{client:?}").contains("S3cr3t") && !format!("{client:?}").contains("token-1"));
 
-    // A configured address goes before the catalogue's.
+    // A configured address takes precedence over the catalogue.
     let other = Scripted::start([Reply::Whole(Whole::json(200, &json!({"uuid": "u1"})))]).await;
     cloud.client(Some(other.url())).node("n3").await.unwrap();
     assert_eq!((api.seen().len(), other.seen().len()), (2, 1));

@@ -17,7 +17,7 @@ use time::macros::datetime;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-/// A control plane over SQLite, with the real listener. It stops with the test's runtime.
+/// A real Apelora server backed by SQLite. It stops with the test's runtime.
 pub(crate) struct ControlPlane {
     pub(crate) url: String,
     pub(crate) folder: tempfile::TempDir,
@@ -29,7 +29,7 @@ impl ControlPlane {
         Self::configured(|_, _| {}).await
     }
 
-    /// With a changed configuration; the folder is for files that it names.
+    /// Starts a server after `change` has edited its configuration. `change` also gets a directory for files.
     pub(crate) async fn configured(change: impl FnOnce(&mut ServerConfig, &Path)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let database = format!("sqlite://{}", folder.path().join("a.db").display());
@@ -64,7 +64,7 @@ fn new_id() -> Uuid {
     Uuid::new_v4()
 }
 
-/// Without pauses between two tries.
+/// A client configuration that retries without delay.
 pub(crate) fn config() -> Config {
     Config {
         trust: Trust::OnlyFile(ca_file()),
@@ -73,7 +73,7 @@ pub(crate) fn config() -> Config {
     }
 }
 
-/// A node of this name; its uuid.
+/// Creates a node and returns its UUID.
 pub(crate) async fn node(client: &Client, name: &str) -> String {
     let node = client.create_node(&fields(&json!({"driver": "fake-hardware", "name": name}))).await.unwrap();
     node.text("uuid").unwrap().to_owned()
@@ -91,7 +91,7 @@ pub(crate) fn refused<T: std::fmt::Debug>(outcome: Result<T, ClientError>) -> Re
     }
 }
 
-/// A server that gives these answers one after the other, the last one for ever.
+/// A stub server that sends the given responses in order, then repeats the last one.
 pub(crate) struct Script {
     replies: Mutex<VecDeque<Reply>>,
     seen: Mutex<Vec<Seen>>,
@@ -131,7 +131,7 @@ impl Scripted {
     }
 }
 
-/// A server whose certificate is good for 127.0.0.1.
+/// A server whose certificate is valid for 127.0.0.1.
 pub(crate) fn https<S: Service>(service: S) -> Arc<Server<S>> {
     let plan = CertificatePlan::for_address("127.0.0.1".parse().unwrap());
     Server::new(service, authority().issue(&plan).unwrap().server(TlsVersion::V13).unwrap())
@@ -151,7 +151,7 @@ pub(crate) fn ca_file() -> PathBuf {
     path
 }
 
-/// A refusal in the shape of the Bare Metal API.
+/// Builds an error response in the format of the Bare Metal API.
 pub(crate) fn fault(status: u16, text: &str) -> Whole {
     let inner = json!({"faultcode": "Client", "faultstring": text, "debuginfo": null});
     Whole::json(status, &json!({"error_message": inner.to_string()}))

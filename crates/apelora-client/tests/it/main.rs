@@ -1,6 +1,6 @@
 //! Tests the client with the real server, and with servers whose answers a test chooses.
 
-// Helpers of tests panic like tests.
+// Test helpers may panic, just like tests.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
 mod contract_keystone;

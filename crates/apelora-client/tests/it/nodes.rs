@@ -1,4 +1,4 @@
-//! Nodes and their history.
+//! Tests the client's methods for nodes and their history.
 
 use apelora_client::{NodeQuery, PatchOp};
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ async fn a_node_from_its_making_to_its_end() {
 async fn a_list_keeps_its_filters_over_its_pages() {
     let server = ControlPlane::start().await;
     let client = server.client();
-    // More than one page, whose link forgets the lessee as the reference's does.
+    // Create more than one page of nodes. As in Ironic, the link to the next page omits the lessee filter.
     for i in 0..1_005 {
         let lessee = if i % 200 == 0 { "p2" } else { "p1" };
         let new = json!({"driver": "fake-hardware", "name": format!("n{i}"), "lessee": lessee});

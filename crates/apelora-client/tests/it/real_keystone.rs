@@ -1,4 +1,4 @@
-//! Against a real Keystone, which `scripts/suites/keystone` installs and starts.
+//! Tests against a real Keystone, which `scripts/suites/keystone` installs and starts.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::contract_keystone::variable;
 use crate::lab::{ControlPlane, config};
 
-/// A persona's settings, as a shell would take them from the lab's script.
+/// Returns the environment variables that the lab's shell script sets for a test user.
 fn variables(folder: &Path, persona: &str) -> Vec<(String, String)> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/labs/keystone.sh");
     let shell = r#"eval "$("$0" env "$1" "$2")"; unset PWD SHLVL _; env -0"#;

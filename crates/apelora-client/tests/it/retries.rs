@@ -64,17 +64,17 @@ async fn a_duplicate_and_other_refusals_are_not_tried_again() {
 async fn an_unavailable_server_is_tried_again_where_it_did_nothing() {
     let busy = || fault(503, "busy").with_header("Retry-After", "0");
     let entries = || reply(Whole::json(200, &json!({"maintenance": []})));
-    // It says that it did nothing.
+    // Retried: the server says that it changed nothing.
     let server = Scripted::start([reply(busy()), reply(Whole::empty(204))]).await;
     server.client().clear_maintenance("n1").await.unwrap();
-    // It was a question.
+    // Retried: the request is a read.
     let server = Scripted::start([reply(fault(503, "away")), entries()]).await;
     assert!(server.client().entries("n1").await.unwrap().is_empty());
-    // Whether a change was made is not known.
+    // Not retried: the change may have been made.
     let server = Scripted::start([reply(fault(503, "The database did not confirm the change."))]).await;
     assert_eq!(refused(server.client().clear_maintenance("n1").await).status, 503);
     assert_eq!(server.seen().len(), 1);
-    // It asks for more patience than there is.
+    // Not retried: the server asks for a delay beyond the retry deadline.
     let server =
         Scripted::start([reply(fault(503, "later").with_header("Retry-After", "3600")), entries()]).await;
     assert_eq!(refused(server.client().entries("n1").await).status, 503);

@@ -36,7 +36,7 @@ async fn an_older_server_is_spoken_to_at_its_version() {
     }
     client.clear_maintenance("n1").await.unwrap();
 
-    // Also when it is the first thing that is asked.
+    // The result is the same if this is the client's first request.
     let outcome = server.client().entries("n1").await;
     assert!(matches!(outcome, Err(ClientError::Version { .. })), "{outcome:?}");
 }
@@ -49,7 +49,7 @@ async fn beside_an_ironic_entries_are_requested_by_their_own_version() {
     node(&client, "n1").await;
     let new = NewMaintenanceEntry { entry_type: "operator_hold".into(), ..NewMaintenanceEntry::default() };
     let entry = client.add_entry("n1", &new).await.unwrap();
-    // Also as the first request.
+    // This also works as a new client's first request.
     assert_eq!(server.client().entries("n1").await.unwrap()[0].uuid, entry.uuid);
     client.remove_entry("n1", &entry.uuid, None).await.unwrap();
     assert_eq!(client.entries("n1").await.unwrap(), []);

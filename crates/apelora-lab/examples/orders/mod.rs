@@ -1,11 +1,11 @@
-//! Orders on standard input, a line each, and their answers on standard output.
+//! Reads one command per line from standard input, and writes replies to standard output.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::thread;
 
 use tokio::sync::mpsc;
 
-/// The lines of standard input. It ends when standard input ends.
+/// Returns a channel with the lines of standard input. It closes at end of input.
 pub fn lines() -> mpsc::UnboundedReceiver<String> {
     let (sender, receiver) = mpsc::unbounded_channel();
     thread::spawn(move || {

@@ -21,7 +21,7 @@ pub struct Seen {
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: Vec<u8>,
-    /// The number of the server's connection, from 1.
+    /// The sequence number of the connection that carried the request, starting at 1.
     pub connection: u64,
 }
 
@@ -38,13 +38,13 @@ impl Seen {
 pub enum Reply {
     /// Sends an answer.
     Whole(Whole),
-    /// Sends the first bytes once, then the second ones repeatedly until the client disconnects.
+    /// Sends the first buffer once, then repeats the second until the client disconnects.
     Endless(Vec<u8>, Vec<u8>),
     /// Sends raw bytes and closes the connection.
     Raw(Vec<u8>),
     /// Closes the connection without an answer.
     Drop,
-    /// Waits, then does something else.
+    /// Waits, then sends the inner reply.
     Later(Duration, Box<Reply>),
 }
 
@@ -79,11 +79,11 @@ pub enum Framing {
 /// What happens to the connection after an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum After {
-    /// It stays open.
+    /// The connection stays open.
     Keep,
-    /// It is closed, and the answer announces it.
+    /// The connection is closed, with a `Connection: close` header.
     Close,
-    /// It is closed without an announcement.
+    /// The connection is closed without notice.
     Vanish,
 }
 

@@ -27,14 +27,15 @@ pub enum PkiError {
     Tls(#[from] rustls::Error),
 }
 
-/// The validity period of a certificate. The dates are far from any clock in a test.
+/// The validity period of a certificate. The dates are years away from the present, so tests do not depend on
+/// the clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Life {
-    /// 2020 to 2120.
+    /// Valid from 2020 to 2120.
     Valid,
-    /// 2020 to 2021.
+    /// Valid from 2020 to 2021.
     Expired,
-    /// 2110 to 2120.
+    /// Valid from 2110 to 2120.
     NotYet,
     /// Valid from 1970 to 1979, as if the BMC had lost its clock when it made the certificate.
     NoClock,
@@ -77,7 +78,7 @@ impl CertificatePlan {
         }
     }
 
-    /// The self-signed certificate of a BMC as it leaves the factory: an authority's, for no address.
+    /// A BMC's self-signed factory certificate. It is marked as a CA and names no address.
     ///
     /// Source: OpenBMC (`tests/data/redfish/certificates.md`).
     #[must_use]
@@ -166,7 +167,7 @@ impl Authority {
     }
 }
 
-/// The private key that all simulated BMCs with a shared factory key have. It is public, like those of real BMCs.
+/// The factory private key that some simulated BMCs share. Like real shared factory keys, it is no secret.
 const SHARED_KEY: &[u8] = include_bytes!("shared_key.der");
 
 /// A certificate of a server or client, with its key.
@@ -201,7 +202,7 @@ impl Identity {
         Ok(Self::new(&plan.params()?.self_signed(&key)?, key))
     }
 
-    /// Sends the other's certificate after its own one.
+    /// Appends the certificate of `other` to the chain that the server sends.
     #[must_use]
     pub fn followed_by(self, other: &Self) -> Self {
         Self { next: Some(other.certificate.clone()), ..self }
@@ -248,7 +249,7 @@ impl Identity {
 
     /// Returns the same certificate with a wrong key.
     ///
-    /// An attacker who has only seen the certificate is in this position.
+    /// This simulates an attacker who has copied the certificate but lacks its private key.
     ///
     /// # Errors
     /// The generator fails.

@@ -52,7 +52,7 @@ impl Stats {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// The number of bytes written before TLS. Some may still be in buffers.
+    /// The number of plaintext bytes written. Some may still be buffered.
     #[must_use]
     pub fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
@@ -108,7 +108,7 @@ impl<S: Service> Server<S> {
     /// Listens on loopback or in a test network until the result is dropped.
     ///
     /// # Errors
-    /// The address is in another network, or cannot be used.
+    /// The address is neither loopback nor in a test network, or cannot be used.
     pub async fn listen(self: &Arc<Self>, address: SocketAddr) -> io::Result<Listening> {
         require_test_address(address)?;
         let listener = TcpListener::bind(address).await?;

@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use crate::incus::call::{Call, Caller};
 use crate::incus::clock::{At, MILLISECOND, SECOND};
-use crate::incus::database::{Found, Query};
+use crate::incus::database::{Query, QueryOutcome};
 use crate::incus::envelope::Answer;
+use crate::incus::event::InstanceName;
 use crate::incus::instance::Instance;
 use crate::incus::machine::{Machine, Os};
 use crate::incus::operation::{Action, Operation};
-use crate::incus::truth::InstanceName;
 use crate::incus::world::World;
 
 /// How long a forwarded call waits for a member that is gone.
@@ -22,18 +22,18 @@ const FORWARD_FROZEN: i64 = 30 * SECOND;
 pub(super) enum Step {
     /// Send this answer.
     Answer(Answer),
-    /// Send this answer at that time, whatever happens until then.
+    /// Send this answer at the given time, regardless of what happens in the meantime.
     At(At, Answer),
     /// Try again a little later.
     Again,
     /// Send the headers now, and the body when this operation ends.
     ///
-    /// If there is a time, the body is sent then at the latest.
+    /// If a deadline is given, the body is sent by then even if the operation is still running.
     Follow(String, Option<At>),
 }
 
 /// A request that is being processed.
-pub(super) struct Asked<'a> {
+pub(super) struct PendingRequest<'a> {
     /// The member that received it.
     pub(super) member: usize,
     pub(super) caller: &'a Caller,
@@ -54,11 +54,11 @@ fn not_found() -> Step {
 
 impl World {
     /// Continues to process a request.
-    pub(super) fn go_on(&mut self, asked: &Asked<'_>, now: At) -> Step {
+    pub(super) fn advance(&mut self, asked: &PendingRequest<'_>, now: At) -> Step {
         self.try_to(asked, now).unwrap_or_else(|step| step)
     }
 
-    fn try_to(&mut self, asked: &Asked<'_>, now: At) -> Result<Step, Step> {
+    fn try_to(&mut self, asked: &PendingRequest<'_>, now: At) -> Result<Step, Step> {
         let restricted = self.restriction(asked.caller);
         let path: Vec<&str> = asked.call.path.iter().map(String::as_str).collect();
         let method = asked.call.method.as_str();
@@ -155,7 +155,13 @@ impl World {
     }
 
     /// Returns the answer's body for a caller who waits for an operation. `None` if it must still wait.
-    pub(super) fn follow(&self, asked: &Asked<'_>, id: &str, until: Option<At>, now: At) -> Option<Value> {
+    pub(super) fn follow(
+        &self,
+        asked: &PendingRequest<'_>,
+        id: &str,
+        until: Option<At>,
+        now: At,
+    ) -> Option<Value> {
         let operation = match self.need_operation(asked, id) {
             Ok(operation) => operation,
             Err(Step::Answer(answer)) => return Some(answer.body),
@@ -171,7 +177,8 @@ impl World {
         }
     }
 
-    /// The projects to which the caller is restricted, if any. `None` if it is not trusted.
+    /// Returns `None` for an untrusted caller, `Some(None)` for an unrestricted one, and otherwise the
+    /// allowed projects.
     fn restriction(&self, caller: &Caller) -> Option<Option<Vec<String>>> {
         match caller {
             Caller::Socket => Some(None),
@@ -179,11 +186,11 @@ impl World {
         }
     }
 
-    fn need_database(&self, asked: &Asked<'_>, query: Query, now: At) -> Result<(), Step> {
+    fn need_database(&self, asked: &PendingRequest<'_>, query: Query, now: At) -> Result<(), Step> {
         match self.find_database(asked.member, query, asked.at, now) {
-            Found::Yes => Ok(()),
-            Found::NotYet => Err(Step::Again),
-            Found::No { status, error } => Err(Answer::error(status, error).into()),
+            QueryOutcome::Yes => Ok(()),
+            QueryOutcome::NotYet => Err(Step::Again),
+            QueryOutcome::No { status, error } => Err(Answer::error(status, error).into()),
         }
     }
 
@@ -193,7 +200,7 @@ impl World {
 
     fn need_instance(
         &self,
-        asked: &Asked<'_>,
+        asked: &PendingRequest<'_>,
         name: &str,
         projects: Option<&[String]>,
         now: At,
@@ -206,7 +213,7 @@ impl World {
     }
 
     /// Finds an operation. It exists only in the memory of one member, which must be reachable.
-    fn need_operation(&self, asked: &Asked<'_>, id: &str) -> Result<&Operation, Step> {
+    fn need_operation(&self, asked: &PendingRequest<'_>, id: &str) -> Result<&Operation, Step> {
         let operation = self.operations.iter().find(|operation| operation.id == id);
         let reached = operation.filter(|operation| {
             operation.location == asked.member
@@ -232,7 +239,7 @@ impl World {
         Err(Step::At(now + wait, Answer::error(500, "Missing event connection with target cluster member")))
     }
 
-    fn show_members(&self, asked: &Asked<'_>, now: At) -> Value {
+    fn show_members(&self, asked: &PendingRequest<'_>, now: At) -> Value {
         let all =
             (0..self.machines.len()).filter(|member| self.machines.get(*member).is_some_and(|m| !m.removed));
         if asked.call.recursion() == 0 {
@@ -241,7 +248,12 @@ impl World {
         all.map(|member| self.show_member(asked.member, member, now)).collect()
     }
 
-    fn list_instances(&self, asked: &Asked<'_>, projects: Option<&[String]>, now: At) -> Result<Step, Step> {
+    fn list_instances(
+        &self,
+        asked: &PendingRequest<'_>,
+        projects: Option<&[String]>,
+        now: At,
+    ) -> Result<Step, Step> {
         let call = asked.call;
         if !call.all_projects() {
             need_project(projects, call.project())?;
@@ -259,7 +271,7 @@ impl World {
                 listed.iter().filter_map(|number| self.instances.get(*number)).map(Instance::url).collect();
             return Ok(Answer::sync(&urls).into());
         }
-        // The list waits for members that are gone but do not count as Offline yet.
+        // Listing blocks on members that are unreachable but not yet Offline.
         let mut wait = 0;
         for number in &listed {
             let location = self.location(*number);
@@ -287,7 +299,7 @@ impl World {
         Ok(if wait == 0 { Answer::sync(&shown).into() } else { Step::At(now + wait, Answer::sync(&shown)) })
     }
 
-    fn begin_move(&mut self, asked: &Asked<'_>, number: usize, now: At) -> Result<Step, Step> {
+    fn begin_move(&mut self, asked: &PendingRequest<'_>, number: usize, now: At) -> Result<Step, Step> {
         let refuse = |text: &str| Err(Answer::error(400, text).into());
         let source = self.location(number);
         let lost = source != asked.member && !self.machines.get(source).is_some_and(Machine::known);
@@ -297,7 +309,7 @@ impl World {
             return refuse(if offline {
                 "Can't perform action as server is currently offline"
             } else {
-                // This text was not recorded.
+                // This error message does not come from a recording of real Incus.
                 "Instance name or target required"
             });
         };
@@ -308,7 +320,7 @@ impl World {
         if target == source {
             return refuse("Requested target server is the same as current server");
         }
-        // This text was not recorded.
+        // This error message does not come from a recording of real Incus.
         if body["migration"] != true {
             return refuse("Migration must be requested");
         }
@@ -330,7 +342,7 @@ impl World {
         Ok(Answer::operation(&self.begin(now, target, action)).into())
     }
 
-    fn change_instance(&mut self, asked: &Asked<'_>, number: usize, now: At) -> Result<Step, Step> {
+    fn change_instance(&mut self, asked: &PendingRequest<'_>, number: usize, now: At) -> Result<Step, Step> {
         let location = self.location(number);
         self.forward(asked.member, location, now)?;
         let Some(instance) = self.instances.get(number).map(Instance::name) else {

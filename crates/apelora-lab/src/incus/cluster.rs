@@ -17,10 +17,10 @@ use crate::https::{CertificatePlan, Identity, Life, PkiError, Seen, TlsVersion};
 use crate::ident::hex;
 use crate::incus::call::Caller;
 use crate::incus::clock::At;
-use crate::incus::front::{Door, Reaction, Shared};
+use crate::incus::endpoint::{Endpoint, Reaction, Shared};
+use crate::incus::event::InstanceName;
 use crate::incus::machine::Machine;
 use crate::incus::plan::ClusterPlan;
-use crate::incus::truth::InstanceName;
 use crate::incus::world::World;
 
 /// Why a cluster cannot be simulated, or refuses a request.
@@ -77,7 +77,7 @@ impl Cluster {
     /// The plan is invalid, or a member cannot listen.
     pub async fn start(plan: ClusterPlan) -> Result<Self, ClusterError> {
         check(&plan)?;
-        // Like in Incus, all members share a certificate. It is for a name by which none of them is reached.
+        // As in Incus, all members share one certificate, whose name matches none of their addresses.
         let certificate = Identity::self_signed_p384(&CertificatePlan {
             common_name: "root@vm0".to_owned(),
             dns_names: vec!["vm0".to_owned()],
@@ -102,7 +102,7 @@ impl Cluster {
         let fingerprint = hex(&Sha256::digest(certificate.der()));
         let world = World::new(plan, &addresses, (certificate.pem().to_owned(), fingerprint));
         let shared = Shared::new(world);
-        let door = |member, local| Door { shared: Arc::clone(&shared), member, local };
+        let door = |member, local| Endpoint { shared: Arc::clone(&shared), member, local };
         let mut listening = Vec::new();
         for (member, listener) in listeners.into_iter().enumerate() {
             listening.push(tokio::spawn(door(member, false).listen(listener, Arc::clone(&tls))));
@@ -193,8 +193,8 @@ impl Cluster {
         })
     }
 
-    fn door(&self, member: usize, local: bool) -> Door {
-        Door { shared: Arc::clone(&self.shared), member, local }
+    fn door(&self, member: usize, local: bool) -> Endpoint {
+        Endpoint { shared: Arc::clone(&self.shared), member, local }
     }
 
     fn index(&self, member: &str) -> Result<usize, ClusterError> {

@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 use crate::incus::clock::nanos;
 use crate::incus::cluster::{Cluster, ClusterError};
+use crate::incus::event::{Event, InstanceName, What};
 use crate::incus::instance::Instance;
 use crate::incus::machine::{ApiFault, Os};
 use crate::incus::plan::Lease;
-use crate::incus::truth::{Happening, InstanceName, What};
 use crate::power::Switch;
 
-/// Failures. Each function returns an error if no member has the name.
+/// Fault injection. Each function returns an error if no member has the name.
 impl Cluster {
     /// The power of a member's machine, for the BMC that switches it.
     ///
@@ -98,8 +98,8 @@ impl Cluster {
 
     /// Repairs the machine: mains power, networks, daemon and API.
     ///
-    /// It boots if it was off or crashed, and continues if it was frozen. Cluster settings, such as a status
-    /// or a wall clock, stay.
+    /// It boots if it was off or crashed, and continues if it was frozen. Status overrides, clock skew and
+    /// other cluster settings are kept.
     ///
     /// # Errors
     /// No member has this name.
@@ -147,7 +147,8 @@ impl Cluster {
         self.change(member, |world, index, _| world.set_skew(index, ahead, by))
     }
 
-    /// Makes all requests for a path, such as `storage-pools`, fail with a server error. `None` ends it.
+    /// Makes all requests for a path, such as `storage-pools`, fail with a server error. `None` clears the
+    /// fault.
     pub fn set_failing_path(&self, path: Option<&str>) {
         self.shared.now().0.failing = path.map(str::to_owned);
     }
@@ -278,13 +279,13 @@ impl Cluster {
 
     /// All events so far.
     #[must_use]
-    pub fn happenings(&self) -> Vec<Happening> {
+    pub fn happenings(&self) -> Vec<Event> {
         self.shared.now().0.happenings.clone()
     }
 
     /// The events in which an instance started on a second machine. This must never happen.
     #[must_use]
-    pub fn ran_twice(&self) -> Vec<Happening> {
+    pub fn ran_twice(&self) -> Vec<Event> {
         let mut all = self.happenings();
         all.retain(|happening| matches!(happening.what, What::RanTwice { .. }));
         all

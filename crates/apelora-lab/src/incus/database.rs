@@ -5,19 +5,19 @@
 use std::time::Duration;
 
 use crate::incus::clock::{At, MILLISECOND, SECOND, nanos};
+use crate::incus::event::What;
 use crate::incus::machine::{Machine, Role};
-use crate::incus::truth::What;
 use crate::incus::world::World;
 
-/// The time from the loss of a leader to the next one. Measured: 5.6 s.
+/// The time to elect a new leader after the leader fails. Measured: 5.6 s.
 const ELECTION: i64 = 5_600 * MILLISECOND;
-/// The time from the return of a quorum to a leader. Measured: 1.35 s.
+/// The time to elect a leader after quorum is restored. Measured: 1.35 s.
 const RETURN: i64 = 1_350 * MILLISECOND;
-/// The time from an election to correct heartbeats.
+/// How long heartbeats remain stale after an election.
 ///
 /// Measured: 0.5 s after a change of the leader, 2.6 s after a lost quorum.
 const FALSE_PICTURE: (i64, i64) = (500 * MILLISECOND, 2_600 * MILLISECOND);
-/// If a member lost the database less than this ago, its queries are answered late.
+/// For this long after a member loses the database, its queries are answered with a delay.
 const FRESH_LOSS: i64 = 12 * SECOND;
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct Database {
     pub(super) false_pictures: bool,
 }
 
-/// The type of a query. Each type waits differently for a lost database.
+/// The type of a query, which determines how long it waits for an unavailable database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Query {
     Members,
@@ -46,7 +46,7 @@ pub(super) enum Query {
 
 /// Whether a query reaches the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum QueryOutcome {
     /// It reaches the database.
     Yes,
     /// It is still waiting.
@@ -142,7 +142,7 @@ impl World {
         self.replace_voter(at, leader);
     }
 
-    /// Moves the vote of an Offline voter to a connected member.
+    /// Transfers the voter role from an Offline member to a connected one.
     fn replace_voter(&mut self, at: At, leader: usize) {
         let lost = (0..self.machines.len()).find(|index| {
             self.machines.get(*index).is_some_and(|machine| machine.role == Role::Voter)
@@ -167,7 +167,7 @@ impl World {
         (clock - heartbeat, heartbeat)
     }
 
-    /// Whether a member is Offline for the answering member, whatever its status shows.
+    /// Whether member `asked` considers `member` Offline, ignoring any status override.
     pub(super) fn is_offline(&self, asked: usize, member: usize, now: At) -> bool {
         self.heartbeat_age(asked, member, now).0 > nanos(self.plan.offline_threshold)
     }
@@ -178,13 +178,13 @@ impl World {
     }
 
     /// Whether a query reaches the database. The member received it at `asked`.
-    pub(super) fn find_database(&self, member: usize, query: Query, asked: At, now: At) -> Found {
+    pub(super) fn find_database(&self, member: usize, query: Query, asked: At, now: At) -> QueryOutcome {
         if self.has_database(member) {
-            return Found::Yes;
+            return QueryOutcome::Yes;
         }
         let cut = self.machines.get(member).and_then(|machine| machine.cut_since);
         // During an election, the members of the majority wait.
-        let Some(lost) = cut.or(self.database.no_quorum_since) else { return Found::NotYet };
+        let Some(lost) = cut.or(self.database.no_quorum_since) else { return QueryOutcome::NotYet };
         let fresh = asked - lost < FRESH_LOSS;
         let gives_up = match query {
             Query::Members if fresh && cut.is_some() => (lost + 25 * SECOND).max(asked + 5 * SECOND),
@@ -195,11 +195,11 @@ impl World {
             Query::Other => asked + 800 * MILLISECOND,
         };
         if now < gives_up {
-            Found::NotYet
+            QueryOutcome::NotYet
         } else if query == Query::Members {
-            Found::No { status: 500, error: "context deadline exceeded" }
+            QueryOutcome::No { status: 500, error: "context deadline exceeded" }
         } else {
-            Found::No {
+            QueryOutcome::No {
                 status: 503,
                 error: "Failed to begin transaction: failed to create cowsql connection: no available cowsql leader \
                         server found",

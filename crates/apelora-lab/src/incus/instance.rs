@@ -6,16 +6,16 @@ use serde_json::{Map, Value, json};
 
 use crate::ident::{digest, hex, uuid, uuid_text};
 use crate::incus::clock::{At, rfc3339};
+use crate::incus::event::InstanceName;
 use crate::incus::plan::InstancePlan;
-use crate::incus::truth::InstanceName;
 
-/// The recorded value, which is the same for all instances of an image.
+/// The id map recorded from real Incus. It is the same for all instances of an image.
 const IDMAP: &str = r#"[{"Isuid":true,"Isgid":false,"Hostid":1000000,"Nsid":0,"Maprange":1000000000},{"Isuid":false,"Isgid":true,"Hostid":1000000,"Nsid":0,"Maprange":1000000000}]"#;
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// The state of an instance, as another member sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Look {
+pub(super) enum ObservedState {
     /// It runs on its member.
     Running,
     /// It does not run.
@@ -112,7 +112,8 @@ impl Instance {
         config
     }
 
-    /// Its own devices, and those with the profile's. The profile has a root disk on `local`.
+    /// Returns the instance's own devices, and its expanded devices including the profile's root disk on
+    /// `local`.
     fn devices(&self) -> (Map<String, Value>, Map<String, Value>) {
         let mut own = Map::new();
         let root = json!({"path": "/", "pool": self.plan.pool, "type": "disk"});
@@ -128,15 +129,15 @@ impl Instance {
     }
 
     /// The instance in API answers. `whole` adds state, snapshots and backups.
-    pub(super) fn show(&self, location: &str, look: Look, whole: bool) -> Value {
+    pub(super) fn show(&self, location: &str, look: ObservedState, whole: bool) -> Value {
         let kind = if self.plan.virtual_machine { "virtual-machine" } else { "container" };
         let (status, code) = match look {
-            Look::Running => ("Running", 103),
-            Look::Stopped => ("Stopped", 102),
-            Look::Unknown => ("Error", 112),
+            ObservedState::Running => ("Running", 103),
+            ObservedState::Stopped => ("Stopped", 102),
+            ObservedState::Unknown => ("Error", 112),
         };
-        // If the member cannot be reached, Incus only knows the key of the row.
-        let mut shown = if look == Look::Unknown {
+        // If the member cannot be reached, Incus only knows the fields that identify the instance.
+        let mut shown = if look == ObservedState::Unknown {
             json!({
                 "architecture": "", "config": null, "devices": null, "ephemeral": false, "profiles": null,
                 "stateful": false, "description": "", "created_at": NEVER,
@@ -155,7 +156,7 @@ impl Instance {
             })
         };
         if whole {
-            let known = look != Look::Unknown;
+            let known = look != ObservedState::Unknown;
             shown["backups"] = if known && self.plan.backup {
                 json!([{"name": "backup0", "created_at": rfc3339(self.created), "expires_at": NEVER,
                     "instance_only": false, "container_only": false, "optimized_storage": false}])

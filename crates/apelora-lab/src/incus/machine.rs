@@ -17,7 +17,7 @@ pub(super) enum Os {
     Off,
     /// Booting.
     Booting {
-        /// When it has booted.
+        /// When the boot will finish.
         ready: At,
     },
     /// Running.
@@ -35,7 +35,7 @@ pub(super) enum Role {
     Voter,
     /// It replicates the data and can become a voter.
     StandBy,
-    /// Neither.
+    /// It neither votes nor replicates.
     Spare,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Machine {
     pub(super) os: Os,
     /// When it lost its power.
     pub(super) off_since: Option<At>,
-    /// Whether the member's daemon runs if the operating system does.
+    /// Whether the Incus daemon runs while the operating system is up.
     pub(super) daemon: bool,
     /// When it was disconnected from the cluster's network.
     pub(super) cut_since: Option<At>,
@@ -69,7 +69,7 @@ pub(super) struct Machine {
     pub(super) boots: u32,
     /// When its operating system started.
     pub(super) up_since: At,
-    /// The boot time in nanoseconds.
+    /// How long booting takes, in nanoseconds.
     pub(super) boot_time: i64,
     /// The UUID that its firmware reports.
     pub(super) uuid: String,
@@ -84,7 +84,7 @@ pub(super) struct Machine {
     pub(super) mute: bool,
     /// Whether it was removed from the cluster.
     pub(super) removed: bool,
-    /// A status that was set and does not come from heartbeats.
+    /// A status override, shown instead of the status derived from heartbeats.
     pub(super) status: Option<String>,
     pub(super) fault: Option<ApiFault>,
     /// The number of received requests.

@@ -19,8 +19,9 @@ mod clock;
 mod cluster;
 mod control;
 mod database;
+mod endpoint;
 mod envelope;
-mod front;
+mod event;
 mod instance;
 mod machine;
 mod operation;
@@ -30,10 +31,9 @@ mod resources;
 mod show;
 #[cfg(test)]
 mod tests;
-mod truth;
 mod world;
 
 pub use cluster::{Cluster, ClusterError};
+pub use event::{Event, InstanceName, What};
 pub use machine::ApiFault;
 pub use plan::{ClusterPlan, InstancePlan, Lease, OfflineMessage, PoolPlan};
-pub use truth::{Happening, InstanceName, What};

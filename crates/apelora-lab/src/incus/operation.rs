@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use crate::ident::{uuid, uuid_text};
 use crate::incus::clock::{At, SECOND, rfc3339};
+use crate::incus::event::{InstanceName, What};
 use crate::incus::instance::Instance;
 use crate::incus::machine::Machine;
-use crate::incus::truth::{InstanceName, What};
 use crate::incus::world::World;
 
-/// How long an ended operation is still known.
+/// How long a finished operation can still be queried.
 const REMEMBERED: i64 = 5 * SECOND;
 
 /// The action of an operation.
@@ -134,7 +134,7 @@ impl World {
         let mut progress = None;
         let frozen = self.machines.get(location).is_some_and(|machine| !machine.serves());
         if frozen {
-            // The operation continues when its machine does.
+            // The operation resumes when its machine resumes.
             if let Some(operation) = self.operations.get_mut(index) {
                 operation.ends = at + SECOND;
             }
@@ -188,7 +188,7 @@ impl World {
 
     fn start(&mut self, at: At, name: &InstanceName, on: usize) -> Result<(), Failure> {
         let number = self.existing(name)?;
-        // This text was not recorded, and neither was that of a stop.
+        // The error messages for start and stop do not come from a recording of real Incus.
         if self.instances.get(number).is_some_and(|instance| instance.runs_on.contains(&on)) {
             return Err(Failure { code: 400, error: "The instance is already running".to_owned() });
         }

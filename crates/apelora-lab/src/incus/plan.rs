@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The description of a cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterPlan {
-    /// The address on which all members listen, and the BMCs of a site.
+    /// The address on which all members listen. In a simulated site, the BMCs use it too.
     pub address: IpAddr,
     /// The members in the order in which they joined. The first one is the first database leader.
     pub members: Vec<String>,
@@ -27,7 +27,7 @@ pub struct ClusterPlan {
     pub wall_clock: Duration,
     /// The folder for Unix sockets named `MEMBER.socket`. It must exist.
     pub sockets: Option<PathBuf>,
-    /// The seed for all ids. Each cluster needs another one.
+    /// The seed for all ids. Each cluster needs a different seed.
     pub seed: u64,
     /// The format of an Offline member's `message`.
     pub offline_message: OfflineMessage,
@@ -37,7 +37,7 @@ impl ClusterPlan {
     /// Describes a cluster with these members and Incus' defaults.
     ///
     /// It has an offline threshold of 20 s, no healing, a local pool `local`, a shared pool `shared`, and no
-    /// instances. Machines boot in 20 s. Leases are exclusive and end with the power.
+    /// instances. Machines boot in 20 s. Leases are exclusive and expire as soon as their holder loses power.
     #[must_use]
     pub fn new(members: &[&str]) -> Self {
         Self {

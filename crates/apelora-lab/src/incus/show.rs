@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::ident::{uuid, uuid_text};
 use crate::incus::call::Caller;
 use crate::incus::clock::{At, SECOND, go_duration, go_time, go_time_in_seconds, rfc3339};
-use crate::incus::instance::{Instance, Look};
+use crate::incus::instance::{Instance, ObservedState};
 use crate::incus::machine::{Machine, Os, Role};
 use crate::incus::plan::OfflineMessage;
 use crate::incus::world::World;
@@ -211,18 +211,18 @@ impl World {
     }
 
     /// The state of an instance, as the answering member sees it.
-    pub(super) fn look(&self, asked: usize, number: usize) -> Look {
-        let Some(instance) = self.instances.get(number) else { return Look::Unknown };
+    pub(super) fn look(&self, asked: usize, number: usize) -> ObservedState {
+        let Some(instance) = self.instances.get(number) else { return ObservedState::Unknown };
         let there = instance.location;
         if self.machines.get(there).is_some_and(|machine| machine.mute) {
-            return Look::Unknown;
+            return ObservedState::Unknown;
         }
         if there != asked && !self.machines.get(there).is_some_and(Machine::known) {
-            Look::Unknown
+            ObservedState::Unknown
         } else if instance.runs_on.contains(&there) {
-            Look::Running
+            ObservedState::Running
         } else {
-            Look::Stopped
+            ObservedState::Stopped
         }
     }
 }

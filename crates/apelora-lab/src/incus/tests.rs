@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, advance};
 
 use crate::https::Seen;
-use crate::incus::api::{Asked, Step};
+use crate::incus::api::{PendingRequest, Step};
 use crate::incus::call::{Call, Caller};
 use crate::incus::clock::At;
+use crate::incus::event::What;
 use crate::incus::machine::Os;
 use crate::incus::plan::{ClusterPlan, InstancePlan, Lease};
-use crate::incus::truth::What;
 use crate::incus::world::World;
 
 const MEMBERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
@@ -81,7 +81,7 @@ fn ask(world: &mut World, now: At, method: &str, path: &str, body: &Value) {
         connection: 0,
     };
     let call = Call::read(&seen).unwrap();
-    let step = world.go_on(&Asked { member, caller: &Caller::Socket, call: &call, at: now }, now);
+    let step = world.advance(&PendingRequest { member, caller: &Caller::Socket, call: &call, at: now }, now);
     assert!(!matches!(step, Step::Follow(..)));
 }
 

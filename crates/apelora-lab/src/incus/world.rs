@@ -9,11 +9,11 @@ use tokio::time::Instant;
 
 use crate::incus::clock::{At, Clock, MILLISECOND, SECOND, nanos};
 use crate::incus::database::Database;
+use crate::incus::event::{Event, What};
 use crate::incus::instance::Instance;
 use crate::incus::machine::{Machine, Os};
 use crate::incus::operation::Operation;
 use crate::incus::plan::{ClusterPlan, Lease};
-use crate::incus::truth::{Happening, What};
 
 /// The time from a member's first answer until it starts its instances.
 const STARTS_AFTER: i64 = SECOND;
@@ -42,7 +42,7 @@ pub(super) struct World {
     /// The key is the SHA-256 digest of the certificate's DER form.
     pub(super) trusted: BTreeMap<String, Option<Vec<String>>>,
     pub(super) certificate: (String, String),
-    pub(super) happenings: Vec<Happening>,
+    pub(super) happenings: Vec<Event>,
     /// The path whose requests all fail.
     pub(super) failing: Option<String>,
     /// Power changes that are not processed yet.
@@ -156,7 +156,7 @@ impl World {
     }
 
     pub(super) fn note(&mut self, at: At, what: What) {
-        self.happenings.push(Happening { at: self.clock.instant(at), what });
+        self.happenings.push(Event { at: self.clock.instant(at), what });
     }
 
     /// The name of a member.
@@ -236,7 +236,7 @@ impl World {
         machine.up_since = at;
         machine.starts_instances = Some(at + STARTS_AFTER);
         let name = machine.name.clone();
-        // A host joins its storage again when it boots, and has none of its old leases.
+        // A host rejoins its storage when it boots, and loses all its previous leases.
         for instance in &mut self.instances {
             if instance.lease == Some(index) && !instance.runs_on.contains(&index) {
                 instance.lease = None;
@@ -296,7 +296,7 @@ impl World {
             return;
         }
         let evacuated = machine.status.as_deref() == Some("Evacuated");
-        // The database knows which instances these are. Without it, the member waits.
+        // The list of instances to start is in the database, so wait until the database is reachable.
         if !self.has_database(index) {
             if let Some(machine) = self.machines.get_mut(index) {
                 machine.starts_instances = Some(at + STARTS_AFTER);

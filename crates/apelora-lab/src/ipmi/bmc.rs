@@ -55,7 +55,7 @@ impl Level {
 /// The byte order of the system GUID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ByteOrder {
-    /// As printed.
+    /// RFC 4122 order, as in the UUID's text form.
     Rfc4122,
     /// With the first three fields reversed, as in SMBIOS.
     Smbios,
@@ -97,7 +97,7 @@ pub enum Fault {
     Slow(Duration),
     /// Does not answer.
     Silent,
-    /// Loses the first of every group of this many received datagrams.
+    /// Drops the first of every `n` received datagrams, where `n` is the given number.
     Lossy(u32),
     /// Refuses every suite with this status.
     RefusesSuites(u8),
@@ -107,7 +107,7 @@ pub enum Fault {
     NoSlot,
     /// Sends answers in a session without authentication and encryption.
     Unprotected,
-    /// Answers this number of requests in sessions with "busy".
+    /// Answers the given number of in-session requests with "busy".
     Busy(u32),
     /// Reports this power state, whatever it really is.
     Lying(Power),
@@ -125,7 +125,7 @@ pub enum Fault {
     Ignores,
     /// Carries out power-offs but does not answer.
     Hangs,
-    /// Reports this system GUID (as printed).
+    /// Reports this system GUID (in RFC 4122 byte order).
     Impostor([u8; 16]),
     /// Reports no system GUID.
     NoGuid,
@@ -177,10 +177,10 @@ pub struct Bmc {
 }
 
 impl Bmc {
-    /// Creates the BMC of a running server with this UUID (as printed).
+    /// Creates the BMC of a running server with this UUID (in RFC 4122 byte order).
     ///
     /// It supports suites 17 and 3, uses the SMBIOS byte order and has no BMC key. All ids and random numbers
-    /// are derived from `seed`, so each BMC needs another one.
+    /// are derived from `seed`, so each BMC needs a different seed.
     #[must_use]
     pub fn new(uuid: [u8; 16], account: Account, seed: [u8; 32]) -> Self {
         let state = State {
@@ -250,7 +250,7 @@ impl Bmc {
         self.lock().dark = dark;
     }
 
-    /// Switches the server without the BMC.
+    /// Sets the server's power state directly, bypassing the BMC.
     pub fn set_power(&self, power: Power) {
         let state = self.lock();
         match power {

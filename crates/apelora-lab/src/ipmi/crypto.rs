@@ -59,7 +59,7 @@ pub(super) fn short_hmac(suite: Suite, key: &[u8], data: &[u8]) -> Vec<u8> {
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     pub(super) suite: Suite,
-    /// The key for the codes of packets.
+    /// The key for packet authentication codes.
     k1: Vec<u8>,
     /// The key for AES.
     cipher: [u8; 16],
@@ -75,7 +75,7 @@ impl Keys {
         Self { suite, k1: hmac(suite, sik, &[1; 20]), cipher }
     }
 
-    /// Computes the code of a packet. It covers the bytes from the authentication type on.
+    /// Computes a packet's authentication code, over the bytes starting at the authentication type field.
     pub(super) fn code(&self, covered: &[u8]) -> Vec<u8> {
         short_hmac(self.suite, &self.k1, covered)
     }

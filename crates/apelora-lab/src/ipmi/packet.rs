@@ -16,7 +16,8 @@ pub(super) struct Packet<'a> {
     pub(super) session: [u8; 4],
     pub(super) sequence: u32,
     pub(super) payload: &'a [u8],
-    /// The bytes from the authentication type to the next header byte. Empty without a trailer.
+    /// The authenticated bytes: from the Auth Type field through the Next Header field. Empty if the packet
+    /// has no trailer.
     covered: &'a [u8],
     code: &'a [u8],
 }

@@ -16,8 +16,7 @@ pub struct Server;
 impl Server {
     /// Listens on `address` until the result is dropped. Port 0 selects a free port.
     ///
-    /// # Errors
-    /// The address cannot be used, or is in another network.
+    /// # Errors The address cannot be used, or is neither loopback nor in a test network.
     pub async fn listen(bmc: Arc<Bmc>, address: SocketAddr) -> io::Result<Listening> {
         require_test_address(address)?;
         let socket = Arc::new(UdpSocket::bind(address).await?);

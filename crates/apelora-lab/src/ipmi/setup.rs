@@ -18,7 +18,7 @@ pub(super) const UNKNOWN_NAME: u8 = 0x0d;
 pub(super) const INVALID_CHECK_VALUE: u8 = 0x0f;
 pub(super) const NO_MATCHING_SUITE: u8 = 0x11;
 
-/// The values that both sides have exchanged.
+/// The values exchanged during the session handshake.
 #[derive(Debug, Default)]
 pub(super) struct Opened {
     pub(super) console_random: [u8; 16],

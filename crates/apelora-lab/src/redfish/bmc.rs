@@ -169,7 +169,7 @@ impl Bmc {
         }
     }
 
-    /// Switches the system `index` without the BMC. Ignores an unknown index.
+    /// Sets the power state of the system `index` directly, bypassing the BMC. Ignores an unknown index.
     pub fn set_power(&self, index: usize, power: Power) {
         let now = Instant::now();
         if let Some(system) = self.lock().systems.get(index) {

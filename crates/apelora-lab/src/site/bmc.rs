@@ -42,7 +42,7 @@ pub enum Trouble {
     Ignores,
     /// Carries out power-offs but does not answer.
     LosesAnswer,
-    /// Reports this UUID of another machine, in the printed byte order.
+    /// Reports another machine's UUID, given in RFC 4122 byte order.
     Impostor([u8; 16]),
 }
 
@@ -97,7 +97,7 @@ impl MemberBmc {
 
     /// The number of power-offs that were started or completed.
     ///
-    /// Those of a machine that was off count too.
+    /// This includes power-offs of a machine that was already off.
     #[must_use]
     pub fn power_offs(&self) -> u32 {
         match &self.kind {

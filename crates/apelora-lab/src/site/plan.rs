@@ -32,11 +32,11 @@ pub struct MemberPlan {
     pub bmc: BmcKind,
     /// Whether a Redfish BMC has its self-signed factory certificate, which the BMC map pins.
     ///
-    /// Otherwise it has one of the site's own authority.
+    /// Otherwise its certificate is issued by the site's CA.
     pub factory_certificate: bool,
     /// Whether the BMC also loses its power if the machine loses mains power.
     ///
-    /// Otherwise it then reports off.
+    /// If not, the BMC stays reachable and reports Off.
     pub bmc_needs_mains: bool,
     /// The boot time, if it differs from the other machines.
     pub boot_time: Option<Duration>,
@@ -63,14 +63,14 @@ pub enum BmcKind {
     Redfish,
     /// IPMI 2.0 over UDP.
     Ipmi,
-    /// A simulated MAAS with this machine alone, which it switches over IPMI.
+    /// A simulated MAAS that manages only this machine, over IPMI.
     Maas,
 }
 
 impl SitePlan {
     /// Describes a site with these members and without instances.
     ///
-    /// The BMCs use Redfish and IPMI in turn. The offline threshold is 20 s.
+    /// The BMCs alternate between Redfish and IPMI. The offline threshold is 20 s.
     #[must_use]
     pub fn new(members: &[&str], folder: &Path) -> Self {
         let kinds = [BmcKind::Redfish, BmcKind::Ipmi].into_iter().cycle();

@@ -19,7 +19,7 @@ use crate::site::files::{USER, derive, secret_name, write};
 use crate::site::plan::{BmcKind, SitePlan};
 
 /// The recorded BMC whose answers the site's Redfish BMCs use.
-const GUISE: &str = "dell-idrac9-r750";
+const PERSONALITY: &str = "dell-idrac9-r750";
 
 /// Why a site cannot be simulated.
 #[derive(Debug, thiserror::Error)]
@@ -97,8 +97,8 @@ impl Site {
             let switch = cluster.switch(name)?;
             let (kind, listening, entry) = match member.bmc {
                 BmcKind::Redfish => {
-                    let bmc =
-                        redfish::Bmc::new(Personality::named(GUISE)?, USER, &password).wired_to(0, switch);
+                    let bmc = redfish::Bmc::new(Personality::named(PERSONALITY)?, USER, &password)
+                        .wired_to(0, switch);
                     bmc.set_uuid(0, &uuid_text(uuid));
                     let system = bmc.path(0).unwrap_or_default();
                     let (certificate, trust) = if member.factory_certificate {
@@ -201,7 +201,7 @@ impl Site {
         self.cluster.urls().to_vec()
     }
 
-    /// The passwords of the BMCs, by the variables that the BMC map names.
+    /// The BMC passwords, keyed by the environment variable names in the BMC map.
     #[must_use]
     pub fn secrets(&self) -> &BTreeMap<String, String> {
         &self.secrets

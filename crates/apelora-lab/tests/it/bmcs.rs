@@ -12,14 +12,14 @@ use tokio::time::sleep;
 
 use crate::site::{entry, ipmi, read, redfish, soon};
 
-/// `r` and `r2` have Redfish, `i` has IPMI.
+/// Starts a site in which members `r` and `r2` use Redfish, and `i` uses IPMI.
 async fn site(folder: &tempfile::TempDir) -> Site {
     let mut plan = SitePlan::new(&["r", "i"], folder.path());
     plan.members.push(MemberPlan::new("r2", BmcKind::Redfish));
     Site::start(plan).await.unwrap()
 }
 
-/// Whether the BMC of a member reads on; `None`: neither on nor off.
+/// Whether a member's BMC reports On. `None` if it reports neither On nor Off.
 async fn reads_on(site: &Site, member: &str) -> Option<bool> {
     if member == "i" {
         let mut conversation = ipmi(site, member).await.unwrap();
@@ -133,7 +133,7 @@ async fn a_power_state_may_be_no_state_and_a_refusal_has_words() {
     let (status, body) = force_off(&site, "r");
     let info = &body["error"]["@Message.ExtendedInfo"][0];
     assert_eq!((status, info["Message"].as_str()), (409, Some("Server is already powered OFF.")));
-    // So it is without the trouble: the BMC in whose guise it appears does the same.
+    // The response is the same without the fault, because the recorded vendor BMC behaves this way too.
     site.bmc("r").unwrap().set_trouble(None);
     assert_eq!(force_off(&site, "r"), (409, body));
     trouble(&site, "r", &Trouble::Refuses(400, "A firmware update is in progress.".to_owned()));
@@ -142,7 +142,7 @@ async fn a_power_state_may_be_no_state_and_a_refusal_has_words() {
     assert_eq!((status, info["Message"].as_str()), (400, Some("A firmware update is in progress.")));
 }
 
-/// What a Redfish BMC answers to a power-off, whatever it read before.
+/// Sends a power-off to a Redfish BMC regardless of the power state. Returns the status and body.
 fn force_off(site: &Site, member: &str) -> (u16, Value) {
     let bmc = site.bmc(member).unwrap().redfish().unwrap();
     let password = &site.secrets()[&format!("APELORA_BMC_SECRET_{}", member.to_uppercase())];

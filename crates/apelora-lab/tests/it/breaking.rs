@@ -24,19 +24,19 @@ async fn a_cut_member_runs_its_instances_on_and_its_leases_keep_them_from_a_seco
     let cluster = with_lease(AT_ONCE).await;
     cluster.cut("m3").unwrap();
     offline(&cluster, "m1", "m3").await;
-    // The move is met by no lock, the start is.
+    // The storage lock blocks the start, but not the move.
     move_to(&cluster, "m1", "s3", "m1").await.unwrap();
     assert_eq!(cluster.location("default", "s3").as_deref(), Some("m1"));
     locked(start(&cluster, "m1", "s3").await);
     assert_eq!(cluster.running("default", "s3"), ["m3"]);
-    // Back on the network it runs on, where nobody sees it.
+    // After the member reconnects, the instance keeps running there, invisible to the API.
     cluster.heal("m3").unwrap();
     seconds(20.0).await;
     assert_eq!(cluster.running("default", "s3"), ["m3"]);
     let (_, body) = get(&cluster, "m1", "/1.0/instances/s3").await;
     assert_eq!(body["metadata"]["status"], "Stopped");
     locked(start(&cluster, "m1", "s3").await);
-    // Its power ends it, and the lease.
+    // Cutting the power stops the instance and frees its lease.
     cluster.lose_power("m3").unwrap();
     assert!(cluster.running("default", "s3").is_empty());
     start(&cluster, "m1", "s3").await.unwrap();
@@ -103,7 +103,7 @@ async fn a_member_that_boots_starts_what_incus_starts() {
     move_to(&cluster, "m1", "moved", "m2").await.unwrap();
     start(&cluster, "m1", "moved").await.unwrap();
     cluster.heal("m3").unwrap();
-    // Two seconds of booting, and one until its instances are started.
+    // Booting takes two seconds, and instances start one second later.
     seconds(1.9).await;
     assert!(cluster.has_power("m3").unwrap() && !cluster.is_alive("m3").unwrap());
     seconds(0.2).await;
@@ -131,7 +131,7 @@ async fn an_evacuated_member_looks_evacuated_for_ever_and_starts_nothing() {
     cluster.lose_power("m3").unwrap();
     seconds(120.0).await;
     assert_eq!(status(&cluster, "m1", "m3").await, "Evacuated");
-    // What is forwarded to it knows better.
+    // A request forwarded to the member reveals that it is down.
     let (code, body) = get(&cluster, "m1", "/1.0/cluster/members/m3/state").await;
     assert_eq!((code, &body["error"]), (500, &json!("Server isn't ready yet")));
     cluster.heal("m3").unwrap();
@@ -151,7 +151,7 @@ async fn offline_is_what_the_clock_of_the_member_that_is_asked_says() {
     cluster.set_skew("m2", true, Duration::from_secs(15)).unwrap();
     assert!(statuses(&cluster, "m2").await.iter().all(|(_, status)| status == "Offline"));
     assert!(statuses(&cluster, "m1").await.iter().all(|(_, status)| status == "Online"));
-    // A clock that is behind sees a failure late.
+    // A member whose clock is behind notices a failure late.
     cluster.set_skew("m2", false, Duration::from_secs(60)).unwrap();
     cluster.crash("m3").unwrap();
     offline(&cluster, "m1", "m3").await;
@@ -218,7 +218,7 @@ async fn moves_are_refused_as_incus_refuses_them() {
     assert_eq!((code, &answer["error"]), (404, &json!("Cluster member not found")));
     assert_eq!(get(&cluster, "m1", "/1.0/instances/db-1").await.0, 404);
 
-    // In another project all is as in the first, and so are the names of volumes.
+    // Other projects follow the same rules, including those for volume names.
     let path = "/1.0/instances/db-1?project=shop&target=m2";
     let operation = begin(&cluster, "m1", "POST", path, &migrate).await;
     wait(&cluster, "m1", &operation).await.unwrap();
@@ -251,7 +251,7 @@ async fn the_api_of_a_member_can_be_broken_by_itself() {
     cluster.set_api_fault("m1", Some(ApiFault::Silent)).unwrap();
     let minutes = Duration::from_secs(600);
     assert!(timeout(minutes, cluster.ask("m1", "GET", "/1.0", None)).await.is_err());
-    // The others see nothing of it.
+    // The other members do not notice the fault.
     assert_eq!(status(&cluster, "m2", "m1").await, "Online");
     cluster.set_api_fault("m1", None).unwrap();
     assert_eq!(get(&cluster, "m1", "/1.0").await.0, 200);
@@ -260,7 +260,7 @@ async fn the_api_of_a_member_can_be_broken_by_itself() {
     assert!(timeout(minutes, cluster.ask("m2", "GET", "/1.0", None)).await.is_err());
     cluster.kill_daemon("m3").unwrap();
     assert_eq!(cluster.ask("m3", "GET", "/1.0", None).await.unwrap(), None);
-    // Its instances run on.
+    // The member's instances keep running.
     assert_eq!(cluster.running("default", "s3"), ["m3"]);
     cluster.heal("m3").unwrap();
     seconds(2.0).await;

@@ -19,7 +19,8 @@ fn within(seconds: u64) -> Instant {
     Instant::now() + Duration::from_secs(seconds)
 }
 
-/// Dials a member in this process: a paused clock moves only when both sides wait.
+/// Connects to a member over an in-memory pipe, so that tokio's paused clock advances only when both sides
+/// are idle.
 struct Pipe(Arc<Cluster>, String);
 
 impl Dial for Pipe {
@@ -33,7 +34,7 @@ impl Dial for Pipe {
     }
 }
 
-/// A client of one member that shows this certificate.
+/// Creates a client for one member. `shown` is the client certificate.
 fn client(cluster: &Arc<Cluster>, member: &str, shown: &Identity) -> Client {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cluster.crt");
@@ -84,7 +85,7 @@ async fn a_recovery_as_the_product_does_it() {
     assert!(first.member_state("m3", within(5)).await.unwrap().free_memory > 0);
 
     cluster.lose_power("m3").unwrap();
-    // A list that needs the dead member hangs, and another connection is not held up by it.
+    // Listing instances hangs on the dead member, but does not block other connections.
     let (list, seen) = tokio::join!(first.instances(within(35)), second.members(within(5)));
     assert!(list.unwrap().iter().filter(|instance| instance.location == "m3").all(|i| i.config.is_none()));
     seen.unwrap();
@@ -164,7 +165,7 @@ async fn the_files_and_addresses_of_a_site_are_all_that_is_needed() {
         let client = Client::new(endpoint(&url).unwrap(), trust.clone(), Some(Arc::clone(&identity)));
         let view = client.view(within(20)).await.unwrap();
         assert_eq!(&view.server.name, member);
-        // The list leads to the same members.
+        // The member list contains the same URLs as the site.
         let urls: Vec<String> = view.members.into_iter().map(|member| member.url).collect();
         assert_eq!(urls, site.incus_urls());
         assert_eq!(client.instances(within(20)).await.unwrap().len(), 10);

@@ -65,7 +65,7 @@ async fn the_uptime_begins_anew_with_each_boot_and_only_then() {
     assert!(uptime(&cluster, "m2").await > before);
 }
 
-/// The part of a message that tells when the last heartbeat was.
+/// Extracts the time of the last heartbeat from a status message.
 fn heartbeat(message: &str) -> &str {
     message.split_once('(').unwrap().1
 }
@@ -80,7 +80,7 @@ async fn the_last_heartbeat_stays_the_same_while_a_member_is_away() {
     offline(&cluster, "m1", "m3").await;
     let first = message(&cluster, "m2", "m3").await;
     seconds(30.0).await;
-    // Neither time nor a change of the leader moves it.
+    // The heartbeat time stays the same as time passes, and across a leader change.
     cluster.crash("m1").unwrap();
     seconds(10.0).await;
     let later = message(&cluster, "m2", "m3").await;
@@ -124,7 +124,8 @@ async fn an_operator_moves_starts_and_makes_instances_by_the_cluster_s_rules() {
     assert_eq!(cluster.running("default", "new"), ["m3"]);
     assert!(matches!(cluster.create_instance(&new), Err(ClusterError::Twice(_))));
 
-    // One whose member is gone is moved in the database alone, and its lease keeps it from a second start.
+    // An instance on an unreachable member is moved only in the database. Its storage lease prevents a second
+    // start.
     cluster.cut("m3").unwrap();
     offline(&cluster, "m1", "m3").await;
     cluster.move_instance("default", "new", "m2").await.unwrap();

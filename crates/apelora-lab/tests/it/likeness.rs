@@ -1,10 +1,10 @@
-//! Compares a simulated body with a recorded one. Keys and types must be equal, and all values that do not depend on
-//! the machine or the time.
+//! Compares a simulated body with a recorded one. Keys and types must be equal, as must all values that do
+//! not depend on the machine or the time.
 
 use serde_json::Value;
 
-/// Keys whose values belong to one machine or one moment.
-const OF_THE_MOMENT: [&str; 42] = [
+/// Keys whose values depend on the machine or the time.
+const VOLATILE_KEYS: [&str; 42] = [
     "id",
     "operation",
     "created_at",
@@ -49,7 +49,7 @@ const OF_THE_MOMENT: [&str; 42] = [
     "storage_version",
 ];
 
-/// Says where two bodies are unlike, if they are.
+/// Compares two bodies. The error says where they differ.
 pub(crate) fn unlike(recorded: &Value, simulated: &Value) -> Result<(), String> {
     compare("body", recorded, simulated)
 }
@@ -78,8 +78,8 @@ fn compare(at: &str, recorded: &Value, simulated: &Value) -> Result<(), String> 
             }
             Ok(())
         }
-        // An instance's URL and the number in a list of them are not of the moment: only the keys above are.
-        _ if OF_THE_MOMENT.contains(&key) => same_kind(at, recorded, simulated),
+        // For these keys, compare only the type. Instance URLs and their count must still match exactly.
+        _ if VOLATILE_KEYS.contains(&key) => same_kind(at, recorded, simulated),
         _ if at.split('/').any(|part| matches!(part, "addresses" | "load_averages")) => {
             same_kind(at, recorded, simulated)
         }
@@ -105,7 +105,7 @@ fn same_kind(at: &str, recorded: &Value, simulated: &Value) -> Result<(), String
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
     };
-    // `NEVER` is a value of its own: it says that a time is not known.
+    // Go's zero time means "unknown", so it must not match an ordinary time.
     let never = |value: &Value| *value == "0001-01-01T00:00:00Z";
     if kind(recorded) == kind(simulated) && never(recorded) == never(simulated) {
         return Ok(());
@@ -113,7 +113,7 @@ fn same_kind(at: &str, recorded: &Value, simulated: &Value) -> Result<(), String
     Err(format!("{at} is {simulated} instead of {recorded}"))
 }
 
-/// Lists of names, and of storage drivers, come in any order.
+/// Sorts a list. Lists of names and of storage drivers have no defined order.
 fn sorted(list: &[Value]) -> Vec<&Value> {
     let mut list: Vec<&Value> = list.iter().collect();
     if list.iter().all(|value| value.is_string()) {
@@ -125,7 +125,7 @@ fn sorted(list: &[Value]) -> Vec<&Value> {
     list
 }
 
-/// A text with every number as `0`, so that times and durations are alike.
+/// Replaces every number with `0`, so that differing times and durations compare equal.
 fn without_numbers(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {

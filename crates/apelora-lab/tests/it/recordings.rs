@@ -48,7 +48,7 @@ async fn cut_m3() -> Cluster {
     cluster
 }
 
-/// As the second half of the recordings: instances `s1`, `s2`, `s3` and `s3n`.
+/// Builds the cluster of the later recordings, with the instances `s1`, `s2`, `s3` and `s3n`.
 async fn second_half(lease: Lease) -> Cluster {
     let mut plan = recorded_plan();
     plan.lease = lease;
@@ -62,7 +62,7 @@ async fn second_half(lease: Lease) -> Cluster {
     Cluster::start(plan).await.unwrap()
 }
 
-/// `m2` leads, and all are there.
+/// Builds a healthy cluster whose database leader is `m2`.
 async fn m2_leads() -> Cluster {
     let cluster = recorded().await;
     cluster.crash("m1").unwrap();
@@ -177,7 +177,7 @@ async fn situation(name: &str) -> Option<Situation> {
             offline(&cluster, "m1", "m3").await;
             move_to(&cluster, "m1", "s3", "m1").await.unwrap();
             start(&cluster, "m1", "s3").await.unwrap();
-            // What no answer shows.
+            // The instance now runs twice, which no API response reveals.
             assert_eq!(cluster.running("default", "s3"), ["m1", "m3"]);
             assert_eq!(cluster.ran_twice().len(), 1);
             cluster.into()
@@ -235,7 +235,7 @@ async fn contract_incus_recordings() {
         }
         let mut expected = recording["body"].clone();
         if name.ends_with("-warnings") {
-            // The recorded machine had warnings of its own kernel.
+            // Ignore warnings that were specific to the recorded machine's kernel.
             for body in [&mut expected, &mut body] {
                 body["metadata"].as_array_mut().unwrap().retain(|warning| {
                     ["Offline cluster member", "AppArmor support has been disabled"]
@@ -255,7 +255,8 @@ async fn contract_incus_recordings() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Section 1: an operation is forgotten 5 s after its end, and with the member that had it.
+/// An operation is forgotten 5 s after it ends, or when its member dies (`tests/data/incus/README.md` section
+/// 1).
 #[tokio::test(start_paused = true)]
 async fn contract_incus_operations_are_forgotten() {
     let cluster = dead_m3(Lease::Exclusive(Duration::ZERO)).await;

@@ -32,7 +32,7 @@ fn plan(folder: &Path, kind: BmcKind) -> SitePlan {
     plan
 }
 
-/// What the map says about a member.
+/// Returns a member's entry in the BMC map.
 pub(crate) fn entry(site: &Site, member: &str) -> Value {
     let map: Value = serde_json::from_slice(&std::fs::read(site.bmc_map()).unwrap()).unwrap();
     map["members"][member].clone()
@@ -42,7 +42,7 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap().to_owned()
 }
 
-/// A conversation with a Redfish BMC, opened with nothing but what the site has handed out.
+/// Opens a session with a Redfish BMC, using only the files and secrets that the site provides.
 pub(crate) async fn redfish(site: &Site, member: &str) -> Result<apelora_redfish::Conversation, String> {
     let entry = entry(site, member);
     let target = apelora_redfish::Target {
@@ -55,7 +55,7 @@ pub(crate) async fn redfish(site: &Site, member: &str) -> Result<apelora_redfish
     apelora_redfish::Conversation::open(&target, &password, soon()).await.map_err(|why| why.to_string())
 }
 
-/// The same for an IPMI BMC.
+/// Opens a session with an IPMI BMC, using only the files and secrets that the site provides.
 pub(crate) async fn ipmi(site: &Site, member: &str) -> Result<apelora_ipmi::Conversation, String> {
     ipmi_with(site, member, Timers::DEFAULT).await
 }
@@ -75,7 +75,7 @@ fn accepted(report: &SendReport) {
     assert_eq!(*report, SendReport::Answered(Completion::SUCCESS));
 }
 
-/// Reads through IPMI; the power of another machine is not asked for.
+/// Reads the power state over IPMI, but only if the BMC reports this member's UUID.
 pub(crate) async fn read(
     site: &Site,
     member: &str,
@@ -99,7 +99,7 @@ async fn ends_and_comes_back(site: &Site) {
     assert_eq!((bmc.power_offs(), bmc.power_offs_asked(), site.power_offs()), (1, 1, 1));
     assert!(bmc.requests() > 0);
 
-    // No socket is waited for from here on.
+    // No socket I/O follows, so it is safe to pause the clock.
     pause();
     let cluster = site.cluster();
     offline(cluster, "s1", "s3").await;
@@ -169,7 +169,7 @@ async fn a_switch_off_that_takes_time_leaves_the_machine_running_until_then() {
         assert_eq!(site.cluster().running("default", "db"), ["s3"], "{kind:?}");
         advance(Duration::from_secs(200)).await;
         assert!(site.cluster().running("default", "db").is_empty(), "{kind:?}");
-        // It happened when it was due, not when somebody looked.
+        // The event carries the time at which it was due, not the time at which it was observed.
         let off = site
             .cluster()
             .happenings()
@@ -198,7 +198,7 @@ async fn a_bmc_without_mains_reads_off_or_is_gone() {
     let mut b = ipmi(&site, "b").await.unwrap();
     assert_eq!(read(&site, "b", &mut b).await.unwrap(), apelora_ipmi::Power::Off);
     assert!(redfish(&site, "c").await.is_err());
-    // Nothing comes, so nothing is lost by waiting less.
+    // No response will come, so a short timeout is safe.
     let hasty = Timers { step: Duration::from_millis(50), ..Timers::DEFAULT };
     let why = ipmi_with(&site, "d", hasty).await.unwrap_err();
     assert!(why.contains("no usable"), "{why}");
@@ -271,7 +271,7 @@ async fn a_worker_finds_all_it_needs_in_the_folder() {
         assert_eq!((status, text(&server["auth"])), (200, "trusted".to_owned()));
         assert_eq!(&text(&server["environment"]["server_name"]), member);
     }
-    // Every way in which an instance restarts or stays has one.
+    // The demo has an instance for every case in which an instance is restarted or left in place.
     let names: Vec<String> = site.cluster().instances().iter().map(ToString::to_string).collect();
     assert_eq!(names.len(), 10, "{names:?}");
 

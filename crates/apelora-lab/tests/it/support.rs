@@ -33,12 +33,12 @@ pub(crate) fn recorded_plan() -> ClusterPlan {
     plan
 }
 
-/// A cluster with a lease that ends at once.
+/// Starts a copy of the recorded cluster, with storage leases that expire immediately.
 pub(crate) async fn recorded() -> Cluster {
     Cluster::start(recorded_plan()).await.unwrap()
 }
 
-/// As [`recorded`], with this rule for leases.
+/// Like [`recorded`], but with the given storage lease behaviour.
 pub(crate) async fn with_lease(lease: Lease) -> Cluster {
     Cluster::start(ClusterPlan { lease, ..recorded_plan() }).await.unwrap()
 }
@@ -47,7 +47,7 @@ pub(crate) async fn seconds(seconds: f64) {
     sleep(Duration::from_secs_f64(seconds)).await;
 }
 
-/// Asks a member that answers, and how long that took.
+/// Sends a request to a responsive member. Returns the status, the body and the elapsed time.
 pub(crate) async fn timed(
     cluster: &Cluster,
     member: &str,
@@ -80,7 +80,7 @@ pub(crate) async fn status(cluster: &Cluster, asked: &str, member: &str) -> Stri
     all.into_iter().find(|(name, _)| name == member).unwrap().1
 }
 
-/// Waits until a member is Offline for another one; at most a minute.
+/// Waits up to a minute until member `asked` reports `member` as Offline.
 pub(crate) async fn offline(cluster: &Cluster, asked: &str, member: &str) {
     for _ in 0..240 {
         if status(cluster, asked, member).await == "Offline" {
@@ -98,7 +98,7 @@ pub(crate) async fn begin(cluster: &Cluster, asked: &str, method: &str, path: &s
     answer["operation"].as_str().unwrap().to_owned()
 }
 
-/// Waits for an operation: `Ok`, or the error of the answer.
+/// Waits for an operation to finish. On failure, returns the error code and message.
 pub(crate) async fn wait(cluster: &Cluster, asked: &str, operation: &str) -> Result<(), (u64, String)> {
     let (status, body) = get(cluster, asked, &format!("{operation}/wait?timeout=30")).await;
     assert_eq!(status, 200, "{body}");

@@ -14,7 +14,7 @@ fn events(name: &str) -> Vec<Value> {
     recording["events"].as_array().unwrap().clone()
 }
 
-/// What counts in an answer: the error, or for each member its name, status and roles.
+/// Reduces a response to the compared parts: its error, or each member's name, status and roles.
 fn picture(event: &Value) -> Value {
     if event["error_code"] != 0 {
         return json!([event["error_code"], event["error"]]);
@@ -23,7 +23,8 @@ fn picture(event: &Value) -> Value {
     members.iter().map(|member| json!([member["name"], member["status"], member["roles"]])).collect()
 }
 
-/// Polls as the recorder did, until `end` seconds from now, and notes each new picture with the second in which it came.
+/// Polls the member list for `end` seconds, as the recording script did. Returns each changed result with its
+/// time in seconds.
 async fn watch(cluster: &Cluster, asked: &str, end: f64) -> Vec<(f64, Value)> {
     let begun = Instant::now();
     let mut seen: Vec<(f64, Value)> = Vec::new();
@@ -57,7 +58,8 @@ async fn contract_incus_timelines() {
         if name.ends_with("member") { cluster.crash("m3") } else { cluster.cut("m3") }.unwrap();
         let seen = watch(&cluster, "m1", 20.0).await;
         assert_eq!(pictures(&seen), recorded_ones.iter().collect::<Vec<_>>(), "{name}");
-        // Section 2: between 3 s and the threshold and a few.
+        // Expect Offline after at least 3 s, and at most a few seconds past the threshold
+        // (`tests/data/incus/README.md` section 2).
         assert!((3.0..15.0).contains(&seen[1].0), "{name}: Offline after {} s", seen[1].0);
         cases += 1;
     }
@@ -69,7 +71,8 @@ async fn contract_incus_timelines() {
         .filter(|event| event.get("fault").is_none())
         .map(picture)
         .collect();
-    // Late in a round of heartbeats, so that the dead leader's row is old enough when its successor answers.
+    // Fail late in the heartbeat interval, so that the old leader's heartbeat has expired when its successor
+    // answers.
     seconds(5.3).await;
     assert_eq!(pictures(&watch(&cluster, "m2", 0.1).await), [&recorded_ones[0]]);
     cluster.crash("m1").unwrap();
@@ -79,7 +82,7 @@ async fn contract_incus_timelines() {
     assert!(seen[1].0 - seen[0].0 < 1.0, "the false picture lasted {} s", seen[1].0 - seen[0].0);
     cases += 1;
 
-    // Without the fault, the same gives no false picture.
+    // Without the fault, the same sequence never shows healthy members as Offline.
     let cluster = recorded().await;
     seconds(5.3).await;
     cluster.crash("m1").unwrap();
@@ -90,7 +93,7 @@ async fn contract_incus_timelines() {
     let cluster = recorded().await;
     cluster.cut("m3").unwrap();
     seconds(1.5).await;
-    // The recorder gave up after 12 s; the next one was told no.
+    // In the recording, the first request timed out after 12 s and the next one got an error.
     let (status, body, took) = timed(&cluster, "m3", "GET", LIST, None).await;
     assert!(took.as_secs_f64() > 12.0, "{took:?}");
     assert_eq!(status, 500);
@@ -115,7 +118,7 @@ async fn two_dead_and_one_back() {
         .collect();
     let cluster = recorded().await;
     cluster.set_false_pictures(true);
-    // m2 led.
+    // In the recording, m2 was the leader.
     cluster.crash("m1").unwrap();
     seconds(12.0).await;
     cluster.heal("m1").unwrap();
@@ -127,7 +130,8 @@ async fn two_dead_and_one_back() {
     assert_eq!(pictures(&seen), [&recorded_ones[1]]);
     cluster.heal("m3").unwrap();
     let seen = watch(&cluster, "m2", 20.0).await;
-    // All three were Offline, the one that answered included; then only the dead one.
+    // In the recording, all three members were first shown Offline, even the one that answered. Later only
+    // the dead one was.
     assert_eq!(pictures(&seen), recorded_ones[2..].iter().collect::<Vec<_>>());
     assert!(seen[1].0 - seen[0].0 < 4.0, "the false picture lasted {} s", seen[1].0 - seen[0].0);
 }

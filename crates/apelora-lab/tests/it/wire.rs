@@ -22,7 +22,7 @@ use crate::support::{begin, offline, recorded, recorded_plan, seconds};
 
 const V13: &SupportedProtocolVersion = &rustls::version::TLS13;
 
-/// Believes exactly one certificate, under any name.
+/// A verifier that trusts exactly one certificate and ignores the host name.
 #[derive(Debug)]
 struct Pinned(Vec<u8>);
 
@@ -62,7 +62,8 @@ impl ServerCertVerifier for Pinned {
     }
 }
 
-/// A client that pins this certificate and shows that one (both in PEM form), if any.
+/// Builds a TLS client that pins a server certificate and optionally presents a client certificate (both
+/// PEM).
 pub(crate) fn client(
     pin: &str,
     shown: Option<(&str, &str)>,
@@ -85,7 +86,7 @@ pub(crate) fn client(
     TlsConnector::from(Arc::new(config))
 }
 
-/// One request, and its answer once the other side has closed the connection.
+/// Sends one request and reads the response until the server closes the connection.
 pub(crate) async fn exchange<IO: AsyncRead + AsyncWrite + Unpin>(
     io: &mut IO,
     method: &str,
@@ -125,7 +126,7 @@ pub(crate) async fn exchange<IO: AsyncRead + AsyncWrite + Unpin>(
     Some((status, serde_json::from_slice(&body).unwrap()))
 }
 
-/// Asks a member over an in-memory pipe, with TLS.
+/// Sends a request to a member over an in-memory pipe, with TLS.
 async fn ask(
     cluster: &Arc<Cluster>,
     member: &'static str,
@@ -166,7 +167,7 @@ async fn only_trusted_certificates_see_the_cluster_and_restricted_ones_see_their
         assert_eq!(ask(&cluster, "m2", Some(&ours), path).await.unwrap().0, 200, "{path}");
     }
 
-    // Section 4: least privilege.
+    // Restrict the certificate to one project (`tests/data/incus/README.md` section 4).
     cluster.trust(ours.der(), Some(&["shop"]));
     let (_, body) = ask(&cluster, "m1", Some(&ours), "/1.0").await.unwrap();
     assert_eq!((&body["metadata"]["auth"], &body["metadata"]["config"]), (&json!("trusted"), &json!({})));
@@ -229,7 +230,7 @@ async fn a_wait_begins_to_answer_at_once_and_says_later_how_it_ended() {
     }
     assert!(asked.elapsed() > Duration::ZERO);
     assert!(String::from_utf8(rest).unwrap().contains("\"Success\""));
-    // The same connection serves on, and a failed operation is an error under HTTP 200.
+    // The connection remains usable. A failed operation is reported as an error body with HTTP 200.
     let body = json!({"action": "start", "timeout": -1}).to_string();
     let (status, answer) = exchange(&mut stream, "PUT", "/1.0/instances/s3/state", &body).await.unwrap();
     assert_eq!(status, 202);
@@ -250,7 +251,7 @@ async fn dead_machines_are_silent_and_dead_daemons_refuse() {
     for member in ["m1", "m2", "m3"] {
         assert!(timeout(minutes, ask(&cluster, member, Some(&us), "/1.0")).await.is_err(), "{member}");
     }
-    // Those on the machine itself are not cut off from it.
+    // Local callers can still reach the disconnected member.
     assert!(cluster.ask("m3", "GET", "/1.0", None).await.unwrap().is_some());
     for member in ["m1", "m2", "m3"] {
         cluster.heal(member).unwrap();
@@ -261,7 +262,7 @@ async fn dead_machines_are_silent_and_dead_daemons_refuse() {
     assert_eq!(ask(&cluster, "m3", Some(&us), "/1.0").await, None);
 }
 
-/// Asks over TCP with certificates from files, as a worker does.
+/// Sends a request over TCP with certificates from files, as a worker does.
 pub(crate) async fn over_tcp(
     url: &str,
     cluster: &Path,

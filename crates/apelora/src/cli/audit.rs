@@ -1,8 +1,8 @@
-//! The command line of the audit trail.
+//! Command-line definitions for `apelora audit`.
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::options::Process;
+use super::options::ConfigArgs;
 use crate::config::ClientSettings;
 
 /// Read the audit trail.
@@ -12,7 +12,7 @@ pub(crate) enum Audit {
     List(Box<ListAudit>),
 }
 
-/// `audit list`.
+/// Options of `audit list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListAudit {
     /// Only rows about this cluster member
@@ -46,7 +46,7 @@ pub(crate) struct ListAudit {
     #[arg(long, value_enum, default_value_t = AuditFormat::Text)]
     pub(crate) format: AuditFormat,
     #[command(flatten)]
-    pub(crate) process: Process<ClientSettings>,
+    pub(crate) process: ConfigArgs<ClientSettings>,
 }
 
 /// The output format of audit rows.

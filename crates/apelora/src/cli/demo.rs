@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use clap::{Args, Subcommand};
 
-/// `demo`.
+/// Options of `demo`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Demo {
@@ -15,12 +15,12 @@ pub(crate) struct Demo {
     pub(crate) listen: Option<SocketAddr>,
 }
 
-/// Simulated events of the running demo.
+/// Subcommands that break or repair a server of the running demo.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DemoVerb {
     /// Crash a server of the running demo.
     ///
-    /// Its power stays on. Until it is switched off, nobody can know whether it still writes.
+    /// Its power stays on. Until it is switched off, nobody can know whether it still writes to storage.
     Break(BreakMember),
     /// Freeze a server of the running demo.
     ///
@@ -44,7 +44,7 @@ pub(crate) struct OneMember {
     pub(crate) demo: Option<u16>,
 }
 
-/// `demo break`.
+/// Options of `demo break`.
 #[derive(Debug, Args)]
 pub(crate) struct BreakMember {
     #[command(flatten)]

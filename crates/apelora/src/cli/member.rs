@@ -1,4 +1,4 @@
-//! The command line of members, their BMCs and their fencing.
+//! Command-line definitions for members, their BMCs and fencing.
 
 use apelora_maintenance::json;
 use apelora_worker::IncusConfig;
@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use time::PrimitiveDateTime;
 
 use super::options::Remote;
-use super::worker::{BmcCertificate, CheckBmc, FirstMap};
+use super::worker::{BmcCertificate, CheckBmc, GenerateMap};
 use crate::config::Flags;
 
 /// Show the cluster's members, lock them for planned work, and confirm that one is off.
@@ -25,7 +25,7 @@ pub(crate) enum Member {
     EndBoot(EndBoot),
 }
 
-/// `member show`.
+/// Options of `member show`.
 #[derive(Debug, Args)]
 pub(crate) struct ShowMember {
     /// Name of the member in the cluster
@@ -46,12 +46,12 @@ pub(crate) enum Work {
     Stop(StopWork),
 }
 
-/// `member work start`.
+/// Options of `member work start`.
 #[derive(Debug, Args)]
 pub(crate) struct StartWork {
     /// Name of the member in the cluster
     pub(crate) member: String,
-    /// What you do. It is shown in lists and in the audit trail
+    /// Description of the work, shown in lists and in the audit trail
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: String,
     /// Planned end: ISO 8601, in UTC if it has no offset. After that the work is shown as overdue
@@ -66,7 +66,7 @@ pub(crate) struct StartWork {
     pub(crate) remote: Remote,
 }
 
-/// `member work stop`.
+/// Options of `member work stop`.
 #[derive(Debug, Args)]
 pub(crate) struct StopWork {
     /// Name of the member in the cluster
@@ -74,7 +74,7 @@ pub(crate) struct StopWork {
     /// Why it is safe to release another person's lock. It is written to the audit trail
     #[arg(long, value_name = "TEXT")]
     pub(crate) note: Option<String>,
-    /// Release the lock even if the member is not Online. It is then switched off
+    /// Release the lock even if the member is not Online. The member is then switched off
     #[arg(long)]
     pub(crate) switch_off: bool,
     /// Also end an evacuation that `member work start` did not begin
@@ -91,18 +91,19 @@ fn time(text: &str) -> Result<PrimitiveDateTime, String> {
     json::read_iso(text).ok_or_else(|| "give a time in ISO 8601, such as 2026-11-30T16:00:00Z".to_owned())
 }
 
-/// `member confirm-off`.
+/// Options of `member confirm-off`.
 #[derive(Debug, Args)]
 pub(crate) struct ConfirmOff {
     /// Name of the member in the cluster
     pub(crate) member: String,
-    /// How you know that it is off, for the audit trail. On a terminal, it is asked for
+    /// How you know that the member is off, for the audit trail. Prompted for on a terminal if omitted
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
-    /// The member's name again, instead of typing it on a terminal
+    /// Repeat the member's name here to skip the confirmation prompt
     #[arg(long, value_name = "MEMBER")]
     pub(crate) yes: Option<String>,
-    /// The incarnation that you saw. The confirmation is refused if the member was Online since
+    /// The member's incarnation, as shown by `member show`. The confirmation is refused if the member has
+    /// been Online since
     #[arg(long, value_name = "NUMBER", requires = "yes")]
     pub(crate) incarnation: Option<u64>,
     /// Confirm it even though the BMC reads On, because you see that the server is off
@@ -112,12 +113,12 @@ pub(crate) struct ConfirmOff {
     pub(crate) remote: Remote,
 }
 
-/// `member end-boot`.
+/// Options of `member end-boot`.
 #[derive(Debug, Args)]
 pub(crate) struct EndBoot {
     /// Name of the member in the cluster
     pub(crate) member: String,
-    /// How you know that it hangs, for the audit trail. On a terminal, it is asked for
+    /// How you know that the member hangs, for the audit trail. Prompted for on a terminal if omitted
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
     #[command(flatten)]
@@ -129,34 +130,34 @@ pub(crate) struct EndBoot {
 pub(crate) enum Bmc {
     /// Connect to each BMC in the BMC map, and check its UUID and power state. Changes nothing.
     ///
-    /// Run it on the worker's host, with the worker's environment. The exit code is 1 if a BMC could not switch its server
-    /// off.
+    /// Run it on the worker's host, with the worker's environment. The exit code is 1 if a BMC would be
+    /// unable to switch its server off.
     Check(CheckBmc),
-    /// Show the certificate of a member's BMC, and pin it in the BMC map after your yes.
+    /// Show the certificate of a member's BMC, and pin it in the BMC map once you confirm it.
     ///
     /// No password is sent. Compare the fingerprint with the one on the BMC's own page or console.
     Certificate(BmcCertificate),
-    /// Print a first BMC map, with the members of the cluster and their hardware UUIDs.
+    /// Print an initial BMC map, with the members of the cluster and their hardware UUIDs.
     ///
     /// Correct the addresses, then run `bmc check`.
-    Map(FirstMap),
+    Map(GenerateMap),
     /// Trust a member's BMC again. Refused while it still contradicts the cluster.
     Trust(TrustBmc),
 }
 
-/// `bmc trust`.
+/// Options of `bmc trust`.
 #[derive(Debug, Args)]
 pub(crate) struct TrustBmc {
     /// Name of the member in the cluster
     pub(crate) member: String,
-    /// What was wrong and how it was corrected, for the audit trail. On a terminal, it is asked for
+    /// What was wrong and how it was corrected, for the audit trail. Prompted for on a terminal if omitted
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
     #[command(flatten)]
     pub(crate) remote: Remote,
 }
 
-/// `fence explain`.
+/// Options of `fence explain`.
 #[derive(Debug, Args)]
 pub(crate) struct ExplainMember {
     /// Name of the member in the cluster

@@ -1,4 +1,4 @@
-//! The command line of nodes and their maintenance.
+//! Command-line definitions for nodes and their maintenance.
 
 use std::path::PathBuf;
 
@@ -62,7 +62,7 @@ pub(crate) struct NodeFilter {
     pub(crate) fault: Option<String>,
 }
 
-/// `node list`.
+/// Options of `node list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListNodes {
     #[command(flatten)]
@@ -112,7 +112,7 @@ pub(crate) struct NodeFields {
     pub(crate) extra: Vec<Extra>,
 }
 
-/// `node create`.
+/// Options of `node create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateNode {
     /// Hardware type of the node, such as fake-hardware
@@ -127,7 +127,7 @@ pub(crate) struct CreateNode {
     pub(crate) remote: Remote,
 }
 
-/// `node set`.
+/// Options of `node set`.
 #[derive(Debug, Args)]
 pub(crate) struct SetNode {
     /// Name or UUID of the node
@@ -144,7 +144,7 @@ pub(crate) struct SetNode {
     pub(crate) remote: Remote,
 }
 
-/// `node delete`.
+/// Options of `node delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteNode {
     /// Name or UUID of the node
@@ -156,7 +156,7 @@ pub(crate) struct DeleteNode {
     pub(crate) remote: Remote,
 }
 
-/// `node maintenance set`.
+/// Options of `node maintenance set`.
 #[derive(Debug, Args)]
 pub(crate) struct SetMaintenance {
     /// Name or UUID of the node
@@ -170,7 +170,7 @@ pub(crate) struct SetMaintenance {
 
 /// Selects nodes by a file or by their fields.
 #[derive(Debug, Default, PartialEq, Args)]
-pub(crate) struct MoreNodes {
+pub(crate) struct NodeSelection {
     /// Read more nodes from this file (- is standard input): one name or UUID in each line, comments after #
     #[arg(long, value_name = "FILE")]
     pub(crate) nodes_from: Option<PathBuf>,
@@ -178,14 +178,14 @@ pub(crate) struct MoreNodes {
     pub(crate) filter: NodeFilter,
 }
 
-/// `node maintenance add`.
+/// Options of `node maintenance add`.
 #[derive(Debug, Args)]
 pub(crate) struct AddEntry {
     /// Names or UUIDs of the nodes
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]
-    pub(crate) more: MoreNodes,
+    pub(crate) more: NodeSelection,
     #[arg(long = "type", value_name = "TYPE", help = type_help())]
     pub(crate) entry_type: String,
     /// Why the node is out of service
@@ -203,7 +203,7 @@ fn type_help() -> String {
     format!("Type of the entry: {types}. Only a power_lock prevents Apelora from switching the server off")
 }
 
-/// `node maintenance list`.
+/// Options of `node maintenance list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListEntries {
     /// Name or UUID of the node
@@ -219,14 +219,14 @@ pub(crate) struct ListEntries {
     pub(crate) remote: Remote,
 }
 
-/// `node maintenance remove`.
+/// Options of `node maintenance remove`.
 #[derive(Debug, Args)]
 pub(crate) struct RemoveEntries {
     /// Names or UUIDs of the nodes. Without --all and --reason: one node and the UUID of its entry
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]
-    pub(crate) more: MoreNodes,
+    pub(crate) more: NodeSelection,
     /// Release all entries of each node. If one cannot be released, all entries of that node stay
     #[arg(long)]
     pub(crate) all: bool,
@@ -243,7 +243,7 @@ pub(crate) struct RemoveEntries {
     pub(crate) remote: Remote,
 }
 
-/// Some members of an object.
+/// The key-value pairs from one argument such as `--extra`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Extra(pub(crate) Map<String, Value>);
 

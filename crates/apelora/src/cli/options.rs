@@ -11,7 +11,7 @@ use crate::output::Format;
 
 /// The settings of a command.
 #[derive(Debug, Args)]
-pub(crate) struct Process<C: Configuration> {
+pub(crate) struct ConfigArgs<C: Configuration> {
     /// TOML file with settings [env: APELORA_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -19,7 +19,7 @@ pub(crate) struct Process<C: Configuration> {
     pub(crate) settings: Flags<C>,
 }
 
-impl<C: Configuration> Process<C> {
+impl<C: Configuration> ConfigArgs<C> {
     /// Loads the configuration from all sources.
     ///
     /// # Errors
@@ -31,17 +31,17 @@ impl<C: Configuration> Process<C> {
 
 /// The settings and the output format of a command.
 #[derive(Debug, Args)]
-pub(crate) struct Asked<C: Configuration> {
+pub(crate) struct CommandArgs<C: Configuration> {
     #[command(flatten)]
-    pub(crate) process: Process<C>,
+    pub(crate) process: ConfigArgs<C>,
     #[command(flatten)]
     pub(crate) output: Output,
 }
 
 /// Options of commands that use the database.
-pub(crate) type DbVerb = Asked<DatabaseOptions>;
+pub(crate) type DbArgs = CommandArgs<DatabaseOptions>;
 /// Options of commands that use a server.
-pub(crate) type Remote = Asked<ClientSettings>;
+pub(crate) type Remote = CommandArgs<ClientSettings>;
 
 /// The output format.
 #[derive(Debug, Args)]

@@ -1,8 +1,8 @@
-//! The command line of the policy.
+//! Command-line definitions for `apelora policy`.
 
 use clap::{Args, Subcommand};
 
-use super::options::Asked;
+use super::options::CommandArgs;
 use crate::config::PolicyOptions;
 
 /// Check policy files, and explain who may do what.
@@ -21,7 +21,7 @@ pub(crate) enum Policy {
     Eval,
 }
 
-/// `policy check`.
+/// Options of `policy check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckPolicy {
     /// Rules to evaluate, such as baremetal:node:maintenance:add. Without rules, only the files are checked
@@ -47,11 +47,11 @@ pub(crate) struct CheckPolicy {
     /// User who asserted the entry
     #[arg(long, value_name = "USER", help_heading = "Entry", requires = "entry_type")]
     pub(crate) entry_asserted_by: Option<String>,
-    /// Project of that user
+    /// Project of the user who asserted the entry
     #[arg(long, value_name = "PROJECT", help_heading = "Entry", requires = "entry_type")]
     pub(crate) entry_project: Option<String>,
     #[command(flatten)]
-    pub(crate) asked: Asked<PolicyOptions>,
+    pub(crate) asked: CommandArgs<PolicyOptions>,
 }
 
 /// The caller that the rules are evaluated for.

@@ -1,48 +1,48 @@
-//! The command line of the worker, and of the checks for its host.
+//! Command-line definitions for the worker, and for the BMC and lease commands that run on its host.
 
 use apelora_worker::IncusConfig;
 use clap::{Args, Subcommand};
 
-use super::options::{Asked, Process};
+use super::options::{CommandArgs, ConfigArgs};
 use crate::config::{BmcCheckOptions, LeaseCheckOptions, WorkerOptions};
 
-/// `worker`.
+/// Options of `worker`.
 #[derive(Debug, Args)]
 pub(crate) struct Worker {
     /// Only decide and write the audit trail: nothing is switched off and nothing is restarted
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
-    pub(crate) process: Process<WorkerOptions>,
+    pub(crate) process: ConfigArgs<WorkerOptions>,
 }
 
-/// `bmc check`.
+/// Options of `bmc check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckBmc {
     /// Check only this member
     pub(crate) member: Option<String>,
     #[command(flatten)]
-    pub(crate) asked: Asked<BmcCheckOptions>,
+    pub(crate) asked: CommandArgs<BmcCheckOptions>,
 }
 
-/// `bmc certificate`.
+/// Options of `bmc certificate`.
 #[derive(Debug, Args)]
 pub(crate) struct BmcCertificate {
     /// Name of the member in the cluster
     pub(crate) member: String,
-    /// The fingerprint that you read on the BMC's own page, instead of an answer on a terminal
+    /// The fingerprint shown in the BMC's web interface. Skips the confirmation prompt
     #[arg(long, value_name = "FINGERPRINT")]
     pub(crate) yes: Option<String>,
     /// Replace the certificate that the BMC map pins now
     #[arg(long)]
     pub(crate) replace: bool,
     #[command(flatten)]
-    pub(crate) asked: Asked<BmcCheckOptions>,
+    pub(crate) asked: CommandArgs<BmcCheckOptions>,
 }
 
-/// `bmc map`.
+/// Options of `bmc map`.
 #[derive(Debug, Args)]
-pub(crate) struct FirstMap {
+pub(crate) struct GenerateMap {
     /// Addresses of the BMCs; {member} stands for the member's name
     #[arg(long, value_name = "PATTERN", default_value = "bmc-{member}")]
     pub(crate) address: String,
@@ -53,7 +53,7 @@ pub(crate) struct FirstMap {
     #[arg(long, value_enum, default_value_t = MapProvider::Redfish)]
     pub(crate) provider: MapProvider,
     #[command(flatten)]
-    pub(crate) process: Process<IncusConfig>,
+    pub(crate) process: ConfigArgs<IncusConfig>,
 }
 
 /// The protocols that `bmc map` can write.
@@ -71,5 +71,5 @@ pub(crate) enum Lease {
     /// Show the storage leases of all members, and whether they could prove a member off. Changes nothing.
     ///
     /// Run it on the worker's host. The exit code is 1 if a lockspace cannot be read.
-    Check(Asked<LeaseCheckOptions>),
+    Check(CommandArgs<LeaseCheckOptions>),
 }

@@ -55,7 +55,7 @@ impl Configuration for DatabaseOptions {
 }
 
 fn database_url(values: &Resolved, setting: &Setting) -> Result<DatabaseUrl, UsageError> {
-    // The message does not contain the value, because it may contain a password.
+    // The message omits the URL, which may contain a password.
     DatabaseUrl::parse(&values.text(setting)?).map_err(|problem| {
         values.refuse(
             setting,

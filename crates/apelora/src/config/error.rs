@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::printable::printable;
 
-/// An option or a setting is invalid. One line that names it, its source and what to do.
+/// An invalid option or setting. The one-line message gives its name, its source and the remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct UsageError(String);
 

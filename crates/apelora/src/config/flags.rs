@@ -25,7 +25,7 @@ impl<C> Flags<C> {
     }
 }
 
-/// No flags.
+/// The default has no flags set.
 impl<C> Default for Flags<C> {
     fn default() -> Self {
         Self { given: Vec::new(), process: PhantomData }

@@ -40,7 +40,8 @@ settings! {
         /// 1 allows http to a Keystone on another host: anybody on the network path can then read the password and all
         /// tokens
         keystone_plain_http: bool = Default("0"), "0|1", Resolved::flag;
-        /// Seconds for which a valid token is cached. A revoked token works for as long (0 to 3600; 0 disables the cache)
+        /// Seconds for which a valid token is cached. A revoked token can remain usable for that long (0 to
+        /// 3600; 0 disables the cache)
         keystone_cache_secs: u32 = Default("300"), "SECONDS", number(0..=3_600);
     }
 }

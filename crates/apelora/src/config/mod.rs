@@ -1,7 +1,7 @@
 //! Loads the configuration of a process. Later sources override earlier ones: defaults, TOML file, environment, flags.
 //!
-//! The sources are parameters, so that tests can supply them. Only `main` reads the real environment. An invalid
-//! setting prevents the start with one line that names the setting, its source and what to do.
+//! The sources are parameters, so that tests can supply them. Only `main` reads the real environment. An
+//! invalid setting aborts startup with a one-line error that names the setting, its source and what to do.
 //!
 //! To add a setting, declare it in the struct of the processes that read it. Flag, environment variable, file key,
 //! sample file, documents and the table of effective settings follow from the declaration.
@@ -54,7 +54,7 @@ pub(crate) struct Sources<C> {
     pub(crate) flags: Flags<C>,
 }
 
-/// A name for the commands that read the same settings, and those settings.
+/// A group of commands: its display name, and a function that lists the settings it reads.
 type Reader = (&'static str, fn() -> Vec<&'static Setting>);
 
 /// All commands that read settings.

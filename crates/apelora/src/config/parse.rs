@@ -103,7 +103,7 @@ pub(super) fn number(range: RangeInclusive<u32>) -> impl Fn(&Resolved, &Setting)
     }
 }
 
-/// Returns a parser for one of these words.
+/// Returns a parser that accepts only the given keywords.
 pub(super) fn choice<T: Copy>(
     choices: &[(&str, T)],
 ) -> impl Fn(&Resolved, &Setting) -> Result<T, UsageError> {

@@ -177,7 +177,7 @@ impl Resolved {
         self.get(setting).is_some_and(|value| value.origin != Origin::Default)
     }
 
-    /// Returns the setting's name as its source writes it.
+    /// Returns the setting's name as spelled in its source: file key, environment variable or flag.
     pub(crate) fn label(&self, setting: &Setting) -> String {
         match self.get(setting).map(|v| &v.origin) {
             None | Some(Origin::Default) => format!("{setting} (built-in default)"),
@@ -250,7 +250,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The replacement for secret values.
+/// The placeholder shown instead of a secret value.
 const HIDDEN: &str = "***";
 
 /// Returns a database URL without its password.
@@ -274,7 +274,7 @@ fn as_variable(key: &str) -> String {
     if key.starts_with(ENV_PREFIX) { key } else { format!("{ENV_PREFIX}{key}") }
 }
 
-/// Suggests the most similar setting for an unknown key. It is spelled as in the key's source.
+/// Suggests the setting most similar to an unknown key. `name` formats the suggested setting's name.
 fn nearest(all: &[&Setting], key: &str, name: fn(&Setting) -> String) -> String {
     let rated = all.iter().map(|s| (strsim::normalized_damerau_levenshtein(key, s.name), s));
     match rated.max_by(|a, b| a.0.total_cmp(&b.0)) {

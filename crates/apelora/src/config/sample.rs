@@ -3,7 +3,7 @@
 use super::setting::Preset;
 use super::{DatabaseSettings, SETTINGS, Setting};
 
-/// The database of an installed package. Unlike all other lines, it is not commented out.
+/// The database URL of an installed package. This is the only setting that the sample does not comment out.
 const PACKAGE_DATABASE: &str = "sqlite:///var/lib/apelora/apelora.db";
 
 const HEAD: &str = "\

@@ -69,7 +69,7 @@ settings! {
 }
 
 impl TlsSettings {
-    /// Returns the files for HTTPS. `None`: HTTP.
+    /// Returns the certificate and key files, or `None` for plain HTTP.
     pub(super) fn files(values: &Resolved) -> Result<Option<TlsFiles>, UsageError> {
         let Self { tls_cert, tls_key } = Self::build(values)?;
         match (tls_cert, tls_key) {
@@ -106,12 +106,12 @@ pub(crate) struct ServerOptions {
     pub(crate) auth: AuthStrategy,
     /// What authenticated callers may do.
     pub(crate) policy: PolicyFiles,
-    /// Certificate and key for HTTPS. `None`: HTTP.
+    /// Certificate and key for HTTPS, or `None` for plain HTTP.
     pub(crate) tls: Option<TlsFiles>,
     pub(crate) log: LogSettings,
 }
 
-/// The highest version without typed maintenance entries, which is the highest possible pin.
+/// The upper limit of `pin_max_microversion`: the last version without typed maintenance entries.
 const HIGHEST_PIN: u16 = Microversion::TYPED_MAINTENANCE.minor() - 1;
 
 impl ServerSettings {
@@ -155,7 +155,7 @@ impl Configuration for ServerOptions {
 }
 
 fn auth(values: &Resolved, server: &ServerSettings) -> Result<AuthStrategy, UsageError> {
-    // The settings with a default are validated with every strategy, so that errors are found early.
+    // Validate the Keystone settings that have defaults under every auth strategy, to catch errors early.
     let keystone = KeystoneSettings::build(values)?;
     if server.auth_strategy != Strategy::HttpBasic && server.http_basic_user_file.is_some() {
         return Err(values.refuse(

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// A setting without its value. Its declaration with [`settings!`] is the only place that lists it.
+/// The definition of a setting. Each one is declared exactly once, with [`settings!`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Setting {
     /// The key in the TOML file. The names of the environment variable and the flag are derived from it.

@@ -14,7 +14,7 @@ use super::{
 mod sample;
 
 thread_local! {
-    /// The directory for one test's configuration files. It is deleted with the test.
+    /// The directory for one test's configuration files. It is deleted when the test ends.
     static FOLDER: tempfile::TempDir = tempfile::tempdir().unwrap();
 }
 

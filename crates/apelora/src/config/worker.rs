@@ -29,8 +29,8 @@ settings! {
         bmc_require_verified: bool = Default("0"), "0|1", Resolved::flag;
         /// 1 sends no power-off while all members of a failure domain with two or more members are Offline
         failure_domain_rule: bool = Default("0"), "0|1", Resolved::flag;
-        /// Seconds between two looks at the cluster (1 to 10). After a gap of more than two intervals, the time for which
-        /// a member is Offline is counted from zero
+        /// Seconds between two polls of the cluster (1 to 10). After a gap of more than two intervals, the
+        /// grace period of an Offline member restarts from zero
         pass_interval_secs: u32 = Default("5"), "SECONDS", number(1..=10);
     }
 }
@@ -52,20 +52,21 @@ settings! {
 }
 
 settings! {
-    /// What the operator attests about the cluster.
+    /// Facts about the cluster that the operator vouches for.
     struct IncusAttestations {
         /// 1 attests that one endpoint is enough: no second member confirms that a member has failed
         incus_single_view: bool = Default("0"), "0|1", Resolved::flag;
-        /// 1 attests that cluster.healing_threshold is 0. It counts only if the certificate cannot read that value
+        /// 1 attests that cluster.healing_threshold is 0. Used only if the worker's certificate is not
+        /// allowed to read that value
         incus_healing_off: bool = Default("0"), "0|1", Resolved::flag;
-        /// Attests that all members can access these storage pools. It counts only if the certificate cannot read their
-        /// drivers
+        /// Attests that all members can access these storage pools. Used only if the worker's certificate is
+        /// not allowed to read their drivers
         incus_shared_pools: Vec<String> = Example("shared"), "POOL,...", Resolved::list;
     }
 }
 
 settings! {
-    /// The BMC map, and what the lab provider may do.
+    /// The path of the BMC map, and the restrictions on the `lima` provider for labs.
     struct BmcSettings {
         /// BMC map (JSON): which members may be switched off, and through which BMC. Without it, nothing is ever switched
         /// off
@@ -175,12 +176,13 @@ fn incus_urls(values: &Resolved, setting: &Setting) -> Result<Vec<String>, Usage
     Ok(urls)
 }
 
-/// Returns the file with the trusted certificates. `None` if the word `system` selects the system's authorities.
+/// Returns the file of trusted certificates, or `None` if the value `system` selects the system's CAs.
 fn server_cert(values: &Resolved, setting: &Setting) -> Result<Option<PathBuf>, UsageError> {
     if values.optional(setting)?.as_deref() == Some("system") { Ok(None) } else { values.readable(setting) }
 }
 
-/// Validates the certificates. With HTTPS, both sides need one. Without HTTPS, they have no effect.
+/// Validates the certificate settings. HTTPS needs both a client and a server certificate; other connections
+/// use neither.
 fn check_certificates(values: &Resolved, settings: &IncusSettings, https: bool) -> Result<(), UsageError> {
     type Names = IncusSettings;
     let (cert, key) = (Names::incus_client_cert(), Names::incus_client_key());
@@ -246,7 +248,7 @@ impl Configuration for BmcCheckOptions {
 #[derive(Debug, Clone)]
 pub(crate) struct LeaseCheckOptions {
     pub(crate) leases: LeaseSettings,
-    /// The database with the leases that the worker saw alive. `None` if the user did not name a database.
+    /// The database in which the worker recorded live storage leases. `None` if the user named no database.
     pub(crate) database: Option<DatabaseSettings>,
     pub(crate) log: LogSettings,
 }

@@ -24,7 +24,7 @@ const WITH_FACTORY_CERTIFICATE: &str = "s3";
 #[derive(Clone)]
 pub(crate) struct DemoCluster {
     site: Arc<Site>,
-    /// The failure of each member that was not healed yet.
+    /// The current simulated failure of each broken member.
     broken: Arc<Mutex<BTreeMap<String, Event>>>,
     /// Receives a sentence about each failure and each recovery.
     events: UnboundedSender<String>,
@@ -38,12 +38,12 @@ impl DemoCluster {
     pub(crate) async fn start(
         folder: &Path,
         seed: u64,
-        since_1970: std::time::Duration,
+        unix_time: std::time::Duration,
         events: UnboundedSender<String>,
     ) -> Result<Self, SiteError> {
         let mut plan = SitePlan::demo(folder);
         plan.cluster.seed = seed;
-        plan.cluster.wall_clock = since_1970;
+        plan.cluster.wall_clock = unix_time;
         plan.members = MEMBERS
             .iter()
             .zip([BmcKind::Redfish, BmcKind::Redfish, BmcKind::Redfish, BmcKind::Ipmi])
@@ -76,7 +76,8 @@ impl DemoCluster {
         Ok(path)
     }
 
-    /// Returns the environment variables for a worker of this cluster. Passwords have no values.
+    /// Returns the environment variables for a worker of this cluster. The values of password variables are
+    /// omitted.
     pub(crate) fn environment(&self) -> Environment {
         let site = &self.site;
         let path = |path: PathBuf| path.into_os_string();
@@ -116,14 +117,14 @@ impl DemoCluster {
         let done = match (request.event, already) {
             (Event::Heal, None) => return Response::Refused(format!("{member} is not broken")),
             (Event::Heal, Some(_)) => self.site.heal(member),
-            // A member with another failure can also lose its power.
+            // A member that has already failed in another way can still lose power.
             (Event::LosePower, None | Some(Event::Break | Event::Hang | Event::Cut)) => {
                 self.site.lose_power(member)
             }
             (_, Some(already)) => {
                 return Response::Refused(format!(
                     "{member} {} already; `apelora demo heal {member}` brings it back",
-                    has_become(already)
+                    describe_state(already)
                 ));
             }
             (Event::Break, None) => self.site.cluster().crash(member).map_err(SiteError::from),
@@ -169,7 +170,7 @@ impl Simulation for DemoCluster {
 }
 
 /// Describes a member's state, as the end of a sentence that begins with its name.
-const fn has_become(event: Event) -> &'static str {
+const fn describe_state(event: Event) -> &'static str {
     match event {
         Event::Break => "has crashed",
         Event::LosePower => "has lost its power",
@@ -187,7 +188,7 @@ fn describe(event: Event, member: &str) -> String {
         Event::Cut => " from the cluster's network, but still runs, with its instances.",
         Event::Heal => "; if it was off or had crashed, it boots first.",
     };
-    format!("{member} {}{rest}", has_become(event))
+    format!("{member} {}{rest}", describe_state(event))
 }
 
 #[cfg(test)]

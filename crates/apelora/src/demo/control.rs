@@ -53,9 +53,9 @@ pub(crate) struct Request {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Response {
-    /// It was done. Contains a sentence about it.
+    /// The request succeeded. Contains a message for the user.
     Done(String),
-    /// It was refused. Contains the reason and what to do.
+    /// The request was refused. Contains the reason and the remedy.
     Refused(String),
 }
 
@@ -107,7 +107,7 @@ impl Control {
     /// The directory is not private, or the operating system refuses the socket.
     pub(crate) fn open(folder: &Path, port: u16) -> Result<Self, ControlError> {
         let socket = folder.join(format!("{port}.sock"));
-        // The last demo removes the directory when it ends, which can happen right now.
+        // Retry, because another demo may be exiting and removing the directory at this moment.
         let mut tries = 0;
         let listener = loop {
             make_private(folder)?;

@@ -14,9 +14,9 @@ use crate::printable::printable;
 const READ_EVERY: Duration = Duration::from_secs(1);
 /// Maximum number of audit rows read at once.
 const ROWS: u32 = 100;
-/// The action of the regular BMC checks. They are not printed if they succeed.
+/// The audit action of periodic BMC checks. Successful checks are not printed.
 const ROUTINE: &str = "cluster.bmc.checked";
-/// Actions that the worker has already described. Their summaries are not repeated.
+/// Audit actions that the worker's own messages already cover. Their summaries are not printed.
 const DESCRIBED: [&str; 6] = [
     "cluster.member.power_off",
     "cluster.member.fenced",

@@ -94,7 +94,7 @@ pub(crate) fn entries() -> Vec<(&'static str, i64, Operation, Authority)> {
             },
             Authority::service(CONDUCTOR),
         ),
-        // A hold by a lessee, and a node with entries of all three ranks.
+        // A hold by a lessee, and a node with entries of all three scopes.
         ("rack2-n1", 26, hold(OPERATOR_HOLD, "benchmark until Friday, do not reboot"), vision()),
         ("rack2-n2", 50, hold(OPERATOR_HOLD, "driver rollout"), vision()),
         ("rack2-n2", 30, hold(OPERATOR_HOLD, "waiting for the licence server"), research()),

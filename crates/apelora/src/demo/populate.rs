@@ -24,8 +24,8 @@ pub(crate) enum PopulateError {
 
 /// Creates the nodes and their maintenance entries.
 ///
-/// `stamp` returns new ids and the time this many hours ago. `hardware` returns the hardware UUID of a cluster server,
-/// which becomes the uuid of its node.
+/// `stamp(hours)` returns new ids and a time `hours` in the past. `hardware` returns the hardware UUID of a
+/// cluster server, which becomes the UUID of its node.
 ///
 /// # Errors
 /// The first node or entry that the store refuses.
@@ -41,7 +41,7 @@ pub(crate) async fn populate(
         store.create_node(&stamp, patch, None).await.map_err(|e| PopulateError::Node(node.name, e))?;
     }
     let mut entries = entries();
-    // The audit trail is in the order in which things happened.
+    // Insert the oldest entries first, so that the audit trail is chronological.
     entries.sort_by_key(|(_, hours_ago, ..)| Reverse(*hours_ago));
     for (name, hours_ago, operation, by) in entries {
         let stamp = stamp(hours_ago);

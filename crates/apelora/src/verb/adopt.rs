@@ -14,7 +14,7 @@ use crate::cli::Adopt;
 use crate::config::{DatabaseOptions, Environment};
 use crate::failure::Failure;
 use crate::output::{Format, print, say};
-use crate::real;
+use crate::system;
 
 /// How long Ironic may take to answer.
 const IRONIC_WAIT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ async fn adopt(
     let url = base_url(url)?;
     let store_config = StoreConfig::new(config.database.database_url.clone());
     let found = Store::inspect_ironic(&store_config).await.map_err(|e| Failure::because(&e))?;
-    let mut warnings = warnings(&found, real::now());
+    let mut warnings = warnings(&found, system::now());
     warnings.extend(ask_ironic(&url).await.err());
     let mut json = json!({
         "database": config.database.database_url.to_string(),
@@ -91,7 +91,7 @@ const NEXT: &str = "\
 Next: start `apelora server` with this database. Restart it if it already runs. Then send maintenance requests to it, with \
 the plugin for Ironic or with `apelora gateway`: docs/beside-ironic.md. `apelora adopt --undo` removes everything again.";
 
-/// Says what would be done.
+/// Describes what `adopt` would do, for a dry run.
 fn plan_text(guard: bool) -> String {
     let guard = if guard { "\n* create the trigger apelora_flag_guard on the table nodes" } else { "" };
     format!(
@@ -102,7 +102,8 @@ fn plan_text(guard: bool) -> String {
     )
 }
 
-/// Says whether holds are guarded, and what to do if the guard was refused.
+/// Reports whether the flag guard (a database trigger) is installed, and what to do if creating it was
+/// refused.
 fn guard_text(has_guard: bool, refused: Option<&str>) -> String {
     const GAP: &str =
         "If Ironic clears the flag of a held node, `apelora server` sets it again within a second";
@@ -201,7 +202,7 @@ fn base_url(url: &str) -> Result<String, Failure> {
     Err(Failure::Failed(format!("--ironic-url: '{url}' is not the URL of an API; give http://HOST:PORT")))
 }
 
-/// Checks that Ironic answers at this URL. The error is a warning for people.
+/// Checks that Ironic answers at this URL. On failure, returns a warning to show to the user.
 async fn ask_ironic(url: &str) -> Result<(), String> {
     let unsure = |problem: String| format!("Ironic could not be checked at {url}: {problem}");
     let (scheme, rest) = url.split_once("://").unwrap_or_default();

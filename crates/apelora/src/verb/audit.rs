@@ -1,4 +1,4 @@
-//! `apelora audit list`.
+//! `apelora audit list`: prints the audit trail.
 
 use std::collections::BTreeMap;
 
@@ -131,7 +131,7 @@ fn table(rows: &[AuditRow]) -> String {
     table.text(columns())
 }
 
-/// Repeated rows: the first one, their number and the last one.
+/// A run of repeated rows: the first row, the count and the last row.
 struct Repeated<'a> {
     row: &'a AuditRow,
     times: usize,

@@ -1,4 +1,4 @@
-//! `apelora bmc check`.
+//! `apelora bmc check`: checks the identity and power state of each BMC in the BMC map.
 
 use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
@@ -21,10 +21,11 @@ use crate::failure::Failure;
 use crate::output::{columns, print, say};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
-use crate::{logging, real};
+use crate::{logging, system};
 
-/// Timeout for one BMC. It covers opening a session and one reading, with the timeouts of a power-off.
-const EACH: Duration = Duration::from_secs(30);
+/// Timeout for checking one BMC: enough to open a session and take one reading, using the same timeouts as a
+/// power-off.
+const BMC_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn check(options: CheckBmc, environment: Environment) -> Result<(), Failure> {
     let format = options.asked.output.format;
@@ -88,10 +89,10 @@ async fn check_all(
     let targets = targets(map, only.as_slice())
         .map_err(|why| Failure::Failed(printable(&why.to_string()).into_owned()))?;
     let bar = bar(targets.len());
-    let now = real::now().assume_utc();
+    let now = system::now().assume_utc();
     let mut rows: Vec<_> = stream::iter(targets.into_iter().enumerate())
         .map(|(place, target)| async move {
-            let by = tokio::time::Instant::now() + EACH;
+            let by = tokio::time::Instant::now() + BMC_TIMEOUT;
             (place, check_one(providers, &target, by, now).await)
         })
         .buffer_unordered(CONCURRENT_CHECKS)

@@ -23,9 +23,9 @@ use crate::table::fields;
 /// Timeout for reading the certificate.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What the command shows.
+/// The certificate details that the command prints.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct CertificateReport {
     member: String,
     bmc: String,
     sha256: String,
@@ -43,7 +43,7 @@ pub(super) fn run(options: BmcCertificate, environment: Environment) -> Result<(
     let (config, _) = asked.process.load(environment)?;
     logging::start(&config.log);
     let lab_vms = config.bmcs.lab_san_vms;
-    // The configuration has no other value: the map is mandatory.
+    // The default is never used: this command's configuration requires a BMC map.
     let path = config.bmcs.bmc_map.unwrap_or_default();
     let runtime = tokio::runtime::Runtime::new()?;
     let map = runtime.block_on(bmc::load(MapFile::new(Some(path.clone()), lab_vms.clone())))?;
@@ -82,7 +82,7 @@ fn failed(why: impl ToString) -> Failure {
     Failure::Failed(printable(&why.to_string()).into_owned())
 }
 
-/// Returns the first way to the server that uses Redfish, with its place in the entry.
+/// Returns the first Redfish provider of a BMC map entry, with its index among the entry's providers.
 fn redfish(entry: &Arc<MapEntry>) -> Option<(usize, &MapEntry)> {
     let mut ways = entry.ways().map(|way| &**way).enumerate();
     ways.find(|(_, way)| matches!(way.access, Access::Redfish { .. }))
@@ -95,9 +95,9 @@ fn pins(entry: &MapEntry) -> &[[u8; 32]] {
     }
 }
 
-fn shown(member: &str, bmc: &MapEntry, found: &CertificateSummary, pins: &[[u8; 32]]) -> Shown {
+fn shown(member: &str, bmc: &MapEntry, found: &CertificateSummary, pins: &[[u8; 32]]) -> CertificateReport {
     let day = |at: Option<time::OffsetDateTime>| at.map(|at| at.date().to_string());
-    Shown {
+    CertificateReport {
         member: member.to_owned(),
         bmc: bmc.target(),
         sha256: found.fingerprint(),
@@ -109,7 +109,7 @@ fn shown(member: &str, bmc: &MapEntry, found: &CertificateSummary, pins: &[[u8; 
     }
 }
 
-fn text(of: &Shown) -> String {
+fn text(of: &CertificateReport) -> String {
     let pinned = if of.pinned.is_empty() { "nothing".to_owned() } else { of.pinned.join(", ") };
     fields(
         [
@@ -125,7 +125,7 @@ fn text(of: &Shown) -> String {
     )
 }
 
-/// Whether a person has compared the fingerprint: as `--yes FINGERPRINT`, or by an answer on a terminal.
+/// Whether the user confirmed the fingerprint, with `--yes FINGERPRINT` or at the prompt.
 fn is_confirmed(found: &CertificateSummary, yes: Option<&str>, path: &Path) -> Result<bool, Failure> {
     let plain = |text: &str| text.replace(':', "").to_ascii_uppercase();
     match yes {
@@ -149,9 +149,9 @@ fn is_confirmed(found: &CertificateSummary, yes: Option<&str>, path: &Path) -> R
     }
 }
 
-/// Writes the pin into the file, if the map is valid with it and `entry` is still there.
+/// Writes the fingerprint to the BMC map file, provided that `entry` is unchanged and the result is valid.
 ///
-/// The file may have changed while the person compared. Only this entry must be the same.
+/// Other entries may have been edited while the user was comparing fingerprints; that is allowed.
 fn write(
     path: &Path,
     lab_vms: &[String],

@@ -1,10 +1,10 @@
-//! `apelora bmc map`: prints a first BMC map for the members of the cluster.
+//! `apelora bmc map`: prints an initial BMC map for the members of the cluster.
 
 use apelora_fencing::map::BmcMap;
 use apelora_worker::check::ReportedHardware;
 use serde_json::{Value, json};
 
-use crate::cli::{FirstMap, MapProvider};
+use crate::cli::{GenerateMap, MapProvider};
 use crate::config::{Environment, UsageError};
 use crate::failure::Failure;
 use crate::output::{raw, say};
@@ -13,8 +13,8 @@ use crate::printable::printable;
 /// The part of `--address` that is replaced by the member's name.
 const MEMBER: &str = "{member}";
 
-pub(super) fn run(options: FirstMap, environment: Environment) -> Result<(), Failure> {
-    let FirstMap { address, user, provider, process } = options;
+pub(super) fn run(options: GenerateMap, environment: Environment) -> Result<(), Failure> {
+    let GenerateMap { address, user, provider, process } = options;
     if !address.contains(MEMBER) {
         return Err(UsageError::new(format_args!(
             "--address {address}: must contain {MEMBER}, because each member has a BMC of its own"
@@ -50,7 +50,7 @@ pub(super) fn run(options: FirstMap, environment: Environment) -> Result<(), Fai
     raw(&map)
 }
 
-/// The variable for a member's password: its name in capital letters.
+/// Returns the name of the environment variable for a member's BMC password, derived from the member's name.
 fn secret(member: &str) -> String {
     let letter = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
     format!("{}{}", apelora_worker::secret::SECRET_PREFIX, member.chars().map(letter).collect::<String>())

@@ -10,7 +10,7 @@ use apelora_client::{Client, ClientError, NodeQuery};
 use serde::Serialize;
 
 use super::{node, remote};
-use crate::cli::{MoreNodes, NodeFilter};
+use crate::cli::{NodeFilter, NodeSelection};
 use crate::config::UsageError;
 use crate::failure::Failure;
 use crate::output::{Format, columns, print};
@@ -29,7 +29,7 @@ pub(super) enum BulkChange {
     Add(NewMaintenanceEntry),
     /// Releases the entries with this reason.
     Remove { reason: String, entry_type: Option<String>, note: Option<String> },
-    /// Releases all entries of a node, or none.
+    /// Releases all entries of a node atomically.
     RemoveAll,
 }
 
@@ -41,12 +41,16 @@ struct NodeResult {
     result: &'static str,
     /// The uuids of the entries.
     entries: Vec<String>,
-    /// Why it was refused, or an empty text.
+    /// Why the change was refused. Empty otherwise.
     details: String,
 }
 
 /// Returns the selected nodes by name or uuid, each once.
-pub(super) fn select(client: &Client, named: Vec<String>, more: MoreNodes) -> Result<Vec<String>, Failure> {
+pub(super) fn select(
+    client: &Client,
+    named: Vec<String>,
+    more: NodeSelection,
+) -> Result<Vec<String>, Failure> {
     let filtered = more.filter != NodeFilter::default();
     let mut nodes = named;
     if let Some(file) = &more.nodes_from {
@@ -123,10 +127,10 @@ fn table(results: &[NodeResult]) -> String {
     format!("{}\n\n{}", table.text(columns()), counts.join(", "))
 }
 
-/// Changes the nodes. Stops at an error that the next nodes would have, too.
+/// Changes the nodes one by one. Stops at an error that would affect all remaining nodes too.
 ///
 /// # Errors
-/// The first node had such an error.
+/// The first node already failed with an error that would affect all nodes.
 async fn change_all(
     client: &Client,
     nodes: &[String],
@@ -202,7 +206,7 @@ impl BulkChange {
             }
             Self::RemoveAll => {
                 let entries = client.entries(node).await?;
-                // Also without entries: an older service may have raised the flag alone.
+                // Do this even if the node has no entries: an older service may have set only the flag.
                 client.clear_maintenance(node).await?;
                 entries
             }
@@ -215,7 +219,7 @@ impl BulkChange {
     }
 }
 
-/// Asserts an entry. If the same entry exists already, returns that one, and false.
+/// Asserts an entry. If an identical entry already exists, returns the existing entry and `false`.
 ///
 /// # Errors
 /// [`ClientError`]. 409 if another entry of this type exists. The message then ends with that entry's reason.
@@ -228,7 +232,7 @@ pub(super) async fn assert(
         Err(ClientError::Refused(refusal)) if refusal.status == 409 && !refusal.is_lock() => refusal,
         answer => return Ok((answer?, true)),
     };
-    // The refusal stands, even if the entries cannot be read.
+    // Report the original refusal even if the entries cannot be read.
     let entries = client.entries(node).await.unwrap_or_default();
     match entries.into_iter().find(|entry| refusal.message.contains(&entry.uuid)) {
         Some(entry) if entry.reason == new.reason && entry.extra == new.extra => Ok((entry, false)),

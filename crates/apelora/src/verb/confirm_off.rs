@@ -63,7 +63,7 @@ fn running_power(member: &Member) -> Option<&Power> {
     member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerWord::is_running))
 }
 
-/// Describes what the operator is about to confirm, and what speaks against it.
+/// Describes what the operator is about to confirm, and any evidence to the contrary.
 fn summary(of: &MemberDetail) -> String {
     let member = &of.member;
     let name = printable(&member.name);

@@ -1,4 +1,4 @@
-//! `apelora db upgrade|status|backfill|restored`.
+//! `apelora db upgrade|status|backfill|restored`: database administration.
 
 use std::cmp::Ordering;
 use std::io::{self, IsTerminal as _};
@@ -11,11 +11,11 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Value, json};
 
 use super::server;
-use crate::cli::{Db, DbVerb};
+use crate::cli::{Db, DbArgs};
 use crate::config::{DatabaseOptions, Environment};
 use crate::failure::Failure;
 use crate::output::{Format, print, say};
-use crate::{logging, real};
+use crate::{logging, system};
 
 /// Nodes per transaction of a backfill. This is fast enough, and other requests do not wait long.
 pub(super) const BACKFILL_BATCH: u32 = 100;
@@ -42,7 +42,7 @@ pub(super) fn run(verb: Db, environment: Environment) -> Result<(), Failure> {
     }
 }
 
-pub(super) fn start(options: DbVerb, environment: Environment) -> Result<(DatabaseOptions, Format), Failure> {
+pub(super) fn start(options: DbArgs, environment: Environment) -> Result<(DatabaseOptions, Format), Failure> {
     let (config, _) = options.process.load(environment)?;
     logging::start(&config.log);
     Ok((config, options.output.format))
@@ -127,18 +127,19 @@ async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Failur
 }
 
 pub(super) fn host(config: &DatabaseOptions) -> String {
-    config.database.host.clone().unwrap_or_else(real::host_name)
+    config.database.host.clone().unwrap_or_else(system::host_name)
 }
 
 pub(super) async fn run_backfill(store: &Store, host: &str) -> Result<BackfillReport, Failure> {
     let mut shown = Progress::new();
-    let report =
-        store.backfill(BACKFILL_BATCH, &mut || real::stamp(host), &mut |progress| shown.at(progress)).await?;
+    let report = store
+        .backfill(BACKFILL_BATCH, &mut || system::stamp(host), &mut |progress| shown.at(progress))
+        .await?;
     shown.end();
     Ok(report)
 }
 
-/// Shows the progress of a backfill: a bar on a terminal, else one line per tenth.
+/// Shows the progress of a backfill: a bar on a terminal, otherwise one line for every 10 %.
 enum Progress {
     Bar(ProgressBar),
     Lines(Tenths),
@@ -177,12 +178,12 @@ impl Progress {
     }
 }
 
-/// Selects the progress messages to print, one per tenth.
+/// Limits progress messages to one for every 10 %.
 #[derive(Default)]
 pub(super) struct Tenths(u64);
 
 impl Tenths {
-    /// Whether another tenth is complete.
+    /// Whether progress has passed the next multiple of 10 %.
     pub(super) fn passed(&mut self, progress: BackfillProgress) -> bool {
         let now = (progress.done * 10).checked_div(progress.total).unwrap_or(10);
         let passed = now > self.0;
@@ -212,7 +213,7 @@ fn status_text(status: &SchemaStatus, database: &str) -> String {
     )
 }
 
-/// Tells which nodes' flags another service changed, and what to run.
+/// Lists the nodes whose maintenance flag another service changed, and the command that reconciles them.
 fn contradictions_text(found: &Contradictions) -> String {
     let mut text = String::new();
     for (problem, nodes) in [

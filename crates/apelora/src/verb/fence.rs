@@ -1,4 +1,4 @@
-//! `apelora fence replay|explain`.
+//! `apelora fence replay|explain`: replays and explains fencing decisions.
 
 use std::io;
 

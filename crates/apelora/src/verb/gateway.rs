@@ -1,4 +1,4 @@
-//! `apelora gateway`: passes requests on to an Ironic, and those about maintenance to Apelora.
+//! `apelora gateway`: a proxy that sends maintenance requests to Apelora and all others to Ironic.
 
 use apelora_server::{Gateway, StartError};
 

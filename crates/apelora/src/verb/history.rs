@@ -1,4 +1,4 @@
-//! `apelora history list`.
+//! `apelora history list`: prints the history of a node.
 
 use super::remote;
 use crate::cli::{History, OneNode};

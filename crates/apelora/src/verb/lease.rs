@@ -1,4 +1,4 @@
-//! `apelora lease check`.
+//! `apelora lease check`: prints the members' storage leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::failure::Failure;
 use crate::output::{columns, print};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
-use crate::{logging, real};
+use crate::{logging, system};
 
-/// Timeout for reading all leases. Each command has a shorter one of its own.
-const LOOK: Duration = Duration::from_secs(15);
+/// Overall timeout for reading the leases. Each sanlock request also has its own, shorter timeout.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) fn run(verb: Lease, environment: Environment) -> Result<(), Failure> {
     let Lease::Check(options) = verb;
@@ -39,7 +39,8 @@ async fn read_leases(
     database: Option<DatabaseSettings>,
 ) -> Result<(Vec<LeaseRow>, BTreeMap<String, String>), Failure> {
     let source = LeaseSource::Sanlock(apelora_sanlock::DEFAULT_SOCKET.into());
-    let look: LeaseReadings = source.read_with_problems(&real::BootClock, Instant::now() + LOOK).await;
+    let look: LeaseReadings =
+        source.read_with_problems(&system::BootClock, Instant::now() + READ_TIMEOUT).await;
     let problems = look.problems_of(hosts);
     let seen = match database {
         Some(database) => Some(stored_leases(database).await?),
@@ -53,7 +54,7 @@ async fn read_leases(
 /// Returns the leases that the worker stored for each member while it was Online.
 async fn stored_leases(database: DatabaseSettings) -> Result<BTreeMap<MemberName, Vec<LeaseSeen>>, Failure> {
     let store = Store::connect(&StoreConfig::new(database.database_url)).await?;
-    let host = database.host.unwrap_or_else(real::host_name);
+    let host = database.host.unwrap_or_else(system::host_name);
     let stored = store.persisted(&LeaderConfig::new(Limits::PRODUCTION, host)).await;
     server::close(&store).await;
     let stored = stored?;

@@ -1,4 +1,4 @@
-//! `apelora node maintenance set|unset|add|list|remove`.
+//! `apelora node maintenance set|unset|add|list|remove`: manages maintenance entries.
 
 use std::collections::HashSet;
 
@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::bulk::{self, BulkChange};
 use super::remote;
 use crate::cli::{
-    self, AddEntry, ListEntries, MoreNodes, NodeFilter, OneNode, RemoveEntries, SetMaintenance,
+    self, AddEntry, ListEntries, NodeFilter, NodeSelection, OneNode, RemoveEntries, SetMaintenance,
 };
 use crate::config::{Environment, UsageError};
 use crate::failure::Failure;
@@ -19,7 +19,7 @@ use crate::output::{Format, columns, print, say};
 use crate::printable::printable;
 use crate::table::{Fit, Table, fields};
 
-/// The replacement for a name that the reader may not see.
+/// The placeholder for a name that the caller may not see.
 const HIDDEN: &str = "(hidden)";
 
 pub(super) fn run(verb: cli::Maintenance, environment: Environment) -> Result<(), Failure> {
@@ -59,7 +59,7 @@ fn add(options: AddEntry, environment: Environment) -> Result<(), Failure> {
     };
     let warns = new.entry_type != POWER_LOCK;
     let (nodes, done) = match options.nodes.as_slice() {
-        [node] if options.more == MoreNodes::default() => {
+        [node] if options.more == NodeSelection::default() => {
             let (entry, is_new) = remote::wait(bulk::assert(&client, node, &new))?;
             print(format, &one(&entry), &entry)?;
             if !is_new && format == Format::Text {
@@ -206,7 +206,7 @@ fn who(known: Option<&str>) -> Option<&str> {
 fn remove(options: RemoveEntries, environment: Environment) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     let RemoveEntries { nodes, more, all, reason, entry_type, note, .. } = options;
-    let only_named = more == MoreNodes::default();
+    let only_named = more == NodeSelection::default();
     let change = match (reason, nodes.as_slice()) {
         (Some(reason), _) => BulkChange::Remove { reason, entry_type, note },
         (None, [node]) if all && only_named => {
@@ -215,7 +215,8 @@ fn remove(options: RemoveEntries, environment: Environment) -> Result<(), Failur
             return remote::done(format, &format!("Released every maintenance entry of node {node}."), &json);
         }
         (None, [_, last]) if all && only_named && Uuid::parse_str(last).is_ok() => {
-            // If this is not a node, it is meant as an entry, and not all entries are to be released.
+            // Check that the UUID names a node. Otherwise the user meant a single entry, and releasing all
+            // entries would be wrong.
             remote::wait(client.node(last))?;
             BulkChange::RemoveAll
         }

@@ -1,4 +1,4 @@
-//! `apelora member list|show|end-boot`, `bmc trust` and `fence explain`.
+//! Implements `apelora member list|show|end-boot`, `bmc trust` and `fence explain`.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ fn heading(name: &str, condition: &Condition, leader: &Leader) -> String {
     format!("{now}\n{}\n\n", hanging("", &leader.sentence, columns()))
 }
 
-/// Returns the member's current status in the cluster. An older one is marked as such.
+/// Formats the member's cluster status, and marks it if it is stale.
 pub(super) fn status(member: &Member) -> String {
     let last = member.last_judged.as_ref();
     match (&member.status, last) {
@@ -254,7 +254,7 @@ fn instance_table(of: &[Instance]) -> String {
     table.text(columns())
 }
 
-/// `member end-boot`.
+/// Runs `member end-boot`.
 fn end_boot(options: EndBoot, environment: Environment) -> Result<(), Failure> {
     let EndBoot { member, reason, remote } = options;
     let reason = confirm_off::reason(reason, "How do you know that it hangs?")?;
@@ -268,7 +268,7 @@ fn end_boot(options: EndBoot, environment: Environment) -> Result<(), Failure> {
     remote::done(format, &sentence, &ended)
 }
 
-/// `bmc trust`.
+/// Runs `bmc trust`.
 pub(super) fn trust(options: TrustBmc, environment: Environment) -> Result<(), Failure> {
     let reason = confirm_off::reason(options.reason, "What was wrong, and how was it put right?")?;
     let (client, format) = remote::client(options.remote, environment)?;
@@ -281,7 +281,7 @@ pub(super) fn trust(options: TrustBmc, environment: Environment) -> Result<(), F
     remote::done(format, &sentence, &trusted)
 }
 
-/// `fence explain`.
+/// Runs `fence explain`.
 pub(super) fn explain(options: ExplainMember, environment: Environment) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     let known = remote::wait(client.explain(&options.member))?;

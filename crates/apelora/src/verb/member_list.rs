@@ -1,4 +1,5 @@
-//! Formats `apelora member list`: the first sentence of the Servers page, members that need a person, members that need nobody, healthy members.
+//! Formats `apelora member list`. After a one-sentence summary come the members that need an operator, then
+//! the other unhealthy members, then the healthy ones.
 
 use apelora_client::api::{Condition, Member, Members};
 use apelora_fencing::condition::MemberState;

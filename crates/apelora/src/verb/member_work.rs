@@ -20,7 +20,7 @@ use crate::config::{Environment, Flags, Sources, UsageError, load};
 use crate::failure::Failure;
 use crate::output::{print, say};
 use crate::printable::{printable, second};
-use crate::real;
+use crate::system;
 
 /// Timeout for an evacuation. Moving a virtual machine with much memory takes minutes.
 const EVACUATION_LIMIT: Duration = Duration::from_secs(4 * 3_600);
@@ -46,8 +46,8 @@ pub(super) fn describe_lock(lock: &PowerLock) -> String {
 
 fn start(options: StartWork, environment: Environment) -> Result<(), Failure> {
     let StartWork { member, reason, until, evacuate, incus, remote } = options;
-    if let Some(until) = until.filter(|until| *until <= real::now()) {
-        let (until, now) = (iso(until), second(&iso(real::now())));
+    if let Some(until) = until.filter(|until| *until <= system::now()) {
+        let (until, now) = (iso(until), second(&iso(system::now())));
         return Err(
             UsageError::new(format_args!("--until: {until} is in the past; it is now {now} (UTC)")).into()
         );

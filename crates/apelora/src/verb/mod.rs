@@ -1,4 +1,4 @@
-//! The commands of the command line.
+//! The implementations of the subcommands.
 
 mod adopt;
 mod audit;

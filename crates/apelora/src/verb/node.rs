@@ -1,4 +1,4 @@
-//! `apelora node list|show|create|set|delete`.
+//! `apelora node list|show|create|set|delete`: manages nodes.
 
 use std::io::{self, IsTerminal as _, Write as _};
 

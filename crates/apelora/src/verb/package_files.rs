@@ -1,4 +1,4 @@
-//! `apelora package-files`: generates the other files of a package.
+//! `apelora package-files`: generates a package's sample configuration, manual pages and shell completions.
 //!
 //! They are generated from the command line and the table of settings, so they always match the program.
 
@@ -25,7 +25,7 @@ pub(super) fn write(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the command line without hidden commands.
+/// Returns the clap definition without its hidden subcommands.
 fn shown(command: &Command) -> Command {
     let (kept, name) = (command.get_subcommands().filter(|c| !c.is_hide_set()).cloned(), "apelora");
     let about = command.get_about().cloned().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `apelora policy check|sample|eval`.
+//! `apelora policy check|sample|eval`: validates, prints and evaluates policy rules.
 
 use std::io;
 
@@ -26,7 +26,7 @@ pub(super) fn run(verb: Policy, environment: Environment) -> Result<(), Failure>
 }
 
 /// Owner and lessee of the node to evaluate rules for.
-struct Place {
+struct Ownership {
     owner: Option<String>,
     lessee: Option<String>,
 }
@@ -39,12 +39,12 @@ fn check(options: CheckPolicy, environment: Environment) -> Result<(), Failure> 
         return Err(no_rule(unknown, &rules).into());
     }
     let place = match &options.node {
-        None => Place { owner: options.owner, lessee: options.lessee },
+        None => Ownership { owner: options.owner, lessee: options.lessee },
         Some(node) => {
             let client = remote::of(config.client, variables?)?;
             let node = remote::wait(client.node(node))?;
             let text = |name| node.text(name).map(str::to_owned);
-            Place { owner: text("owner"), lessee: text("lessee") }
+            Ownership { owner: text("owner"), lessee: text("lessee") }
         }
     };
     let creds = creds(options.persona, &config.policy);

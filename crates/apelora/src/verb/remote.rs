@@ -21,7 +21,7 @@ pub(super) fn of(settings: ClientSettings, variables: apelora_client::Variables)
     Ok(Client::new(settings.with(variables))?)
 }
 
-/// Waits for requests to a server, on the current thread.
+/// Runs client requests to completion, blocking the current thread.
 pub(super) fn wait<T>(work: impl Future<Output = Result<T, ClientError>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(work)?)

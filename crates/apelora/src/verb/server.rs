@@ -10,7 +10,7 @@ use super::db::{BACKFILL_BATCH, Tenths};
 use crate::config::{Provenance, ServerOptions, UsageError};
 use crate::failure::Failure;
 use crate::systemd::{self, NotifyState};
-use crate::{cleanup, filesystem, logging, real, repair, signals};
+use crate::{cleanup, filesystem, logging, repair, signals, system};
 
 pub(super) fn run(config: ServerOptions, provenance: &Provenance) -> Result<(), Failure> {
     let warning = filesystem::check(&config.database.database_url)?;
@@ -25,7 +25,7 @@ pub(super) fn run(config: ServerOptions, provenance: &Provenance) -> Result<(), 
 
 async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<(), Failure> {
     let stop = signals::stop_requested()?;
-    let host = config.database.host.unwrap_or_else(real::host_name);
+    let host = config.database.host.unwrap_or_else(system::host_name);
     let store = Store::connect(&StoreConfig::new(config.database.database_url)).await?;
     let http = ServerConfig {
         auth: config.auth,
@@ -40,7 +40,8 @@ async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<()
     };
     let server = bind(http, store.clone()).await?;
     tokio::pin!(stop);
-    // Until this is done, new connections wait. Otherwise clients could see flags that contradict the entries.
+    // New connections wait until the database is prepared. Otherwise clients could see flags that contradict
+    // the entries.
     let prepared = async {
         if store.note_pin(config.server.pin_max_microversion.is_some()).await? {
             backfill(&store, &host).await?;
@@ -55,7 +56,7 @@ async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<()
             return Ok(());
         }
     }
-    let mut tasks = cleanup::start(&store, &config.server, real::now);
+    let mut tasks = cleanup::start(&store, &config.server, system::now);
     if repair::is_on(&store, &config.server) {
         tracing::info!("looking every second for nodes whose maintenance another service changed");
         tasks.spawn(repair::run(store.clone(), host));
@@ -77,8 +78,8 @@ const CLOSE_WAIT: Duration = Duration::from_secs(5);
 
 /// Closes the database.
 ///
-/// A SQLite file is complete only after that. Until the last connection is closed, recent changes are in a separate
-/// file next to it.
+/// With SQLite, recent changes stay in the write-ahead log until the last connection closes. Only then is the
+/// database file complete by itself.
 pub(super) async fn close(store: &Store) {
     if tokio::time::timeout(CLOSE_WAIT, store.close()).await.is_err() {
         tracing::warn!("closing the database took too long; no acknowledged change is lost");
@@ -93,15 +94,17 @@ async fn backfill(store: &Store, host: &str) -> Result<(), Failure> {
             tracing::info!(done = progress.done, total = progress.total, "backfill in progress");
         }
     };
-    let report = store.backfill(BACKFILL_BATCH, &mut || real::stamp(host), &mut log_progress).await?;
+    let report = store.backfill(BACKFILL_BATCH, &mut || system::stamp(host), &mut log_progress).await?;
     tracing::info!(?report, "backfill finished");
     Ok(())
 }
 
 /// Binds a server that uses the real clock and real ids.
 pub(super) async fn bind(config: ServerConfig, store: Store) -> Result<Server, Failure> {
-    Server::bind(config, store, Sources::new(real::now, real::new_id)).await.map_err(|error| match error {
-        StartError::Listen { .. } => Failure::Failed(error.to_string()),
-        setting => Failure::Usage(UsageError::new(setting)),
-    })
+    Server::bind(config, store, Sources::new(system::now, system::new_id)).await.map_err(
+        |error| match error {
+            StartError::Listen { .. } => Failure::Failed(error.to_string()),
+            setting => Failure::Usage(UsageError::new(setting)),
+        },
+    )
 }

@@ -1,4 +1,4 @@
-//! `apelora settings show`.
+//! `apelora settings show`: prints the effective settings.
 
 use apelora_client::api::{Setting, Settings};
 

@@ -1,4 +1,4 @@
-//! `apelora version`.
+//! `apelora version`: prints the program and API versions.
 
 use apelora_server::Microversion;
 use serde_json::json;

@@ -18,7 +18,7 @@ use crate::cli;
 use crate::config::{BmcSettings, Environment, Provenance, UsageError, WorkerOptions};
 use crate::failure::Failure;
 use crate::systemd::{self, NotifyState};
-use crate::{filesystem, logging, real, signals};
+use crate::{filesystem, logging, signals, system};
 
 pub(super) fn run(options: cli::Worker, environment: Environment) -> Result<(), Failure> {
     let lab = provider_settings(&environment);
@@ -82,7 +82,7 @@ async fn log_warnings(settings: &WorkerOptions, provenance: &Provenance) {
     let used: Vec<&SecretName> = match &loaded.state {
         MapState::Valid(map) => map.iter().flat_map(|(_, entry)| entry.secrets()).collect(),
         MapState::Absent => Vec::new(),
-        // The first pass logs the problem. Until the map is corrected, the secrets that it uses are unknown.
+        // The worker reports an invalid map on its first pass. We cannot tell which secrets such a map uses.
         MapState::Invalid => return,
     };
     let is_used = |name: &String| used.iter().any(|secret| secret.as_str() == name);
@@ -116,7 +116,7 @@ pub(super) fn lease_hosts(file: Option<&Path>) -> Result<LeaseConfig, UsageError
 
 /// Returns the source of BMC passwords. It reads them from the environment each time they are needed.
 pub(super) fn secrets() -> Arc<EnvironmentSecrets> {
-    Arc::new(EnvironmentSecrets::looked_up(real::bmc_secret))
+    Arc::new(EnvironmentSecrets::looked_up(system::bmc_secret))
 }
 
 /// Builds the worker's configuration from its settings.
@@ -129,7 +129,7 @@ pub(super) fn worker_config(
 ) -> WorkerConfig {
     WorkerConfig {
         listen: settings.worker.worker_listen,
-        node_name: Some(real::host_name()),
+        node_name: Some(system::host_name()),
         limits: settings.limits,
         incus: settings.incus,
         bmc_map: settings.bmcs.bmc_map,
@@ -139,7 +139,7 @@ pub(super) fn worker_config(
         leases,
         dry_run,
         effective: provenance.effective,
-        ..WorkerConfig::new(settings.database.host.unwrap_or_else(real::host_name))
+        ..WorkerConfig::new(settings.database.host.unwrap_or_else(system::host_name))
     }
 }
 
@@ -152,9 +152,9 @@ pub(super) async fn bind(
 ) -> Result<Worker, Failure> {
     let dependencies = Dependencies {
         store,
-        clock: Arc::new(real::BootClock),
-        wall_clock: Arc::new(real::since_1970),
-        new_id: Arc::new(real::new_id),
+        clock: Arc::new(system::BootClock),
+        wall_clock: Arc::new(system::unix_time),
+        new_id: Arc::new(system::new_id),
         secrets,
         notices,
     };

@@ -9,7 +9,7 @@ use crate::command::{apelora, folder, run};
 use crate::running::{Running, address, request, until};
 
 const DATABASE: [&str; 2] = ["--database-url", "sqlite://ironic.db"];
-/// Nobody listens there.
+/// An Ironic URL on which nothing listens.
 const IRONIC: [&str; 2] = ["--ironic-url", "http://127.0.0.1:1/v1"];
 
 /// Changes the database as Ironic would.
@@ -89,7 +89,7 @@ fn a_hold_beside_a_running_ironic_stays_in_force() {
     until(|| request(&at, "GET", "/v1/nodes/n2/maintenance", "").1 == r#"{"maintenance": []}"#);
     server.err("flag set again for operator_hold");
 
-    // With the guard, the flag is never down.
+    // With the guard trigger installed, the maintenance flag is never cleared.
     let guarded = adopt(&[&IRONIC[..], &["--guard"]].concat()).out;
     assert!(guarded.contains("The guard is installed"), "{guarded}");
     sql(here.path(), unset);

@@ -6,7 +6,7 @@ use apelora_lab::site::{BmcKind, MemberPlan, Site, SitePlan};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::command::{Done, folder, run};
+use crate::command::{CommandOutput, folder, run};
 
 /// Simulated servers with BMCs, on threads of their own.
 struct Bmcs {
@@ -17,7 +17,7 @@ struct Bmcs {
 }
 
 impl Bmcs {
-    /// Three with Redfish, one with IPMI.
+    /// Starts three Redfish BMCs and one IPMI BMC.
     fn start() -> Self {
         Self::start_with(|_| {})
     }
@@ -35,7 +35,7 @@ impl Bmcs {
         Self { here, site, secrets, _runtime: runtime }
     }
 
-    /// Changes the map, of which this is `members`.
+    /// Edits the `members` object of the BMC map.
     fn edit(&self, change: impl FnOnce(&mut Value)) {
         let path = self.site.bmc_map();
         let mut map: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
@@ -43,21 +43,21 @@ impl Bmcs {
         std::fs::write(path, map.to_string()).unwrap();
     }
 
-    fn check(&self, arguments: &[&str]) -> Done {
+    fn check(&self, arguments: &[&str]) -> CommandOutput {
         self.check_with(&self.site.incus_urls().join(","), arguments)
     }
 
-    /// With the cluster at these addresses.
-    fn check_with(&self, incus: &str, arguments: &[&str]) -> Done {
+    /// Runs `apelora bmc check` with `incus` as the cluster's URLs.
+    fn check_with(&self, incus: &str, arguments: &[&str]) -> CommandOutput {
         self.run_with(incus, &[&["check"], arguments].concat())
     }
 
-    /// `apelora bmc ...`.
-    fn run(&self, arguments: &[&str]) -> Done {
+    /// Runs `apelora bmc` with these arguments.
+    fn run(&self, arguments: &[&str]) -> CommandOutput {
         self.run_with(&self.site.incus_urls().join(","), arguments)
     }
 
-    fn run_with(&self, incus: &str, arguments: &[&str]) -> Done {
+    fn run_with(&self, incus: &str, arguments: &[&str]) -> CommandOutput {
         let text = |path: std::path::PathBuf| path.to_str().unwrap().to_owned();
         let settings = [
             ("APELORA_BMC_MAP", text(self.site.bmc_map())),
@@ -99,7 +99,7 @@ fn bmcs_that_are_right_are_shown_with_what_they_are() {
     assert!(rows[0]["certificate"]["days_left"].as_i64().unwrap() > 0, "{}", rows[0]);
     assert_eq!((&rows[3]["provider"], &rows[3]["suite"]), (&"ipmi".into(), &17.into()), "{}", rows[3]);
 
-    // Everything that is asked about a BMC before it is relied on, for a program and for a person.
+    // Both the JSON and the text output include everything needed to vet a BMC.
     let (over_redfish, over_ipmi) = (&rows[0], &rows[3]);
     let system = bmcs.site.bmc("s1").unwrap().redfish().unwrap().path(0).unwrap();
     assert_eq!(over_redfish["vendor"], "Dell", "{over_redfish}");
@@ -181,7 +181,7 @@ fn entries_that_were_exchanged_are_found_although_each_bmc_is_as_mapped() {
 #[test]
 fn without_the_cluster_it_is_said_what_was_not_compared() {
     let bmcs = Bmcs::start();
-    // Nobody listens there.
+    // Nothing listens at these addresses.
     for nowhere in ["https://127.0.0.1:1", "unix:///nowhere/unix.socket"] {
         let done = bmcs.check_with(nowhere, &[]);
         assert_eq!(done.code, 0, "{done:?}");
@@ -217,7 +217,7 @@ fn a_factory_certificate_is_pinned_after_a_person_has_compared_it() {
     let path = bmcs.site.bmc_map();
     let right: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     let pin = right["members"]["s1"]["certificate_sha256"].as_str().unwrap().to_owned();
-    // What an operator has who names the authority of the other BMCs.
+    // Simulate an operator who gave `s1` the CA file of the other BMCs instead of a pinned certificate.
     bmcs.edit(|members| {
         let s1 = members["s1"].as_object_mut().unwrap();
         s1.remove("certificate_sha256");
@@ -249,7 +249,7 @@ fn a_factory_certificate_is_pinned_after_a_person_has_compared_it() {
     assert!(bmcs.check(&["s1"]).out.contains(" pinned "));
     assert!(bmcs.run(&["certificate", "s1"]).err.contains("pins this certificate"));
 
-    // The BMC was reset, or it is another one.
+    // The pin no longer matches, as if the BMC had been reset or replaced.
     let old = "AB".repeat(32);
     bmcs.edit(|members| members["s1"]["certificate_sha256"] = old.as_str().into());
     let changed = bmcs.check(&["s1"]);
@@ -280,7 +280,7 @@ fn the_first_map_has_the_members_and_their_uuids() {
         assert_eq!(entry["address"], format!("{member}.bmc.invalid"));
         assert_eq!(entry["secret"], format!("APELORA_BMC_SECRET_{}", member.to_uppercase()));
     }
-    // It is valid as it is, and each line says what is still missing.
+    // The generated map is valid without edits, and checking it reports what each member still lacks.
     std::fs::write(bmcs.site.bmc_map(), &printed.out).unwrap();
     let checked = bmcs.check(&["--format", "json"]);
     assert_eq!(checked.code, 1, "{checked:?}");

@@ -6,11 +6,11 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::command::apelora;
-use crate::nodes::Served;
+use crate::nodes::TestServer;
 use crate::running::{Running, address, request, until};
 
 pub(crate) struct Cluster {
-    pub(crate) served: Served,
+    pub(crate) served: TestServer,
     pub(crate) site: Site,
     /// The simulated cluster runs on the threads of this runtime.
     _runtime: Runtime,
@@ -19,7 +19,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Four members, with an instance on `s3`.
     pub(crate) fn start() -> Self {
-        let served = Served::start(&[]);
+        let served = TestServer::start(&[]);
         let mut plan = SitePlan::new(&["s1", "s2", "s3", "s4"], &served.here.path().join("site"));
         plan.cluster.offline_threshold = std::time::Duration::from_secs(11);
         plan.cluster.instances = vec![InstancePlan::new("default", "web3", "s3")];
@@ -28,7 +28,7 @@ impl Cluster {
         Self { served, site, _runtime: runtime }
     }
 
-    /// How this cluster is reached.
+    /// Returns the environment variables for connecting to this cluster.
     pub(crate) fn incus(&self) -> [(&'static str, String); 4] {
         let text = |path: std::path::PathBuf| path.to_str().unwrap().to_owned();
         [
@@ -39,7 +39,7 @@ impl Cluster {
         ]
     }
 
-    /// A worker in another process.
+    /// Starts a worker process.
     pub(crate) fn worker(&self, flags: &[&str]) -> Running {
         let settings = [
             ("APELORA_BMC_MAP", self.site.bmc_map().to_str().unwrap().to_owned()),
@@ -95,7 +95,7 @@ fn a_dry_run_says_so_and_sends_nothing() {
         assert!(said.contains("It runs with --dry-run and switches nothing off."), "{arguments:?}: {said}");
     }
     let figures = request(&at, "GET", "/metrics", "").1;
-    // Once more with each decision that followed meanwhile.
+    // Every further decision increments the counter, so only check that it is not zero.
     let refusals = figures.split_once("apelora_fence_refusals_total{reason=\"dry_run\"} ").expect(&figures).1;
     assert!(!refusals.starts_with('0'), "{figures}");
     assert_eq!(cluster.asked(), 0);
@@ -135,14 +135,15 @@ fn a_persons_word_is_taken_without_a_worker_and_honoured_by_the_next_one() {
     let first = cluster.worker(&[]);
     first.err("The cluster answers and lists 4 members.");
     let s3 = || cluster.served.run(&["member", "show", "s3", "--format", "json"]);
-    // What a server runs is read while it is well.
+    // Wait until the worker has listed the server's instances, which it does only while the server is
+    // healthy.
     until(|| s3().out.contains("web3"));
     cluster.site.cluster().crash("s3").unwrap();
     first.err("s3: silent for");
     until(|| s3().json()["member"]["online"] == false);
     cluster.stop(first);
 
-    // Its BMC may have been read before it lost its power.
+    // The last BMC reading may predate the power loss and still say On.
     let confirm = "member confirm-off s3 --reason dark --yes s3 --incarnation 1 --although-it-reads-on";
     let confirmed = cluster.served.run(&confirm.split(' ').collect::<Vec<_>>());
     assert_eq!(confirmed.code, 0, "{confirmed:?}");

@@ -1,18 +1,18 @@
-//! How tests run the command, and the command line itself.
+//! Helpers for running `apelora` in tests, and tests of command-line parsing.
 
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-/// What a finished command left.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
-pub(crate) struct Done {
+pub(crate) struct CommandOutput {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Done {
+impl CommandOutput {
     fn of(done: Output) -> Self {
         Self {
             code: done.status.code().unwrap_or(-1),
@@ -27,7 +27,7 @@ impl Done {
     }
 }
 
-/// The command with nothing in its environment but these variables, in this folder.
+/// Builds an `apelora` command that runs in `folder` with only the given environment variables.
 pub(crate) fn apelora(folder: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_apelora"));
     command.args(arguments).env_clear().envs(environment.iter().copied()).current_dir(folder);
@@ -35,25 +35,25 @@ pub(crate) fn apelora(folder: &Path, environment: &[(&str, &str)], arguments: &[
     command
 }
 
-/// Runs it to its end.
-pub(crate) fn run(folder: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> Done {
-    Done::of(apelora(folder, environment, arguments).output().unwrap())
+/// Runs `apelora` to completion.
+pub(crate) fn run(folder: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> CommandOutput {
+    CommandOutput::of(apelora(folder, environment, arguments).output().unwrap())
 }
 
-/// Runs it to its end with this on its standard input.
-pub(crate) fn run_with_input(folder: &Path, arguments: &[&str], input: &str) -> Done {
+/// Runs `apelora` to completion with `input` on its standard input.
+pub(crate) fn run_with_input(folder: &Path, arguments: &[&str], input: &str) -> CommandOutput {
     let mut command = apelora(folder, &[], arguments);
     let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_owned();
-    // From another thread: the command may answer before it has read everything.
+    // Write from another thread, because the command may produce output before it has read all input.
     let written = std::thread::spawn(move || drop(stdin.write_all(input.as_bytes())));
     let done = child.wait_with_output().unwrap();
     written.join().unwrap();
-    Done::of(done)
+    CommandOutput::of(done)
 }
 
-/// A folder that goes with the test.
+/// Creates a temporary directory for a test.
 pub(crate) fn folder() -> tempfile::TempDir {
     tempfile::tempdir().unwrap()
 }
@@ -143,7 +143,7 @@ fn wrong_usage_is_exit_code_2_on_the_standard_error() {
         &["member", "show"],
         &["member", "confirm-off", "s1"],
         &["member", "confirm-off", "s1", "--reason", "r", "--incarnation", "1"],
-        // Nobody can be asked, and nobody has repeated the name.
+        // There is no terminal to prompt on, and `--yes` is missing.
         &["member", "confirm-off", "s1", "--reason", "r"],
         &["member", "confirm-off", "s1", "--reason", "r", "--yes"],
         &["member", "confirm-off", "s1", "--reason", "r", "--yes", "s2"],

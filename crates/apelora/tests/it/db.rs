@@ -53,7 +53,7 @@ fn a_database_that_cannot_be_used_is_exit_code_1_with_a_hint() {
         "mysql://u:s3cret@127.0.0.1:1/x",
     ] {
         for verb in ["upgrade", "status", "backfill"] {
-            // Nothing is not a wrong database: there is just nothing in it.
+            // `db status` treats a missing database as empty, not as an error.
             if verb == "status" && url.contains("/nonexistent/") {
                 continue;
             }

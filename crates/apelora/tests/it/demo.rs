@@ -10,7 +10,7 @@ fn the_first_printed_address_serves_the_fleet_and_nothing_stays() {
     let here = folder();
     let temporary = folder();
     let at_home = temporary.path().to_str().unwrap();
-    // A database of the surroundings is none of the demo's business.
+    // The demo must ignore a database configured in the environment.
     let environment = [("TMPDIR", at_home), ("APELORA_DATABASE_URL", "sqlite://precious.db")];
     for signal in ["-INT", "-TERM"] {
         let demo =

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::command::{Done, apelora, folder, run};
+use crate::command::{CommandOutput, apelora, folder, run};
 use crate::running::{Running, address, request, until};
 
 /// A running demo with its own temporary folder.
@@ -25,8 +25,8 @@ impl Demo {
         Self { temporary, running, at }
     }
 
-    /// `apelora demo ...` in another terminal.
-    fn order(&self, arguments: &[&str]) -> Done {
+    /// Runs an `apelora demo` subcommand, as if from a second terminal.
+    fn order(&self, arguments: &[&str]) -> CommandOutput {
         ordered(self.temporary.path(), arguments)
     }
 
@@ -43,7 +43,7 @@ impl Demo {
         done.err
     }
 
-    /// The line of the story that holds this.
+    /// Waits for a line of the demo's output that contains `words`.
     fn told(&self, words: &str) -> String {
         self.running.out(words)
     }
@@ -54,7 +54,7 @@ impl Demo {
         serde_json::from_str(&body).unwrap()
     }
 
-    /// What a command that asks the demo's API prints as JSON.
+    /// Runs a command against the demo's API and parses its JSON output.
     fn ask(&self, arguments: &[&str]) -> Value {
         let endpoint = format!("http://{}", self.at);
         let environment = [("APELORA_ENDPOINT", endpoint.as_str())];
@@ -64,15 +64,15 @@ impl Demo {
     }
 
     /// Standard output and standard error of a command that uses the demo's API.
-    fn say(&self, arguments: &[&str]) -> Done {
+    fn say(&self, arguments: &[&str]) -> CommandOutput {
         let endpoint = format!("http://{}", self.at);
         let done = run(self.temporary.path(), &[("APELORA_ENDPOINT", endpoint.as_str())], arguments);
         assert_eq!(done.code, 0, "{arguments:?}: {done:?}");
         done
     }
 
-    /// `apelora bmc ...` with the variables that the demo has written for it.
-    fn bmc(&self, arguments: &[&str]) -> Done {
+    /// Runs `apelora bmc` with the environment file that the demo wrote.
+    fn bmc(&self, arguments: &[&str]) -> CommandOutput {
         let folders = std::fs::read_dir(self.temporary.path()).unwrap();
         let mut files = folders.map(|folder| folder.unwrap().path().join("worker.env"));
         let text = std::fs::read_to_string(files.find(|file| file.exists()).unwrap()).unwrap();
@@ -82,7 +82,7 @@ impl Demo {
 
     fn stop(self) {
         let (code, _, err) = self.running.stop("-INT");
-        // A busy machine is slow, and it warns of that.
+        // Ignore warnings: on a busy machine the demo warns about slow operations.
         let mut problems = err.lines().filter(|line| !line.contains(" WARN "));
         assert_eq!((code, problems.next()), (Some(0), None), "{err}");
         let left = std::fs::read_dir(self.temporary.path()).unwrap().count();
@@ -94,7 +94,7 @@ fn command(temporary: &Path, arguments: &[&str]) -> std::process::Command {
     apelora(temporary, &[("TMPDIR", temporary.to_str().unwrap())], arguments)
 }
 
-fn ordered(temporary: &Path, arguments: &[&str]) -> Done {
+fn ordered(temporary: &Path, arguments: &[&str]) -> CommandOutput {
     run(temporary, &[("TMPDIR", temporary.to_str().unwrap())], &[&["demo"], arguments].concat())
 }
 
@@ -145,7 +145,8 @@ fn a_broken_server_is_fenced_and_its_node_has_a_fault() {
     ]);
     assert_eq!(demo.get("/v1/nodes/s3/maintenance")["maintenance"], Value::Array(Vec::new()));
 
-    // As the introduction goes on. The cluster gave the vote of s3 to s4 meanwhile, and can do without both.
+    // Follow the next step of the demo's introduction. By now s4 has replaced s3 as a voter, so the cluster
+    // keeps its quorum without both.
     demo.ok(&["break", "s3"]);
     demo.ok(&["break", "s4"]);
     demo.running.out_all(&["s3 is not switched off", "s4 is not switched off"]);
@@ -156,7 +157,7 @@ fn a_broken_server_is_fenced_and_its_node_has_a_fault() {
 fn half_of_the_cluster_is_never_switched_off_and_is_proven_off_when_its_power_is_gone() {
     let demo = Demo::start();
     demo.ok(&["break", "s2"]);
-    // Whatever became of a server, its power can go on top of that.
+    // A server that has already failed can still lose power.
     demo.ok(&["break", "s2", "--lose-power"]);
     demo.ok(&["break", "s4", "--lose-power"]);
     let refused = demo.told("is not switched off");
@@ -171,11 +172,12 @@ fn half_of_the_cluster_is_never_switched_off_and_is_proven_off_when_its_power_is
     demo.stop();
 }
 
-/// The session of the night: two of four are lost, nothing is switched off, a person confirms one, and the audit has it all.
+/// Two of four servers fail, so neither is switched off. An operator confirms that one is off, and the audit
+/// trail records every step.
 #[test]
 fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
     let demo = Demo::start();
-    // What a server runs is read while it is well.
+    // Wait until the worker has listed the instances, which it does only while their server is healthy.
     let endpoint = [("APELORA_ENDPOINT", format!("http://{}", demo.at))];
     let endpoint = endpoint.each_ref().map(|(name, at)| (*name, at.as_str()));
     until(|| run(demo.temporary.path(), &endpoint, &["member", "show", "s2"]).out.contains("web2"));
@@ -183,7 +185,7 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
     demo.ok(&["break", "s4"]);
     demo.running.out_all(&["s2 is not switched off", "s4 is not switched off"]);
 
-    // The server has the new status a moment later.
+    // The API shows the new status after a short delay.
     until(|| demo.say(&["fence", "explain", "s2"]).out.contains("\naction   watch\n"));
     let explained = demo.say(&["fence", "explain", "s2"]).out;
     let why = apelora_fencing::ReasonCode::NotMinority;
@@ -197,7 +199,7 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
         assert!(line.ends_with(&format!("`apelora member confirm-off {member}`.")), "{list}");
     }
 
-    // Whoever says that it is off has made sure of it.
+    // Cut the power first, as an operator would before confirming that the server is off.
     demo.ok(&["break", "s2", "--lose-power"]);
     let confirm = [
         "member",
@@ -209,7 +211,7 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
         "s2",
         "--incarnation",
         "1",
-        // It was last read before its power was lost.
+        // The last BMC reading predates the power loss.
         "--although-it-reads-on",
     ];
     let confirmed = demo.say(&confirm);
@@ -254,7 +256,7 @@ fn what_was_done_is_told_and_what_cannot_be_done_is_refused() {
     assert!(
         demo.refused(&["cut", "s1"]).contains("s1 is frozen already; `apelora demo heal s1` brings it back")
     );
-    // One that comes back within the grace is left alone.
+    // A member that returns within the grace period is not switched off.
     demo.told("The cluster reports s1 as Offline");
     demo.ok(&["heal", "s1"]);
     demo.told("The cluster reports s1 as Online.");
@@ -273,7 +275,7 @@ fn what_was_done_is_told_and_what_cannot_be_done_is_refused() {
 #[test]
 fn the_worker_of_a_demo_shows_its_settings_and_no_password() {
     let demo = Demo::start();
-    // The leader tells of itself after its first pass.
+    // The leading worker publishes its settings only after its first pass.
     let settings = loop {
         let settings = demo.ask(&["settings", "show"]);
         if settings["worker"].as_array().is_some_and(|told| !told.is_empty()) {

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use crate::command::{apelora, folder, run};
 use crate::running::{Running, address, request};
 
-/// The command under a limit on the size of its files, in blocks of 512 bytes.
+/// Wraps a command so that it runs with a file size limit, in 512-byte blocks.
 fn with_small_files(command: &Command, blocks: u32) -> Command {
     let mut limited = Command::new("/bin/sh");
     limited.args(["-c", "trap '' XFSZ; ulimit -f \"$0\"; exec \"$@\""]).arg(blocks.to_string());
@@ -35,7 +35,7 @@ fn a_disk_that_takes_no_more_is_told_at_once_and_nothing_that_was_acknowledged_i
     let (status, body) = (0..1_000).map(&mut set).find(|(status, _)| *status != 202).unwrap();
     assert_eq!(status, 503, "{body}");
     assert!(body.contains("not available at the moment"), "{body}");
-    // Each of them ends: nothing waits for room on the disk.
+    // Every request must return instead of blocking until disk space is free.
     for i in 1_000..1_003 {
         assert_eq!(set(i).0, 503);
     }

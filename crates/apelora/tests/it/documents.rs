@@ -1,19 +1,20 @@
-//! Compares the output of commands in documents with what they print.
+//! Checks that the command output shown in the documentation matches the real output.
 //!
-//! A comment `<!-- run … -->` marks the code block after it. Its lines are shell commands that prepare the situation. Then
-//! the commands in the block, which begin with `$ `, are run one after the other. If the block has none, it shows the output
-//! of the comment's last line. Each document has a demo of its own. `<!-- run in a new demo … -->` starts another one, at the
-//! same time.
+//! A `<!-- run … -->` comment marks the code block that follows it. The comment's lines are shell commands
+//! for setup. After them, the block's commands (lines starting with `$ `) run in order. A block without
+//! commands shows the output of the last setup command. Each document gets its own demo;
+//! `<!-- run in a new demo … -->` starts an additional demo that runs concurrently.
 //!
-//! JSON that `curl` prints is formatted and shortened: lists to their first element, and objects to `{…}` if the document has
-//! shown one with the same fields before.
+//! JSON from `curl` is pretty-printed and shortened. A list keeps only its first element. An object becomes
+//! `{…}` if the document has already shown an object with the same fields.
 //!
-//! Besides the usual commands there are
+//! Scripts can use two extra commands:
 //!
 //! * `await TEXT COMMAND…`: repeats a command until it prints the text;
 //! * `events`: what the demo has printed so far.
 //!
-//! Numbers, times and ids may differ from the document. `APELORA_TEST_WRITE=1` writes the present output into the documents.
+//! Numbers, times and ids may differ from the document. `APELORA_TEST_WRITE=1` writes the current output into
+//! the documents.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -27,10 +28,10 @@ use crate::running::{Running, address, until};
 
 const MARK: &str = "<!-- run";
 const NEW_DEMO: &str = " in a new demo";
-/// The address in documents, in place of the one that the demo found free.
+/// The address that documents show instead of the demo's actual, randomly assigned one.
 const USUAL_ADDRESS: &str = "http://127.0.0.1:6385";
 
-/// The demo has no login. In documents, its user has a name.
+/// The user name reported without authentication. Documents show a realistic name instead.
 const NOBODY: &str = "noauth";
 
 const SHELL: &str = r#"
@@ -61,7 +62,8 @@ impl Shell {
         until(|| events().contains("This worker leads"));
         let address = address(&events());
         let shell = Self { folder, address: format!("http://{address}"), _demo: demo };
-        // If a server fails before the worker has planned for its instances, none of them restarts.
+        // Wait for the worker's recovery plans. If a server failed before they exist, none of its instances
+        // would restart.
         shell.prepare("for member in s1 s2 s3; do await 'would be moved' apelora member show $member; done");
         shell
     }
@@ -82,7 +84,7 @@ impl Shell {
     }
 }
 
-/// A script in an environment with nothing but the programs of the system and this one.
+/// Builds a shell command with a clean environment whose `PATH` has only system programs and `apelora`.
 fn command(folder: &Path, script: &str) -> Command {
     let program = Path::new(env!("CARGO_BIN_EXE_apelora")).parent().unwrap();
     let mut command = Command::new("sh");
@@ -93,7 +95,7 @@ fn command(folder: &Path, script: &str) -> Command {
     command
 }
 
-/// Returns the document with the present output of its commands.
+/// Returns the document with its code blocks updated to the commands' current output.
 fn with_present_output(text: &str) -> String {
     let mark = format!("{MARK}{NEW_DEMO}");
     let starts = text.match_indices(&mark).map(|(at, _)| at);
@@ -105,7 +107,7 @@ fn with_present_output(text: &str) -> String {
     })
 }
 
-/// The same for a part of a document that uses one demo.
+/// Like [`with_present_output`], for a part of a document that uses a single demo.
 fn part_with_present_output(text: &str) -> String {
     if !text.contains(MARK) {
         return text.to_owned();
@@ -139,7 +141,7 @@ fn part_with_present_output(text: &str) -> String {
     written
 }
 
-/// Formats JSON for people. `known` has the fields of all objects that were shown in full.
+/// Pretty-prints and shortens JSON. `known` holds the field lists of the objects already shown in full.
 fn formatted(json: &Value, indent: &str, known: &mut HashSet<Vec<String>>) -> String {
     const WIDTH: usize = 100;
     let line = json.to_string();
@@ -164,7 +166,7 @@ fn formatted(json: &Value, indent: &str, known: &mut HashSet<Vec<String>>) -> St
     format!("{open}\n{inner}{}\n{indent}{close}", parts.join(&format!(",\n{inner}")))
 }
 
-/// Replaces what may differ: ids, numbers, and the width of columns.
+/// Masks the parts that vary between runs: ids, numbers and column widths.
 fn masked(text: &str) -> String {
     // A UUID or a SHA-256 fingerprint.
     let is_id = |word: &str| (word.len(), word.matches('-').count()) == (36, 4) || word.len() == 64;

@@ -1,4 +1,4 @@
-//! `apelora fence replay`.
+//! Tests `apelora fence replay`.
 
 use std::path::Path;
 

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// For each crate of the workspace those that it is built from.
+/// Maps each workspace crate to its direct dependencies within the workspace.
 fn direct() -> BTreeMap<String, BTreeSet<String>> {
     let done = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--no-deps", "--offline", "--manifest-path"])
@@ -19,13 +19,13 @@ fn direct() -> BTreeMap<String, BTreeSet<String>> {
     let ours: BTreeSet<String> = packages.iter().map(&name).collect();
     let uses = |package: &Value| {
         let all = package["dependencies"].as_array().unwrap().iter();
-        // What only tests use is not shipped; optional and platforms' own dependencies are.
+        // Skip dev-dependencies, which are not shipped. Optional and platform-specific dependencies count.
         all.filter(|used| used["kind"] != "dev").map(&name).filter(|used| ours.contains(used)).collect()
     };
     packages.iter().map(|package| (name(package), uses(package))).collect()
 }
 
-/// Everything of ours that a crate is built from.
+/// Returns a crate's transitive dependencies within the workspace.
 fn all_of(crates: &BTreeMap<String, BTreeSet<String>>, name: &str) -> BTreeSet<String> {
     let (mut found, mut next) = (BTreeSet::new(), vec![name.to_owned()]);
     while let Some(of) = next.pop() {
@@ -36,7 +36,7 @@ fn all_of(crates: &BTreeMap<String, BTreeSet<String>>, name: &str) -> BTreeSet<S
 }
 
 fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
-    // Whatever reaches a BMC or the cluster, holds a BMC's secret, or stands for one of them.
+    // Crates that contact or simulate a BMC or the cluster, or that handle BMC secrets.
     let dangerous = [
         "apelora",
         "apelora-incus",
@@ -75,7 +75,7 @@ fn nothing_of_the_server_can_reach_a_bmc_or_its_secret() {
     }
     assert_eq!(check(&crates), Vec::<String>::new());
 
-    // A way round by another crate is found.
+    // An indirect dependency is detected too.
     crates.get_mut("apelora-maintenance").unwrap().insert("apelora-redfish".to_owned());
     assert!(check(&crates).contains(&"apelora-server is built from apelora-redfish".to_owned()));
 }

@@ -22,7 +22,7 @@ fn lockspaces_that_cannot_be_read_are_named_and_are_exit_code_1() {
     assert_eq!((&rows[0]["member"], &rows[0]["proves"]), (&"s1".into(), &"nothing".into()), "{rows}");
     assert!(!here.path().join("apelora.db").exists(), "the check made a database");
 
-    // A database that is named is asked which leases the worker saw alive.
+    // If a database is given, the command reads from it which leases the worker saw alive.
     let asked =
         run(here.path(), &[], &[&arguments[..], &["--database-url", "sqlite:///nonexistent/a.db"]].concat());
     assert_eq!(asked.code, 1, "{asked:?}");

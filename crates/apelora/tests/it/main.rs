@@ -1,6 +1,6 @@
 //! Tests the real command: its output and exit codes.
 
-// Helpers of tests panic like tests.
+// Test helpers may panic, just like tests.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod adopt;

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::command::{Done, run_with_input};
-use crate::nodes::Served;
+use crate::command::{CommandOutput, run_with_input};
+use crate::nodes::TestServer;
 
-fn served() -> Served {
-    let served = Served::start(&[]);
+fn served() -> TestServer {
+    let served = TestServer::start(&[]);
     served.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
     served
 }
@@ -76,7 +76,7 @@ fn many_nodes_are_held_and_released_by_one_command() {
         served.ok(&["node", "create", "--driver", "fake-hardware", "--name", name]);
         served.ok(&["node", "set", name, "--owner", "p1"]);
     }
-    let results = |done: &Done| {
+    let results = |done: &CommandOutput| {
         let row = |node: &Value| format!("{} {}", node["node"], node["result"]).replace('"', "");
         done.json().as_array().unwrap().iter().map(row).collect::<Vec<_>>()
     };
@@ -93,7 +93,7 @@ fn many_nodes_are_held_and_released_by_one_command() {
         (held.code, held.err.as_str(), results(&held)),
         (0, "", vec!["n1 held".into(), "n2 held".into()])
     );
-    // Again, and one node more than there is.
+    // Repeat with a node that is already held, a new node and a nonexistent node.
     let again = with("add", &["n2", "n3", "nosuch"], &hold);
     assert_eq!(
         (again.code, results(&again)),
@@ -104,7 +104,7 @@ fn many_nodes_are_held_and_released_by_one_command() {
     let text = with("add", &["n2", "n3"], &hold[..4]).out;
     assert!(text.starts_with("Node  Result     Entry ") && text.ends_with("\n\n2 unchanged\n"), "{text}");
 
-    // Another hold stays when those of the change are released.
+    // An unrelated hold must survive the bulk release.
     served.ok(&["node", "maintenance", "add", "n1", "--type", "hardware_failure", "--reason", "Disk 3"]);
     let by_reason = ["--reason", "CHG-2211", "--format", "json"];
     let from_input = ["node", "maintenance", "remove", "--nodes-from", "-", "--endpoint", &served.url];
@@ -115,7 +115,7 @@ fn many_nodes_are_held_and_released_by_one_command() {
     let held = || served.ok(&["node", "list", "--maintenance", "--fields", "name"]).out;
     assert_eq!(held(), "name\nn1\nn3\n");
 
-    // With --all, every argument is a node. An entry's id is none, so nothing is released.
+    // With --all, every argument is a node. An entry's UUID names no node, so nothing is released.
     let uuid = "8d8d9a25-c1d0-4d4c-93a6-2a4a7e2bf7d8";
     assert!(served.refused(&["node", "maintenance", "remove", "n1", uuid, "--all"]).contains(uuid));
     assert_eq!(held(), "name\nn1\nn3\n");
@@ -168,14 +168,14 @@ fn what_others_wrote_does_not_steer_the_terminal() {
         }
         assert!(json.json().to_string().contains('\u{202e}'), "programs get the text as it is");
     }
-    // An error repeats what was asked for.
+    // Error messages echo the input, so they must be escaped too.
     let error = served.refused(&["node", "show", "n\u{1b}[2J"]);
     assert!(!error.trim_end().chars().any(char::is_control), "{error:?}");
 }
 
 #[test]
 fn a_server_without_entries_is_named_with_its_version() {
-    let served = Served::start(&["--pin-max-microversion", "1.115"]);
+    let served = TestServer::start(&["--pin-max-microversion", "1.115"]);
     served.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
     served.ok(&["node", "maintenance", "set", "n1"]);
     let error = served.refused(&["node", "maintenance", "list", "n1"]);

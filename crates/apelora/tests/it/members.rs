@@ -20,12 +20,12 @@ use apelora_store::{DatabaseUrl, Leader, LeaderConfig, Store, StoreConfig};
 use serde_json::{Value, json};
 
 use crate::command::{apelora, run_with_input};
-use crate::nodes::Served;
+use crate::nodes::TestServer;
 use crate::terminal::{shown, terminal, widest};
 
-/// A server, and the worker that leads on its database.
+/// An API server, and the leading worker of its database.
 struct Night {
-    served: Served,
+    served: TestServer,
     leader: Leader,
     runtime: tokio::runtime::Runtime,
 }
@@ -38,7 +38,7 @@ impl Clock for Frozen {
     }
 }
 
-/// Two of five members are lost, and reported so `age` ago.
+/// Builds a status report of the given age in which two of five members have failed.
 fn report(age: Duration) -> Status {
     let facts = |name: &str, word: &str| MemberFacts {
         offline_for: (word == "Offline").then_some(Duration::from_secs(65)),
@@ -136,7 +136,7 @@ fn report(age: Duration) -> Status {
 
 impl Night {
     fn begin() -> Self {
-        let served = Served::start(&[]);
+        let served = TestServer::start(&[]);
         let runtime =
             tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(1).build().unwrap();
         let url = format!("sqlite://{}", served.here.path().join("apelora.db").display());
@@ -180,7 +180,7 @@ impl Night {
     }
 }
 
-/// The line of a table that begins with this.
+/// Returns the table row that starts with `begin`.
 fn line<'a>(text: &'a str, begin: &str) -> &'a str {
     text.lines().find(|line| line.starts_with(begin)).unwrap_or_else(|| panic!("no {begin:?} in {text}"))
 }
@@ -227,7 +227,7 @@ fn members_are_listed_shown_and_explained() {
     assert!(explained.contains("\naction   refuse\n") && explained.contains(remedy), "{explained}");
     let mapping = line(&explained, "NO   mapping ");
     assert!(mapping.ends_with(apelora_fencing::ReasonCode::NotMapped.sentence()), "{mapping}");
-    // What was judged goes back in.
+    // The printed input of the decision can be fed to `fence replay`.
     let world = served.ok(&["fence", "explain", "s3", "--world"]).out;
     let again = run_with_input(served.here.path(), &["fence", "replay"], &world);
     assert_eq!((again.code, again.err.as_str()), (0, ""), "{again:?}");
@@ -269,7 +269,7 @@ fn an_old_report_is_shown_as_what_it_is() {
 
 #[test]
 fn without_a_worker_there_is_nothing_to_show() {
-    let served = Served::start(&[]);
+    let served = TestServer::start(&[]);
     let list = served.ok(&["member", "list"]).out;
     assert!(list.contains("No worker has ever led"), "{list}");
     assert_eq!(served.ok(&["audit", "list", "--format", "json"]).json(), json!([]));
@@ -283,7 +283,7 @@ fn a_persons_word_repeats_the_name() {
     let confirm = |arguments: &[&str]| {
         served.run(&[&["member", "confirm-off", "s2", "--reason", "both cables pulled"], arguments].concat())
     };
-    // Without a terminal the name must be repeated, and be the same.
+    // Without a terminal, `--yes` must repeat the member's name exactly.
     for (arguments, words) in
         [(&[][..], "--yes s2"), (&["--yes", "s3"], "--yes s3"), (&["--yes", "S2"], "--yes S2")]
     {
@@ -304,7 +304,7 @@ fn a_persons_word_repeats_the_name() {
     let done = confirm(&["--yes", "s2", "--format", "json"]);
     assert_eq!(done.code, 0, "{done:?}");
     assert_eq!(done.json()["proof"], "person");
-    // What was asserted stands on the standard error.
+    // A summary of what the operator confirmed goes to standard error.
     for part in [
         "You are about to confirm that s2 is off",
         "incarnation       1",
@@ -397,8 +397,8 @@ fn a_distrusted_bmc_is_trusted_again() {
 
 #[test]
 fn the_trail_is_read_whole_in_every_form() {
-    let served = Served::start(&[]);
-    // More than one page.
+    let served = TestServer::start(&[]);
+    // Insert more rows than fit on one page.
     let rows: Vec<String> = (0..2_500)
         .map(|row| {
             format!(
@@ -445,7 +445,7 @@ fn the_trail_is_read_whole_in_every_form() {
     assert!(served.refused(&["audit", "list", "--from", "yesterday"]).contains("from"));
 }
 
-pub(crate) fn sql(served: &Served, statement: &str) {
+pub(crate) fn sql(served: &TestServer, statement: &str) {
     use sqlx::Connection as _;
     let url = format!("sqlite://{}", served.here.path().join("apelora.db").display());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -2,17 +2,17 @@
 
 use serde_json::json;
 
-use crate::command::{Done, apelora, folder, run};
+use crate::command::{CommandOutput, apelora, folder, run};
 use crate::running::{Running, address};
 
-/// A server, and how commands reach it.
-pub(crate) struct Served {
+/// A running API server and its URL.
+pub(crate) struct TestServer {
     pub(crate) here: tempfile::TempDir,
     pub(crate) url: String,
     _server: Running,
 }
 
-impl Served {
+impl TestServer {
     pub(crate) fn start(flags: &[&str]) -> Self {
         let here = folder();
         let always = ["server", "--listen", "127.0.0.1:0"];
@@ -21,20 +21,20 @@ impl Served {
         Self { here, url, _server: server }
     }
 
-    /// Runs a command that finds the server by the environment.
-    pub(crate) fn run(&self, arguments: &[&str]) -> Done {
+    /// Runs a command with the server's URL in its environment.
+    pub(crate) fn run(&self, arguments: &[&str]) -> CommandOutput {
         run(self.here.path(), &[("APELORA_ENDPOINT", &self.url)], arguments)
     }
 
-    /// Runs a command that is to succeed.
+    /// Runs a command and asserts that it succeeds.
     #[track_caller]
-    pub(crate) fn ok(&self, arguments: &[&str]) -> Done {
+    pub(crate) fn ok(&self, arguments: &[&str]) -> CommandOutput {
         let done = self.run(arguments);
         assert_eq!((done.code, done.err.as_str()), (0, ""), "{arguments:?}: {done:?}");
         done
     }
 
-    /// Runs a command that is to be refused, and gives its last words.
+    /// Runs a command, asserts that it is refused, and returns its error message.
     #[track_caller]
     pub(crate) fn refused(&self, arguments: &[&str]) -> String {
         let done = self.run(arguments);
@@ -45,7 +45,7 @@ impl Served {
 
 #[test]
 fn a_node_from_its_making_to_its_end() {
-    let served = Served::start(&[]);
+    let served = TestServer::start(&[]);
     let create = [
         "node",
         "create",
@@ -96,7 +96,7 @@ fn a_node_from_its_making_to_its_end() {
     let chosen = served.ok(&["node", "list", "--fields", "name,driver"]).out;
     assert_eq!(chosen, "name      driver\nrack1-n1  fake-hardware\nrack1-n2  fake-hardware\n");
 
-    // Without a terminal nobody is asked.
+    // Without a terminal there is no confirmation prompt.
     assert_eq!(served.ok(&["node", "delete", "rack1-n1"]).out, "Deleted node rack1-n1.\n");
     let gone = served.refused(&["node", "show", "rack1-n1"]);
     assert!(
@@ -121,7 +121,7 @@ fn wrong_input_is_exit_code_2_and_nothing_is_sent() {
     }
     let done = run(here.path(), &[("OS_AUTH_TYPE", "kerberos")], &["node", "list"]);
     assert!(done.code == 2 && done.err.contains("OS_AUTH_TYPE"), "{done:?}");
-    // Nobody listens there.
+    // Nothing listens on this port.
     let done = run(here.path(), &[], &["node", "list", "--endpoint", "http://127.0.0.1:1"]);
     assert!(done.code == 1 && done.err.contains("was not reached"), "{done:?}");
 }
@@ -133,8 +133,12 @@ fn a_basic_user_comes_from_the_variables_of_the_openstack_command() {
     let users = "admin:$2b$05$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq\n";
     std::fs::write(here.path().join("users"), users).unwrap();
     let users = here.path().join("users");
-    let served =
-        Served::start(&["--auth-strategy", "http_basic", "--http-basic-user-file", users.to_str().unwrap()]);
+    let served = TestServer::start(&[
+        "--auth-strategy",
+        "http_basic",
+        "--http-basic-user-file",
+        users.to_str().unwrap(),
+    ]);
     let with = |password: &str, arguments: &[&str]| {
         let variables = [
             ("OS_AUTH_TYPE", "http_basic"),

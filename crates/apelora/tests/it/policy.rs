@@ -1,9 +1,9 @@
-//! `apelora policy check|sample|eval`.
+//! Tests `apelora policy check|sample|eval`.
 
 use serde_json::{Value, json};
 
 use crate::command::{folder, run, run_with_input};
-use crate::nodes::Served;
+use crate::nodes::TestServer;
 
 const ADD: &str = "baremetal:node:maintenance:add";
 
@@ -75,7 +75,7 @@ fn files_are_checked_and_take_part() {
 
 #[test]
 fn a_node_can_be_fetched() {
-    let served = Served::start(&[]);
+    let served = TestServer::start(&[]);
     served.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
     served.ok(&["node", "set", "n1", "--owner", "p1"]);
     let check = |project: &str| {

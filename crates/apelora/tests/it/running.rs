@@ -6,8 +6,8 @@ use std::process::{Child, Command};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-/// Ends a test that would hang; no test passes because of it.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Timeout that fails a hung test. No passing test depends on it.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A process that is killed when the test ends.
 pub(crate) struct Running {
@@ -24,12 +24,12 @@ impl Running {
         Self { child, out, err }
     }
 
-    /// The next line of the standard output that holds this.
+    /// Waits for the next line of standard output that contains `wanted`.
     pub(crate) fn out(&self, wanted: &str) -> String {
         next(&self.out, wanted)
     }
 
-    /// The lines of the standard output up to the one with which each of these was there, in whatever order.
+    /// Reads standard output until every string in `wanted` has appeared, in any order.
     pub(crate) fn out_all(&self, wanted: &[&str]) {
         let mut missing = wanted.to_vec();
         while !missing.is_empty() {
@@ -38,12 +38,12 @@ impl Running {
         }
     }
 
-    /// The next line of the standard error that holds this.
+    /// Waits for the next line of standard error that contains `wanted`.
     pub(crate) fn err(&self, wanted: &str) -> String {
         next(&self.err, wanted)
     }
 
-    /// Asks it to stop by this signal and gives its exit code and the rest of its lines.
+    /// Stops the process with `signal`. Returns its exit code and remaining output.
     pub(crate) fn stop(mut self, signal: &str) -> (Option<i32>, String, String) {
         let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status().unwrap();
         assert!(sent.success());
@@ -54,7 +54,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Already gone in most tests.
+        // In most tests the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -76,11 +76,11 @@ fn next(from: &Receiver<String>, wanted: &str) -> String {
     next_of(from, &[wanted])
 }
 
-/// The next line that holds one of these.
+/// Waits for the next line that contains any string in `wanted`.
 fn next_of(from: &Receiver<String>, wanted: &[&str]) -> String {
     let mut seen = String::new();
     loop {
-        match from.recv_timeout(PATIENCE) {
+        match from.recv_timeout(TIMEOUT) {
             Ok(line) if wanted.iter().any(|wanted| line.contains(wanted)) => {
                 return line.trim_end().to_owned();
             }
@@ -90,11 +90,11 @@ fn next_of(from: &Receiver<String>, wanted: &[&str]) -> String {
     }
 }
 
-/// Waits until something is so that another process does in its own time.
+/// Polls until the condition is true.
 pub(crate) fn until(is: impl Fn() -> bool) {
     let began = std::time::Instant::now();
     while !is() {
-        assert!(began.elapsed() < PATIENCE, "it never became so");
+        assert!(began.elapsed() < TIMEOUT, "it never became so");
         std::thread::sleep(Duration::from_millis(250));
     }
 }
@@ -105,10 +105,10 @@ pub(crate) fn address(line: &str) -> String {
     rest.chars().take_while(|c| c.is_ascii_digit() || ".:[]".contains(*c)).collect()
 }
 
-/// One request at the newest microversion; status and body.
+/// Sends a request with the latest microversion. Returns the status and body.
 pub(crate) fn request(address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     write!(
         stream,
         "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Type: application/json\r\n\

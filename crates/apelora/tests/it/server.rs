@@ -1,4 +1,4 @@
-//! `apelora server`: start, log, stop.
+//! Tests the startup, logging and shutdown of `apelora server`.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -143,7 +143,7 @@ async fn the_audit_trail_and_ended_restarts_stay_for_ever_or_for_the_days_of_the
     let start = |environment: &[(&str, &str)]| {
         Running::start(&mut apelora(here.path(), environment, &["server", "--listen", "127.0.0.1:0"]))
     };
-    // Audit rows and restarts.
+    // Runs a statement, then counts the audit rows and the instance restarts.
     let rows = async |statement: &'static str| {
         let path = format!("sqlite://{}", here.path().join("apelora.db").display());
         let mut database = SqliteConnection::connect(&path).await.unwrap();
@@ -221,7 +221,7 @@ async fn it_stops_when_asked_even_before_it_serves() {
     busy.execute("BEGIN IMMEDIATE").await.unwrap();
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let server = Running::start(&mut apelora(here.path(), &[], &["server", "--listen", &port]));
-    // It listens before it checks whether a backfill is due.
+    // The server listens before it checks whether a backfill is due.
     while TcpStream::connect(&port).is_err() {
         std::thread::yield_now();
     }
@@ -239,7 +239,7 @@ fn a_connection_on_which_nothing_was_asked_does_not_hold_up_its_end() {
     let silent = TcpStream::connect(&at).unwrap();
     let mut begun = TcpStream::connect(&at).unwrap();
     begun.write_all(b"GET /v1 HT").unwrap();
-    // Connections are accepted in their order.
+    // The server accepts connections in order, so this response shows that it has accepted the earlier ones.
     assert_eq!(request(&at, "GET", "/healthz", "").0, 200);
     let (code, _, err) = server.stop("-TERM");
     assert_eq!(code, Some(0), "{err}");

@@ -36,7 +36,7 @@ fn every_wrong_setting_stops_the_start_with_one_line() {
     let here = folder();
     fs::write(here.path().join("bad.toml"), "[").unwrap();
     fs::write(here.path().join("unknown.toml"), "listn = 'x'\n").unwrap();
-    // Environment, flags, what the line must say.
+    // Environment variables, flags, and the expected parts of the error message.
     type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str], &'a [&'a str]);
     let cases: &[Case<'_>] = &[
         (

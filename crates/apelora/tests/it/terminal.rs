@@ -8,9 +8,9 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::command::apelora;
-use crate::nodes::Served;
+use crate::nodes::TestServer;
 
-/// A terminal of so many columns: the side of the person, and the side of the command.
+/// Opens a pseudo-terminal of the given width. Returns the user's end and the command's end.
 pub(crate) fn terminal(columns: u16) -> (File, File) {
     let person = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&person).unwrap();
@@ -21,14 +21,14 @@ pub(crate) fn terminal(columns: u16) -> (File, File) {
     (File::from(person), command)
 }
 
-/// What a command that succeeds shows on a terminal of so many columns.
+/// Runs a command on a terminal of the given width, asserts success, and returns its output.
 pub(crate) fn shown(columns: u16, mut command_line: Command) -> String {
     let (mut person, command) = terminal(columns);
     let mut child = command_line.stdout(command).spawn().unwrap();
-    // The command's side of the terminal is closed here, so that reading ends with the command.
+    // Close our copy of the command's end, so that reading stops when the command exits.
     drop(command_line);
     let mut shown = Vec::new();
-    // A terminal whose other side is gone ends with an error.
+    // Reading a pseudo-terminal returns an error instead of EOF once the other end is closed.
     let _ = person.read_to_end(&mut shown);
     assert_eq!(child.wait().unwrap().code(), Some(0));
     String::from_utf8(shown).unwrap()
@@ -39,8 +39,8 @@ pub(crate) fn widest(shown: &str) -> usize {
     shown.lines().map(|line| line.trim_end().chars().count()).max().unwrap()
 }
 
-/// Deletes the node, answering with this; the exit code.
-fn delete(served: &Served, answer: &str) -> Option<i32> {
+/// Runs `node delete`, types `answer` at the prompt, and returns the exit code.
+fn delete(served: &TestServer, answer: &str) -> Option<i32> {
     let (mut person, command) = terminal(80);
     let mut command_line =
         apelora(served.here.path(), &[("APELORA_ENDPOINT", &served.url)], &["node", "delete", "n1"]);
@@ -54,7 +54,7 @@ fn delete(served: &Served, answer: &str) -> Option<i32> {
 
 #[test]
 fn a_person_is_asked_before_a_node_is_deleted() {
-    let served = Served::start(&[]);
+    let served = TestServer::start(&[]);
     served.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
     for no in ["\n", "n\n", "what?\n", "\u{4}"] {
         assert_eq!(delete(&served, no), Some(1), "{no:?}");
@@ -66,7 +66,7 @@ fn a_person_is_asked_before_a_node_is_deleted() {
 
 #[test]
 fn a_table_fits_the_terminal_and_keeps_its_identifiers() {
-    let served = Served::start(&[]);
+    let served = TestServer::start(&[]);
     served.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
     served.ok(&["node", "maintenance", "set", "n1", "--reason", &"electrical work in row C ".repeat(9)]);
     let uuid =

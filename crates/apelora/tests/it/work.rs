@@ -3,15 +3,15 @@
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::command::{Done, run};
+use crate::command::{CommandOutput, run};
 use crate::members::sql;
-use crate::nodes::Served;
+use crate::nodes::TestServer;
 use crate::running::{request, until};
 
 const START: [&str; 6] = ["member", "work", "start", "s2", "--reason", "new disk"];
 
 /// A server with two operators, both with the password `secret`, and the member `s2` that a worker has seen.
-struct Operators(Served);
+struct Operators(TestServer);
 
 impl Operators {
     fn start() -> Self {
@@ -20,7 +20,7 @@ impl Operators {
         let hash = "$2b$05$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq";
         std::fs::write(&users, format!("anna:{hash}\nben:{hash}\n")).unwrap();
         let flags = ["--auth-strategy", "http_basic", "--http-basic-user-file", users.to_str().unwrap()];
-        let served = Served::start(&flags);
+        let served = TestServer::start(&flags);
         sql(
             &served,
             "INSERT INTO apelora_member (member, incarnation, online, distrusted, touched) VALUES ('s2', 1, 1, 0, 1)",
@@ -28,7 +28,7 @@ impl Operators {
         Self(served)
     }
 
-    fn run(&self, who: &str, arguments: &[&str]) -> Done {
+    fn run(&self, who: &str, arguments: &[&str]) -> CommandOutput {
         let variables = [
             ("OS_AUTH_TYPE", "http_basic"),
             ("OS_ENDPOINT", self.0.url.as_str()),
@@ -38,15 +38,15 @@ impl Operators {
         run(self.0.here.path(), &variables, arguments)
     }
 
-    /// A command that is to succeed.
+    /// Runs a command as `who` and asserts that it succeeds.
     #[track_caller]
-    fn ok(&self, who: &str, arguments: &[&str]) -> Done {
+    fn ok(&self, who: &str, arguments: &[&str]) -> CommandOutput {
         let done = self.run(who, arguments);
         assert_eq!(done.code, 0, "{arguments:?}: {done:?}");
         done
     }
 
-    /// A command that is to be refused; its words.
+    /// Runs a command as `who`, asserts that it is refused, and returns the error message.
     #[track_caller]
     fn refused(&self, who: &str, arguments: &[&str]) -> String {
         let done = self.run(who, arguments);
@@ -58,7 +58,7 @@ impl Operators {
 #[test]
 fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     let site = Operators::start();
-    // Without a node it says how to make one, and what it says works.
+    // If the member has no node, the error suggests a command to create one. That command must work.
     let refused = site.refused("anna", &START);
     assert!(refused.contains("s2 has no node") && refused.contains("product_uuid"), "{refused}");
     let uuid = "0b9f5b0e-5d0e-4b7a-9c1e-2f6a1d2c3b4a";
@@ -68,7 +68,7 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     assert!(command.contains(uuid), "{refused}");
     site.ok("anna", &command.split(' ').collect::<Vec<_>>());
 
-    // An ordinary hold says what it does not do.
+    // Adding an ordinary hold warns that it does not prevent a power-off.
     let hold = site.ok("anna", &["node", "maintenance", "add", "s2", "--type", "operator_hold"]);
     for part in ["does not keep s2 from being switched off", "power_lock", "apelora member work start s2"] {
         assert!(hold.err.contains(part), "{part} in {hold:?}");
@@ -79,7 +79,7 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     assert!(begun.out.starts_with("s2 is locked for you.\nSafe: "), "{begun:?}");
     assert!(begun.out.contains("\nNOT safe: its instances."), "{begun:?}");
     assert_eq!(site.ok("anna", &["node", "maintenance", "list", "s2"]).err, "");
-    // Again, with an end: the same lock.
+    // Repeating the command with an end time updates the same lock.
     let later = [&START[..], &["--until", "2999-01-01T16:00:00Z"]].concat();
     let again = site.ok("anna", &later).out;
     assert!(
@@ -123,7 +123,7 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     let nothing = site.ok("ben", &["member", "work", "stop", "s2"]).out;
     assert!(nothing.starts_with("s2 was not locked."), "{nothing}");
 
-    // By its uuid, with a note.
+    // Release the lock by its UUID, with a note.
     let entry = site.ok("anna", &[&START[..], &["--format", "json"]].concat()).json()["entry"].clone();
     let remove = ["node", "maintenance", "remove", "s2", entry.as_str().unwrap(), "--note", "she said so"];
     site.ok("ben", &remove);
@@ -144,7 +144,7 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     served.ok(&START);
     cluster.site.cluster().crash("s2").unwrap();
 
-    // Meanwhile the cluster empties another one.
+    // Meanwhile, evacuate another member.
     let incus = cluster.incus();
     let mut environment: Vec<_> = incus.iter().map(|(name, value)| (*name, value.as_str())).collect();
     environment.push(("APELORA_ENDPOINT", &served.url));
@@ -161,7 +161,8 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     assert!(figures.contains("apelora_cluster_members_locked_offline 1\n"), "{figures}");
     assert!(served.ok(&["member", "list"]).out.contains("stays on for noauth: new disk"));
 
-    // On another host nobody can end the evacuation; the lock is released all the same, and it says what to do.
+    // Without access to Incus, the command cannot end the evacuation. It still releases the lock and prints
+    // the remedy.
     let elsewhere = served.refused(&["member", "work", "stop", "s3", "--incus-url", "unix:///nowhere"]);
     assert!(elsewhere.contains("Released the power lock of s3"), "{elsewhere}");
     assert!(elsewhere.contains("incus cluster restore s3"), "{elsewhere}");
@@ -169,7 +170,7 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     assert!(done.code == 0 && done.out.contains("Its instances are back."), "{done:?}");
 
     assert_eq!((cluster.asked(), cluster.site.cluster().has_power("s2").unwrap()), (0, true));
-    // It may be booting.
+    // The member is not Online, but it might only be booting.
     let stop = ["member", "work", "stop", "s2"];
     assert!(
         served.refused(&stop).contains("s2 is not Online: without its lock, Apelora switches it off at once")

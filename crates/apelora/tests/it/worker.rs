@@ -1,4 +1,4 @@
-//! `apelora worker`: start, refusals, log, stop.
+//! Tests the startup, configuration errors, logging and shutdown of `apelora worker`.
 
 use std::fs;
 use std::path::Path;
@@ -33,7 +33,7 @@ fn help_names_every_setting_and_its_default() {
 fn every_wrong_setting_stops_the_start_with_one_line() {
     let here = folder();
     fs::write(here.path().join("secret.toml"), "bmc_secret_s1 = 'calvin'\n").unwrap();
-    // Environment, flags, what the line must say.
+    // Environment variables, flags, and the expected parts of the error message.
     type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str], &'a [&'a str]);
     let cases: &[Case<'_>] = &[
         (
@@ -79,7 +79,8 @@ fn a_schema_that_is_not_known_is_refused() {
     assert!(done.err.contains("Run a newer apelora"), "{done:?}");
 }
 
-/// Leases that end a whole life (30 s, in microseconds) after their last renewal: one that was given back ends earlier.
+/// Counts the leader leases that were not released. Such a lease expires a full 30 s (stored in microseconds)
+/// after its last renewal.
 fn leases_kept(database: &Path) -> i64 {
     let url = format!("sqlite://{}", database.display());
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -115,7 +116,7 @@ fn it_serves_its_health_until_it_is_asked_to_stop_and_another_one_leads_at_once(
         let one_host = worker.err("must run on this host");
         assert!(one_host.contains("apelora.db"), "{one_host}");
         let at = address(&worker.err("http://"));
-        // The lease of a worker that ended has no time left to run out.
+        // The previous worker released its lease on exit, so this one need not wait for it to expire.
         worker.err("This worker leads");
         assert_eq!(request(&at, "GET", "/healthz", "").0, 200);
         let (code, out, err) = worker.stop(signal);

@@ -123,7 +123,7 @@ fn every_documented_setting_exists() {
     let mut names = 0;
     for file in files.iter().filter(|file| file.is_file()) {
         let text = fs::read_to_string(file).unwrap();
-        // Names of settings can contain the prefix once more.
+        // Skip matches in the middle of a name, as in `APELORA_GATEWAY_APELORA_URL`.
         for (at, _) in text.match_indices(ENV_PREFIX).filter(|(at, _)| !text[..*at].ends_with('_')) {
             let name: String = text[at..]
                 .chars()

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use crate::failure::Failure;
 
-/// Prints the introduction. `needs_endpoint`: the API is not at its usual address, so commands must name it.
+/// Prints the introduction. If `needs_endpoint` is set, the example commands include the API's non-default
+/// address.
 ///
 /// `variables` is the file with the worker's environment.
 pub(super) fn introduce(url: &str, needs_endpoint: bool, variables: &Path) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! `apelora demo`.
+//! `apelora demo`: runs a server and a worker against a simulated cluster.
 
 mod control;
 mod introduction;
@@ -24,7 +24,7 @@ use crate::config::{Flags, LogFormat, LogSettings, ServerOptions, Sources, Worke
 use crate::demo::control::{Control, socket_folder};
 use crate::demo::{DemoCluster, event_log, populate};
 use crate::failure::Failure;
-use crate::{logging, real, signals};
+use crate::{logging, signals, system};
 
 /// The usual port of the Bare Metal API.
 const DEFAULT_PORT: u16 = 6385;
@@ -53,8 +53,8 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, place: &Path) -> Resul
     let database = DatabaseUrl::parse(&url).map_err(|e| Failure::because(&e))?;
     let store = Store::connect(&StoreConfig::new(database)).await?;
     let (failure_sender, failures) = unbounded_channel();
-    let seed = u64::from_be_bytes(real::new_id().into_bytes()[..8].try_into().unwrap_or_default());
-    let cluster = DemoCluster::start(&folder.join("cluster"), seed, real::since_1970(), failure_sender)
+    let seed = u64::from_be_bytes(system::new_id().into_bytes()[..8].try_into().unwrap_or_default());
+    let cluster = DemoCluster::start(&folder.join("cluster"), seed, system::unix_time(), failure_sender)
         .await
         .map_err(|e| Failure::because(&e))?;
     let hardware = |name: &str| cluster.hardware_uuid(name);
@@ -71,7 +71,7 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, place: &Path) -> Resul
     let variables = cluster.write_environment(folder)?;
     introduction::introduce(&url, port != DEFAULT_PORT, &variables)?;
     let trail = event_log::AuditTrail::from_now(store.clone()).await;
-    let printer = tokio::spawn(event_log::print_events(notices, failures, trail, real::now));
+    let printer = tokio::spawn(event_log::print_events(notices, failures, trail, system::now));
 
     let (stopping, stopped) = watch::channel(false);
     let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
@@ -111,7 +111,7 @@ fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, Failu
     let lab = ProviderSettings::default();
     let config = worker::worker_config(settings, lab, LeaseConfig::default(), false, provenance);
     let intervals = Intervals { inventory: INVENTORY_EVERY, ..config.intervals };
-    // The worker runs on none of the cluster's servers, even if this host has the name of one.
+    // Never treat the worker's host as a cluster member, even if its name matches a simulated server.
     Ok(WorkerConfig { node_name: None, intervals, ..config })
 }
 
@@ -122,7 +122,7 @@ fn shared_settings(url: &str) -> [(OsString, OsString); 2] {
 
 /// Creates a stamp whose time is this many hours ago.
 fn hours_ago(hours: i64) -> Stamp {
-    let stamp = real::stamp(HOST);
+    let stamp = system::stamp(HOST);
     Stamp { at: stamp.at - time::Duration::hours(hours), ..stamp }
 }
 

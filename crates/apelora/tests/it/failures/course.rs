@@ -1,4 +1,5 @@
-//! Runs one failure course: a server fails, its power-off begins, and something else fails at one step of it.
+//! Runs one failure scenario: a server fails, and a second fault is injected at a chosen step of its
+//! power-off.
 
 use std::time::Duration;
 
@@ -9,68 +10,70 @@ use apelora_store::Engine;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
-use super::database::Held;
+use super::database::DatabaseLock;
 use super::ends::{check, come_back, settle};
-use super::ground::{Ground, VICTIM};
+use super::ground::{Fixture, VICTIM};
 use super::wire::Mode;
 
-/// Where a power-off stands.
+/// A step of a power-off at which a fault can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
-    /// The member is Offline, and the grace runs.
+    /// The member is Offline, and the grace period is running.
     Grace,
-    /// The intent is committed, and the conversation is being opened.
+    /// The intent to power off is committed, and the BMC session is being opened.
     Intent,
-    /// The conversation is open, and the cluster is looked at once more.
+    /// The BMC session is open, and the cluster is being checked again.
     Open,
-    /// The permit is committed, and identity and power are being read.
+    /// The permit to power off is committed, and the BMC's identity and power state are being read.
     Permit,
-    /// The request was answered, and the power still reads On.
+    /// The BMC has answered the power-off request but still reports On.
     Sent,
-    /// One Off was read.
+    /// The BMC has reported Off once.
     Off,
-    /// Two Offs were read, and the final is not committed.
+    /// The BMC has reported Off twice, but the result is not committed yet.
     Final,
-    /// The final is committed, and instances are being restarted.
+    /// The result is committed, and instances are being restarted.
     Recovery,
 }
 
-/// What fails.
+/// The fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// The leader is killed.
     Kill,
-    /// The leader stands still until another one leads, and then goes on.
+    /// The leader is suspended until another worker takes over, and then resumed.
     Stop,
-    /// The database is away for a while, for both workers.
+    /// The database is temporarily unreachable for both workers.
     Cut,
-    /// The leader's database takes what is asked and does not answer, until another one leads.
-    Mute,
-    /// What the leader asks of its database arrives when another one leads, and not before.
-    Deaf,
+    /// The database receives the leader's requests, but its responses are withheld until another worker
+    /// leads.
+    HoldResponses,
+    /// The leader's requests reach the database only after another worker has taken over.
+    HoldRequests,
 }
 
-/// The step was over before the fault came.
-pub(crate) struct Missed;
+/// The targeted step ended before the fault could be injected.
+pub(crate) struct StepMissed;
 
-/// How long the database is away.
+/// How long the database is unreachable.
 const AWAY: Duration = Duration::from_secs(12);
-/// How long SQLite is held, where no worker can be shut out alone: longer than a lease.
+/// How long SQLite's write lock is held: longer than the leader lease. With SQLite, a test cannot disconnect
+/// just one worker.
 const HELD: Duration = Duration::from_secs(40);
-/// How often a step is tried before it counts as one that cannot be hit.
+/// Maximum number of attempts to inject a fault at the targeted step.
 const TRIES: u32 = 3;
 
-/// Runs it, again if its step was missed.
+/// Runs a scenario, retrying if the fault missed its step.
 pub(crate) async fn run(engine: Engine, fault: Fault, step: Step, number: u32) {
-    // Both kinds of BMC have their turn at each step, over the faults and the engines.
+    // Alternate between Redfish and IPMI, so that every step is tested with both.
     let turn = number + fault as u32 + step as u32 + engine as u32;
     let bmc = if turn.is_multiple_of(2) { BmcKind::Redfish } else { BmcKind::Ipmi };
     let name = format!("{engine} {fault:?} at {step:?} over {bmc:?}");
-    hit_it(&name, async || once(engine, fault, step, bmc).await).await;
+    retry_until_hit(&name, async || once(engine, fault, step, bmc).await).await;
 }
 
-/// Runs a course until its step is hit.
-pub(super) async fn hit_it(name: &str, course: impl AsyncFn() -> Result<String, Missed>) {
+/// Repeats a scenario until its fault is injected at the targeted step.
+pub(super) async fn retry_until_hit(name: &str, course: impl AsyncFn() -> Result<String, StepMissed>) {
     for _ in 0..TRIES {
         let began = Instant::now();
         if let Ok(told) = course().await {
@@ -82,16 +85,16 @@ pub(super) async fn hit_it(name: &str, course: impl AsyncFn() -> Result<String, 
     panic!("{name}: the step was missed {TRIES} times");
 }
 
-/// Reaches the step, unless the leader loses its role before that: on a machine that has too much to do.
-pub(super) async fn reached(ground: &Ground, step: Step) -> Result<Option<Held>, Missed> {
+/// Like [`reach`], but fails if the worker loses leadership first, as can happen on an overloaded machine.
+pub(super) async fn reached(ground: &Fixture, step: Step) -> Result<Option<DatabaseLock>, StepMissed> {
     tokio::select! {
         held = reach(ground, step) => Ok(held),
-        _ = ground.workers[0].says("This worker no longer leads") => Err(Missed),
+        _ = ground.workers[0].says("This worker no longer leads") => Err(StepMissed),
     }
 }
 
-async fn once(engine: Engine, fault: Fault, step: Step, bmc: BmcKind) -> Result<String, Missed> {
-    let ground = Ground::start(engine, bmc).await;
+async fn once(engine: Engine, fault: Fault, step: Step, bmc: BmcKind) -> Result<String, StepMissed> {
+    let ground = Fixture::start(engine, bmc).await;
     let [first, second] = &ground.workers;
     let life = ground.victim().await.row.incarnation;
     ground.site.cluster().crash(VICTIM).unwrap();
@@ -124,11 +127,11 @@ async fn once(engine: Engine, fault: Fault, step: Step, bmc: BmcKind) -> Result<
             let_go(&ground, held).await;
             hit?;
             sleep(AWAY).await;
-            ground.wires.iter().for_each(|wire| wire.set(Mode::Whole));
+            ground.wires.iter().for_each(|wire| wire.set(Mode::Forward));
             let_go(&ground, locked).await;
         }
-        Fault::Mute | Fault::Deaf => {
-            let mode = if fault == Fault::Mute { Mode::Mute } else { Mode::Deaf };
+        Fault::HoldResponses | Fault::HoldRequests => {
+            let mode = if fault == Fault::HoldResponses { Mode::HoldResponses } else { Mode::HoldRequests };
             let (held, locked) = lock_out(&ground, held).await;
             ground.wires.iter().take(1).for_each(|wire| wire.set(mode));
             let hit = hit(&ground, step).await;
@@ -140,7 +143,7 @@ async fn once(engine: Engine, fault: Fault, step: Step, bmc: BmcKind) -> Result<
                 second.says("This worker leads").await;
             }
             first.says("This worker no longer leads").await;
-            ground.wires.iter().for_each(|wire| wire.set(Mode::Whole));
+            ground.wires.iter().for_each(|wire| wire.set(Mode::Forward));
             let_go(&ground, locked).await;
         }
     }
@@ -151,8 +154,8 @@ async fn once(engine: Engine, fault: Fault, step: Step, bmc: BmcKind) -> Result<
     Ok(told)
 }
 
-/// Waits until the power-off is at this step. What it returns is held in the database.
-async fn reach(ground: &Ground, step: Step) -> Option<Held> {
+/// Waits until the power-off reaches `step`. Returns the database lock that keeps it there, if any.
+async fn reach(ground: &Fixture, step: Step) -> Option<DatabaseLock> {
     let leader = &ground.workers[0];
     leader.says("s3: silent for").await;
     match step {
@@ -166,7 +169,7 @@ async fn reach(ground: &Ground, step: Step) -> Option<Held> {
             ground.cluster_answers(Some(&ApiFault::Slow(Duration::from_millis(1_500))));
             let bmc = ground.site.bmc(VICTIM).unwrap();
             let (mut before, mut since) = (0, Instant::now());
-            // Nothing is asked any more: the conversation is open.
+            // The session is open once the BMC stops receiving requests.
             while before == 0 || since.elapsed() < Duration::from_millis(900) {
                 if bmc.requests() != before {
                     (before, since) = (bmc.requests(), Instant::now());
@@ -188,9 +191,9 @@ async fn reach(ground: &Ground, step: Step) -> Option<Held> {
     None
 }
 
-/// Whether the power-off is at this step, by the database and the BMC.
-async fn hit(ground: &Ground, step: Step) -> Result<(), Missed> {
-    // What was on its way to the BMC has arrived.
+/// Checks the database and the BMC to verify that the power-off is at `step`.
+async fn hit(ground: &Fixture, step: Step) -> Result<(), StepMissed> {
+    // Let requests in flight reach the BMC.
     sleep(Duration::from_millis(300)).await;
     let records = ground.records().await;
     let status = records.last().map(|record| record.status);
@@ -208,11 +211,15 @@ async fn hit(ground: &Ground, step: Step) -> Result<(), Missed> {
         }
         Step::Recovery => status == Some(RecordStatus::Fenced),
     };
-    if is_hit { Ok(()) } else { Err(Missed) }
+    if is_hit { Ok(()) } else { Err(StepMissed) }
 }
 
-/// What SQLite has in place of a wire: its write lock, held. It may be held already.
-async fn lock_out(ground: &Ground, held: Option<Held>) -> (Option<Held>, Option<Held>) {
+/// Takes SQLite's write lock, unless it is already held. SQLite has no network connection that a test could
+/// cut.
+async fn lock_out(
+    ground: &Fixture,
+    held: Option<DatabaseLock>,
+) -> (Option<DatabaseLock>, Option<DatabaseLock>) {
     if ground.database.engine != Engine::Sqlite {
         return (held, None);
     }
@@ -222,7 +229,7 @@ async fn lock_out(ground: &Ground, held: Option<Held>) -> (Option<Held>, Option<
     }
 }
 
-async fn let_go(ground: &Ground, held: Option<Held>) {
+async fn let_go(ground: &Fixture, held: Option<DatabaseLock>) {
     if let Some(held) = held {
         held.release().await;
     }

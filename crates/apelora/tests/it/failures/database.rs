@@ -1,4 +1,4 @@
-//! The database of one course. Tests can block it and read all of it.
+//! The database of one scenario. Tests can lock it and dump its contents.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,7 +7,7 @@ use apelora_store::{DatabaseUrl, Engine, Store, StoreConfig};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, MySqlConnection, PgConnection, Row as _};
 use sqlx::{SqliteConnection, raw_sql};
 
-/// The one place where the environment of these tests is read.
+/// Reads an environment variable. These tests read the environment only through this function.
 pub(crate) fn environment(name: &str) -> Option<String> {
     #[expect(
         clippy::disallowed_methods,
@@ -18,7 +18,7 @@ pub(crate) fn environment(name: &str) -> Option<String> {
 
 static NUMBER: AtomicU64 = AtomicU64::new(0);
 
-/// A database.
+/// A temporary test database.
 pub(crate) struct Database {
     pub(crate) engine: Engine,
     url: String,
@@ -26,15 +26,15 @@ pub(crate) struct Database {
     name: String,
 }
 
-/// Something in the database that is held until it is let go.
-pub(crate) enum Held {
+/// A database lock that the test holds until it calls `release`.
+pub(crate) enum DatabaseLock {
     Sqlite(SqliteConnection),
     Postgres(PgConnection),
     MariaDb(MySqlConnection),
 }
 
 impl Database {
-    /// An empty one. That of SQLite is a file in this folder.
+    /// Creates an empty database. With SQLite, it is a file in `folder`.
     pub(crate) async fn new(engine: Engine, folder: &Path) -> Self {
         let variable = match engine {
             Engine::Sqlite => None,
@@ -47,7 +47,7 @@ impl Database {
         Self::on(engine, folder, admin).await
     }
 
-    /// An empty one on the server with this URL.
+    /// Creates an empty database on the server whose URL is `admin`.
     pub(crate) async fn on(engine: Engine, folder: &Path, admin: Option<String>) -> Self {
         let name = format!("f_{}_{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
         let url = match &admin {
@@ -66,7 +66,7 @@ impl Database {
         Self { engine, url, admin, name }
     }
 
-    /// Its URL, for a direct way to it.
+    /// The URL for connecting directly, without the proxy.
     pub(crate) fn url(&self) -> &str {
         &self.url
     }
@@ -78,14 +78,14 @@ impl Database {
         rest.split('/').next()
     }
 
-    /// Its URL by way of another address, unencrypted, so that what goes over it can be held up.
+    /// The URL for connecting through the proxy at `address`. TLS is off so that the proxy can delay traffic.
     pub(crate) fn url_by(&self, address: &str) -> String {
         let plain = if self.engine == Engine::Postgres { "sslmode=disable" } else { "ssl-mode=DISABLED" };
         let user = self.url.split_once('@').unwrap().0;
         format!("{user}@{address}/{}?{plain}", self.name)
     }
 
-    /// A store with few connections, past everything that is held up.
+    /// Opens a store with a small connection pool that bypasses the proxy.
     pub(crate) async fn store(&self) -> Store {
         let mut config = StoreConfig::new(DatabaseUrl::parse(&self.url).unwrap());
         config.connections = 2;
@@ -93,8 +93,9 @@ impl Database {
         Store::connect(&config).await.unwrap()
     }
 
-    /// Takes the row of the open record, so that neither permit nor final can be written; on SQLite the write lock.
-    pub(crate) async fn hold_record(&self) -> Held {
+    /// Locks the row of the power-off in progress, so that the worker cannot commit its next step. With
+    /// SQLite, takes the write lock instead.
+    pub(crate) async fn hold_record(&self) -> DatabaseLock {
         let row = "SELECT id FROM apelora_fence_record WHERE open_slot = 1 FOR UPDATE";
         match self.engine {
             Engine::Sqlite => self.hold_writes().await,
@@ -102,25 +103,25 @@ impl Database {
                 let mut conn = PgConnection::connect(&self.url).await.unwrap();
                 execute(&mut conn, "BEGIN").await;
                 execute(&mut conn, row).await;
-                Held::Postgres(conn)
+                DatabaseLock::Postgres(conn)
             }
             Engine::MariaDb => {
                 let mut conn = MySqlConnection::connect(&self.url).await.unwrap();
                 execute(&mut conn, "START TRANSACTION").await;
                 execute(&mut conn, row).await;
-                Held::MariaDb(conn)
+                DatabaseLock::MariaDb(conn)
             }
         }
     }
 
     /// Takes the write lock of SQLite, as any other process may.
-    pub(crate) async fn hold_writes(&self) -> Held {
+    pub(crate) async fn hold_writes(&self) -> DatabaseLock {
         let mut conn = SqliteConnection::connect(&self.url).await.unwrap();
         execute(&mut conn, "PRAGMA busy_timeout = 5000").await;
         while let Err(busy) = (&mut conn).execute("BEGIN IMMEDIATE").await {
             assert!(busy.to_string().contains("locked"), "{busy}");
         }
-        Held::Sqlite(conn)
+        DatabaseLock::Sqlite(conn)
     }
 
     /// Whether nobody holds the write lock of SQLite.
@@ -177,7 +178,7 @@ impl Database {
         }
     }
 
-    /// Removes it from its server.
+    /// Drops the database from its server.
     pub(crate) async fn drop(self) {
         let Some(admin) = &self.admin else { return };
         match self.engine {
@@ -193,15 +194,16 @@ impl Database {
     }
 }
 
-impl Held {
-    /// Lets it go, with nothing changed.
+impl DatabaseLock {
+    /// Releases the lock without changing any data.
     pub(crate) async fn release(self) {
         match self {
             Self::Sqlite(mut conn) => {
                 execute(&mut conn, "ROLLBACK").await;
                 conn.close().await.unwrap();
             }
-            // Either may be gone: what is idle for too long in a transaction is ended by the server.
+            // Ignore errors: the server may have closed a connection that was idle in a transaction for too
+            // long.
             Self::Postgres(conn) => drop(conn.close().await),
             Self::MariaDb(conn) => drop(conn.close().await),
         }

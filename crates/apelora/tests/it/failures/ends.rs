@@ -1,4 +1,4 @@
-//! Checks the result of a failure course.
+//! Checks the outcome of a failure scenario.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::course::{Fault, Step};
-use super::ground::{Ground, MEMBERS, MOVING, VICTIM};
-use super::process::{PATIENCE, Process, until};
+use super::ground::{Fixture, MEMBERS, MOVING, VICTIM};
+use super::process::{Process, TIMEOUT, until};
 use crate::running::request;
 
-/// Waits until the failure has ended in one of the two ways in which it may: proven, or failed.
-async fn ended(ground: &Ground) -> (bool, Vec<FenceRecord>) {
+/// Waits until the member is proven off or its power-off has failed.
+async fn ended(ground: &Fixture) -> (bool, Vec<FenceRecord>) {
     until("the end of the power-off", async || {
         let proven = ground.is_proven_off().await;
         let records = ground.records().await;
@@ -25,28 +25,28 @@ async fn ended(ground: &Ground) -> (bool, Vec<FenceRecord>) {
     .await
 }
 
-/// What became of the records, in one line.
+/// Summarizes the outcomes of the power-off records in one line.
 fn in_short(records: &[FenceRecord]) -> String {
     let statuses: Vec<_> = records.iter().map(|record| format!("{:?}", record.status)).collect();
     let reason = records.last().and_then(|record| record.reason.as_deref());
     format!("{} ({})", statuses.join(", "), reason.unwrap_or("no reason"))
 }
 
-/// Waits until the failure has ended, and says how.
-pub(super) async fn settle_whatever(ground: &Ground) -> String {
+/// Waits for the scenario to finish with any outcome, and returns a summary.
+pub(super) async fn settle_whatever(ground: &Fixture) -> String {
     let (proven, records) = ended(ground).await;
     finish(ground, proven).await;
     in_short(&records)
 }
 
-/// As [`settle_whatever`], and checks that it has ended as it must after this fault at this step.
-pub(super) async fn settle(ground: &Ground, fault: Fault, step: Step) -> String {
+/// Like [`settle_whatever`], but also asserts the outcome expected for this fault and step.
+pub(super) async fn settle(ground: &Fixture, fault: Fault, step: Step) -> String {
     let (proven, records) = ended(ground).await;
     let deposes = matches!(fault, Fault::Kill | Fault::Stop);
     let asked = ground.asked();
     let told = in_short(&records);
     let (last, before) = records.split_last().unwrap();
-    // On a busy machine a record may be refused more than once before it comes to a send.
+    // On a busy machine, several attempts may be refused before a power-off is sent.
     assert!(before.iter().all(|record| record.status == RecordStatus::Refused), "{told}");
     assert!(proven || step == Step::Permit, "{told}");
     assert_eq!(proven, asked == 1, "{told}");
@@ -62,13 +62,14 @@ pub(super) async fn settle(ground: &Ground, fault: Fault, step: Step) -> String 
     match step {
         Step::Grace => assert!(records.iter().all(|record| made(record) > 1), "{records:?}"),
         Step::Intent | Step::Open => {
-            // What had no permit is closed by the next leader, unread.
+            // The power-off had no permit yet, so the next leader closes its record without reading the BMC.
             let closed = before.iter().find(|record| leader_changed(record));
             assert_eq!(closed.map(|record| record.sent), Some(Some(false)), "{records:?}");
             assert!(made(last) > 1, "{records:?}");
         }
         Step::Permit => {
-            // Something may have been sent; nothing was, and so nothing is proven.
+            // The new leader must assume that the request was sent. It was not, so the member is never proven
+            // off.
             assert!(!proven && leader_changed(last), "{records:?}");
             only_read(ground, last).await;
         }
@@ -82,20 +83,20 @@ pub(super) async fn settle(ground: &Ground, fault: Fault, step: Step) -> String 
     told
 }
 
-/// The one who adopted it has sent nothing.
-async fn only_read(ground: &Ground, record: &FenceRecord) {
+/// Asserts that the leader that took over the record only read the BMC and sent no power-off.
+async fn only_read(ground: &Fixture, record: &FenceRecord) {
     let (_, evidence) = ground.store.fence_record(record.id).await.unwrap().unwrap();
     assert!(evidence.iter().all(|row| row.kind != "send"), "{evidence:?}");
 }
 
-/// What follows from a proof, or from a power-off that may have been sent and proved nothing.
-async fn finish(ground: &Ground, proven: bool) {
+/// Checks what happens next: recovery if the member is proven off, otherwise no second power-off.
+async fn finish(ground: &Fixture, proven: bool) {
     if proven {
         let marked = async || ground.entries().await.iter().any(|entry| entry == "fault").then_some(());
         until("the fault entry on its node", marked).await;
         restarted(ground).await;
     } else {
-        // Within ten minutes nothing more is sent.
+        // No second power-off may be sent within ten minutes.
         let guarded = async || {
             let refusals = ground.audit("cluster.member.power_off").await;
             refusals.iter().any(|row| row.evidence.contains("powered_off_recently")).then_some(())
@@ -104,8 +105,8 @@ async fn finish(ground: &Ground, proven: bool) {
     }
 }
 
-/// What the victim ran runs elsewhere, once.
-async fn restarted(ground: &Ground) {
+/// Checks that the failed member's instances now run on exactly one other member each.
+async fn restarted(ground: &Fixture) {
     for (project, name) in MOVING {
         let runs = async || {
             let on = ground.site.cluster().running(project, name);
@@ -115,8 +116,8 @@ async fn restarted(ground: &Ground) {
     }
 }
 
-/// The victim is repaired, and its next life is known.
-pub(super) async fn come_back(ground: &Ground, life: u64) {
+/// Repairs the failed member and waits until the worker records its next incarnation.
+pub(super) async fn come_back(ground: &Fixture, life: u64) {
     ground.site.heal(VICTIM).unwrap();
     until("the victim to be stored as Online", async || {
         let row = ground.victim().await.row;
@@ -126,19 +127,19 @@ pub(super) async fn come_back(ground: &Ground, life: u64) {
     until("its fault entry to be released", async || ground.entries().await.is_empty().then_some(())).await;
 }
 
-/// What must hold after every course.
-pub(super) async fn check(ground: &Ground, first_is_dead: bool) {
+/// Asserts the invariants that apply to every scenario.
+pub(super) async fn check(ground: &Fixture, first_is_dead: bool) {
     let records = ground.records().await;
     each_record_ended_once(ground, &records).await;
     assert!(ground.asked() <= 1, "{} power-offs", ground.asked());
-    // Nobody was seen Online between two that may have been sent.
+    // The member was never Online in between, so at most one record may be marked as sent.
     assert!(records.iter().filter(|record| record.sent == Some(true)).count() <= 1, "{records:?}");
     for member in MEMBERS.iter().filter(|member| **member != VICTIM) {
         assert_eq!(ground.site.bmc(member).unwrap().power_offs_asked(), 0, "{member} was to be switched off");
     }
     assert!(ground.site.cluster().ran_twice().is_empty(), "{:?}", ground.site.cluster().ran_twice());
 
-    // Nothing of an earlier leader was written after a later one had begun.
+    // No former leader wrote anything after its successor took over.
     let rows = ground.audit("").await;
     let epochs: Vec<i64> = rows.iter().filter_map(|row| row.epoch).collect();
     assert!(epochs.is_sorted(), "{epochs:?}");
@@ -146,7 +147,7 @@ pub(super) async fn check(ground: &Ground, first_is_dead: bool) {
     let fenced = records.iter().filter(|record| record.status == RecordStatus::Fenced).count();
     assert_eq!(proofs, fenced);
 
-    // No epoch was anybody else's.
+    // Each epoch had exactly one leader.
     let mut led: BTreeMap<String, usize> = BTreeMap::new();
     for line in ground.workers.iter().flat_map(|worker| worker.with("This worker leads (epoch ")) {
         let (_, epoch) = line.split_once("(epoch ").unwrap();
@@ -157,7 +158,7 @@ pub(super) async fn check(ground: &Ground, first_is_dead: bool) {
     assert!(panics.is_empty(), "{panics:?}");
 
     let living: Vec<_> = ground.workers.iter().skip(usize::from(first_is_dead)).collect();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let mut roles = Vec::new();
         for worker in &living {
@@ -181,9 +182,9 @@ pub(super) async fn check(ground: &Ground, first_is_dead: bool) {
     }
 }
 
-/// The counter of power-offs by outcome is the number of this worker's rows in the trail. One that lost its role may not
-/// know of the last that it wrote.
-async fn counts_what_it_wrote(ground: &Ground, worker: &Process) {
+/// Asserts that a worker's power-off counters match its audit rows. A worker that lost leadership may not
+/// have counted its last row.
+async fn counts_what_it_wrote(ground: &Fixture, worker: &Process) {
     let address = worker.address().await;
     let asked = tokio::task::spawn_blocking(move || request(&address, "GET", "/metrics", "").1);
     let figures = asked.await.unwrap();
@@ -204,8 +205,9 @@ async fn counts_what_it_wrote(ground: &Ground, worker: &Process) {
     }
 }
 
-/// Each record has one row in the trail that ends it, by the leader that ended it; and what is proven was read twice.
-async fn each_record_ended_once(ground: &Ground, records: &[FenceRecord]) {
+/// Asserts that each record has exactly one closing audit row, written by the leader that closed it. Also
+/// asserts that each proof is based on two readings.
+async fn each_record_ended_once(ground: &Fixture, records: &[FenceRecord]) {
     let mut ends: BTreeMap<String, Vec<(String, Option<i64>)>> = BTreeMap::new();
     for row in ground.audit("cluster.member.power_off").await {
         let evidence: Value = serde_json::from_str(&row.evidence).unwrap();

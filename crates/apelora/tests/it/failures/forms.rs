@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// A secret in every form in which it could stand in a text; to be looked for without regard to case.
+/// Returns the encodings in which a secret could leak. Search for them case-insensitively.
 pub(crate) fn forms(secret: &str, user: &str) -> BTreeSet<String> {
     let hex = |text: &str| text.bytes().map(|byte| format!("{byte:02x}")).collect::<String>();
     let quoted = serde_json::to_string(secret).unwrap();
@@ -30,7 +30,7 @@ pub(crate) fn forms(secret: &str, user: &str) -> BTreeSet<String> {
     ]
     .into_iter()
     .collect();
-    // Wherever it begins in what is encoded, and whatever comes after it.
+    // Base64 output depends on the secret's offset in the input, so cover every alignment.
     for before in ["", "x", "xx", &format!("{user}:")] {
         forms.insert(core_of_base64(before, secret));
     }
@@ -56,14 +56,14 @@ fn core_of_base64(before: &str, secret: &str) -> String {
         .collect()
 }
 
-/// Where a text holds one of the secrets, with a little around it.
+/// Returns each occurrence of a secret in `text`, with some context.
 pub(crate) fn leaks(text: &str, secrets: &[(String, String)]) -> Vec<String> {
     let plain = text.to_ascii_lowercase();
     let mut found = Vec::new();
     for (name, secret) in secrets {
         for form in forms(secret, "apelora") {
             let form = form.to_ascii_lowercase();
-            // Base64 for addresses, too.
+            // Also search for URL-safe Base64.
             for form in BTreeSet::from([form.replace('+', "-").replace('/', "_"), form]) {
                 if let Some(at) = plain.find(&form) {
                     let from = text.floor_char_boundary(at.saturating_sub(200));

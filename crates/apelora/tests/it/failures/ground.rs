@@ -1,4 +1,4 @@
-//! The environment of a failure course: a simulated site, a database, and two real workers.
+//! The fixture of a failure scenario: a simulated site, a database, and two real workers.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,33 +18,33 @@ use uuid::Uuid;
 
 use super::database::Database;
 use super::process::{Process, until};
-use super::wire::Wire;
+use super::wire::Proxy;
 use crate::command::apelora;
 
 /// The member that fails.
 pub(crate) const VICTIM: &str = "s3";
 /// All members.
 pub(crate) const MEMBERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
-/// Instances of the victim that have to run elsewhere in the end.
+/// The failed member's instances that must end up running on other members.
 pub(crate) const MOVING: [(&str, &str); 2] = [("shop", "db"), ("default", "queue")];
-/// How long each answer of the victim's BMC takes, so that each step lasts long enough to be hit.
+/// Response delay of the failed member's BMC. It makes each step long enough to inject a fault.
 const PACE: Duration = Duration::from_millis(700);
 /// How long switching off takes.
 const SWITCHING: Duration = Duration::from_secs(4);
 
-/// The ground of one course.
-pub(crate) struct Ground {
+/// The fixture of one scenario.
+pub(crate) struct Fixture {
     pub(crate) site: Site,
     pub(crate) database: Database,
     pub(crate) store: Store,
-    /// The one that leads at first, and the other.
+    /// The initial leader and the standby.
     pub(crate) workers: [Process; 2],
-    /// Their ways to the database.
-    pub(crate) wires: Vec<Wire>,
+    /// The proxies between the workers and the database.
+    pub(crate) wires: Vec<Proxy>,
     folder: tempfile::TempDir,
 }
 
-impl Ground {
+impl Fixture {
     /// Starts two workers. Returns when the first one leads and has seen all members Online.
     pub(crate) async fn start(engine: Engine, bmc: BmcKind) -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -59,7 +59,7 @@ impl Ground {
         victim.set_trouble(Some(&Trouble::Slow(PACE)));
         victim.set_delay(SWITCHING);
         let store = database.store().await;
-        // The node's UUID is the hardware UUID of the victim, so the two belong together.
+        // The node's UUID is the hardware UUID of the victim, which binds the node to that member.
         let node = NodePatch::new()
             .with(NodeColumn::Uuid, victim.uuid())
             .with(NodeColumn::Name, VICTIM)
@@ -69,7 +69,7 @@ impl Ground {
         store.create_node(&stamp, node, None).await.unwrap();
         let mut wires = Vec::new();
         if let Some(server) = database.server() {
-            wires = vec![Wire::to(server).await, Wire::to(server).await];
+            wires = vec![Proxy::to(server).await, Proxy::to(server).await];
         }
         let url = |number: usize| {
             wires.get(number).map_or_else(|| database.url().to_owned(), |wire| database.url_by(&wire.address))
@@ -93,7 +93,7 @@ impl Ground {
         ground
     }
 
-    /// Records of power-offs, the first one first.
+    /// The power-off records, oldest first.
     pub(crate) async fn records(&self) -> Vec<FenceRecord> {
         let query = RecordQuery { limit: 100, ..RecordQuery::default() };
         let mut records = self.store.fence_records(&query).await.unwrap();
@@ -106,13 +106,14 @@ impl Ground {
         self.store.audit(&AuditQuery { action, limit: 1_000, ..AuditQuery::default() }).await.unwrap()
     }
 
-    /// The victim as it is stored.
+    /// Reads the failed member from the database.
     pub(crate) async fn victim(&self) -> MemberDetails {
         let members = self.store.stored_members().await.unwrap();
         members.into_iter().find(|m| m.member == MemberName::from(VICTIM)).unwrap()
     }
 
-    /// Whether a proof stands for the victim's present life. What is proven off must be off.
+    /// Whether the failed member has a proof for its current incarnation. If so, asserts that it really is
+    /// off.
     pub(crate) async fn is_proven_off(&self) -> bool {
         let victim = self.victim().await;
         let proven = victim.row.proof.as_ref().is_some_and(|p| p.incarnation == victim.row.incarnation);
@@ -120,7 +121,7 @@ impl Ground {
         proven
     }
 
-    /// Power-offs that reached the victim's BMC.
+    /// The number of power-off requests that the failed member's BMC received.
     pub(crate) fn asked(&self) -> u32 {
         self.site.bmc(VICTIM).unwrap().power_offs_asked()
     }
@@ -138,8 +139,8 @@ impl Ground {
         }
     }
 
-    /// Has a worker stand still, but not in the middle of a write: on SQLite nobody else could write before it goes on,
-    /// and so nobody could lead. A server of a database ends such a transaction after a while.
+    /// Suspends a worker while it is not writing. With SQLite, a suspended writer would keep the write lock
+    /// and no other worker could take over. Database servers time out such a transaction.
     pub(crate) async fn stop_between_writes(&self, worker: &Process) {
         loop {
             worker.signal(Signal::STOP);
@@ -162,10 +163,10 @@ impl Ground {
 fn plan(folder: &Path, bmc: BmcKind) -> SitePlan {
     let mut plan = SitePlan::new(&MEMBERS, folder);
     plan.members = MEMBERS.iter().map(|name| MemberPlan::new(name, bmc)).collect();
-    // The shortest that Incus accepts.
+    // The shortest threshold that Incus accepts.
     plan.cluster.offline_threshold = Duration::from_secs(11);
     plan.cluster.boot_time = Duration::from_secs(2);
-    // Storage that guards nothing: whatever is started twice does run twice.
+    // Use storage without exclusive locks, so that an instance started twice really runs twice.
     plan.cluster.lease = Lease::Shared;
     plan.cluster.instances = MOVING
         .iter()

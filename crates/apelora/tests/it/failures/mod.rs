@@ -1,7 +1,7 @@
-//! Two real workers with one database and a simulated site. Something fails at each step of a power-off.
+//! Injects faults at each step of a power-off, using two real workers, one database and a simulated site.
 //!
-//! `scripts/test worker` runs them: they need PostgreSQL and MariaDB, and each takes a minute or two, in which it waits.
-//! With `APELORA_FAILURES_TIMES` each course is run that often.
+//! Run these tests with `scripts/test worker`. They need PostgreSQL and MariaDB, and each takes a minute or
+//! two, mostly idle. `APELORA_FAILURES_TIMES` sets how often each scenario runs.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "what they print is how each course went")]
 
@@ -19,7 +19,7 @@ use apelora_store::Engine;
 
 use course::{Fault, Step};
 
-/// Runs a test that waits much and computes little.
+/// Runs a mostly idle async test to completion.
 fn wait_for(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -41,7 +41,7 @@ fn courses(engine: Engine, fault: Fault, step: Step) {
     assert_eq!(failed, 0, "of {times} courses so many failed; above is what each says");
 }
 
-/// A test for each step on each engine.
+/// Generates a test for each power-off step on each database engine.
 macro_rules! at_each_step {
     ($($name:ident: $fault:ident at $step:ident;)*) => {$(
         mod $name {
@@ -96,46 +96,46 @@ at_each_step! {
     database_away_before_the_final: Cut at Final;
     database_away_in_the_recovery: Cut at Recovery;
 
-    database_mute_in_the_grace: Mute at Grace;
-    database_mute_after_the_intent: Mute at Intent;
-    database_mute_in_the_open_conversation: Mute at Open;
-    database_mute_after_the_permit: Mute at Permit;
-    database_mute_after_the_send: Mute at Sent;
-    database_mute_between_two_readings: Mute at Off;
-    database_mute_before_the_final: Mute at Final;
-    database_mute_in_the_recovery: Mute at Recovery;
+    database_mute_in_the_grace: HoldResponses at Grace;
+    database_mute_after_the_intent: HoldResponses at Intent;
+    database_mute_in_the_open_conversation: HoldResponses at Open;
+    database_mute_after_the_permit: HoldResponses at Permit;
+    database_mute_after_the_send: HoldResponses at Sent;
+    database_mute_between_two_readings: HoldResponses at Off;
+    database_mute_before_the_final: HoldResponses at Final;
+    database_mute_in_the_recovery: HoldResponses at Recovery;
 }
 
-/// What a leader asked of a database server arrives after somebody else has begun to lead.
+/// A leader's statements reach the database server after another worker has taken over.
 mod arrives_late {
     use super::{Engine, Fault, Step, courses};
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn permit_postgres() {
-        courses(Engine::Postgres, Fault::Deaf, Step::Open);
+        courses(Engine::Postgres, Fault::HoldRequests, Step::Open);
     }
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn permit_mariadb() {
-        courses(Engine::MariaDb, Fault::Deaf, Step::Open);
+        courses(Engine::MariaDb, Fault::HoldRequests, Step::Open);
     }
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn final_postgres() {
-        courses(Engine::Postgres, Fault::Deaf, Step::Off);
+        courses(Engine::Postgres, Fault::HoldRequests, Step::Off);
     }
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn final_mariadb() {
-        courses(Engine::MariaDb, Fault::Deaf, Step::Off);
+        courses(Engine::MariaDb, Fault::HoldRequests, Step::Off);
     }
 }
 
-/// Nothing that is kept, told or printed holds a password of a BMC.
+/// BMC passwords never appear in stored data, API responses or output.
 mod no_secret_in {
     use super::{Engine, secrets, wait_for};
 
@@ -158,7 +158,7 @@ mod no_secret_in {
     }
 }
 
-/// Time that is lost.
+/// The worker, the cluster or the database stalls.
 mod stalled {
     use std::time::Duration;
 
@@ -171,12 +171,12 @@ mod stalled {
             #[test]
             #[ignore = "run by scripts/test worker"]
             fn $name() {
-                wait_for(course::hit_it(stringify!($name), async || $stall.await));
+                wait_for(course::retry_until_hit(stringify!($name), async || $stall.await));
             }
         )*};
     }
 
-    /// A gap between two passes, and not the end of a lease that was renewed just in time.
+    /// Long enough to count as a gap between passes, but too short for the leader lease to expire.
     const SHORT: Duration = Duration::from_secs(12);
     const LONG: Duration = Duration::from_secs(40);
 

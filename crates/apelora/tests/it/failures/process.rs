@@ -1,4 +1,4 @@
-//! A process of a failure course, with its log and signals.
+//! A child process in a failure scenario: reads its log and sends it signals.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command};
@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::running::address;
 
-/// Ends a course that would hang; none passes because of it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(420);
+/// Timeout that fails a hung scenario. No passing test depends on it.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(420);
 
-/// Waits until this gives something.
+/// Polls `look` until it returns `Some`.
 pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = look().await {
             return found;
@@ -45,7 +45,7 @@ impl Process {
         Self { name, child: Mutex::new(child), log }
     }
 
-    /// The number of lines so far.
+    /// The number of log lines so far.
     pub(crate) fn now(&self) -> usize {
         self.log.lock().unwrap().len()
     }
@@ -54,15 +54,15 @@ impl Process {
         self.log.lock().unwrap().clone()
     }
 
-    /// The lines with these words.
+    /// The log lines that contain `words`.
     pub(crate) fn with(&self, words: &str) -> Vec<String> {
         self.log.lock().unwrap().iter().filter(|line| line.contains(words)).cloned().collect()
     }
 
-    /// Waits for a line with these words, after the first `from` lines.
+    /// Waits for a log line that contains `words`, skipping the first `from` lines.
     pub(crate) async fn says_after(&self, from: usize, words: &str) -> String {
         let mut next = from;
-        let found = timeout(PATIENCE, async {
+        let found = timeout(TIMEOUT, async {
             loop {
                 {
                     let log = self.log.lock().unwrap();
@@ -81,7 +81,7 @@ impl Process {
         self.says_after(0, words).await
     }
 
-    /// Where it serves its health.
+    /// The address of the process's health endpoint.
     pub(crate) async fn address(&self) -> String {
         address(&self.says("http://127.0.0.1").await)
     }
@@ -99,7 +99,7 @@ impl Process {
         self.child.lock().unwrap().try_wait().unwrap().is_none()
     }
 
-    /// Asks it to stop and gives its exit code.
+    /// Asks the process to stop and returns its exit code.
     pub(crate) async fn end(&self) -> Option<i32> {
         self.signal(Signal::TERM);
         let ended = async || self.child.lock().unwrap().try_wait().unwrap();
@@ -110,7 +110,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         let mut child = self.child.lock().unwrap();
-        // Also one that was stopped; it may be gone already.
+        // This also kills a suspended process. Ignore errors, because it may have exited already.
         drop((child.kill(), child.wait()));
         if std::thread::panicking() {
             let log = self.log.lock().unwrap();

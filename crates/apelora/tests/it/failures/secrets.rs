@@ -20,18 +20,19 @@ use uuid::Uuid;
 use super::database::Database;
 use super::forms::leaks;
 use super::process::{Process, until};
-use crate::command::{Done, apelora, run};
+use crate::command::{CommandOutput, apelora, run};
 use crate::running::request;
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
 
-/// Makes an answer of the number of the request, what was sent, and the answer of a good BMC; its status.
-type Says = fn(usize, &str, &mut Value) -> u16;
+/// Tampers with a normal BMC response body, given the request number and the credential received. Returns the
+/// HTTP status.
+type Tamper = fn(usize, &str, &mut Value) -> u16;
 
-/// A BMC that puts the credential that it was sent wherever a client might quote it, each time elsewhere.
+/// A BMC that echoes the credential in fields that a client might log, using a different field each time.
 struct Echo {
     uuid: String,
-    says: Says,
+    says: Tamper,
     asked: AtomicUsize,
 }
 
@@ -49,7 +50,7 @@ impl Service for Echo {
     }
 }
 
-/// Errors that quote the credential and what it was made of.
+/// Puts the credential, with and without its `Basic` prefix, into error responses.
 fn in_errors(number: usize, sent: &str, body: &mut Value) -> u16 {
     let encoded = sent.trim_start_matches("Basic ");
     *body = json!({"error": {"code": sent, "message": encoded, "@Message.ExtendedInfo": [
@@ -83,27 +84,27 @@ fn in_names(number: usize, sent: &str, body: &mut Value) -> u16 {
     200
 }
 
-/// The members: what is wrong with the BMC of each. The first ones hold the cluster's database.
+/// The members, each annotated with the fault of its BMC. The first members host the cluster's database.
 const MEMBERS: [(&str, BmcKind); 12] = [
-    ("m11", BmcKind::Ipmi),    // nothing
+    ("m11", BmcKind::Ipmi),    // no fault
     ("m12", BmcKind::Redfish), // the password is not given
-    ("m09", BmcKind::Redfish), // repeats the credential in names
-    ("m03", BmcKind::Redfish), // the certificate is of another authority
+    ("m09", BmcKind::Redfish), // echoes the credential in names
+    ("m03", BmcKind::Redfish), // the certificate is from an untrusted CA
     ("m04", BmcKind::Redfish), // the certificate has expired
-    ("m05", BmcKind::Redfish), // nothing is there
-    ("m06", BmcKind::Ipmi),    // nothing is there
+    ("m05", BmcKind::Redfish), // unreachable
+    ("m06", BmcKind::Ipmi),    // unreachable
     ("m01", BmcKind::Redfish), // the password is wrong
     ("m02", BmcKind::Ipmi),    // the password is wrong
-    ("m07", BmcKind::Redfish), // repeats the credential in errors
-    ("m08", BmcKind::Redfish), // repeats it in words
-    ("m10", BmcKind::Redfish), // nothing
+    ("m07", BmcKind::Redfish), // echoes the credential in errors
+    ("m08", BmcKind::Redfish), // echoes the credential in power state and manufacturer
+    ("m10", BmcKind::Redfish), // no fault
 ];
-/// Those that fail, fewer than half of all.
+/// The members that fail: fewer than half of the cluster.
 const VICTIMS: [&str; 5] = ["m01", "m02", "m07", "m08", "m10"];
 
 struct Night {
     site: Site,
-    /// By the names of their variables.
+    /// The BMC passwords, keyed by environment variable.
     secrets: BTreeMap<String, String>,
     _echoes: Vec<(Arc<Server<Echo>>, Listening)>,
 }
@@ -128,7 +129,7 @@ impl Night {
         map["members"]["m03"]["ca_file"] = write("another.pem", another.pem()).into();
         let ca_file = write("echoes.pem", ours.pem());
         let mut echoes = Vec::new();
-        let each: [(&str, Life, Says); 4] = [
+        let each: [(&str, Life, Tamper); 4] = [
             ("m04", Life::Expired, in_errors),
             ("m07", Life::Valid, in_errors),
             ("m08", Life::Valid, in_words),
@@ -149,7 +150,8 @@ impl Night {
         }
         fs::write(site.bmc_map(), map.to_string()).unwrap();
 
-        // Characters that look different in each form, and few enough for IPMI.
+        // Use characters that each encoding escapes differently, and stay within IPMI's password length
+        // limit.
         let mut secrets = site.secrets().clone();
         for (name, _) in MEMBERS.iter().filter(|(name, _)| !["m10", "m11"].contains(name)) {
             secrets.insert(
@@ -160,7 +162,7 @@ impl Night {
         Self { site, secrets, _echoes: echoes }
     }
 
-    /// What a worker has in its environment.
+    /// Returns the environment variables for a worker.
     fn environment(&self, database: &str) -> Vec<(String, String)> {
         let path = |path: std::path::PathBuf| path.to_str().unwrap().to_owned();
         let site = &self.site;
@@ -189,17 +191,17 @@ fn borrowed(environment: &[(String, String)]) -> Vec<(&str, &str)> {
     environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
-/// Everything that was kept, told or printed, by where.
-struct Told {
+/// All stored data, API responses and output to search, each labelled with its source.
+struct Collected {
     texts: Vec<(String, String)>,
 }
 
-impl Told {
+impl Collected {
     fn add(&mut self, place: impl Into<String>, text: impl Into<String>) {
         self.texts.push((place.into(), text.into()));
     }
 
-    fn command(&mut self, arguments: &[&str], done: &Done) {
+    fn command(&mut self, arguments: &[&str], done: &CommandOutput) {
         self.add(format!("apelora {}", arguments.join(" ")), format!("{}\n{}", done.out, done.err));
     }
 }
@@ -224,7 +226,7 @@ pub(super) async fn nothing_holds_a_secret(engine: Engine) {
     let server = Process::start("server", &mut apelora(folder.path(), &for_server, &serve));
     let api = server.address().await;
 
-    let mut told = Told { texts: Vec::new() };
+    let mut told = Collected { texts: Vec::new() };
     until("all members to be stored as Online", async || {
         let members = store.stored_members().await.unwrap();
         (members.len() == MEMBERS.len() && members.iter().all(|m| m.row.online)).then_some(())
@@ -259,7 +261,7 @@ pub(super) async fn nothing_holds_a_secret(engine: Engine) {
     database.drop().await;
 }
 
-/// Waits until each of the failures was met.
+/// Waits until the worker has encountered every BMC fault.
 async fn went_wrong(store: &Store, worker: &Process) {
     until("the records of the victims", async || {
         let records =
@@ -271,14 +273,14 @@ async fn went_wrong(store: &Store, worker: &Process) {
         (refused && ended("m10", RecordStatus::Fenced)).then_some(())
     })
     .await;
-    // Those that live are met by the drill.
+    // The BMCs of healthy members are contacted by the periodic BMC check.
     for member in ["m03", "m04", "m05", "m06", "m09", "m12"] {
         worker.says(&format!("{member}'s BMC (")).await;
     }
 }
 
 /// Collects the output of commands, including refused ones.
-fn commands(told: &mut Told, folder: &Path, api: &str) {
+fn commands(told: &mut Collected, folder: &Path, api: &str) {
     let endpoint = format!("http://{api}");
     let environment = [("APELORA_ENDPOINT", endpoint.as_str())];
     let all: &[&[&str]] = &[
@@ -307,8 +309,8 @@ fn commands(told: &mut Told, folder: &Path, api: &str) {
     }
 }
 
-/// Every answer of the API that can be read, and refusals.
-async fn answers(told: &mut Told, store: &Store, api: &str) {
+/// Collects the responses of all readable API routes, and some error responses.
+async fn answers(told: &mut Collected, store: &Store, api: &str) {
     let (status, document) = request(api, "GET", "/openapi.json", "");
     assert_eq!(status, 200, "{document}");
     told.add("/openapi.json", document.clone());
@@ -349,7 +351,7 @@ async fn answers(told: &mut Told, store: &Store, api: &str) {
     told.add("/metrics", request(api, "GET", "/metrics", "").1);
 }
 
-fn search(told: &Told, night: &Night) {
+fn search(told: &Collected, night: &Night) {
     let secrets: Vec<(String, String)> = night.secrets.clone().into_iter().collect();
     let mut found = Vec::new();
     let mut bytes = 0;
@@ -358,7 +360,7 @@ fn search(told: &Told, night: &Night) {
         found.extend(leaks(text, &secrets).into_iter().map(|leak| format!("{place}: {leak}")));
     }
     println!("{} texts with {bytes} bytes were searched for {} secrets", told.texts.len(), secrets.len());
-    // They are what they are taken for.
+    // Sanity check: the collected texts contain the expected content.
     for (place, words) in [
         ("log of the worker", "m07's BMC (redfish)"),
         ("log of the worker", "setting=log value=trace"),

@@ -12,23 +12,23 @@ use apelora_store::Engine;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
-use super::course::{Missed, Step, reached};
+use super::course::{Step, StepMissed, reached};
 use super::database::Database;
 use super::ends::{check, come_back, settle_whatever};
-use super::ground::{Ground, VICTIM};
+use super::ground::{Fixture, VICTIM};
 use super::process::until;
 use super::wire::Mode;
 
-/// The shortest grace that can be set: how long the member must be Offline without interruption.
+/// The minimum grace period: how long the member must be Offline without interruption.
 const GRACE: Duration = Duration::from_secs(20);
 
-/// How late a database answers that crawls.
+/// The response delay of the slow database.
 const LATE: Duration = Duration::from_secs(10);
-/// For how long it crawls.
+/// How long the database stays slow.
 const CRAWLS: Duration = Duration::from_secs(60);
 
-/// The power-off succeeds in the end, and everything else holds.
-async fn ends_well(ground: Ground, life: u64) -> String {
+/// Asserts that the power-off eventually succeeds and all invariants hold.
+async fn ends_well(ground: Fixture, life: u64) -> String {
     let told = settle_whatever(&ground).await;
     let records = ground.records().await;
     assert_eq!(records.last().map(|record| record.status), Some(RecordStatus::Fenced), "{told}");
@@ -39,9 +39,13 @@ async fn ends_well(ground: Ground, life: u64) -> String {
     told
 }
 
-/// Stands still in the grace, alone, for so long; the count of the grace begins again.
-pub(super) async fn alone(engine: Engine, still: Duration, loses_its_lease: bool) -> Result<String, Missed> {
-    let ground = Ground::start(engine, BmcKind::Redfish).await;
+/// Suspends the only worker for `still` during the grace period. The grace period must then restart.
+pub(super) async fn alone(
+    engine: Engine,
+    still: Duration,
+    loses_its_lease: bool,
+) -> Result<String, StepMissed> {
+    let ground = Fixture::start(engine, BmcKind::Redfish).await;
     let [only, other] = &ground.workers;
     assert_eq!(other.end().await, Some(0));
     let life = ground.victim().await.row.incarnation.0;
@@ -56,12 +60,13 @@ pub(super) async fn alone(engine: Engine, still: Duration, loses_its_lease: bool
         only.says_after(woken.0, "This worker leads (epoch ").await;
     }
     only.says_after(woken.0, "the decision to switch s3 off is stored").await;
-    // Seven seconds of it had passed before; without a new beginning the intent would have come at once.
+    // Seven seconds of the grace period had already passed. Had it not restarted, the power-off would have
+    // begun immediately.
     assert!(woken.1.elapsed() > GRACE, "only {:?} after it went on", woken.1.elapsed());
     assert!(ground.records().await[0].offline_for < woken.1.elapsed());
     if !loses_its_lease && only.with("This worker leads (epoch ").len() > 1 {
-        // It was stopped in the middle of a renewal, or the machine has too much to do.
-        return Err(Missed);
+        // The worker was suspended during a lease renewal, or the machine is overloaded.
+        return Err(StepMissed);
     }
     let told = settle_whatever(&ground).await;
     assert_eq!(ground.asked(), 1, "{told}");
@@ -72,9 +77,9 @@ pub(super) async fn alone(engine: Engine, still: Duration, loses_its_lease: bool
     Ok(told)
 }
 
-/// The cluster's API hangs in the grace, for so long; then the grace begins again.
-pub(super) async fn cluster_hangs(engine: Engine, fault: &ApiFault) -> Result<String, Missed> {
-    let ground = Ground::start(engine, BmcKind::Ipmi).await;
+/// Makes the cluster's API hang during the grace period. The grace period must then restart.
+pub(super) async fn cluster_hangs(engine: Engine, fault: &ApiFault) -> Result<String, StepMissed> {
+    let ground = Fixture::start(engine, BmcKind::Ipmi).await;
     let life = ground.victim().await.row.incarnation.0;
     ground.site.cluster().crash(VICTIM).unwrap();
     reached(&ground, Step::Grace).await?;
@@ -83,7 +88,7 @@ pub(super) async fn cluster_hangs(engine: Engine, fault: &ApiFault) -> Result<St
     leader.says("The cluster's answer cannot be used, so nothing is decided").await;
     sleep(Duration::from_secs(40)).await;
     assert!(ground.records().await.is_empty(), "something was decided");
-    // Whoever leads goes on leading.
+    // The leader must not change.
     assert_eq!(leader.with("This worker no longer leads"), Vec::<String>::new());
     let since = Instant::now();
     ground.cluster_answers(None);
@@ -93,13 +98,13 @@ pub(super) async fn cluster_hangs(engine: Engine, fault: &ApiFault) -> Result<St
 }
 
 /// The database answers each statement ten seconds late.
-pub(super) async fn database_crawls(engine: Engine, step: Step) -> Result<String, Missed> {
-    let ground = Ground::start(engine, BmcKind::Redfish).await;
+pub(super) async fn database_crawls(engine: Engine, step: Step) -> Result<String, StepMissed> {
+    let ground = Fixture::start(engine, BmcKind::Redfish).await;
     let life = ground.victim().await.row.incarnation.0;
     ground.site.cluster().crash(VICTIM).unwrap();
     let held = reached(&ground, step).await?;
     assert!(held.is_none());
-    // SQLite is not free to be written at all: in the instants between, a worker would do what it may.
+    // With SQLite, hold the write lock throughout. A worker would make progress in any gap between locks.
     let locked = if engine == Engine::Sqlite { Some(ground.database.hold_writes().await) } else { None };
     ground.wires.iter().for_each(|wire| wire.set(Mode::Late(LATE)));
     let before = ground.asked();
@@ -108,21 +113,21 @@ pub(super) async fn database_crawls(engine: Engine, step: Step) -> Result<String
     if let Some(locked) = locked {
         locked.release().await;
     }
-    ground.wires.iter().for_each(|wire| wire.set(Mode::Whole));
+    ground.wires.iter().for_each(|wire| wire.set(Mode::Forward));
     assert!(ground.workers.iter().all(super::process::Process::runs));
     Ok(ends_well(ground, life).await)
 }
 
 /// The database's server is restarted at this step.
-pub(super) async fn server_restarts(engine: Engine, step: Step) -> Result<String, Missed> {
+pub(super) async fn server_restarts(engine: Engine, step: Step) -> Result<String, StepMissed> {
     // The server's folder outlives everything else here, so that it can be stopped.
     let of_server = tempfile::tempdir().unwrap();
     let lab = of_server.path().join("server");
-    let _stopped_at_the_end = Stopped(engine, lab.clone());
+    let _stopped_at_the_end = ServerGuard(engine, lab.clone());
     let url = lab_server(engine, "start", &lab).await;
     let folder = tempfile::tempdir().unwrap();
     let database = Database::on(engine, folder.path(), Some(url)).await;
-    let ground = Ground::over(database, folder, BmcKind::Ipmi).await;
+    let ground = Fixture::over(database, folder, BmcKind::Ipmi).await;
     let life = ground.victim().await.row.incarnation.0;
     ground.site.cluster().crash(VICTIM).unwrap();
     let held = reached(&ground, step).await?;
@@ -145,12 +150,12 @@ fn open_to_all(folder: &Path) {
     std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// Stops the server, however the course ends.
-struct Stopped(Engine, PathBuf);
+/// Stops the database server when dropped, even if the test panics.
+struct ServerGuard(Engine, PathBuf);
 
-impl Drop for Stopped {
+impl Drop for ServerGuard {
     fn drop(&mut self) {
-        // It may never have started.
+        // Ignore errors: the server may never have started.
         drop(lab_command(self.0, "stop", &self.1).status());
     }
 }
@@ -165,9 +170,9 @@ fn lab_command(engine: Engine, verb: &str, folder: &Path) -> Command {
     command
 }
 
-/// Starts or stops a server of its own; its URL.
+/// Starts or stops a dedicated database server and returns its URL.
 async fn lab_server(engine: Engine, verb: &str, folder: &Path) -> String {
-    // It runs as a user of its own, who has to get there.
+    // The server runs as a different user, who needs access to the directory.
     if let Some(parent) = folder.parent() {
         open_to_all(parent);
     }

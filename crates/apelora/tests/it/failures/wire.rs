@@ -1,4 +1,4 @@
-//! A connection between worker and database that can be cut, delayed or silenced.
+//! A TCP proxy between worker and database that can cut, delay or withhold traffic.
 
 use std::time::Duration;
 
@@ -8,34 +8,34 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// What a wire does.
+/// How the proxy treats traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// It carries everything.
-    Whole,
-    /// Connections are broken, and new ones too.
+    /// Forwards all traffic.
+    Forward,
+    /// Closes existing and new connections.
     Cut,
-    /// What is asked arrives; answers are kept back until it is whole again.
-    Mute,
-    /// What is asked is kept back until it is whole again, and then arrives, whoever asked it.
-    Deaf,
-    /// Each answer comes this much later.
+    /// Forwards requests, but withholds responses until normal forwarding resumes.
+    HoldResponses,
+    /// Withholds requests, and delivers all of them when normal forwarding resumes.
+    HoldRequests,
+    /// Delays each response by this duration.
     Late(Duration),
 }
 
-/// A wire. It ends when it is dropped.
-pub(crate) struct Wire {
+/// A running proxy. It stops when dropped.
+pub(crate) struct Proxy {
     pub(crate) address: String,
     mode: watch::Sender<Mode>,
     task: tokio::task::JoinHandle<()>,
 }
 
-impl Wire {
-    /// To the server at this address.
+impl Proxy {
+    /// Starts a proxy for the server at this address.
     pub(crate) async fn to(server: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (mode, heard) = watch::channel(Mode::Whole);
+        let (mode, heard) = watch::channel(Mode::Forward);
         let server = server.to_owned();
         let task = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -44,7 +44,7 @@ impl Wire {
                 }
                 let (server, heard) = (server.clone(), heard.clone());
                 tokio::spawn(async move {
-                    // A server that is restarted refuses, and so the client sees a connection that ends.
+                    // A restarting server refuses connections. The client then sees its connection close.
                     let Ok(server) = TcpStream::connect(server).await else { return };
                     drop((client.set_nodelay(true), server.set_nodelay(true)));
                     let (from_client, to_client) = client.into_split();
@@ -66,7 +66,7 @@ impl Wire {
     }
 }
 
-impl Drop for Wire {
+impl Drop for Proxy {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -75,7 +75,7 @@ impl Drop for Wire {
 async fn asks(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut mode: watch::Receiver<Mode>) {
     let mut buffer = vec![0; 1 << 16];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
-        drop(mode.wait_for(|mode| *mode != Mode::Deaf).await);
+        drop(mode.wait_for(|mode| *mode != Mode::HoldRequests).await);
         if to.write_all(&buffer[..read]).await.is_err() {
             return;
         }
@@ -88,8 +88,8 @@ async fn answers(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut mode: watc
         let now = *mode.borrow();
         match now {
             Mode::Late(by) => sleep(by).await,
-            Mode::Mute => drop(mode.wait_for(|mode| *mode != Mode::Mute).await),
-            Mode::Whole | Mode::Cut | Mode::Deaf => {}
+            Mode::HoldResponses => drop(mode.wait_for(|mode| *mode != Mode::HoldResponses).await),
+            Mode::Forward | Mode::Cut | Mode::HoldRequests => {}
         }
         if to.write_all(&buffer[..read]).await.is_err() {
             return;

@@ -1,4 +1,5 @@
-//! A test case: one night in a text file. `tests/nights/README.md` describes the format.
+//! Parses a test case: a failure scenario ("night") in a text file. `tests/nights/README.md` describes the
+//! format.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,43 +9,43 @@ use apelora_lab::site::{BmcKind, SitePlan};
 
 use super::check::{CHECKS, Check};
 use super::given::GIVEN;
-use super::phrase::{Mistake, Names, Word, explain, find, list, split};
+use super::phrase::{Names, PhraseError, Word, explain, find, list, split};
 use super::step::{STEPS, Step};
 
-/// What a line can begin with.
+/// The valid line prefixes, for error messages.
 const BEGINNINGS: &str = "given …, then …, after N s …, within N s …, for N s …, never …";
 
-/// A night.
+/// A parsed scenario file.
 pub(super) struct Case {
-    /// The file's name without its ending.
+    /// The file name without its extension.
     pub(super) name: String,
     /// The first sentence of its description.
     pub(super) title: String,
     pub(super) setup: Setup,
-    /// What is done before the workers start.
+    /// The steps to run before the workers start.
     pub(super) before: Vec<Line<Step>>,
-    pub(super) course: Vec<Line<Act>>,
+    pub(super) course: Vec<Line<Action>>,
     pub(super) never: Vec<Line<Check>>,
 }
 
-/// A line and what it means.
+/// A source line and its parsed form.
 pub(super) struct Line<T> {
     pub(super) number: usize,
     pub(super) text: String,
     pub(super) does: T,
 }
 
-/// What a line of the course does.
-pub(super) enum Act {
-    /// This happens, after this pause.
+/// The action of one scenario line.
+pub(super) enum Action {
+    /// Run the step after the delay.
     After(Duration, Step),
-    /// This becomes so, in this time at the latest.
+    /// The check must become true within the time limit.
     Within(Duration, Check),
-    /// This stays so for this time.
+    /// The check must stay true for the whole duration.
     For(Duration, Check),
 }
 
-/// How a site and its workers are made up.
+/// The configuration of the simulated site and its workers.
 pub(super) struct Setup {
     pub(super) site: SitePlan,
     pub(super) workers: usize,
@@ -53,7 +54,7 @@ pub(super) struct Setup {
     /// Whether worker 2 watches a cluster of its own.
     pub(super) other_cluster: bool,
     pub(super) may_run_twice: bool,
-    /// Whether each server has a node of its name, with its hardware UUID.
+    /// Whether to create a node for each server, with the server's name and hardware UUID.
     pub(super) nodes: bool,
 }
 
@@ -71,7 +72,8 @@ impl Setup {
         setup
     }
 
-    /// Servers with Redfish, the shortest offline threshold, and a storage that lets an instance run twice.
+    /// Sets up servers with Redfish BMCs, the minimum offline threshold, and storage that lets an instance
+    /// run twice.
     pub(super) fn set_servers(&mut self, names: &[String]) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         self.site = SitePlan::new(&names, Path::new("")).all_with(BmcKind::Redfish);
@@ -80,7 +82,7 @@ impl Setup {
         self.site.cluster.lease = Lease::Shared;
     }
 
-    /// What the rest of the case may name.
+    /// The names that later lines of the scenario may refer to.
     fn names(&self) -> Names {
         Names {
             servers: self.site.members.iter().map(|member| member.name.clone()).collect(),
@@ -90,7 +92,7 @@ impl Setup {
 }
 
 impl Case {
-    /// Whether somebody runs a command in it, and whether a tenant does.
+    /// Returns whether the scenario runs any `apelora` command, and whether it runs one as a tenant.
     pub(super) fn commands(&self) -> (bool, bool) {
         let steps = self.before.iter().map(|line| &line.does);
         let acts = self.course.iter().map(|line| &line.does);
@@ -98,8 +100,8 @@ impl Case {
         of_steps.extend(steps);
         for act in acts {
             match act {
-                Act::After(_, step) => of_steps.push(step),
-                Act::Within(_, check) | Act::For(_, check) => of_checks.push(check),
+                Action::After(_, step) => of_steps.push(step),
+                Action::Within(_, check) | Action::For(_, check) => of_checks.push(check),
             }
         }
         of_checks.extend(self.never.iter().map(|line| &line.does));
@@ -115,21 +117,21 @@ impl Case {
         (!all.is_empty(), all.contains(&true))
     }
 
-    /// How long it can take.
+    /// The maximum duration of the scenario.
     pub(super) fn longest(&self) -> Duration {
-        let time = |act: &Act| match act {
-            Act::After(time, _) | Act::Within(time, _) | Act::For(time, _) => *time,
+        let time = |act: &Action| match act {
+            Action::After(time, _) | Action::Within(time, _) | Action::For(time, _) => *time,
         };
         self.course.iter().map(|line| time(&line.does)).sum()
     }
 
-    /// Reads a file.
+    /// Reads and parses a scenario file.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(path).map_err(|why| format!("{}: {why}", path.display()))?;
         Self::parse(path, &text)
     }
 
-    /// Reads a text. An error names the file and the line.
+    /// Parses a scenario. Errors name the file and the line.
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, String> {
         let mut reader = Reader::new(path);
         for (number, line) in (1..).zip(text.lines()) {
@@ -145,7 +147,7 @@ impl Case {
     }
 }
 
-/// A case that is being read.
+/// The state of the scenario parser.
 struct Reader {
     case: Case,
     names: Names,
@@ -189,16 +191,16 @@ impl Reader {
             return Ok(());
         }
         let act = if begins("then") {
-            Act::After(Duration::ZERO, self.step(&words[1..])?)
+            Action::After(Duration::ZERO, self.step(&words[1..])?)
         } else if begins("after") {
             let (time, rest) = time(&words)?;
-            Act::After(time, self.step(rest)?)
+            Action::After(time, self.step(rest)?)
         } else if begins("within") {
             let (time, rest) = time(&words)?;
-            Act::Within(time, self.check(rest)?)
+            Action::Within(time, self.check(rest)?)
         } else if begins("for") {
             let (time, rest) = time(&words)?;
-            Act::For(time, self.check(rest)?)
+            Action::For(time, self.check(rest)?)
         } else {
             return Err(format!("a line begins with one of: {BEGINNINGS}"));
         };
@@ -215,7 +217,7 @@ impl Reader {
         found.map(|(check, _)| check).map_err(|mistake| explain(mistake, words, &list(CHECKS)))
     }
 
-    fn find_step(&mut self, words: &[Word]) -> Result<Step, Mistake> {
+    fn find_step(&mut self, words: &[Word]) -> Result<Step, PhraseError> {
         let (step, phrase) = find(STEPS, words, &self.names)?;
         if phrase.starts_with("NEW ") {
             self.names.instances.insert(words[0].text.clone());
@@ -223,7 +225,7 @@ impl Reader {
         Ok(step)
     }
 
-    /// Either how the site is made up, or a step that was done before.
+    /// Parses a `given` line, which either configures the site or adds a setup step.
     fn given(&mut self, number: usize, line: &str, words: &[Word]) -> Result<(), String> {
         if !self.case.course.is_empty() {
             return Err("write every `given` before what happens".to_owned());
@@ -241,7 +243,7 @@ impl Reader {
         };
         let does = match (mistake, self.find_step(words)) {
             (_, Ok(does)) => does,
-            (Mistake::Unknown, Err(mistake)) | (mistake, Err(_)) => {
+            (PhraseError::Unknown, Err(mistake)) | (mistake, Err(_)) => {
                 return Err(explain(mistake, words, &[list(GIVEN), list(STEPS)].concat()));
             }
         };
@@ -260,7 +262,7 @@ fn time(words: &[Word]) -> Result<(Duration, &[Word]), String> {
     Ok((Duration::from_secs(number), &words[3..]))
 }
 
-/// The files that are cases, in a folder and those below it, or the one file.
+/// Finds the scenario files under a directory, recursively. If `path` is a file, returns just that file.
 pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, String> {
     if path.is_file() {
         return Ok(vec![path.to_owned()]);

@@ -1,9 +1,9 @@
-//! What can be checked in a night.
+//! The conditions that a scenario can check.
 
-use super::phrase::{Found, Phrase, Servers};
+use super::phrase::{Captures, Phrase, Servers};
 use super::step::Command;
 
-/// Something that is so or not.
+/// A condition that a scenario checks.
 #[derive(Debug, Clone)]
 pub(super) enum Check {
     Power { servers: Servers, on: bool },
@@ -19,7 +19,7 @@ pub(super) enum Check {
     Command { command: Command, says: bool, text: String },
 }
 
-/// What can be checked.
+/// The phrases for checks, each with its parser.
 pub(super) const CHECKS: &[Phrase<Check>] = &[
     ("SERVER is on", |f| Ok(Check::Power { servers: f.servers[0].clone(), on: true })),
     ("SERVER is off", |f| Ok(Check::Power { servers: f.servers[0].clone(), on: false })),
@@ -50,7 +50,7 @@ pub(super) const CHECKS: &[Phrase<Check>] = &[
     ("as a tenant apelora COMMAND says TEXT", |f| ask(f, true, true)),
 ];
 
-fn ask(found: &Found, tenant: bool, says: bool) -> Result<Check, String> {
+fn ask(found: &Captures, tenant: bool, says: bool) -> Result<Check, String> {
     let command = Command { tenant, arguments: found.command.clone() };
     Ok(Check::Command { command, says, text: found.texts[0].clone() })
 }

@@ -7,12 +7,12 @@ use apelora_lab::https::{Authority, CertificatePlan, Listening, Server, TlsVersi
 use apelora_lab::keystone::Keystone;
 use serde_json::Value;
 
-/// Recorded answers of a real Keystone about the tokens of these two.
+/// Token validation responses for the two users, recorded from a real Keystone.
 const OPERATOR: &str = include_str!("../../../../../tests/data/policy/keystone/token-system-admin.json");
 const TENANT: &str = include_str!("../../../../../tests/data/policy/keystone/token-owner-a-admin.json");
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// Until when the tokens are valid.
+/// The expiry time of the tokens.
 const LATER: &str = "2099-01-01T00:00:00.000000Z";
 
 /// A running Keystone.
@@ -40,7 +40,7 @@ impl Cloud {
         Self { listening, ca_file }
     }
 
-    /// The settings of a server that asks it.
+    /// The settings for a server that authenticates against this Keystone.
     pub(super) fn settings(&self) -> Vec<(&'static str, String)> {
         vec![
             ("APELORA_AUTH_STRATEGY", "keystone".to_owned()),
@@ -51,7 +51,7 @@ impl Cloud {
         ]
     }
 
-    /// The variables by which a command is one of the two.
+    /// The environment variables that authenticate a command as the tenant or as the operator.
     pub(super) fn identity(&self, tenant: bool) -> [(String, String); 2] {
         let token = if tenant { "tenant" } else { "operator" };
         [("OS_AUTH_TYPE", "admin_token"), ("OS_TOKEN", token)]

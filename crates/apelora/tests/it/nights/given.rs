@@ -1,15 +1,15 @@
-//! The phrases after `given`, which describe the site before the night.
+//! The phrases after `given`, which describe the site before the scenario starts.
 
 use apelora_lab::incus::{InstancePlan, Lease, OfflineMessage};
 use apelora_lab::site::{BmcKind, SitePlan};
 
 use super::case::Setup;
-use super::phrase::{Found, Phrase, Servers};
+use super::phrase::{Captures, Phrase, Servers};
 
 /// A change of the set-up.
 pub(super) type Given = Box<dyn Fn(&mut Setup)>;
 
-/// The phrases after `given`, in addition to all steps.
+/// The phrases that are valid only after `given`. Any step phrase is valid there too.
 pub(super) const GIVEN: &[Phrase<Given>] = &[
     ("N servers", |f| {
         let names: Vec<String> = (1..=f.numbers[0]).map(|number| format!("s{number}")).collect();
@@ -73,7 +73,10 @@ fn every_bmc(kind: BmcKind) -> Result<Given, String> {
     })
 }
 
-fn instance(found: &Found, change: impl Fn(InstancePlan) -> InstancePlan + 'static) -> Result<Given, String> {
+fn instance(
+    found: &Captures,
+    change: impl Fn(InstancePlan) -> InstancePlan + 'static,
+) -> Result<Given, String> {
     let (name, server) = (found.names[0].clone(), found.servers[0].one()?);
     plan(move |plan| {
         let instance = InstancePlan::new("default", &name, &server).autostart(true);
@@ -81,7 +84,7 @@ fn instance(found: &Found, change: impl Fn(InstancePlan) -> InstancePlan + 'stat
     })
 }
 
-fn rotated(found: &Found) -> Result<Given, String> {
+fn rotated(found: &Captures) -> Result<Given, String> {
     let servers: Vec<String> = found.servers.iter().map(Servers::one).collect::<Result<_, _>>()?;
     plan(move |plan| plan.rotated.clone_from(&servers))
 }

@@ -1,4 +1,4 @@
-//! The environment of a night: a simulated site, a database, workers, and a server for commands.
+//! The fixture of a scenario: a simulated site, a database, workers, and a server for commands.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,41 +16,41 @@ use uuid::Uuid;
 use super::case::{Case, Setup};
 use super::cloud::Cloud;
 use super::play::do_step;
-use super::step::{Command, WorkerOrder};
+use super::step::{Command, WorkerAction};
 use super::stopwatch::Stopwatch;
-use crate::command::{Done, apelora, run};
-use crate::failures::database::{Database, Held};
+use crate::command::{CommandOutput, apelora, run};
+use crate::failures::database::{Database, DatabaseLock};
 use crate::failures::process::Process;
 use crate::running::request;
 
-/// How long a server or a worker may take to start and to know the site. Waiting for a processor does not count.
+/// Timeout for a server or worker to start and discover the site, excluding time spent waiting for a CPU.
 const START: Duration = Duration::from_secs(90);
 const NAMES: [&str; 2] = ["worker 1", "worker 2"];
 
-/// The ground of one night. All that was started ends with it.
-pub(super) struct Ground {
+/// The fixture of one scenario. Dropping it stops everything that it started.
+pub(super) struct Harness {
     pub(super) site: Site,
-    /// How often each server lost its power by what the case did.
+    /// How often the scenario itself, rather than a worker, cut each server's power.
     pub(super) by_hand: BTreeMap<String, usize>,
     workers: Vec<Worker>,
     server: Option<Process>,
     endpoint: String,
     cloud: Option<Cloud>,
     database: Database,
-    locked: Option<Held>,
+    locked: Option<DatabaseLock>,
     other_site: Option<Site>,
     folder: tempfile::TempDir,
     began: Instant,
     told: Vec<(Instant, String)>,
 }
 
-/// A worker, and everything that it has said.
+/// A worker process and its log.
 struct Worker {
     environment: Vec<(String, String)>,
     process: Option<Process>,
-    /// What its earlier processes said.
+    /// The log lines from before the worker was last restarted.
     earlier: Vec<String>,
-    /// The number of lines before the last step.
+    /// The number of log lines written before the latest step.
     mark: usize,
 }
 
@@ -62,8 +62,8 @@ impl Worker {
     }
 }
 
-impl Ground {
-    /// Starts everything, and waits until the first worker knows every server that is well and what runs there.
+impl Harness {
+    /// Starts everything, and waits until the first worker has seen all healthy servers and their instances.
     pub(super) async fn start(case: &Case) -> Result<Self, String> {
         let setup = &case.setup;
         let folder = tempfile::tempdir().map_err(|why| why.to_string())?;
@@ -107,17 +107,17 @@ impl Ground {
         for line in &case.before {
             do_step(&mut ground, &line.does).await.map_err(|why| format!("line {}: {why}", line.number))?;
         }
-        ground.order(0, WorkerOrder::Start).await?;
+        ground.order(0, WorkerAction::Start).await?;
         ground.wait_until_known(&store).await?;
         store.close().await;
         if setup.workers > 1 {
-            ground.order(1, WorkerOrder::Start).await?;
+            ground.order(1, WorkerAction::Start).await?;
         }
         ground.began = Instant::now();
         Ok(ground)
     }
 
-    /// Starts the API that commands ask.
+    /// Starts the API server that the scenario's commands use.
     async fn serve(&mut self) -> Result<(), String> {
         let mut environment = vec![("APELORA_DATABASE_URL", self.database.url())];
         let of_cloud = self.cloud.as_ref().map(Cloud::settings).unwrap_or_default();
@@ -161,9 +161,9 @@ impl Ground {
         }
     }
 
-    /// Whether nobody has ended who was not asked to.
+    /// Checks that no process has exited unexpectedly.
     pub(super) fn all_run(&self) -> Result<(), String> {
-        // One that watches another cluster may refuse to run.
+        // A worker that watches a different cluster may refuse to run.
         let own = if self.other_site.is_some() { 1 } else { NAMES.len() };
         for (worker, name) in self.workers.iter().zip(NAMES).take(own) {
             if let Some(process) = worker.process.as_ref().filter(|process| !process.runs()) {
@@ -174,37 +174,37 @@ impl Ground {
         Ok(())
     }
 
-    /// Does something to a worker.
-    pub(super) async fn order(&mut self, number: usize, order: WorkerOrder) -> Result<(), String> {
+    /// Applies an action to the worker with this number.
+    pub(super) async fn order(&mut self, number: usize, order: WorkerAction) -> Result<(), String> {
         let folder = self.folder.path();
         let worker = self.workers.get_mut(number).ok_or("there is only one worker; say `given 2 workers`")?;
         match (order, &worker.process) {
-            (WorkerOrder::Start, None) => {
+            (WorkerAction::Start, None) => {
                 let environment: Vec<(&str, &str)> =
                     worker.environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
                 let command = &mut apelora(folder, &environment, &["worker"]);
                 worker.process = Some(Process::start(NAMES[number], command));
                 return Ok(());
             }
-            (WorkerOrder::Start, Some(_)) => return Err("it runs already".to_owned()),
+            (WorkerAction::Start, Some(_)) => return Err("it runs already".to_owned()),
             (_, None) => return Err("it does not run".to_owned()),
-            (WorkerOrder::Freeze, Some(process)) => {
+            (WorkerAction::Freeze, Some(process)) => {
                 process.signal(Signal::STOP);
                 return Ok(());
             }
-            (WorkerOrder::Thaw, Some(process)) => {
+            (WorkerAction::Thaw, Some(process)) => {
                 process.signal(Signal::CONT);
                 return Ok(());
             }
-            (WorkerOrder::Kill, Some(process)) => process.signal(Signal::KILL),
-            (WorkerOrder::End, Some(process)) => drop(process.end().await),
+            (WorkerAction::Kill, Some(process)) => process.signal(Signal::KILL),
+            (WorkerAction::End, Some(process)) => drop(process.end().await),
         }
         worker.earlier = worker.said();
         worker.process = None;
         Ok(())
     }
 
-    /// Takes the write lock of the database, or gives it back.
+    /// Acquires or releases the database's write lock.
     pub(super) async fn lock(&mut self, locked: bool) -> Result<(), String> {
         match (locked, self.locked.take()) {
             (true, None) => self.locked = Some(self.database.hold_writes().await),
@@ -215,7 +215,7 @@ impl Ground {
         Ok(())
     }
 
-    /// Lets the lease of the leading worker end so many hours from now.
+    /// Sets the leader lease to expire `hours` from now.
     pub(super) async fn prolong_lease(&self, hours: u64) -> Result<(), String> {
         let prolong =
             format!("UPDATE apelora_leader_lease SET expires_at = expires_at + {}", hours * 3_600_000_000);
@@ -232,8 +232,8 @@ impl Ground {
         }
     }
 
-    /// Runs `apelora` to its end, on the worker's host and with its settings.
-    pub(super) async fn command(&self, command: &Command) -> Result<Done, String> {
+    /// Runs `apelora` to completion with the worker's settings, as if on the worker's host.
+    pub(super) async fn command(&self, command: &Command) -> Result<CommandOutput, String> {
         let folder = self.folder.path().to_owned();
         let arguments = command.arguments.clone();
         let mut environment = self.workers[0].environment.clone();
@@ -250,7 +250,7 @@ impl Ground {
         done.await.map_err(|why| why.to_string())
     }
 
-    /// A page that a worker serves: status and text.
+    /// Sends a GET request to a worker and returns the status and body.
     pub(super) async fn get(&self, worker: usize, path: &'static str) -> Result<(u16, String), String> {
         let process = self.workers.get(worker).and_then(|worker| worker.process.as_ref());
         let address = process.ok_or("this worker does not run")?.address().await;
@@ -258,32 +258,32 @@ impl Ground {
         page.await.map_err(|why| why.to_string())
     }
 
-    /// From now on `said` with `lately` gives what comes next.
+    /// Marks the current end of each worker's log. `said(_, true)` returns only the lines after the mark.
     pub(super) fn mark(&mut self) {
         for worker in &mut self.workers {
             worker.mark = worker.said().len();
         }
     }
 
-    /// What one worker or all of them have said, in the whole night or since the last step.
+    /// Returns the log lines of one worker or all workers. With `lately`, only those since the latest step.
     pub(super) fn said(&self, worker: Option<usize>, lately: bool) -> Vec<String> {
         let chosen =
             self.workers.iter().enumerate().filter(|(number, _)| worker.is_none_or(|w| w == *number));
         chosen.flat_map(|(_, worker)| worker.said().split_off(if lately { worker.mark } else { 0 })).collect()
     }
 
-    /// Notes what the case does.
+    /// Records a scenario action in the transcript.
     pub(super) fn tell(&mut self, what: &str) {
         self.told.push((Instant::now(), what.to_owned()));
     }
 
-    /// Minutes and seconds since the night began.
+    /// Minutes and seconds since the scenario began.
     pub(super) fn clock(&self, at: Instant) -> String {
         let seconds = at.saturating_duration_since(self.began).as_secs();
         format!("{}:{:02}", seconds / 60, seconds % 60)
     }
 
-    /// What the case did and what happened at the site, then what each worker said.
+    /// Builds the transcript: the scenario's actions and the site's events, followed by each worker's log.
     pub(super) fn story(&self) -> String {
         let mut all = self.told.clone();
         all.extend(self.site.cluster().happenings().iter().map(|h| (h.at, format!("    {}", h.what))));
@@ -299,7 +299,7 @@ impl Ground {
     }
 }
 
-/// Makes a node for each server, as every site has them.
+/// Creates a node for each server, as in a real deployment.
 async fn make_nodes(store: &Store, site: &Site) -> Result<(), String> {
     for (number, server) in (1..).zip(site.cluster().members()) {
         let node = NodePatch::new()
@@ -323,7 +323,7 @@ async fn start_site(plan: &SitePlan, folder: PathBuf, seed: u64) -> Result<Site,
     Site::start(plan).await.map_err(|why| why.to_string())
 }
 
-/// The settings of a worker: the fastest that are allowed, and those of the case.
+/// Returns a worker's environment: the shortest allowed timings, plus the scenario's own settings.
 fn environment(number: usize, site: &Site, database: &str, setup: &Setup) -> Vec<(String, String)> {
     let path = |path: PathBuf| path.display().to_string();
     let fixed = [
@@ -345,8 +345,8 @@ fn environment(number: usize, site: &Site, database: &str, setup: &Setup) -> Vec
     all.into_iter().collect()
 }
 
-impl Done {
-    /// What it said, on one line.
+impl CommandOutput {
+    /// The output, joined into one line.
     pub(super) fn text(&self) -> String {
         format!("{} {}", self.out, self.err).split_whitespace().collect::<Vec<_>>().join(" ")
     }

@@ -1,6 +1,6 @@
-//! Nights that went wrong, each in a text file of `tests/nights`, played with the real `apelora` against a simulated site.
+//! Runs the failure scenarios ("nights") in `tests/nights` with the real `apelora` against a simulated site.
 //!
-//! `scripts/test nights` plays them; each takes a minute or two, in which it waits.
+//! Run them with `scripts/test nights`. Each takes a minute or two, mostly idle.
 
 #![allow(clippy::print_stdout, reason = "the table is the result")]
 
@@ -22,16 +22,17 @@ use std::sync::Mutex;
 use crate::failures::database::environment;
 use case::{Case, files};
 
-/// So many nights are played at the same time unless `APELORA_NIGHTS_AT_ONCE` says otherwise.
+/// The default number of concurrent scenarios. `APELORA_NIGHTS_AT_ONCE` overrides it.
 const AT_ONCE: usize = 32;
 
-/// The cases that come with the source.
+/// The directory of the scenarios in this repository.
 fn own() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/nights")
 }
 
-/// Plays the files and folders that `APELORA_NIGHTS` names, one on each line, or else all of `tests/nights`. For each case
-/// it prints a line, writes one to `results` in the folder that `APELORA_NIGHTS_OUT` names, and leaves its story there.
+/// Runs the scenarios listed in `APELORA_NIGHTS` (one file or directory per line; default `tests/nights`).
+/// Prints one result line per scenario. The transcripts and a `results` file go to the directory
+/// `APELORA_NIGHTS_OUT`.
 #[test]
 #[ignore = "run by scripts/test nights"]
 fn play_all() {
@@ -47,7 +48,7 @@ fn play_all() {
     assert!(!found.is_empty(), "there is no case in {paths:?}");
     let cases: Result<Vec<Case>, String> = found.iter().map(|path| Case::read(path)).collect();
     let mut cases = cases.unwrap_or_else(|why| panic!("{why}"));
-    // The longest ones first, so that they do not end long after all others.
+    // Start the longest scenarios first, to minimize the total run time.
     cases.sort_by_key(|case| std::cmp::Reverse(case.longest()));
     let width = cases.iter().map(|case| case.name.len()).max().unwrap_or_default();
 
@@ -83,7 +84,7 @@ fn take<'a>(next: &Mutex<std::slice::Iter<'a, Case>>) -> Option<&'a Case> {
     next.lock().unwrap().next()
 }
 
-/// Runs a night on this thread.
+/// Runs a scenario to completion on this thread.
 fn wait_for<T>(night: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(night)
 }

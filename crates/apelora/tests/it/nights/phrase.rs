@@ -1,4 +1,4 @@
-//! Finds the phrase that matches a line of a case, with its names and numbers.
+//! Matches a scenario line against phrase patterns, and extracts its names and numbers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(super) fn split(line: &str) -> Result<Vec<Word>, String> {
     Ok(words)
 }
 
-/// The names that a case may use.
+/// The names that a scenario may refer to.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Names {
     pub(super) servers: Vec<String>,
@@ -40,12 +40,12 @@ pub(super) struct Names {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Servers {
     pub(super) names: Vec<String>,
-    /// Whether one of them is enough for a check.
+    /// Whether a check passes if it holds for any one of the servers.
     pub(super) any: bool,
 }
 
 impl Servers {
-    /// The only one.
+    /// Returns the server's name. Fails unless there is exactly one server.
     pub(super) fn one(&self) -> Result<String, String> {
         match self.names.as_slice() {
             [one] => Ok(one.clone()),
@@ -54,9 +54,9 @@ impl Servers {
     }
 }
 
-/// What stands in a line where its phrase has words in capital letters, in the order of the line.
+/// The values captured by a phrase's upper-case placeholders, from left to right.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct Captures {
     pub(super) servers: Vec<Servers>,
     pub(super) workers: Vec<usize>,
     pub(super) names: Vec<String>,
@@ -65,64 +65,65 @@ pub(super) struct Found {
     pub(super) command: Vec<String>,
 }
 
-impl Found {
+impl Captures {
     /// The first number, as seconds.
     pub(super) fn seconds(&self) -> Duration {
         Duration::from_secs(self.numbers[0])
     }
 }
 
-/// A phrase and what it means.
-pub(super) type Phrase<T> = (&'static str, fn(&Found) -> Result<T, String>);
+/// A phrase pattern, and the function that converts its captured values.
+pub(super) type Phrase<T> = (&'static str, fn(&Captures) -> Result<T, String>);
 
-/// Why words are no phrase of a list.
+/// Why a line could not be parsed as a phrase.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Mistake {
-    /// They are like none of them.
+pub(super) enum PhraseError {
+    /// No phrase matches.
     Unknown,
-    /// They are one, with something in it that cannot be.
+    /// A phrase matches, but one of its values is invalid.
     Wrong(String),
 }
 
-/// Finds the phrase that these words are.
+/// Finds the phrase that matches these words.
 pub(super) fn find<T>(
     phrases: &[Phrase<T>],
     words: &[Word],
     names: &Names,
-) -> Result<(T, &'static str), Mistake> {
-    let mut mistake = Mistake::Unknown;
+) -> Result<(T, &'static str), PhraseError> {
+    let mut mistake = PhraseError::Unknown;
     for (phrase, meaning) in phrases {
         match compare(phrase, words, names) {
             None => {}
             Some((found, None)) => {
-                return meaning(&found).map(|meaning| (meaning, *phrase)).map_err(Mistake::Wrong);
+                return meaning(&found).map(|meaning| (meaning, *phrase)).map_err(PhraseError::Wrong);
             }
-            Some((_, Some(wrong))) if mistake == Mistake::Unknown => mistake = Mistake::Wrong(wrong),
+            Some((_, Some(wrong))) if mistake == PhraseError::Unknown => mistake = PhraseError::Wrong(wrong),
             Some(_) => {}
         }
     }
     Err(mistake)
 }
 
-/// Says what is wrong with words, and which phrases there are if they are none.
-pub(super) fn explain(mistake: Mistake, words: &[Word], phrases: &[&str]) -> String {
+/// Formats a parse error. If no phrase matched, lists the valid phrases.
+pub(super) fn explain(mistake: PhraseError, words: &[Word], phrases: &[&str]) -> String {
     match mistake {
-        Mistake::Wrong(why) => why,
-        Mistake::Unknown => {
+        PhraseError::Wrong(why) => why,
+        PhraseError::Unknown => {
             let words: Vec<&str> = words.iter().map(|word| word.text.as_str()).collect();
             format!("`{}` is not known here. There are:\n  {}", words.join(" "), phrases.join("\n  "))
         }
     }
 }
 
-/// The phrases of a list.
+/// Returns the patterns of these phrases.
 pub(super) fn list<T>(phrases: &[Phrase<T>]) -> Vec<&'static str> {
     phrases.iter().map(|(phrase, _)| *phrase).collect()
 }
 
-/// Compares words with a phrase. `None`: another phrase. A message: the phrase, with something in it that cannot be.
-fn compare(phrase: &str, words: &[Word], names: &Names) -> Option<(Found, Option<String>)> {
-    let (mut found, mut wrong) = (Found::default(), None);
+/// Matches words against a phrase, or returns `None`. A match includes an error message if a captured value
+/// is invalid.
+fn compare(phrase: &str, words: &[Word], names: &Names) -> Option<(Captures, Option<String>)> {
+    let (mut found, mut wrong) = (Captures::default(), None);
     let mut rest = words;
     let parts: Vec<&str> = phrase.split(' ').collect();
     for (number, part) in parts.iter().enumerate() {

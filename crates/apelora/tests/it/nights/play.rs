@@ -8,45 +8,46 @@ use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::case::{Act, Case, Line};
+use super::case::{Action, Case, Line};
 use super::check::Check;
-use super::ground::Ground;
+use super::ground::Harness;
 use super::phrase::Servers;
-use super::step::{Order, Step};
+use super::step::{InstanceAction, Step};
 use super::stopwatch::Stopwatch;
 
 /// Interval between repeated checks.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between repeated checks that run a command.
-const ASK: Duration = Duration::from_secs(2);
+const COMMAND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A line that becomes true after its time limit is reported. After this many times the limit, it fails.
+/// A check fails after this multiple of its time limit. If it passes later than the limit itself, it is only
+/// reported as late.
 ///
-/// Time in which the night waited for a processor does not count. On a busy machine everything takes longer, and what must
-/// never happen must not happen there either.
-const PATIENCE: u32 = 3;
+/// Time spent waiting for a CPU does not count, because everything is slower on a busy machine. The `never`
+/// conditions apply regardless of load.
+const TIMEOUT_FACTOR: u32 = 3;
 
-/// Number of nights that always run at the same time. More start only while the machine is fast enough for them.
-static PLACES: Semaphore = Semaphore::const_new(12);
-/// Time after which a night that runs fast enough lets another one start.
+/// Number of scenarios that may always run concurrently. More start only while the machine keeps up.
+static SLOTS: Semaphore = Semaphore::const_new(12);
+/// How long a scenario must run without CPU starvation before it lets another scenario start.
 const WATCHED: Duration = Duration::from_secs(5);
 
-/// How a night went.
+/// The outcome of a scenario.
 pub(super) struct Outcome {
     pub(super) took: Duration,
-    /// The lines that became true after their limit, and how much later.
+    /// The checks that passed after their time limit, each with its delay.
     pub(super) late: Vec<String>,
-    /// Why it failed.
+    /// Success, or the reason for the failure.
     pub(super) result: Result<(), String>,
     /// Everything that happened, in order.
     pub(super) story: String,
 }
 
-/// Plays a night to its end, or to the first thing that is wrong.
+/// Runs a scenario to its end or its first failure.
 pub(super) async fn play(case: &Case) -> Outcome {
-    let place = PLACES.acquire().await.ok();
+    let place = SLOTS.acquire().await.ok();
     let began = Instant::now();
-    match Ground::start(case).await {
+    match Harness::start(case).await {
         Err(why) => {
             Outcome { took: began.elapsed(), late: Vec::new(), result: Err(why), story: String::new() }
         }
@@ -61,13 +62,13 @@ pub(super) async fn play(case: &Case) -> Outcome {
 }
 
 struct Night<'a> {
-    /// Keeps another night from beginning.
+    /// This scenario's concurrency slot. Releasing it lets another scenario start.
     place: Option<SemaphorePermit<'static>>,
-    /// Tells whether the machine keeps up.
+    /// Detects whether the machine is overloaded.
     watch: Stopwatch,
     case: &'a Case,
-    ground: Ground,
-    /// When a command of each `never` was run last.
+    ground: Harness,
+    /// For each `never` line, when its command last ran.
     asked: Vec<Option<Instant>>,
     late: Vec<String>,
 }
@@ -81,19 +82,19 @@ impl Night<'_> {
         self.guard().await
     }
 
-    async fn act(&mut self, line: &Line<Act>) -> Result<(), String> {
+    async fn act(&mut self, line: &Line<Action>) -> Result<(), String> {
         let began = Stopwatch::start();
         let wrong = |why: &str| format!("{} (line {}): {}", line.text, line.number, clip(why));
         match &line.does {
-            Act::After(pause, step) => {
+            Action::After(pause, step) => {
                 while began.elapsed() < *pause {
                     self.guard().await?;
-                    sleep(LOOK.min(*pause)).await;
+                    sleep(POLL_INTERVAL.min(*pause)).await;
                 }
                 self.ground.mark();
                 do_step(&mut self.ground, step).await.map_err(|why| wrong(&why))
             }
-            Act::Within(time, check) => loop {
+            Action::Within(time, check) => loop {
                 self.guard().await?;
                 let found = difference(&self.ground, check, true).await.map_err(|why| wrong(&why))?;
                 let late = began.elapsed().saturating_sub(*time);
@@ -103,12 +104,12 @@ impl Night<'_> {
                     }
                     return Ok(());
                 };
-                if began.counted() > *time * PATIENCE {
+                if began.counted() > *time * TIMEOUT_FACTOR {
                     return Err(wrong(&state));
                 }
                 sleep(pace(check)).await;
             },
-            Act::For(time, check) => loop {
+            Action::For(time, check) => loop {
                 self.guard().await?;
                 if let Some(state) = difference(&self.ground, check, true).await.map_err(|why| wrong(&why))? {
                     return Err(wrong(&format!("after {} s {state}", began.elapsed().as_secs())));
@@ -121,7 +122,7 @@ impl Night<'_> {
         }
     }
 
-    /// What must never be.
+    /// Checks the safety invariants and the scenario's `never` conditions.
     async fn guard(&mut self) -> Result<(), String> {
         if self.place.is_some() && self.watch.elapsed() > WATCHED {
             self.place = self.place.take().filter(|_| !self.watch.keeps_up());
@@ -146,7 +147,7 @@ impl Night<'_> {
     }
 }
 
-/// The beginning of a long answer.
+/// Truncates long output.
 fn clip(text: &str) -> String {
     let mut start: String = text.chars().take(240).collect();
     if start.len() < text.len() {
@@ -156,11 +157,11 @@ fn clip(text: &str) -> String {
 }
 
 fn pace(check: &Check) -> Duration {
-    if matches!(check, Check::Command { .. }) { ASK } else { LOOK }
+    if matches!(check, Check::Command { .. }) { COMMAND_INTERVAL } else { POLL_INTERVAL }
 }
 
-/// Does a step, in the night or before it.
-pub(super) async fn do_step(ground: &mut Ground, step: &Step) -> Result<(), String> {
+/// Executes a step, during the scenario or its setup.
+pub(super) async fn do_step(ground: &mut Harness, step: &Step) -> Result<(), String> {
     match step {
         Step::Site(change) => {
             let lost = lost_power(&ground.site);
@@ -174,9 +175,9 @@ pub(super) async fn do_step(ground: &mut Ground, step: &Step) -> Result<(), Stri
         Step::Operator { instance, order } => {
             let cluster = ground.site.cluster();
             let done = match order {
-                Order::Move(to) => cluster.move_instance("default", instance, to).await,
-                Order::Start => cluster.start_instance("default", instance).await,
-                Order::Stop => cluster.stop_instance("default", instance).await,
+                InstanceAction::Move(to) => cluster.move_instance("default", instance, to).await,
+                InstanceAction::Start => cluster.start_instance("default", instance).await,
+                InstanceAction::Stop => cluster.stop_instance("default", instance).await,
             };
             done.map_err(|why| why.to_string())
         }
@@ -207,8 +208,9 @@ fn lost_power(site: &Site) -> Vec<(String, usize)> {
     site.cluster().members().iter().map(times).collect()
 }
 
-/// What is otherwise than a check says; `None` if nothing is. `lately`: only what was said since the last step counts.
-async fn difference(ground: &Ground, check: &Check, lately: bool) -> Result<Option<String>, String> {
+/// Returns why a check fails, or `None` if it passes. With `lately`, only log lines since the latest step
+/// count.
+async fn difference(ground: &Harness, check: &Check, lately: bool) -> Result<Option<String>, String> {
     let site = &ground.site;
     let on = |instance: &str| site.cluster().running("default", instance);
     let unless = |so: bool, state: String| Ok((!so).then_some(state));
@@ -280,7 +282,7 @@ impl Servers {
     }
 }
 
-/// Name and status of each server, as the member that leads the database lists them; nothing while none leads.
+/// Returns each server's name and status according to the Incus database leader. Empty if there is no leader.
 async fn listed(site: &Site) -> Vec<(String, String)> {
     let Some(leader) = site.cluster().leader() else { return Vec::new() };
     let asked = site.cluster().ask(&leader, "GET", "/1.0/cluster/members?recursion=1", None);

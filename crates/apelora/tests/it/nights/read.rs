@@ -1,8 +1,8 @@
-//! Tests the parser of cases: all cases in the sources, the example in their README, and invalid ones.
+//! Tests the scenario parser with the repository's scenarios, the README example and invalid input.
 
 use std::path::Path;
 
-use super::case::{Act, Case, files};
+use super::case::{Action, Case, files};
 use super::check::CHECKS;
 use super::given::GIVEN;
 use super::own;
@@ -47,7 +47,7 @@ fn a_case_means_what_it_says() {
     assert_eq!((case.name.as_str(), case.title.as_str()), ("night", "A title"));
     assert_eq!(case.setup.settings, [("APELORA_BMC_BOOT_SECS".to_owned(), "60".to_owned())]);
     assert_eq!((case.before.len(), case.course.len(), case.never.len()), (1, 4, 1));
-    assert!(matches!(&case.course[1].does, Act::After(pause, _) if pause.as_secs() == 5));
+    assert!(matches!(&case.course[1].does, Action::After(pause, _) if pause.as_secs() == 5));
     assert_eq!(case.commands(), (true, false));
 }
 

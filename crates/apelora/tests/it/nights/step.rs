@@ -1,24 +1,24 @@
-//! The steps of a night: failures, and what people do.
+//! The steps of a scenario: failures and user actions.
 
 use std::time::Duration;
 
 use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{Site, SiteError, Trouble};
 
-use super::phrase::{Found, Phrase};
+use super::phrase::{Captures, Phrase};
 
 /// A change of the site.
 type Change = Box<dyn Fn(&Site) -> Result<(), SiteError> + Send + Sync>;
 
-/// Something that happens, or that somebody does.
+/// A failure or a user action.
 pub(super) enum Step {
-    /// To the site, at once.
+    /// An immediate change to the simulated site.
     Site(Change),
-    /// To an instance, by an operator.
-    Operator { instance: String, order: Order },
-    /// To a worker.
-    Worker { number: usize, order: WorkerOrder },
-    /// Nobody can write to the database, or everybody can again.
+    /// An operator's action on an instance.
+    Operator { instance: String, order: InstanceAction },
+    /// An action on a worker process.
+    Worker { number: usize, order: WorkerAction },
+    /// Blocks (`true`) or unblocks all writes to the database.
     Lock(bool),
     /// The lease of the leading worker ends after this many hours.
     Lease(u64),
@@ -28,7 +28,7 @@ pub(super) enum Step {
 
 /// What an operator does with an instance.
 #[derive(Debug, Clone)]
-pub(super) enum Order {
+pub(super) enum InstanceAction {
     Move(String),
     Start,
     Stop,
@@ -36,7 +36,7 @@ pub(super) enum Order {
 
 /// What happens to a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WorkerOrder {
+pub(super) enum WorkerAction {
     Kill,
     End,
     Start,
@@ -51,7 +51,7 @@ pub(super) struct Command {
     pub(super) arguments: Vec<String>,
 }
 
-/// What may happen.
+/// The phrases for steps, each with its parser.
 pub(super) const STEPS: &[Phrase<Step>] = &[
     ("SERVER crashes", |f| each(f, |site, server| Ok(site.cluster().crash(server)?))),
     ("SERVER hangs", |f| each(f, |site, server| Ok(site.cluster().hang(server)?))),
@@ -129,9 +129,9 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
         let other = f.servers[1].one()?;
         each(f, move |site, server| site.wire_bmc(server, &other))
     }),
-    ("INSTANCE moves to SERVER", |f| operator(f, Order::Move(f.servers[0].one()?))),
-    ("INSTANCE is started by hand", |f| operator(f, Order::Start)),
-    ("INSTANCE is stopped by hand", |f| operator(f, Order::Stop)),
+    ("INSTANCE moves to SERVER", |f| operator(f, InstanceAction::Move(f.servers[0].one()?))),
+    ("INSTANCE is started by hand", |f| operator(f, InstanceAction::Start)),
+    ("INSTANCE is stopped by hand", |f| operator(f, InstanceAction::Stop)),
     ("NEW is made on SERVER", |f| {
         let plan = InstancePlan::new("default", &f.names[0], &f.servers[0].one()?).autostart(true);
         site(move |site| Ok(site.cluster().create_instance(&plan)?))
@@ -160,11 +160,11 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
             Ok(())
         })
     }),
-    ("WORKER is killed", |f| worker(f, WorkerOrder::Kill)),
-    ("WORKER is stopped", |f| worker(f, WorkerOrder::End)),
-    ("WORKER is started", |f| worker(f, WorkerOrder::Start)),
-    ("WORKER stands still", |f| worker(f, WorkerOrder::Freeze)),
-    ("WORKER goes on", |f| worker(f, WorkerOrder::Thaw)),
+    ("WORKER is killed", |f| worker(f, WorkerAction::Kill)),
+    ("WORKER is stopped", |f| worker(f, WorkerAction::End)),
+    ("WORKER is started", |f| worker(f, WorkerAction::Start)),
+    ("WORKER stands still", |f| worker(f, WorkerAction::Freeze)),
+    ("WORKER goes on", |f| worker(f, WorkerAction::Thaw)),
     ("the database is locked", |_| Ok(Step::Lock(true))),
     ("the database is free again", |_| Ok(Step::Lock(false))),
     ("the lease of the leading worker ends in N h", |f| Ok(Step::Lease(f.numbers[0]))),
@@ -182,36 +182,37 @@ fn site(change: impl Fn(&Site) -> Result<(), SiteError> + Send + Sync + 'static)
     Ok(Step::Site(Box::new(change)))
 }
 
-/// The same for each server that is named first.
+/// Builds a step that applies `change` to each server in the phrase's first server placeholder.
 fn each(
-    found: &Found,
+    found: &Captures,
     change: impl Fn(&Site, &str) -> Result<(), SiteError> + Send + Sync + 'static,
 ) -> Result<Step, String> {
     let names = found.servers[0].names.clone();
     site(move |site| names.iter().try_for_each(|name| change(site, name)))
 }
 
-fn trouble(found: &Found, trouble: Trouble) -> Result<Step, String> {
+fn trouble(found: &Captures, trouble: Trouble) -> Result<Step, String> {
     each(found, move |site, server| {
         site.bmc(server)?.set_trouble(Some(&trouble));
         Ok(())
     })
 }
 
-fn operator(found: &Found, order: Order) -> Result<Step, String> {
+fn operator(found: &Captures, order: InstanceAction) -> Result<Step, String> {
     Ok(Step::Operator { instance: found.names[0].clone(), order })
 }
 
-fn worker(found: &Found, order: WorkerOrder) -> Result<Step, String> {
+fn worker(found: &Captures, order: WorkerAction) -> Result<Step, String> {
     Ok(Step::Worker { number: found.workers[0], order })
 }
 
-fn run(found: &Found, tenant: bool, fails: bool) -> Result<Step, String> {
+fn run(found: &Captures, tenant: bool, fails: bool) -> Result<Step, String> {
     let command = Command { tenant, arguments: found.command.clone() };
     Ok(Step::Command { command, fails, says: found.texts.first().cloned() })
 }
 
-/// A UUID with its first three fields turned round, as boards and BMCs do that disagree about its byte order.
+/// Reverses the bytes of a UUID's first three fields, to simulate a board and BMC that disagree on byte
+/// order.
 fn swap(uuid: &str) -> String {
     let turn =
         |field: &str| -> String { (0..field.len()).step_by(2).rev().map(|at| &field[at..at + 2]).collect() };

@@ -1,13 +1,13 @@
-//! Measures the time that the processes of a night really had, on a busy machine.
+//! Measures elapsed time excluding CPU wait, so that scenario time limits also work on a busy machine.
 
 use std::fs;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Measures how long something takes, less the time for which this thread waited for a processor.
+/// Measures elapsed time, excluding the time that this thread waited for a CPU.
 ///
-/// Each night runs on a thread of its own. On a busy machine that thread waits like the night's workers do.
+/// Each scenario runs on its own thread, whose CPU wait approximates that of the scenario's workers.
 pub(super) struct Stopwatch {
     began: Instant,
     waited: Duration,
@@ -18,7 +18,7 @@ impl Stopwatch {
         Self { began: Instant::now(), waited: waited() }
     }
 
-    /// The time that counts.
+    /// The elapsed time, excluding CPU wait.
     pub(super) fn counted(&self) -> Duration {
         self.elapsed().saturating_sub(waited().saturating_sub(self.waited))
     }
@@ -28,13 +28,13 @@ impl Stopwatch {
         self.counted() * 4 > self.elapsed() * 3
     }
 
-    /// The time on the clock.
+    /// The elapsed time, including CPU wait.
     pub(super) fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 }
 
-/// How long this thread has waited for a processor since it began. Zero where the kernel does not tell.
+/// The total time that this thread has waited for a CPU. Zero if the kernel does not report it.
 fn waited() -> Duration {
     // Three numbers: nanoseconds on a processor, nanoseconds of waiting for one, and time slices.
     let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();

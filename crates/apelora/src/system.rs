@@ -1,4 +1,5 @@
-//! The real environment, clocks, ids and host name. All other code gets them as parameters.
+//! Access to the process environment, clocks, random ids and host name. All other code takes these as
+//! parameters.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -41,7 +42,7 @@ pub(crate) fn now() -> PrimitiveDateTime {
 }
 
 /// Returns the current Unix time.
-pub(crate) fn since_1970() -> Duration {
+pub(crate) fn unix_time() -> Duration {
     (now().assume_utc() - OffsetDateTime::UNIX_EPOCH).try_into().unwrap_or_default()
 }
 
@@ -53,7 +54,7 @@ impl Clock for BootClock {
     fn boot(&self) -> BootTime {
         #[expect(clippy::disallowed_methods, reason = "the one place where the boot clock is read")]
         let now = clock_gettime(ClockId::Boottime);
-        // Neither is ever negative (clock_gettime(2)).
+        // `tv_sec` and `tv_nsec` are never negative (clock_gettime(2)).
         let secs = u64::try_from(now.tv_sec).unwrap_or_default();
         let nanos = u32::try_from(now.tv_nsec).unwrap_or_default();
         BootTime::new(Duration::new(secs, nanos))
@@ -66,7 +67,7 @@ pub(crate) fn new_id() -> Uuid {
     Uuid::new_v4()
 }
 
-/// Creates the time and the ids of a change by this service.
+/// Creates the timestamp and the ids for a change made by this service.
 pub(crate) fn stamp(host: &str) -> Stamp {
     Stamp::new(new_id(), new_id(), now(), host.to_owned())
 }

@@ -1,4 +1,4 @@
-//! Shows times: relative in the text, absolute in the title.
+//! Renders times as relative text, with the absolute time in the tooltip.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ impl Clock {
         } else {
             at.format(format_description!("[day padding:none] [month repr:short] [hour]:[minute]:[second]"))
         };
-        // The script replaces the text by the time in the reader's zone.
+        // `live.js` converts the text to the user's time zone.
         html! { time.clock datetime=(machine(at)) title=(full(at)) { (text.unwrap_or_default()) } }
     }
 
@@ -59,7 +59,7 @@ impl Clock {
     }
 
     fn age_words(self, at: PrimitiveDateTime) -> String {
-        // A clock that is slightly ahead counts as now.
+        // Treat a time in the future, caused by clock skew, as now.
         in_words(Duration::try_from(self.0 - at).unwrap_or_default())
     }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::member_state::{Tone, is_alive, state};
 use crate::text::{join, prose, segment, sentence, server_address};
 
-/// Maximum number of rows that are shown unfolded.
+/// Maximum number of rows shown expanded.
 const OPEN_ROWS: usize = 12;
 
 /// Returns why this running server would not be switched off if it failed now.
@@ -45,7 +45,7 @@ pub(crate) fn obstacle(members: &Members, member: &Member) -> Option<String> {
     let statuses =
         || members.members.iter().filter_map(|member| member.status.as_deref()).map(Status::from_word);
     let (total, silent) = (statuses().count(), statuses().filter(Status::counts_offline).count() + 1);
-    // Half or more may be a network failure, so nothing is switched off.
+    // If half or more of the servers are silent, the network may be at fault, so none is switched off.
     (2 * silent >= total).then(|| format!("{silent} of {total} servers would be silent, so a person decides"))
 }
 

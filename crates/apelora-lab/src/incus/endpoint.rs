@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::https::message::{read_request, write_reply};
 use crate::https::{Reply, Seen, Whole};
 use crate::ident::hex;
-use crate::incus::api::{Asked, Step};
+use crate::incus::api::{PendingRequest, Step};
 use crate::incus::call::{Call, Caller};
 use crate::incus::clock::At;
 use crate::incus::envelope::Answer;
@@ -24,7 +24,7 @@ use crate::incus::machine::{ApiFault, Os};
 use crate::incus::world::World;
 
 /// The poll interval of a request that waits for the database or for an operation.
-const LOOK_AGAIN: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The poll interval for a machine that does not answer.
 const SILENCE: Duration = Duration::from_millis(200);
 
@@ -46,7 +46,7 @@ impl Shared {
 
 /// Whether a member answers on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Gate {
+enum Availability {
     Open,
     /// It does not answer now.
     Silent,
@@ -54,31 +54,31 @@ enum Gate {
     Shut,
 }
 
-/// The access to a member, over the network or locally.
+/// An API endpoint of a member, reached over the network or locally.
 #[derive(Clone)]
-pub(super) struct Door {
+pub(super) struct Endpoint {
     pub(super) shared: Arc<Shared>,
     pub(super) member: usize,
     /// Whether the caller is on the machine itself, without a network in between.
     pub(super) local: bool,
 }
 
-impl Door {
+impl Endpoint {
     /// Checks whether the member answers now.
     ///
     /// `boots` is the machine's number of boots when the connection started.
-    fn gate(&self, boots: Option<u32>) -> (Gate, u32) {
+    fn gate(&self, boots: Option<u32>) -> (Availability, u32) {
         let (world, _) = self.shared.now();
-        let Some(machine) = world.machines.get(self.member) else { return (Gate::Shut, 0) };
+        let Some(machine) = world.machines.get(self.member) else { return (Availability::Shut, 0) };
         let away = !self.local && !machine.reachable;
         let gate = if machine.os != Os::Up || away {
-            Gate::Silent
+            Availability::Silent
         } else if !machine.daemon || boots.is_some_and(|boots| boots != machine.boots) {
-            Gate::Shut
+            Availability::Shut
         } else if machine.fault == Some(ApiFault::Silent) {
-            Gate::Silent
+            Availability::Silent
         } else {
-            Gate::Open
+            Availability::Open
         };
         (gate, machine.boots)
     }
@@ -87,9 +87,9 @@ impl Door {
     async fn pass(&self, boots: Option<u32>) -> Option<u32> {
         loop {
             match self.gate(boots) {
-                (Gate::Open, boots) => return Some(boots),
-                (Gate::Shut, _) => return None,
-                (Gate::Silent, _) => sleep(SILENCE).await,
+                (Availability::Open, boots) => return Some(boots),
+                (Availability::Shut, _) => return None,
+                (Availability::Silent, _) => sleep(SILENCE).await,
             }
         }
     }
@@ -115,12 +115,12 @@ impl Door {
         let Some(call) = Call::read(seen) else {
             return Some(Reaction::Whole(Answer::error(404, "not found")));
         };
-        let asked = Asked { member: self.member, caller, call: &call, at };
+        let asked = PendingRequest { member: self.member, caller, call: &call, at };
         loop {
             self.pass(Some(boots)).await?;
             let (step, clock) = {
                 let (mut world, now) = self.shared.now();
-                (world.go_on(&asked, now), world.clock)
+                (world.advance(&asked, now), world.clock)
             };
             match step {
                 Step::Answer(answer) => {
@@ -133,7 +133,7 @@ impl Door {
                     self.pass(Some(boots)).await?;
                     return Some(Reaction::Whole(answer));
                 }
-                Step::Again => sleep(LOOK_AGAIN).await,
+                Step::Again => sleep(POLL_INTERVAL).await,
                 Step::Follow(operation, until) => {
                     return Some(Reaction::Follow { call: Box::new(call), at, operation, until, boots });
                 }
@@ -144,7 +144,7 @@ impl Door {
     /// Waits for the end of an operation. Returns `None` if the connection ends first.
     pub(super) async fn follow(&self, caller: &Caller, reaction: &Reaction) -> Option<Value> {
         let Reaction::Follow { call, at, operation, until, boots } = reaction else { return None };
-        let asked = Asked { member: self.member, caller, call, at: *at };
+        let asked = PendingRequest { member: self.member, caller, call, at: *at };
         loop {
             self.pass(Some(*boots)).await?;
             let body = {
@@ -153,7 +153,7 @@ impl Door {
             };
             match body {
                 Some(body) => return Some(body),
-                None => sleep(LOOK_AGAIN).await,
+                None => sleep(POLL_INTERVAL).await,
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The events that really happened, whatever the API says.
+//! The log of events that really happened in the simulation, regardless of what the API reports.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// An event of a machine or an instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Happening {
+pub struct Event {
     /// When it happened, by tokio's clock.
     pub at: Instant,
     /// The event.
