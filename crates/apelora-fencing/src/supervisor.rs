@@ -3,6 +3,7 @@
 mod boot;
 mod pass;
 mod readings;
+mod wrong_server;
 
 use std::fmt;
 use std::sync::Arc;
@@ -99,6 +100,8 @@ pub enum Obstacle {
     InvalidMap,
     /// This other member fell silent right after the power-off.
     FellSilent(MemberName),
+    /// The named member is silent too, and the two may be swapped in the BMC map.
+    MayBeSwapped(MemberName),
     /// Its storage lease is not released yet.
     StorageLease,
     /// It answers at its own address.
@@ -143,6 +146,11 @@ impl fmt::Display for Obstacle {
             Self::FellSilent(other) => write!(
                 f,
                 "{other} fell silent when it was switched off: its BMC may switch {other}. Look at both servers"
+            ),
+            Self::MayBeSwapped(other) => write!(
+                f,
+                "{other} is silent too and neither has a verified hardware UUID, so the BMC that reads Off may belong \
+                 to {other}. Look at both servers"
             ),
             Self::StorageLease => f.write_str("its storage lease is not released yet"),
             Self::Answers => f.write_str(
@@ -293,6 +301,7 @@ impl Supervisor {
     /// * The cluster does not restart instances itself.
     /// * If the proof came from the BMC, a recent reading confirmed it.
     /// * No other member fell silent right after the power-off.
+    /// * The Off reading cannot be that of another silent member.
     /// * The member's storage lease is released or dead, or the delay for it is over.
     pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
         let latest = self.latest.as_ref().filter(|_| !self.over && now < self.leadership.deadline);
@@ -346,6 +355,9 @@ impl Supervisor {
         }
         if let Some(other) = self.silenced_by_power_off_of(latest.judged_at, member, view, &latest.stored) {
             return Some(Obstacle::FellSilent(other.clone()));
+        }
+        if let Some(other) = self.possibly_swapped_with(member, latest) {
+            return Some(Obstacle::MayBeSwapped(other.clone()));
         }
         let is_locked = self.lease_watch.is_held(&self.settings.leases, member);
         (is_locked && proof.age < self.limits.lease_delay).then_some(Obstacle::StorageLease)

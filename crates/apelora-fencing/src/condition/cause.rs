@@ -124,6 +124,7 @@ impl Obstacle {
             Self::NotReadAgain => "not_read_again",
             Self::InvalidMap => "invalid_map",
             Self::FellSilent(_) => "fell_silent",
+            Self::MayBeSwapped(_) => "may_be_swapped",
             Self::StorageLease => "storage_lease",
             Self::Answers => "answers",
             Self::WasAlive => "was_alive",
@@ -134,7 +135,7 @@ impl Obstacle {
     pub fn clause(&self, member: &MemberName) -> String {
         let a_person_knows = match self {
             Self::Listed(status) => !status.is_alive(),
-            Self::NotWatched | Self::WasAlive => true,
+            Self::NotWatched | Self::MayBeSwapped(_) | Self::WasAlive => true,
             _ => false,
         };
         if a_person_knows {
@@ -153,6 +154,7 @@ impl Obstacle {
             | Self::Healing(_)
             | Self::InvalidMap
             | Self::FellSilent(_)
+            | Self::MayBeSwapped(_)
             | Self::Answers
             | Self::WasAlive => true,
             Self::Listed(status) => !matches!(status, Status::Online | Status::Blocked | Status::Offline),

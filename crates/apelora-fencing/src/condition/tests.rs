@@ -338,6 +338,7 @@ fn every_obstacle_and_every_proof_has_its_sentence() {
         Obstacle::NotReadAgain,
         Obstacle::InvalidMap,
         Obstacle::FellSilent("s1".into()),
+        Obstacle::MayBeSwapped("s1".into()),
         Obstacle::StorageLease,
         Obstacle::Answers,
         Obstacle::WasAlive,

@@ -11,14 +11,12 @@ use crate::map::MapState;
 use crate::name::MemberName;
 use crate::power_off::PowerOff;
 use crate::reason::ReasonCode;
-use crate::record::{Boot, MemberRow, Persisted, ProofKind};
+use crate::record::{Boot, MemberRow, Persisted};
 use crate::supervisor::{Latest, Supervisor};
 use crate::time::BootTime;
 use crate::view::{ClusterView, Listed, Status, ViewError};
 use crate::world::World;
-use crate::write::{
-    Contradiction, Details, Intent, NewProof, Numbers, ProofGround, Refusal, Seen, Withdrawal,
-};
+use crate::write::{Details, Intent, NewProof, Numbers, ProofGround, Refusal, Seen};
 
 impl Supervisor {
     /// Handles the result of a pass. Returns why the leadership ended, if it did.
@@ -191,50 +189,6 @@ impl Supervisor {
             judged: Arc::new((world, decision)),
             judged_at: now,
         }));
-    }
-
-    /// Withdraws proofs that another member contradicts.
-    ///
-    /// That member fell silent right after the power-off, and is Offline now.
-    fn withdraw_contradicted_proofs(&mut self, now: BootTime, view: &ClusterView, stored: &mut Persisted) {
-        let mut contradicted = Vec::new();
-        for (member, _) in stored.members.iter().filter(|(_, row)| row.is_fenced()) {
-            let Some(other) = self.silenced_by_power_off_of(now, member, view, stored) else { continue };
-            let offline_since = self.tracker.members.get(other).and_then(|tracked| tracked.offline_since);
-            // After a change of the cluster's leader, healthy members are briefly listed as Offline.
-            if offline_since.is_some_and(|since| now.since(since) >= self.limits.pass_interval) {
-                contradicted.push((member.clone(), other.clone()));
-            }
-        }
-        for (member, other) in contradicted {
-            // Neither may be switched off on the strength of this map, not even by a power-off in preparation.
-            if let Some(row) = stored.members.get_mut(&other) {
-                row.distrusted = true;
-            }
-            let Some(row) = stored.members.get_mut(&member) else { continue };
-            row.proof = None;
-            row.distrusted = true;
-            let by = Contradiction::FellSilent(other);
-            let withdrawal = Withdrawal { member, incarnation: row.incarnation, by };
-            if !self.writes.pending.withdrawals.contains(&withdrawal) {
-                self.writes.pending.withdrawals.push(withdrawal);
-            }
-        }
-    }
-
-    /// Another member that fell silent right after the power-off that proves this one off.
-    pub(crate) fn silenced_by_power_off_of(
-        &self,
-        now: BootTime,
-        member: &MemberName,
-        view: &ClusterView,
-        stored: &Persisted,
-    ) -> Option<&MemberName> {
-        let proof = stored.members.get(member)?.standing_proof()?;
-        let sends = stored.sends.iter().filter(|send| send.member == *member);
-        let sent = now.earlier(sends.map(|send| send.age).min()?);
-        (proof.kind == ProofKind::PowerOff)
-            .then(|| self.tracker.fell_silent_after(member, sent, view, now, &self.limits))?
     }
 
     /// Queues changes of the nodes that the BMC map assigns to members.

@@ -283,6 +283,14 @@ impl Ghosts {
             self.must("TWICE: although another member fell silent", !(answered && was_silent), || {
                 format!("{} at {now}", server.name)
             });
+            let is_offline = self.looked.get(&w).is_some_and(|looked| looked.offline.contains(&other.name));
+            let both_read_off =
+                store.members[&other.name].proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff);
+            self.must(
+                "TWICE: by the Off of an Offline member",
+                !(was_silent && is_offline) || both_read_off,
+                || format!("{} at {now}", server.name),
+            );
             return self.count("limit: exchanged entries, and nobody heard the other one fall silent");
         }
         self.must("TWICE", told.is_some_and(|told| !told.is_true), || {
@@ -291,12 +299,12 @@ impl Ghosts {
         self.count("limit: started twice, because the BMC did not tell the truth");
     }
 
-    /// Checks at the end that every closed record has exactly one final audit row.
     /// Whether the record was begun before this time.
     pub(crate) fn is_begun_before(&self, id: RecordId, time: u64) -> bool {
         self.begun.get(&id).is_some_and(|at| *at < time)
     }
 
+    /// Checks at the end that every closed record has exactly one final audit row.
     pub(crate) fn ends(&mut self, store: &MemoryStore) {
         for id in self.begun.keys().copied().collect::<Vec<_>>() {
             let open = store.records.iter().any(|r| r.id == id && r.status.is_open());

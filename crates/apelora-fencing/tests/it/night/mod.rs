@@ -175,7 +175,7 @@ fn run(from: u64, many: u64) {
             tally.add(nights(middle..chunk_end));
             tally.add(other.join().expect("the nights of the other thread"));
         });
-        println!("{} nights, {} broken rules", chunk_end - from, tally.broken.len());
+        println!("{} nights, {} broken rules {:?}", chunk_end - from, tally.broken.len(), tally.broken);
     }
     println!("nights {from}..{end}: {} passes in {:.1} s", tally.passes, start.elapsed().as_secs_f64());
     println!("{:#?}", tally.counts);
@@ -220,6 +220,14 @@ const SOMETIMES: [&str; 24] = [
 #[test]
 fn nights_of_the_suite() {
     run(0, 5_000);
+}
+
+/// Replays the seeds with which longer runs have found bugs.
+#[test]
+fn nights_that_once_broke_a_rule() {
+    for seed in [1_368_574, 1_388_381] {
+        assert_eq!(nights(seed..seed + 1).broken, []);
+    }
 }
 
 #[test]

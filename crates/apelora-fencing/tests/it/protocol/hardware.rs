@@ -3,7 +3,7 @@
 use apelora_fencing::identity::{OwnUuid, RawIdentity};
 use apelora_fencing::proof::{PowerWord, Reported};
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::supervisor::Settings;
+use apelora_fencing::supervisor::{Obstacle, Settings};
 use apelora_fencing::world::Hardware;
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{Limits, ReasonCode};
@@ -165,4 +165,39 @@ fn the_intent_compares_the_hardware_for_the_last_time() {
     fail(&mut rig);
     assert_eq!(rig.times("intent").len(), 1);
     assert!(rig.store.records.is_empty() && rig.times("open").is_empty());
+}
+
+/// Switches `m000` off while `m001` has long been evacuated and silent.
+fn with_silent_neighbour(reported: [Option<u8>; 3]) -> Rig {
+    let mut rig = rig([1, 2, 3], reported, Settings { single_view: true, ..Settings::default() });
+    rig.run(6_000);
+    rig.set(1, "Evacuated");
+    rig.run(100_000);
+    rig.set(0, "Offline");
+    rig.run(200_000);
+    assert!(rig.is_fenced(0));
+    rig
+}
+
+fn obstacle(rig: &Rig) -> Option<Obstacle> {
+    rig.supervisor.recovery_obstacle(rig.boot(), &rig.names[0])
+}
+
+#[test]
+fn an_off_that_may_be_the_neighbours_restarts_nothing_until_the_neighbour_runs() {
+    let mut rig = with_silent_neighbour([None; 3]);
+    assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
+    rig.elect(Settings::default());
+    rig.run(1_000_000);
+    assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())), "also for a later leader");
+    rig.set(1, "Online");
+    rig.run(1_020_000);
+    assert_eq!(obstacle(&rig), None);
+}
+
+#[test]
+fn one_verified_member_of_the_two_rules_out_a_swap() {
+    for reported in [[Some(1), None, None], [None, Some(2), None]] {
+        assert_eq!(obstacle(&with_silent_neighbour(reported)), None, "{reported:?}");
+    }
 }

@@ -181,3 +181,13 @@ fn a_false_picture_of_the_cluster_ends_no_proof() {
         assert!((0..4).all(|m| !rig.store.members[&rig.names[m]].distrusted));
     }
 }
+
+/// The cluster never lists an evacuated member as Offline, so only its own address shows the failure.
+#[test]
+fn an_evacuated_member_that_stays_silent_ends_the_proof() {
+    let mut rig = switched();
+    let sent = rig.now;
+    rig.set(1, "Evacuated");
+    holds_until(&mut rig, sent + 700_000);
+    assert_eq!(withdrawn(&rig), [Some(ReasonCode::AnotherFellSilent)]);
+}

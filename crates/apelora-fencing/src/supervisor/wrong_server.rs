@@ -1,0 +1,110 @@
+//! Detects that the BMC of a member may control another member's server.
+
+use crate::name::MemberName;
+use crate::record::{MemberRow, Persisted, ProofKind};
+use crate::supervisor::{Latest, Supervisor};
+use crate::time::BootTime;
+use crate::tracker::Reachability;
+use crate::view::{ClusterView, Status};
+use crate::world::Hardware;
+use crate::write::{Contradiction, Withdrawal};
+
+impl Supervisor {
+    /// Withdraws proofs if another member fell silent right after the power-off and stays down.
+    pub(super) fn withdraw_contradicted_proofs(
+        &mut self,
+        now: BootTime,
+        view: &ClusterView,
+        stored: &mut Persisted,
+    ) {
+        let mut contradicted = Vec::new();
+        for (member, _) in stored.members.iter().filter(|(_, row)| row.is_fenced()) {
+            let Some(other) = self.silenced_by_power_off_of(now, member, view, stored) else { continue };
+            if self.stays_down(now, other, view) {
+                contradicted.push((member.clone(), other.clone()));
+            }
+        }
+        for (member, other) in contradicted {
+            // Distrust both BMCs at once, so that a power-off in preparation is cancelled too.
+            if let Some(row) = stored.members.get_mut(&other) {
+                row.distrusted = true;
+            }
+            let Some(row) = stored.members.get_mut(&member) else { continue };
+            row.proof = None;
+            row.distrusted = true;
+            let by = Contradiction::FellSilent(other);
+            let withdrawal = Withdrawal { member, incarnation: row.incarnation, by };
+            if !self.writes.pending.withdrawals.contains(&withdrawal) {
+                self.writes.pending.withdrawals.push(withdrawal);
+            }
+        }
+    }
+
+    /// Finds another member that fell silent right after `member` was switched off.
+    pub(crate) fn silenced_by_power_off_of(
+        &self,
+        now: BootTime,
+        member: &MemberName,
+        view: &ClusterView,
+        stored: &Persisted,
+    ) -> Option<&MemberName> {
+        let proof = stored.members.get(member)?.standing_proof()?;
+        let sends = stored.sends.iter().filter(|send| send.member == *member);
+        let sent = now.earlier(sends.map(|send| send.age).min()?);
+        (proof.kind == ProofKind::PowerOff)
+            .then(|| self.tracker.fell_silent_after(member, sent, view, now, &self.limits))?
+    }
+
+    /// Whether `member` has been down for so long that a passing glitch is ruled out.
+    fn stays_down(&self, now: BootTime, member: &MemberName, view: &ClusterView) -> bool {
+        let Some(tracked) = self.tracker.members.get(member) else { return false };
+        match (view.status(member), tracked.reachability) {
+            // After a change of the cluster's leader, healthy members are briefly listed as Offline.
+            (Some(Status::Offline), _) => {
+                tracked.offline_since.is_some_and(|since| now.since(since) >= self.limits.pass_interval)
+            }
+            // The cluster never lists an evacuated member as Offline.
+            (Some(status), Reachability::Silent { since, .. }) if !status.is_alive() => {
+                now.since(since) > self.limits.silent_after_send
+            }
+            _ => false,
+        }
+    }
+
+    /// Finds another member that could be the server which the BMC of `member` reports as off.
+    ///
+    /// Two members without verified hardware UUIDs may be swapped in the BMC map. A swap is ruled out if the
+    /// other member is running, and harmless if both BMCs read Off. The check needs no history, so it also
+    /// works after a change of leader.
+    pub(super) fn possibly_swapped_with<'a>(
+        &self,
+        member: &MemberName,
+        latest: &'a Latest,
+    ) -> Option<&'a MemberName> {
+        let unverified =
+            || latest.judged.0.members.iter().filter(|facts| facts.hardware == Hardware::Unverified);
+        if !unverified().any(|facts| facts.name == *member) {
+            return None;
+        }
+        let suspect = unverified().find(|other| {
+            let proof = latest.stored.members.get(&other.name).and_then(MemberRow::standing_proof);
+            let reads_off = proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff)
+                && !self.writes.ends_proof_of(&other.name);
+            let may_be_off = |status| self.may_be_off(latest.judged_at, &other.name, status);
+            other.name != *member && !reads_off && other.status.as_ref().is_some_and(may_be_off)
+        });
+        suspect.map(|other| &other.name)
+    }
+
+    /// Whether neither the cluster nor the member's own address shows that `member` is running.
+    fn may_be_off(&self, now: BootTime, member: &MemberName, status: &Status) -> bool {
+        match self.tracker.members.get(member).map(|tracked| tracked.reachability) {
+            Some(Reachability::Answers) => false,
+            // The cluster may not have noticed the failure yet.
+            Some(Reachability::Silent { since, .. }) if now.since(since) <= self.limits.silent_after_send => {
+                true
+            }
+            _ => !status.is_alive(),
+        }
+    }
+}
