@@ -135,7 +135,11 @@ impl Supervisor {
                 rechecked_at,
                 reachability,
                 unlocked_at,
+                swap_suspect,
             } = tracked;
+            if swap_suspect.is_some() {
+                c.add_for(member, "may be swapped");
+            }
             if let Some(at) = unlocked_at.filter(|at| now.0.since(*at) <= limits.unlock_pause) {
                 c.add_for(member, ("unlocked", now.age(at, limits.unlock_pause)));
             }

@@ -100,7 +100,7 @@ pub enum Obstacle {
     InvalidMap,
     /// This other member fell silent right after the power-off.
     FellSilent(MemberName),
-    /// The named member is silent too, and the two may be swapped in the BMC map.
+    /// The named member went silent too, and the two may be swapped in the BMC map.
     MayBeSwapped(MemberName),
     /// Its storage lease is not released yet.
     StorageLease,
@@ -149,7 +149,7 @@ impl fmt::Display for Obstacle {
             ),
             Self::MayBeSwapped(other) => write!(
                 f,
-                "{other} is silent too and neither has a verified hardware UUID, so the BMC that reads Off may belong \
+                "{other} went silent too and neither has a verified hardware UUID, so the BMC that reads Off may belong \
                  to {other}. Look at both servers"
             ),
             Self::StorageLease => f.write_str("its storage lease is not released yet"),
@@ -356,7 +356,8 @@ impl Supervisor {
         if let Some(other) = self.silenced_by_power_off_of(latest.judged_at, member, view, &latest.stored) {
             return Some(Obstacle::FellSilent(other.clone()));
         }
-        if let Some(other) = self.possibly_swapped_with(member, latest) {
+        let earlier_suspect = || self.tracker.members.get(member)?.swap_suspect.as_ref();
+        if let Some(other) = self.possibly_swapped_with(member, latest).or_else(earlier_suspect) {
             return Some(Obstacle::MayBeSwapped(other.clone()));
         }
         let is_locked = self.lease_watch.is_held(&self.settings.leases, member);

@@ -38,6 +38,8 @@ pub(crate) struct TrackedMember {
     pub(crate) reachability: Reachability,
     /// When its power lock ended, if the cluster listed it as alive then.
     pub(crate) unlocked_at: Option<BootTime>,
+    /// A silent member that may be swapped with this one in the BMC map. Cleared by the next Off reading.
+    pub(crate) swap_suspect: Option<MemberName>,
 }
 
 /// Whether a member answers at its own address.
@@ -66,7 +68,10 @@ impl TrackedMember {
     /// Stores a power state that its BMC reported.
     pub(crate) fn record_power(&mut self, power: PowerWord, now: BootTime) {
         match power {
-            PowerWord::Off => self.off_at = Some(now),
+            PowerWord::Off => {
+                self.off_at = Some(now);
+                self.swap_suspect = None;
+            }
             power if power.is_running() => self.off_at = None,
             _ => {}
         }

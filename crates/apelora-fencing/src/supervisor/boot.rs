@@ -17,7 +17,7 @@ use crate::view::{ClusterView, Listed, Status};
 use crate::write::{Contradiction, Withdrawal};
 
 impl Supervisor {
-    /// Detects boots and queues new boot signs.
+    /// Looks for signs that members are booting, and queues the new ones to be stored.
     pub(crate) fn detect_boots(
         &mut self,
         pass: &Pass,
@@ -61,7 +61,7 @@ impl Supervisor {
         }
     }
 
-    /// Whether the other members started after this one's last heartbeat, or after its boot began.
+    /// Whether the uptimes of the other members show that the whole cluster restarted with this one.
     fn restarted_with_all(&self, pass: &Pass, view: &ClusterView, listed: &Listed, row: &MemberRow) -> bool {
         if listed.status != Status::Offline {
             return false;
@@ -82,7 +82,7 @@ impl Supervisor {
         }
     }
 
-    /// Whether its power lock ended shortly before the cluster noticed that it is away, and no heartbeat came since.
+    /// Whether the member's power lock was released recently, and it has sent no heartbeat since.
     fn was_unlocked_lately(&self, view: &ClusterView, listed: &Listed) -> bool {
         let unlocked_at = self.tracker.members.get(&listed.name).and_then(|tracked| tracked.unlocked_at);
         let last = listed.heartbeat.map(|heartbeat| view.asked().earlier(heartbeat.ago));
@@ -91,7 +91,7 @@ impl Supervisor {
         })
     }
 
-    /// Whether its BMC read Off after its last heartbeat, but that is not stored.
+    /// Whether the member's BMC gave an Off reading since the last heartbeat that is not stored yet.
     ///
     /// That happens if the cluster still listed it as alive, or if a power-off read Off but ended without a
     /// proof.
@@ -99,7 +99,7 @@ impl Supervisor {
         row.boot == Boot::No && self.is_after_heartbeat(view, listed, |tracked| tracked.off_at)
     }
 
-    /// Whether a reading of its BMC at this time is later than its last heartbeat.
+    /// Whether the BMC reading that `read_at` selects is later than the member's last heartbeat.
     fn is_after_heartbeat(
         &self,
         view: &ClusterView,

@@ -93,7 +93,7 @@ impl Supervisor {
         false
     }
 
-    /// Queues returns of members. Every readable view is used, even if nothing is decided on the pass.
+    /// Queues a write for each member that came back, even if this pass makes no decision.
     fn queue_returns(&mut self, pass: &Pass) {
         let Ok(view) = &pass.view else { return };
         if let Some(power_off) = &mut self.power_off
@@ -115,9 +115,9 @@ impl Supervisor {
         }
     }
 
-    /// The change of a member that is stored as not Online and still is not.
+    /// Returns what must be stored about a member that is still not Online, if anything.
     ///
-    /// Its row was read after `read_at`.
+    /// `row` was read from the database no earlier than `read_at`.
     fn changes_while_away(&self, read_at: BootTime, listed: &Listed, row: &MemberRow) -> Option<Seen> {
         let heartbeat = listed.heartbeat.map(|heartbeat| heartbeat.at);
         match (row.heartbeat, heartbeat) {
@@ -148,7 +148,7 @@ impl Supervisor {
         away_since.is_some_and(|since| read_at.since(since) >= proof.age)
     }
 
-    /// Decides on the pass, and queues everything that follows from it.
+    /// Makes the decision of this pass and queues the resulting writes.
     fn judge(
         &mut self,
         now: BootTime,
@@ -181,14 +181,16 @@ impl Supervisor {
         self.adopt_open_record(now, &pass, &stored, effects);
         self.queue_intent(&pass, &stored, &world, &decision);
         self.update_watches(now, &pass, &stored, &decision, effects);
-        self.latest = Some(Arc::new(Latest {
+        let latest = Latest {
             view: pass.view.ok(),
             healing: pass.healing,
             stored,
             map: pass.map,
             judged: Arc::new((world, decision)),
             judged_at: now,
-        }));
+        };
+        self.remember_possible_swaps(&latest);
+        self.latest = Some(Arc::new(latest));
     }
 
     /// Queues changes of the nodes that the BMC map assigns to members.
@@ -239,7 +241,7 @@ impl Supervisor {
         }
     }
 
-    /// The change of a member that is Online, if anything differs from its row.
+    /// Returns the new state of an Online member if it differs from the stored row.
     fn changes_while_online(&self, pass: &Pass, listed: &Listed, row: Option<&MemberRow>) -> Option<Seen> {
         let Details { leases, hardware } = self.online_details(pass, &listed.name);
         let is_known = row.is_some_and(|row| {
@@ -260,7 +262,7 @@ impl Supervisor {
 
     /// Queues proofs that follow from dead storage leases.
     ///
-    /// If a member's power came back, its lease died before that. It proves nothing while the member may boot.
+    /// Booting members are skipped: their leases died before the power came back.
     fn queue_lease_proofs(&mut self, pass: &Pass, stored: &Persisted) {
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {
@@ -395,7 +397,7 @@ impl Supervisor {
     }
 }
 
-/// Whether this return is already stored although the answer to its write was lost.
+/// Whether `row` already records the member's return. That happens if the answer to a commit was lost.
 fn is_stored(seen: &Seen, row: &MemberRow) -> bool {
     let Seen::WasBack(heartbeat) = seen else { return false };
     !row.online && !row.is_fenced() && row.heartbeat == heartbeat.map(|last| last.at)

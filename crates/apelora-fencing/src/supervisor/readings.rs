@@ -1,4 +1,4 @@
-//! Reads BMCs without a fence record, for watches, proof checks and the drill.
+//! Reads BMCs outside a power-off: for watches, for rechecks of proofs, and for the drill.
 
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ impl Supervisor {
         }
     }
 
-    /// Handles the result of a reading without a record.
+    /// Handles the result of a BMC reading that is not part of a power-off.
     pub(crate) fn on_read_finished(&mut self, now: BootTime, FinishedRead { session, result }: FinishedRead) {
         let member = &session.member;
         let facts = self.latest.as_ref().and_then(|l| l.judged.0.members.iter().find(|m| m.name == *member));

@@ -1,7 +1,7 @@
 //! Detects that the BMC of a member may control another member's server.
 
 use crate::name::MemberName;
-use crate::record::{MemberRow, Persisted, ProofKind};
+use crate::record::{Persisted, ProofKind};
 use crate::supervisor::{Latest, Supervisor};
 use crate::time::BootTime;
 use crate::tracker::Reachability;
@@ -64,7 +64,7 @@ impl Supervisor {
                 tracked.offline_since.is_some_and(|since| now.since(since) >= self.limits.pass_interval)
             }
             // The cluster never lists an evacuated member as Offline.
-            (Some(status), Reachability::Silent { since, .. }) if !status.is_alive() => {
+            (Some(status), Reachability::Silent { since, answered: true }) if !status.is_alive() => {
                 now.since(since) > self.limits.silent_after_send
             }
             _ => false,
@@ -82,18 +82,29 @@ impl Supervisor {
         latest: &'a Latest,
     ) -> Option<&'a MemberName> {
         let unverified =
-            || latest.judged.0.members.iter().filter(|facts| facts.hardware == Hardware::Unverified);
+            || latest.judged.0.members.iter().filter(|facts| facts.hardware != Hardware::Verified);
         if !unverified().any(|facts| facts.name == *member) {
             return None;
         }
         let suspect = unverified().find(|other| {
-            let proof = latest.stored.members.get(&other.name).and_then(MemberRow::standing_proof);
-            let reads_off = proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff)
-                && !self.writes.ends_proof_of(&other.name);
+            let reads_off = other.proof == Some(ProofKind::PowerOff)
+                && self.tracker.members.get(&other.name).is_some_and(|tracked| tracked.off_at.is_some());
+            // A member that was removed from the cluster counts for as long as the BMC map names it.
             let may_be_off = |status| self.may_be_off(latest.judged_at, &other.name, status);
-            other.name != *member && !reads_off && other.status.as_ref().is_some_and(may_be_off)
+            other.name != *member && !reads_off && other.status.as_ref().is_none_or(may_be_off)
         });
         suspect.map(|other| &other.name)
+    }
+
+    /// Remembers possible swaps, so that a returning neighbour does not make an old Off reading count.
+    pub(super) fn remember_possible_swaps(&mut self, latest: &Latest) {
+        for (member, _) in
+            latest.stored.members.iter().filter(|(_, row)| row.is_fenced() && latest.view.is_some())
+        {
+            if let Some(other) = self.possibly_swapped_with(member, latest) {
+                self.tracker.member_mut(member).swap_suspect = Some(other.clone());
+            }
+        }
     }
 
     /// Whether neither the cluster nor the member's own address shows that `member` is running.

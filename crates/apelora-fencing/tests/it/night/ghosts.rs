@@ -15,12 +15,12 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{MemberName, ReasonCode, RecordId};
 
-use super::server::{Manner, Said};
+use super::server::{BmcAnswer, BmcBehaviour};
 use super::site::Site;
 
 /// The latest readable member list that a worker received.
 #[derive(Clone, Debug, Default)]
-struct Looked {
+struct LastView {
     asked: u64,
     offline: Vec<MemberName>,
     total: usize,
@@ -28,7 +28,7 @@ struct Looked {
 
 /// The last answer of a member's mapped BMC, and whether it was true.
 #[derive(Clone, Copy, Debug)]
-struct Told {
+struct LastReading {
     at: u64,
     is_true: bool,
 }
@@ -38,21 +38,21 @@ struct Told {
 struct Sent {
     at: u64,
     db_at: u64,
-    /// Whether the server that was switched off answered a worker until then.
+    /// Whether the server behind the BMC was reachable when the request was sent.
     answered: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Ghosts {
-    looked: BTreeMap<usize, Looked>,
+    looked: BTreeMap<usize, LastView>,
     /// The last permit for each member.
     permits: BTreeMap<MemberName, Sent>,
-    /// When a BMC last read Off and which worker read it, for each member that was not Online since.
+    /// The time and the worker of the last Off reading, by member. Removed when the member is Online.
     reads_off: BTreeMap<usize, (u64, usize)>,
-    told: BTreeMap<usize, Told>,
+    told: BTreeMap<usize, LastReading>,
     /// When each member was last listed as Online.
     online: BTreeMap<usize, u64>,
-    /// Members that a person confirmed off although they ran.
+    /// Members that a person confirmed as off while they were running.
     pub(crate) wrong_word: Vec<MemberName>,
     finals: BTreeMap<RecordId, usize>,
     /// When each record was begun.
@@ -94,7 +94,7 @@ impl Ghosts {
             self.shown.entry(member.clone()).or_insert(now);
         }
         let asked = now - took.as_millis() as u64;
-        self.looked.insert(w, Looked { asked, offline, total: view.members().len() });
+        self.looked.insert(w, LastView { asked, offline, total: view.members().len() });
     }
 
     /// Forgets what the worker `w` read but could not store before its leadership ended.
@@ -107,10 +107,10 @@ impl Ghosts {
     }
 
     /// Records a reading of the BMC that the map names for member `n`.
-    pub(crate) fn read(&mut self, w: usize, n: usize, now: u64, said: &Said, site: &Site) {
+    pub(crate) fn read(&mut self, w: usize, n: usize, now: u64, said: &BmcAnswer, site: &Site) {
         let power = said.result.as_ref().ok().map(|reported| reported.power.is_running());
         let is_true = said.is_true && power == Some(site.servers[n].powered);
-        self.told.insert(n, Told { at: now, is_true });
+        self.told.insert(n, LastReading { at: now, is_true });
         if power == Some(false) {
             self.reads_off.insert(n, (now, w));
         }
@@ -140,7 +140,7 @@ impl Ghosts {
         }
         let behind = site.behind(n);
         let server = &site.servers[behind];
-        self.must("PROOF-IDENTITY", server.manner != Manner::Stranger, || format!("{member}'s BMC"));
+        self.must("PROOF-IDENTITY", server.bmc != BmcBehaviour::Stranger, || format!("{member}'s BMC"));
         if let Some(permit) = self.permits.get_mut(member) {
             permit.answered = site.traits.asks_members && server.answers(now);
         }

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 
 use apelora_fencing::MemberName;
 use rng::Rng;
-use script::{Fault, Later, faults, happens};
-use server::{Cut, Manner, Server};
+use script::{Fault, ScriptEvent, faults, happens};
+use server::{BmcBehaviour, Cut, Server};
 use shell::{Act, Night};
 use site::Site;
 
@@ -44,7 +44,7 @@ fn night(seed: u64, tell: bool) -> (Night, bool) {
             Fault::Cut(Cut::Cluster),
             Fault::Cut(Cut::ClusterAndWorkers),
         ]);
-        vec![(rng.range(60_000..90_000), Later::Fault(fault, rng.index(members)))]
+        vec![(rng.range(60_000..90_000), ScriptEvent::Fault(fault, rng.index(members)))]
     } else {
         faults(&mut rng, members)
     };
@@ -107,9 +107,9 @@ fn liveness(night: &mut Night) {
     let grace = night.limits.fence_after.as_millis() as u64;
     let away = |server: &&Server| server.beats_since.is_none();
     let victims: Vec<_> = night.site.servers.iter().filter(away).cloned().collect();
-    for Server { name, manner, .. } in victims {
+    for Server { name, bmc, .. } in victims {
         let ghosts = &mut night.ghosts;
-        let Manner::Good(switches) = manner else { unreachable!("the BMCs of a clean night are good") };
+        let BmcBehaviour::Good(switches) = bmc else { unreachable!("the BMCs of a clean night are good") };
         let within = |from: &BTreeMap<MemberName, u64>, to: &BTreeMap<MemberName, u64>, limit: u64| {
             from.get(&name).zip(to.get(&name)).is_some_and(|(from, to)| *to <= from + limit)
         };

@@ -41,13 +41,13 @@ pub(super) enum Fault {
     /// The server comes back, gets an instance, and is cut off after this time.
     BackForAMoment(u64),
     Person(u64),
-    /// After this time a person confirms it off without looking at it.
+    /// The server hangs. After this delay, a person wrongly confirms that it is off.
     WrongPerson(u64),
 }
 
 /// An event that undoes a fault or follows it.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Later {
+pub(super) enum ScriptEvent {
     Fault(Fault, usize),
     Unlock(usize),
     MapBack,
@@ -55,7 +55,7 @@ pub(super) enum Later {
     Confirm { whom: usize, looks: bool },
 }
 
-pub(super) fn faults(rng: &mut Rng, members: usize) -> Vec<(u64, Later)> {
+pub(super) fn faults(rng: &mut Rng, members: usize) -> Vec<(u64, ScriptEvent)> {
     let mut script = Vec::new();
     let victim = rng.index(members);
     for i in 0..rng.range(1..6) {
@@ -88,28 +88,28 @@ pub(super) fn faults(rng: &mut Rng, members: usize) -> Vec<(u64, Later)> {
             30 => Fault::WrongPerson(rng.range(30_000..100_000)),
             _ => Fault::Person(rng.range(1_000..100_000)),
         };
-        script.push((at, Later::Fault(fault, whom)));
+        script.push((at, ScriptEvent::Fault(fault, whom)));
         if rng.once_in(3) {
-            script.push((at + rng.range(20_000..300_000), Later::Fault(Fault::Return, whom)));
+            script.push((at + rng.range(20_000..300_000), ScriptEvent::Fault(Fault::Return, whom)));
         }
     }
     script
 }
 
-pub(super) fn happens(night: &mut Night, later: Later) -> Vec<(u64, Later)> {
+pub(super) fn happens(night: &mut Night, later: ScriptEvent) -> Vec<(u64, ScriptEvent)> {
     let now = night.now;
     match later {
-        Later::Fault(fault, whom) => strikes(night, fault, whom),
-        Later::Unlock(whom) => {
+        ScriptEvent::Fault(fault, whom) => strikes(night, fault, whom),
+        ScriptEvent::Unlock(whom) => {
             let name = night.site.servers[whom].name.clone();
             night.store.set_held(&name, false);
             Vec::new()
         }
-        Later::MapBack => {
+        ScriptEvent::MapBack => {
             night.site.edit_map();
             Vec::new()
         }
-        Later::Boot(whom) => {
+        ScriptEvent::Boot(whom) => {
             let server = &mut night.site.servers[whom];
             server.bmc_away_until = now;
             server.off_at = None;
@@ -117,7 +117,7 @@ pub(super) fn happens(night: &mut Night, later: Later) -> Vec<(u64, Later)> {
             host_dies(night, whom);
             Vec::new()
         }
-        Later::Confirm { whom, looks } => {
+        ScriptEvent::Confirm { whom, looks } => {
             let server = night.site.servers[whom].clone();
             // The confirmation is for the incarnation that the person saw.
             let shown = night.store.members.get(&server.name).map_or(Incarnation(0), |m| m.incarnation);
@@ -135,7 +135,7 @@ pub(super) fn happens(night: &mut Night, later: Later) -> Vec<(u64, Later)> {
     }
 }
 
-fn strikes(night: &mut Night, fault: Fault, whom: usize) -> Vec<(u64, Later)> {
+fn strikes(night: &mut Night, fault: Fault, whom: usize) -> Vec<(u64, ScriptEvent)> {
     let now = night.now;
     let mut more = Vec::new();
     let server = &mut night.site.servers[whom];
@@ -192,27 +192,27 @@ fn strikes(night: &mut Night, fault: Fault, whom: usize) -> Vec<(u64, Later)> {
         }
         Fault::InvalidMap(long) => {
             night.site.map = MapState::Invalid;
-            more.push((now + long, Later::MapBack));
+            more.push((now + long, ScriptEvent::MapBack));
         }
         Fault::EditedMap => night.site.edit_map(),
         Fault::Lock(long) => {
             let name = server.name.clone();
             night.store.set_held(&name, true);
-            more.push((now + long, Later::Unlock(whom)));
+            more.push((now + long, ScriptEvent::Unlock(whom)));
         }
-        Fault::Return => more.push((now, Later::Boot(whom))),
+        Fault::Return => more.push((now, ScriptEvent::Boot(whom))),
         Fault::BackForAMoment(after) => {
             let runs = now + server.boots_for;
-            more.push((now, Later::Boot(whom)));
-            more.push((runs + after, Later::Fault(Fault::Cut(Cut::ClusterAndWorkers), whom)));
+            more.push((now, ScriptEvent::Boot(whom)));
+            more.push((runs + after, ScriptEvent::Fault(Fault::Cut(Cut::ClusterAndWorkers), whom)));
         }
         Fault::Person(after) => {
             loses_power(night, whom);
-            more.push((now + after, Later::Confirm { whom, looks: true }));
+            more.push((now + after, ScriptEvent::Confirm { whom, looks: true }));
         }
         Fault::WrongPerson(after) => {
             server.hung = true;
-            more.push((now + after, Later::Confirm { whom, looks: false }));
+            more.push((now + after, ScriptEvent::Confirm { whom, looks: false }));
         }
     }
     more

@@ -14,7 +14,7 @@ const ROUND: u64 = 10_000;
 
 /// The behaviour of a BMC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Manner {
+pub(crate) enum BmcBehaviour {
     /// Switches off after this time.
     Good(u64),
     /// Switches off, but answers 409 or nothing.
@@ -64,7 +64,7 @@ pub(crate) struct Server {
     pub(crate) heartbeat: u64,
     /// When it started to send heartbeats.
     pub(crate) beats_since: Option<u64>,
-    pub(crate) manner: Manner,
+    pub(crate) bmc: BmcBehaviour,
     /// Until when its BMC does not answer.
     pub(crate) bmc_away_until: u64,
     /// Until when its restarted BMC falsely reads Off.
@@ -76,7 +76,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn new(i: usize, manner: Manner, boots_for: u64) -> Self {
+    pub(crate) fn new(i: usize, bmc: BmcBehaviour, boots_for: u64) -> Self {
         Self {
             name: format!("s{i:02}").as_str().into(),
             hardware: uuid(i as u8),
@@ -91,7 +91,7 @@ impl Server {
             instances: 3,
             heartbeat: 0,
             beats_since: Some(0),
-            manner,
+            bmc,
             bmc_away_until: 0,
             reads_off_until: 0,
             off_at: None,
@@ -158,7 +158,7 @@ impl Server {
 }
 
 /// An answer of a BMC, and whether it is true of the server.
-pub(crate) struct Said {
+pub(crate) struct BmcAnswer {
     pub(crate) result: Result<Reported, BmcError>,
     pub(crate) is_true: bool,
 }
@@ -173,22 +173,22 @@ impl Server {
     }
 
     /// Reads its BMC.
-    pub(crate) fn read(&self, now: u64, rng: &mut Rng) -> Said {
-        let failed = |error| Said { result: Err(error), is_true: false };
+    pub(crate) fn read(&self, now: u64, rng: &mut Rng) -> BmcAnswer {
+        let failed = |error| BmcAnswer { result: Err(error), is_true: false };
         if let Err(error) = self.open(now) {
             return failed(error);
         }
-        if self.manner == Manner::Rejects {
+        if self.bmc == BmcBehaviour::Rejects {
             return failed(BmcError {
                 reason: ReasonCode::Credential,
                 transient: false,
                 detail: String::new(),
             });
         }
-        let owner = if self.manner == Manner::Stranger { uuid(u8::MAX) } else { self.hardware };
-        let lies = match self.manner {
-            Manner::Flickers => rng.once_in(12),
-            Manner::Early(_) => self.off_at.is_some(),
+        let owner = if self.bmc == BmcBehaviour::Stranger { uuid(u8::MAX) } else { self.hardware };
+        let lies = match self.bmc {
+            BmcBehaviour::Flickers => rng.once_in(12),
+            BmcBehaviour::Early(_) => self.off_at.is_some(),
             _ => now < self.reads_off_until,
         };
         let power = match self.powered {
@@ -199,7 +199,7 @@ impl Server {
         };
         let identity = RawIdentity::Text(owner.to_string());
         let is_true = self.powered == power.is_running();
-        Said { result: Ok(Reported { identity, power, detail: String::new() }), is_true }
+        BmcAnswer { result: Ok(Reported { identity, power, detail: String::new() }), is_true }
     }
 
     /// Handles a power-off request.
@@ -207,14 +207,14 @@ impl Server {
         if now < self.bmc_away_until {
             return SendAnswer::NotSent(ReasonCode::BmcUnreachable);
         }
-        let (delay, answer) = match self.manner {
-            Manner::Good(delay) | Manner::Early(delay) => (Some(delay), SendAnswer::Accepted),
-            Manner::Declines(delay) => (Some(delay), SendAnswer::Declined),
-            Manner::Silent(delay) => (Some(delay), SendAnswer::Unanswered),
-            Manner::Flickers => (Some(2_000), SendAnswer::Accepted),
-            Manner::Ignores | Manner::Stranger => (None, SendAnswer::Accepted),
-            Manner::CannotSwitch => (None, SendAnswer::NotSent(ReasonCode::ResetNotOffered)),
-            Manner::Rejects => (None, SendAnswer::Rejected(ReasonCode::Credential)),
+        let (delay, answer) = match self.bmc {
+            BmcBehaviour::Good(delay) | BmcBehaviour::Early(delay) => (Some(delay), SendAnswer::Accepted),
+            BmcBehaviour::Declines(delay) => (Some(delay), SendAnswer::Declined),
+            BmcBehaviour::Silent(delay) => (Some(delay), SendAnswer::Unanswered),
+            BmcBehaviour::Flickers => (Some(2_000), SendAnswer::Accepted),
+            BmcBehaviour::Ignores | BmcBehaviour::Stranger => (None, SendAnswer::Accepted),
+            BmcBehaviour::CannotSwitch => (None, SendAnswer::NotSent(ReasonCode::ResetNotOffered)),
+            BmcBehaviour::Rejects => (None, SendAnswer::Rejected(ReasonCode::Credential)),
         };
         if let Some(delay) = delay.filter(|_| self.powered) {
             self.off_at = Some(self.off_at.map_or(now + delay, |at| at.min(now + delay)));

@@ -18,7 +18,7 @@ use super::ghosts::Ghosts;
 use super::rng::Rng;
 use super::site::{Site, ms};
 
-/// An event at its time.
+/// A scheduled event of the simulation.
 #[derive(Debug)]
 pub(crate) enum Act {
     /// An answer reaches a worker. It is lost if the worker restarted in between.
@@ -31,7 +31,7 @@ pub(crate) enum Act {
     Script(usize),
 }
 
-/// Answers that are computed when they arrive.
+/// A pending answer to a worker. Its content is computed at the time of delivery.
 #[derive(Debug)]
 pub(crate) enum Answer {
     Pass(Ticket, BootTime),
@@ -79,7 +79,7 @@ pub(crate) struct Night {
     /// When the next instance may be restarted.
     pub(super) next_restart: u64,
     pub(crate) story: Option<Vec<String>>,
-    /// Whether only the script may delay or lose anything.
+    /// Whether random delays and lost answers are disabled.
     pub(crate) calm: bool,
 }
 

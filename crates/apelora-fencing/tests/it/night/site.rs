@@ -12,7 +12,7 @@ use apelora_fencing::view::{
 use apelora_fencing::{BootTime, MemberName};
 
 use super::rng::Rng;
-use super::server::{Manner, Server};
+use super::server::{BmcBehaviour, Server};
 use crate::data::redfish_map;
 
 /// How old a member's last heartbeat is when the cluster reports the member as Offline.
@@ -53,22 +53,22 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(members: usize, rng: &mut Rng, clean: bool) -> Self {
-        let manner = |rng: &mut Rng| match rng.range(0..22) {
-            _ if clean => Manner::Good(rng.range(200..8_000)),
-            0 => Manner::Declines(rng.range(200..5_000)),
-            1 => Manner::Silent(rng.range(200..5_000)),
-            2 => Manner::Ignores,
-            3 => Manner::Rejects,
-            4 => Manner::Stranger,
-            5 | 6 => Manner::Flickers,
-            7 => Manner::Good(rng.range(20_000..50_000)),
-            8 => Manner::Early(rng.range(5_000..15_000)),
-            9 => Manner::CannotSwitch,
-            _ => Manner::Good(rng.range(200..10_000)),
+        let bmc = |rng: &mut Rng| match rng.range(0..22) {
+            _ if clean => BmcBehaviour::Good(rng.range(200..8_000)),
+            0 => BmcBehaviour::Declines(rng.range(200..5_000)),
+            1 => BmcBehaviour::Silent(rng.range(200..5_000)),
+            2 => BmcBehaviour::Ignores,
+            3 => BmcBehaviour::Rejects,
+            4 => BmcBehaviour::Stranger,
+            5 | 6 => BmcBehaviour::Flickers,
+            7 => BmcBehaviour::Good(rng.range(20_000..50_000)),
+            8 => BmcBehaviour::Early(rng.range(5_000..15_000)),
+            9 => BmcBehaviour::CannotSwitch,
+            _ => BmcBehaviour::Good(rng.range(200..10_000)),
         };
         let servers = (0..members).map(|i| {
-            let manner = manner(rng);
-            Server::new(i, manner, rng.range(40_000..280_000))
+            let bmc = bmc(rng);
+            Server::new(i, bmc, rng.range(40_000..280_000))
         });
         let servers = servers.collect();
         let traits = Traits {

@@ -1,5 +1,6 @@
 //! Tests the comparison of a member's hardware with the BMC map.
 
+use apelora_fencing::event::BmcError;
 use apelora_fencing::identity::{OwnUuid, RawIdentity};
 use apelora_fencing::proof::{PowerWord, Reported};
 use apelora_fencing::record::ProofKind;
@@ -191,7 +192,7 @@ fn an_off_that_may_be_the_neighbours_restarts_nothing_until_the_neighbour_runs()
     rig.run(1_000_000);
     assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())), "also for a later leader");
     rig.set(1, "Online");
-    rig.run(1_020_000);
+    rig.run(1_080_000);
     assert_eq!(obstacle(&rig), None);
 }
 
@@ -200,4 +201,23 @@ fn one_verified_member_of_the_two_rules_out_a_swap() {
     for reported in [[Some(1), None, None], [None, Some(2), None]] {
         assert_eq!(obstacle(&with_silent_neighbour(reported)), None, "{reported:?}");
     }
+}
+
+#[test]
+fn the_return_of_the_neighbour_does_not_make_an_old_off_count() {
+    let mut rig = with_silent_neighbour([None; 3]);
+    rig.answers = Some(Box::new(|_, _, _| {
+        (0, Err(BmcError { reason: ReasonCode::BmcUnreachable, transient: true, detail: String::new() }))
+    }));
+    rig.run(230_000);
+    rig.set(1, "Online");
+    rig.run(400_000);
+    assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
+}
+
+/// The entries are rotated, and only `m002` reports its UUID. That exposes the entry of `m001`, but not of `m000`.
+#[test]
+fn a_neighbour_with_a_wrong_entry_may_be_swapped_too() {
+    let rig = with_silent_neighbour([None, None, Some(2)]);
+    assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
 }

@@ -191,3 +191,15 @@ fn an_evacuated_member_that_stays_silent_ends_the_proof() {
     holds_until(&mut rig, sent + 700_000);
     assert_eq!(withdrawn(&rig), [Some(ReasonCode::AnotherFellSilent)]);
 }
+
+/// The member may have been off for days.
+#[test]
+fn an_evacuated_member_that_never_answered_this_leader_ends_no_proof() {
+    let mut rig = switched();
+    let sent = rig.now;
+    rig.run(sent + 2_000);
+    rig.set(1, "Evacuated");
+    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.run(sent + 700_000);
+    assert_eq!((withdrawn(&rig), obstacle(&rig)), (vec![], None));
+}
