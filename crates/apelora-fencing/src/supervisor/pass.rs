@@ -11,14 +11,12 @@ use crate::map::MapState;
 use crate::name::MemberName;
 use crate::power_off::PowerOff;
 use crate::reason::ReasonCode;
-use crate::record::{Boot, MemberRow, Persisted, ProofKind};
+use crate::record::{Boot, MemberRow, Persisted};
 use crate::supervisor::{Latest, Supervisor};
 use crate::time::BootTime;
 use crate::view::{ClusterView, Listed, Status, ViewError};
 use crate::world::World;
-use crate::write::{
-    Contradiction, Details, Intent, NewProof, Numbers, ProofGround, Refusal, Seen, Withdrawal,
-};
+use crate::write::{Details, Intent, NewProof, Numbers, ProofGround, Refusal, Seen};
 
 impl Supervisor {
     /// Handles the result of a pass. Returns why the leadership ended, if it did.
@@ -95,7 +93,7 @@ impl Supervisor {
         false
     }
 
-    /// Queues returns of members. Every readable view is used, even if nothing is decided on the pass.
+    /// Queues a write for each member that came back, even if this pass makes no decision.
     fn queue_returns(&mut self, pass: &Pass) {
         let Ok(view) = &pass.view else { return };
         if let Some(power_off) = &mut self.power_off
@@ -117,9 +115,9 @@ impl Supervisor {
         }
     }
 
-    /// The change of a member that is stored as not Online and still is not.
+    /// Returns what must be stored about a member that is still not Online, if anything.
     ///
-    /// Its row was read after `read_at`.
+    /// `row` was read from the database no earlier than `read_at`.
     fn changes_while_away(&self, read_at: BootTime, listed: &Listed, row: &MemberRow) -> Option<Seen> {
         let heartbeat = listed.heartbeat.map(|heartbeat| heartbeat.at);
         match (row.heartbeat, heartbeat) {
@@ -150,7 +148,7 @@ impl Supervisor {
         away_since.is_some_and(|since| read_at.since(since) >= proof.age)
     }
 
-    /// Decides on the pass, and queues everything that follows from it.
+    /// Makes the decision of this pass and queues the resulting writes.
     fn judge(
         &mut self,
         now: BootTime,
@@ -183,58 +181,16 @@ impl Supervisor {
         self.adopt_open_record(now, &pass, &stored, effects);
         self.queue_intent(&pass, &stored, &world, &decision);
         self.update_watches(now, &pass, &stored, &decision, effects);
-        self.latest = Some(Arc::new(Latest {
+        let latest = Latest {
             view: pass.view.ok(),
             healing: pass.healing,
             stored,
             map: pass.map,
             judged: Arc::new((world, decision)),
             judged_at: now,
-        }));
-    }
-
-    /// Withdraws proofs that another member contradicts.
-    ///
-    /// That member fell silent right after the power-off, and is Offline now.
-    fn withdraw_contradicted_proofs(&mut self, now: BootTime, view: &ClusterView, stored: &mut Persisted) {
-        let mut contradicted = Vec::new();
-        for (member, _) in stored.members.iter().filter(|(_, row)| row.is_fenced()) {
-            let Some(other) = self.silenced_by_power_off_of(now, member, view, stored) else { continue };
-            let offline_since = self.tracker.members.get(other).and_then(|tracked| tracked.offline_since);
-            // After a change of the cluster's leader, healthy members are briefly listed as Offline.
-            if offline_since.is_some_and(|since| now.since(since) >= self.limits.pass_interval) {
-                contradicted.push((member.clone(), other.clone()));
-            }
-        }
-        for (member, other) in contradicted {
-            // Neither may be switched off on the strength of this map, not even by a power-off in preparation.
-            if let Some(row) = stored.members.get_mut(&other) {
-                row.distrusted = true;
-            }
-            let Some(row) = stored.members.get_mut(&member) else { continue };
-            row.proof = None;
-            row.distrusted = true;
-            let by = Contradiction::FellSilent(other);
-            let withdrawal = Withdrawal { member, incarnation: row.incarnation, by };
-            if !self.writes.pending.withdrawals.contains(&withdrawal) {
-                self.writes.pending.withdrawals.push(withdrawal);
-            }
-        }
-    }
-
-    /// Another member that fell silent right after the power-off that proves this one off.
-    pub(crate) fn silenced_by_power_off_of(
-        &self,
-        now: BootTime,
-        member: &MemberName,
-        view: &ClusterView,
-        stored: &Persisted,
-    ) -> Option<&MemberName> {
-        let proof = stored.members.get(member)?.standing_proof()?;
-        let sends = stored.sends.iter().filter(|send| send.member == *member);
-        let sent = now.earlier(sends.map(|send| send.age).min()?);
-        (proof.kind == ProofKind::PowerOff)
-            .then(|| self.tracker.fell_silent_after(member, sent, view, now, &self.limits))?
+        };
+        self.remember_possible_swaps(&latest);
+        self.latest = Some(Arc::new(latest));
     }
 
     /// Queues changes of the nodes that the BMC map assigns to members.
@@ -285,7 +241,7 @@ impl Supervisor {
         }
     }
 
-    /// The change of a member that is Online, if anything differs from its row.
+    /// Returns the new state of an Online member if it differs from the stored row.
     fn changes_while_online(&self, pass: &Pass, listed: &Listed, row: Option<&MemberRow>) -> Option<Seen> {
         let Details { leases, hardware } = self.online_details(pass, &listed.name);
         let is_known = row.is_some_and(|row| {
@@ -306,7 +262,7 @@ impl Supervisor {
 
     /// Queues proofs that follow from dead storage leases.
     ///
-    /// If a member's power came back, its lease died before that. It proves nothing while the member may boot.
+    /// Booting members are skipped: their leases died before the power came back.
     fn queue_lease_proofs(&mut self, pass: &Pass, stored: &Persisted) {
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {
@@ -441,7 +397,7 @@ impl Supervisor {
     }
 }
 
-/// Whether this return is already stored although the answer to its write was lost.
+/// Whether `row` already records the member's return. That happens if the answer to a commit was lost.
 fn is_stored(seen: &Seen, row: &MemberRow) -> bool {
     let Seen::WasBack(heartbeat) = seen else { return false };
     !row.online && !row.is_fenced() && row.heartbeat == heartbeat.map(|last| last.at)

@@ -181,3 +181,25 @@ fn a_false_picture_of_the_cluster_ends_no_proof() {
         assert!((0..4).all(|m| !rig.store.members[&rig.names[m]].distrusted));
     }
 }
+
+/// The cluster never lists an evacuated member as Offline, so only its own address shows the failure.
+#[test]
+fn an_evacuated_member_that_stays_silent_ends_the_proof() {
+    let mut rig = switched();
+    let sent = rig.now;
+    rig.set(1, "Evacuated");
+    holds_until(&mut rig, sent + 700_000);
+    assert_eq!(withdrawn(&rig), [Some(ReasonCode::AnotherFellSilent)]);
+}
+
+/// The member may have been off for days.
+#[test]
+fn an_evacuated_member_that_never_answered_this_leader_ends_no_proof() {
+    let mut rig = switched();
+    let sent = rig.now;
+    rig.run(sent + 2_000);
+    rig.set(1, "Evacuated");
+    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.run(sent + 700_000);
+    assert_eq!((withdrawn(&rig), obstacle(&rig)), (vec![], None));
+}
