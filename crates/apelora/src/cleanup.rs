@@ -28,7 +28,9 @@ pub(crate) fn start(store: &Store, settings: &ServerSettings, now: fn() -> Primi
         min_days: settings.history_min_days,
         batch: settings.history_cleanup_batch,
     };
-    if history.max_entries > 0 && history.batch > 0 {
+    if store.ironic_url().is_some() {
+        tracing::info!("the clean-up of node history is left to Ironic");
+    } else if history.max_entries > 0 && history.batch > 0 {
         let period = Duration::from_secs(settings.history_cleanup_interval_secs.into());
         tasks.spawn(clean_history(store.clone(), history, period, now));
     }

@@ -43,7 +43,7 @@ settings! {
         reconcile: Reconcile = Default("auto"), "MODE", choice(&[
             ("auto", Reconcile::Auto), ("on", Reconcile::On), ("off", Reconcile::Off),
         ]);
-        /// History records to keep per node (0 to 1000000; 0 disables the clean-up)
+        /// History records to keep per node (0 to 1000000; 0 keeps all). Ignored after `apelora adopt`
         history_max_entries: u32 = Default("300"), "COUNT", number(0..=1_000_000);
         /// Days for which every history record is kept (0 to 36500)
         history_min_days: u32 = Default("0"), "DAYS", number(0..=36_500);

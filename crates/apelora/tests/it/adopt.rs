@@ -103,6 +103,22 @@ fn a_hold_beside_a_running_ironic_stays_in_force() {
 }
 
 #[test]
+fn the_history_of_an_ironic_is_not_cleaned_up() {
+    let here = ironic();
+    assert_eq!(run(here.path(), &[], &[&["adopt"], &DATABASE[..], &IRONIC[..]].concat()).code, 0);
+    sql(
+        here.path(),
+        "INSERT INTO node_history (uuid, node_id, event, created_at) \
+         SELECT uuid, 1, 'written by Ironic', '2020-01-01 00:00:00' FROM nodes",
+    );
+    let server = [&["server", "--listen", "127.0.0.1:0"], &DATABASE[..]].concat();
+    let server = Running::start(&mut apelora(here.path(), &[("APELORA_HISTORY_MAX_ENTRIES", "1")], &server));
+    server.err("node history is left to Ironic");
+    let (_, history) = request(&address(&server.err("http://")), "GET", "/v1/nodes/n1/history", "");
+    assert_eq!(history.matches("written by Ironic").count(), 2, "{history}");
+}
+
+#[test]
 fn another_database_is_refused_and_not_made() {
     let here = folder();
     let refused = run(here.path(), &[], &[&["adopt"], &DATABASE[..], &IRONIC[..]].concat());
