@@ -20,7 +20,7 @@ groups:
           severity: critical
         annotations:
           summary: "DANGER: an instance may run on two servers at once, which destroys its data"
-          description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Stop there what runs twice, now."
+          description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Stop the duplicate instances on that member now."
 
       - alert: ApeloraAnotherFellSilent
         expr: sum(increase(apelora_fence_proofs_withdrawn_total{reason="another_fell_silent"}[15m])) > 0
@@ -124,7 +124,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "A member's BMC is not trusted: what it did or said contradicts what the cluster saw"
+          summary: "A member's BMC is not trusted: its behaviour contradicts what the cluster reported"
           description: "It may be the BMC of another server. `apelora member list` names the member; correct cables, address or UUID, then `apelora bmc trust MEMBER`."
 
       - alert: ApeloraOtherHardware
@@ -143,7 +143,7 @@ groups:
           severity: critical
         annotations:
           summary: "The BMC map of {{ $labels.instance }} is invalid as a whole: nothing is switched off"
-          description: "`apelora settings show` and the worker's log name the entry; `apelora bmc check` repeats it."
+          description: "`apelora settings show` and the worker's log name the entry; `apelora bmc check` shows it too."
 
       - alert: ApeloraNoLeader
         expr: max(apelora_supervisor_leader) < 1 or absent(apelora_supervisor_leader)

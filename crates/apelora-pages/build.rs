@@ -1,4 +1,4 @@
-//! Embeds the documents: `docs/SUMMARY.md` and everything that can be reached from there, with images and other files.
+//! Embeds the documentation in the binary: `docs/SUMMARY.md` and every file reachable from it by links.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -51,7 +51,8 @@ fn join(document: &Path, target: &str) -> PathBuf {
     path
 }
 
-/// Writes table rows with each path and the content of its file.
+/// Generates Rust source with one `(path, contents)` tuple per file. `include` names the macro that embeds
+/// the file.
 fn rows<'a>(include: &str, root: &Path, paths: impl IntoIterator<Item = &'a PathBuf>) -> String {
     let row = |path: &PathBuf| format!("({path:?}, {include}!({:?})),\n", root.join(path));
     paths.into_iter().map(row).collect()

@@ -145,7 +145,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "DANGER: an instance may run on two servers at once, which destroys its data"
-              description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Stop there what runs twice, now."
+              description: "The log of the worker that leads names the member and its instances (kind may_run_twice). Stop the duplicate instances on that member now."
 
   - name: restarts wait for a person, and the BMC map names another server
     interval: 30s
@@ -238,7 +238,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "A member's BMC is not trusted: what it did or said contradicts what the cluster saw"
+              summary: "A member's BMC is not trusted: its behaviour contradicts what the cluster reported"
               description: "It may be the BMC of another server. `apelora member list` names the member; correct cables, address or UUID, then `apelora bmc trust MEMBER`."
       - alertname: ApeloraBmcMapInvalid
         eval_time: 5m
@@ -246,7 +246,7 @@ tests:
           - exp_labels: {severity: critical, job: worker, instance: w2}
             exp_annotations:
               summary: "The BMC map of w2 is invalid as a whole: nothing is switched off"
-              description: "`apelora settings show` and the worker's log name the entry; `apelora bmc check` repeats it."
+              description: "`apelora settings show` and the worker's log name the entry; `apelora bmc check` shows it too."
 
   - name: nobody leads, and what is shown grows old
     interval: 30s

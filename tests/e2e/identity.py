@@ -409,7 +409,7 @@ def keystone_in_trouble():
             between.delay = 0
             eventually(works, 300, 'Keystone is fast again')
         log = apelora.log()
-        equal('Keystone decides about tokens again' in log and 'Keystone gives no decision' in log, True, log[-2000:])
+        equal('Keystone is validating tokens again' in log and 'Keystone gives no decision' in log, True, log[-2000:])
 
 
 def remembered_while_stopped():

@@ -21,7 +21,7 @@ def killed(site):
     for instance in (web, db):
         site.runs_elsewhere(instance, 'm3')
     for instance in (batch, idle):
-        equal(instance.where(), [], f'{instance} is not started, as it is configured')
+        equal(instance.where(), [], f'{instance} is left stopped, as configured')
         assert instance.listed()[0] != 'm3', f'{instance} was not moved'
     equal(cache.listed()[0], 'm3', 'what is on a local pool stays')
     equal(site.steps()[str(cache)][0], 'stays')
@@ -47,7 +47,7 @@ def cut(site):
     for instance in (web, db):
         site.runs_elsewhere(instance, 'm3')
     for instance in (batch, idle):
-        equal(instance.where(), [], f'{instance} is not started, as it is configured')
+        equal(instance.where(), [], f'{instance} is left stopped, as configured')
     equal(cache.where(), [], 'what is on a local pool ended with its member')
     equal(len(other.where()), 1, 'what ran elsewhere runs on')
     site.power_offs(m3=1)

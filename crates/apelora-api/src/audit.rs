@@ -25,13 +25,13 @@ pub struct AuditRow {
     /// The time, in UTC.
     #[schema(format = "date-time")]
     pub at: String,
-    /// The user who acted. It can be the service itself.
+    /// The user who acted. For automatic actions, this is Apelora itself.
     pub user: String,
     /// The user's project. Empty if there is none.
     pub project: String,
-    /// The user's authority: `system`, `owner` or `lessee`. Empty if there is none.
+    /// The user's authority for this action: `system`, `owner` or `lessee`. Empty if the user had none.
     pub scope: String,
-    /// The epoch of the leader, if a worker acted.
+    /// The leader's epoch, if the action was taken by a worker.
     pub epoch: Option<i64>,
     /// The action, for example `cluster.member.power_off`.
     pub action: String,
@@ -41,7 +41,7 @@ pub struct AuditRow {
     pub reason_code: Option<String>,
     /// The UUID of the node.
     pub node_uuid: Option<String>,
-    /// The name of the node at that time.
+    /// The name that the node had when the row was written.
     pub node_name: Option<String>,
     /// The name of the cluster member.
     pub member: Option<String>,

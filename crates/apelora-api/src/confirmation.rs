@@ -1,21 +1,22 @@
-//! Operators' confirmations about a member.
+//! Requests and responses for an operator's confirmations about a member, for example that it is off.
 
 use apelora_fencing::record::ProofKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::Word;
+use crate::OpenEnum;
 
 /// An operator's confirmation that a member is off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ConfirmOff {
     /// The full name of the member, repeated to prevent mistakes.
     pub member: String,
-    /// The member's `incarnation` as the operator saw it.
+    /// The member's `incarnation` counter, as shown to the operator. The request fails with a conflict if the
+    /// counter has changed since.
     pub incarnation: u64,
     /// How the operator knows that the member is off, in 1 to 4,096 characters.
     pub reason: String,
-    /// Confirms the member as off even if its BMC reads On or the member answers.
+    /// If true, the confirmation is accepted even if the BMC reports On or the member still responds.
     #[schema(default = false)]
     pub although_it_reads_on: bool,
 }
@@ -25,43 +26,43 @@ pub struct ConfirmOff {
 pub struct ConfirmedOff {
     /// The name of the member.
     pub member: String,
-    /// The incarnation that was confirmed as off.
+    /// The member's incarnation for which the confirmation is valid.
     pub incarnation: u64,
     /// The kind of the new proof: `person`.
     #[schema(value_type = String)]
-    pub proof: Word<ProofKind>,
+    pub proof: OpenEnum<ProofKind>,
     /// Warnings, for example that the member has no node.
     pub warnings: Vec<String>,
 }
 
-/// An operator's request to trust a member's entry in the BMC map again.
+/// An operator's request to trust a member's distrusted BMC again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TrustAgain {
     /// What was corrected, in 1 to 4,096 characters.
     pub reason: String,
 }
 
-/// The result of trusting an entry in the BMC map again.
+/// The result of a request to trust a member's BMC again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Trusted {
     /// The name of the member.
     pub member: String,
-    /// Whether the entry was distrusted before.
+    /// Whether the BMC was distrusted before this request.
     pub was_distrusted: bool,
 }
 
-/// An operator's confirmation that a member hangs and does not boot.
+/// An operator's confirmation that a member that appears to be booting is in fact hung.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EndBoot {
     /// How the operator knows that the member hangs, in 1 to 4,096 characters.
     pub reason: String,
 }
 
-/// The result of a confirmation that a member does not boot.
+/// The result of confirming that a member is hung rather than booting.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct BootEnded {
     /// The name of the member.
     pub member: String,
-    /// Whether the member counted as booting before.
+    /// Whether the member was considered to be booting before this request.
     pub was_booting: bool,
 }

@@ -1,10 +1,10 @@
-//! Fence records: `GET /apelora/v1/fence/records`, and a single one.
+//! Response types for listing fence records (`GET /apelora/v1/fence/records`) and for reading one record.
 
 use apelora_fencing::record::RecordStatus;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Reason, Word};
+use crate::{OpenEnum, Reason};
 
 /// A page of fence records, newest first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -16,10 +16,10 @@ pub struct FenceRecords {
     pub next: Option<String>,
 }
 
-/// The record of a power-off, from the intent to the end.
+/// The record of one power-off attempt, from its start (the intent) to its outcome.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct FenceRecord {
-    /// The sequence number. It grows with every record.
+    /// The sequence number. It grows with every fence record.
     pub seq: i64,
     /// The UUID of the record.
     #[schema(format = "uuid")]
@@ -32,10 +32,10 @@ pub struct FenceRecord {
     pub hardware_uuid: Option<String>,
     /// `intent`, `sent`, `fenced`, `failed`, `refused` or `superseded`.
     #[schema(value_type = String)]
-    pub status: Word<RecordStatus>,
+    pub status: OpenEnum<RecordStatus>,
     /// Why the power-off ended with this status.
     pub reason: Option<Reason>,
-    /// Whether a power-off was sent, or may have been sent. Null while the record is open.
+    /// Whether a power-off was sent, or may have been sent. Null while the fence record is open.
     pub sent: Option<bool>,
     /// The protocol: `redfish`, `ipmi`, `maas` or `lima`.
     pub provider: String,
@@ -49,11 +49,11 @@ pub struct FenceRecord {
     pub members_total: u32,
     /// Number of Offline members.
     pub members_offline: u32,
-    /// Remaining time of the leader lease in seconds.
+    /// Seconds that were left on the leader lease when the record was created.
     pub lease_remaining_secs: f64,
-    /// The member that returned the member list.
+    /// The cluster member from which the leader read the member list.
     pub responder: String,
-    /// The other member whose list was compared with that of `responder`.
+    /// A second member, from which the member list was also read to cross-check `responder`.
     pub second: Option<String>,
     /// When the member last came Online after being away, in UTC.
     pub last_online_at: Option<String>,
@@ -63,15 +63,16 @@ pub struct FenceRecord {
     pub epoch: u64,
     /// The id of the worker process that created the record.
     pub holder: String,
-    /// The epoch of the leader that last took the record over.
+    /// The epoch of the latest leader that took over the open fence record from a previous leader.
     pub adopted_epoch: Option<u64>,
     /// When the intent was committed, in UTC.
     pub intent_at: String,
-    /// When the permit was committed, in UTC. A power-off may have been sent after this time.
+    /// When the leader stored the permit for the power-off, in UTC. A power-off may have been sent after this
+    /// time.
     pub permit_at: Option<String>,
-    /// When the record was last taken over, in UTC.
+    /// When a new leader last took over the open record, in UTC.
     pub adopted_at: Option<String>,
-    /// When the BMC first read Off for the proof, in UTC.
+    /// The time of the first Off reading that counts towards the proof, in UTC.
     pub first_off_at: Option<String>,
     /// When the record was closed, in UTC.
     pub final_at: Option<String>,
@@ -88,7 +89,8 @@ pub struct FenceRecord {
 pub struct Evidence {
     /// The time, in UTC.
     pub at: String,
-    /// Seconds since the intent, or since the record was taken over.
+    /// Seconds since the fence record was created. If a new leader took the record over, the count starts at
+    /// the takeover.
     pub offset_secs: f64,
     /// `incus`, `identity`, `power` or `send`.
     pub kind: String,

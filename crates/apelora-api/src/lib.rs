@@ -2,7 +2,7 @@
 //!
 //! The server writes them, the client reads them, and the document at `/openapi.json` describes them. Fields
 //! may be added, so readers ignore unknown ones. String enums that newer versions may extend are wrapped in
-//! [`Word`].
+//! [`OpenEnum`].
 
 // The derived code contains unnecessary qualifications.
 #![allow(unused_qualifications)]
@@ -13,10 +13,10 @@ mod fence_record;
 mod maintenance;
 mod member;
 mod member_detail;
+mod open_enum;
 mod past_state;
 mod service;
 mod settings;
-mod word;
 
 pub use audit::{AuditRow, AuditTrail};
 pub use confirmation::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, TrustAgain, Trusted};
@@ -26,13 +26,13 @@ pub use maintenance::{
     PlacedMaintenanceEntries, PlacedMaintenanceEntry,
 };
 pub use member::{
-    BmcMap, Check, Condition, InstanceCounts, Judged, Leader, LeaderState, Member, Members, OpenFenceRecord,
-    Power, PowerLock, Proof, Reason,
+    BmcMap, Check, Condition, InstanceCounts, Leader, LeaderState, Member, MemberVerdict, Members,
+    OpenFenceRecord, Power, PowerLock, Proof, Reason,
 };
 pub use member_detail::{
     Explanation, Guard, Instance, MapEntry, MemberDetail, Recovery, StoredProof, VoidReason,
 };
+pub use open_enum::OpenEnum;
 pub use past_state::{PastState, PastStates};
 pub use service::{MaintenanceApi, Service};
 pub use settings::{Setting, Settings};
-pub use word::Word;

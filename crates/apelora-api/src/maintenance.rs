@@ -1,35 +1,35 @@
-//! Maintenance entries: `GET /apelora/v1/maintenance`, and those of one node.
+//! Types for the maintenance entries of one node and of all nodes (`GET /apelora/v1/maintenance`).
 
 use apelora_maintenance::Scope;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use crate::Word;
+use crate::OpenEnum;
 
-/// An active reason why a node is out of service.
+/// An active maintenance entry: one reason why a node is out of service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MaintenanceEntry {
     /// The UUID of the entry.
     #[schema(format = "uuid")]
     pub uuid: String,
-    /// One of the registered types.
+    /// The entry's type, for example `operator_hold`.
     #[serde(rename = "type")]
     pub entry_type: String,
     /// The reason, as free text.
     pub reason: Option<String>,
     /// The authority of the user who created the entry: `system`, `owner` or `lessee`.
     #[schema(value_type = String)]
-    pub scope: Word<Scope>,
-    /// The user who created the entry. Null for readers with a lower authority than the entry's scope.
+    pub scope: OpenEnum<Scope>,
+    /// The user who created the entry. Null if the caller's authority is lower than the entry's scope.
     pub asserted_by: Option<String>,
-    /// The project of the user who created the entry. Empty if there is none. Null for readers with a lower
-    /// authority than the entry's scope.
+    /// The project of the user who created the entry. Empty if there is none. Null if the caller's authority
+    /// is lower than the entry's scope.
     pub asserted_by_project: Option<String>,
     /// When the entry was created, in UTC.
     #[schema(format = "date-time")]
     pub asserted_at: String,
-    /// Additional data of the entry's type.
+    /// Additional data, whose meaning depends on the entry's type.
     #[serde(default)]
     #[schema(value_type = Object)]
     pub extra: Map<String, Value>,
@@ -71,7 +71,7 @@ pub struct PlacedMaintenanceEntry {
     pub node: MaintainedNode,
     /// The entry.
     pub entry: MaintenanceEntry,
-    /// Whether the entry is below system scope and its project is neither owner nor lessee of the node any more.
+    /// Whether the entry was created by a former owner or lessee of the node. Always false for system scope.
     pub stale: bool,
     /// Whether the caller may release the entry.
     #[serde(default)]
@@ -95,13 +95,13 @@ pub struct MaintainedNode {
 /// A new maintenance entry. Its scope and user follow from the caller's credentials.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NewMaintenanceEntry {
-    /// One of the registered types that are not reserved for the service.
+    /// The entry's type. It must be a registered type that is not reserved for Apelora itself.
     #[serde(rename = "type")]
     pub entry_type: String,
     /// The reason, as free text of at most 65,535 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Additional data of the entry's type, at most 65,535 bytes as JSON text.
+    /// Additional type-specific data, at most 65,535 bytes when encoded as JSON.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Option<Object>)]
     pub extra: Map<String, Value>,

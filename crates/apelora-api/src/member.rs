@@ -3,20 +3,20 @@
 use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::{self, MemberState};
 use apelora_fencing::decide::Action;
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::{ProofKind, RecordStatus};
 use apelora_fencing::status::{MapCondition, MapStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::Word;
+use crate::OpenEnum;
 
 /// All members of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Members {
     /// The current leader, and the age of its report.
     pub leader: Leader,
-    /// The leader's BMC map. Null before its first report.
+    /// The status of the BMC map that the leader uses. Null until a leader has written a report.
     pub map: Option<BmcMap>,
     /// The members, sorted by name.
     pub members: Vec<Member>,
@@ -32,13 +32,14 @@ pub struct Member {
     /// The member's current status in the cluster. Null if it is unknown, or if the cluster does not list the
     /// member.
     pub status: Option<String>,
-    /// What Apelora currently does about the member: `intent` (begin a power-off), `watch` (only read its
-    /// BMC) or `refuse`. Null if it is unknown.
+    /// The leader's current decision about the member, or null if unknown.
+    ///
+    /// One of `intent` (begin a power-off), `watch` (only read the BMC) and `refuse` (no power-off).
     #[schema(value_type = Option<String>)]
-    pub action: Option<Word<Action>>,
+    pub action: Option<OpenEnum<Action>>,
     /// The latest decision about the member, whatever its age.
-    pub last_judged: Option<Judged>,
-    /// How often the member came Online after being away. 0 if it was never seen Online.
+    pub last_judged: Option<MemberVerdict>,
+    /// A counter that increases each time the member comes back Online. 0 if it was never seen Online.
     pub incarnation: u64,
     /// Whether the member was Online when a leader last read the member list.
     pub online: bool,
@@ -52,13 +53,14 @@ pub struct Member {
     pub in_progress: Option<OpenFenceRecord>,
     /// The protocol that switches the member off: `redfish`, `ipmi`, `maas` or `lima`.
     ///
-    /// Null if the BMC map has no entry for it.
+    /// Null if the BMC map has no entry for the member.
     pub provider: Option<String>,
     /// The latest reading of the member's BMC.
     pub check: Option<Check>,
     /// The power state, if the latest reading returned one.
     pub power: Option<Power>,
-    /// Whether the member's BMC is distrusted. It is not used until an operator trusts it again.
+    /// Whether the member's BMC is distrusted. Apelora does not use a distrusted BMC until an operator trusts
+    /// it again.
     pub distrusted: bool,
     /// Whether a maintenance entry prevents Apelora from switching the member off.
     pub held: bool,
@@ -67,7 +69,7 @@ pub struct Member {
     pub power_locks: Vec<PowerLock>,
     /// The UUID of the member's node. Null if the member has no node.
     pub node_uuid: Option<String>,
-    /// The number of its instances that restart, move or stay if the member fails.
+    /// How many of the member's instances would restart elsewhere, move or stay if the member failed.
     pub instances: InstanceCounts,
 }
 
@@ -82,7 +84,7 @@ pub struct Condition {
     pub needs_person: bool,
     /// Whether Apelora will switch the member off without an operator.
     pub will_be_switched_off: bool,
-    /// The reason code of the condition. If restarts are waiting, the code says what they wait for.
+    /// The reason code of the condition. If instance restarts are blocked, the code says why.
     pub reason: Option<String>,
     /// The condition in one sentence.
     pub sentence: String,
@@ -90,19 +92,20 @@ pub struct Condition {
 
 /// A decision about a member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Judged {
+#[schema(as = Judged)]
+pub struct MemberVerdict {
     /// The age of the decision in seconds.
     pub age_secs: f64,
     /// The member's status in the cluster at that time.
     pub status: Option<String>,
     /// The decided action: `intent` (begin a power-off), `watch` (only read the BMC) or `refuse`.
     #[schema(value_type = String)]
-    pub action: Word<Action>,
+    pub action: OpenEnum<Action>,
     /// The decision in one sentence.
     pub sentence: String,
     /// The reason codes that prevent a power-off, without duplicates.
     #[schema(value_type = Vec<String>)]
-    pub reasons: Vec<Word<ReasonCode>>,
+    pub reasons: Vec<OpenEnum<ReasonCode>>,
 }
 
 /// A proof that a member was off.
@@ -110,14 +113,15 @@ pub struct Judged {
 pub struct Proof {
     /// `power-off`, `lease-dead` or `person`.
     #[schema(value_type = String)]
-    pub kind: Word<ProofKind>,
+    pub kind: OpenEnum<ProofKind>,
     /// The incarnation of the member that the proof is for.
     pub incarnation: u64,
     /// The age of the proof in seconds.
     pub age_secs: f64,
-    /// Whether the proof is valid now: it is for the current incarnation, and the member was not seen Online since.
+    /// Whether the proof is still valid. A valid proof is for the member's current incarnation, and the
+    /// member has not been seen Online since.
     pub stands: bool,
-    /// Whether restarts of instances rely on the proof already.
+    /// Whether recovery of the member's instances has already begun on the basis of this proof.
     pub recovery_started: bool,
 }
 
@@ -129,7 +133,7 @@ pub struct OpenFenceRecord {
     pub id: String,
     /// `intent`: nothing was sent yet. `sent`: a power-off was sent, or may have been sent.
     #[schema(value_type = String)]
-    pub status: Word<RecordStatus>,
+    pub status: OpenEnum<RecordStatus>,
 }
 
 /// A reading of a member's BMC.
@@ -152,10 +156,10 @@ pub struct Power {
     pub age_secs: f64,
     /// `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
     #[schema(value_type = String)]
-    pub state: Word<PowerWord>,
+    pub state: OpenEnum<PowerState>,
 }
 
-/// How many of a member's instances restart, move and stay.
+/// A member's instances, counted by what happens to them if the member fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstanceCounts {
     /// Instances that restart on another member.
@@ -183,12 +187,12 @@ pub struct PowerLock {
     /// When the entry was created, in UTC.
     #[schema(format = "date-time")]
     pub asserted_at: String,
-    /// The planned end of the work, in UTC.
+    /// When the maintenance work on the member is expected to end, in UTC.
     #[schema(format = "date-time")]
     pub until: Option<String>,
-    /// Whether the planned end has passed. The entry stays active until somebody releases it.
+    /// Whether the time in `until` has passed. Even then, the entry stays active until somebody releases it.
     pub overdue: bool,
-    /// Whether the member was evacuated for this work.
+    /// Whether the member was evacuated for the maintenance work.
     pub evacuated: bool,
 }
 
@@ -207,10 +211,11 @@ pub enum LeaderState {
 /// The current leader, and the age of its report.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Leader {
-    /// `leading`; `none` if no worker holds the leader lease; `unknown` if the server's database has no majority.
+    /// `leading`; `none` if no worker holds the leader lease; `unknown` if Apelora's database has no
+    /// majority.
     #[schema(value_type = String)]
-    pub state: Word<LeaderState>,
-    /// Identifies the worker process that holds the lease. Every start of a worker has a new id.
+    pub state: OpenEnum<LeaderState>,
+    /// Identifies the worker process that holds the leader lease. A worker gets a new id each time it starts.
     #[schema(format = "uuid")]
     pub holder: Option<String>,
     /// The number of the current leadership. It grows with every new leader.
@@ -219,7 +224,7 @@ pub struct Leader {
     pub lease_expires_in_secs: Option<f64>,
     /// The name of the worker that wrote the latest report.
     pub worker: Option<String>,
-    /// Whether that worker runs with `--dry-run` and never switches a member off.
+    /// Whether `worker` runs with `--dry-run` and therefore never switches a member off.
     pub dry_run: Option<bool>,
     /// The age of the latest report in seconds.
     pub status_age_secs: Option<f64>,
@@ -227,11 +232,12 @@ pub struct Leader {
     pub status_epoch: Option<u64>,
     /// Seconds since the worker last checked all members (the latest pass).
     pub pass_age_secs: Option<f64>,
-    /// Whether the latest pass is at most 30 s old. Otherwise, `status` and `action` of all members are null.
+    /// Whether the leader's latest pass is at most 30 s old. If it is older, `status` and `action` of all
+    /// members are null.
     pub current: bool,
-    /// The member that returned the member list in the latest pass.
+    /// The cluster member from which the leader read the member list in its latest pass.
     pub responder: Option<String>,
-    /// The other member whose list was compared with that of `responder`.
+    /// A second member, from which the member list was also read to cross-check `responder`.
     pub second: Option<String>,
     /// Why the member list could not be read.
     pub problem: Option<String>,
@@ -245,7 +251,7 @@ pub struct BmcMap {
     /// `none`: there is no map, and no member is ever switched off. `valid`: the map is in use. `invalid`: no
     /// member is switched off until the map is corrected.
     #[schema(value_type = String)]
-    pub condition: Word<MapCondition>,
+    pub condition: OpenEnum<MapCondition>,
     /// SHA-256 digest of the file, in hex.
     pub sha256: Option<String>,
     /// Why the map is invalid, and how to correct it.
@@ -257,10 +263,10 @@ pub struct BmcMap {
 /// A reason code with its explanation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Reason {
-    /// The reason code. It never changes, so programs can compare it.
+    /// The reason code. Codes are stable, so programs can rely on them.
     #[schema(value_type = String)]
-    pub code: Word<ReasonCode>,
-    /// The meaning of the code. Null for a code that this server does not know.
+    pub code: OpenEnum<ReasonCode>,
+    /// The meaning of the code. Null for a code that this version of Apelora does not know.
     pub sentence: Option<String>,
     /// What to do about it.
     pub remedy: Option<String>,
@@ -268,7 +274,7 @@ pub struct Reason {
 
 impl From<&str> for Reason {
     fn from(code: &str) -> Self {
-        let code = Word::<ReasonCode>::from(code);
+        let code = OpenEnum::<ReasonCode>::from(code);
         let known = code.known();
         Self {
             code,
@@ -281,7 +287,7 @@ impl From<&str> for Reason {
 impl From<&MapStatus> for BmcMap {
     fn from(map: &MapStatus) -> Self {
         Self {
-            condition: Word::Known(map.condition),
+            condition: OpenEnum::Known(map.condition),
             sha256: map.sha256.clone(),
             problem: map.problem.clone(),
             warnings: map.warnings.clone(),

@@ -2,13 +2,13 @@
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::recovery::Step;
+use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::status::{GuardStatus, MappedStatus};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::{Condition, FenceRecord, Judged, Leader, Member, Word};
+use crate::{Condition, FenceRecord, Leader, Member, MemberVerdict, OpenEnum};
 
 /// A member with its proofs, fence records and instances.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -19,9 +19,11 @@ pub struct MemberDetail {
     pub member: Member,
     /// The UUID of the member's node, as in `member`.
     pub node_uuid: Option<String>,
-    /// The hardware UUID that the member last reported. It identifies the member's node if that node has no owner.
+    /// The hardware UUID that the member last reported.
+    ///
+    /// Apelora uses it to find the member's node. Only a node without an owner can be matched this way.
     pub hardware_uuid: Option<String>,
-    /// The UUID of the node that the BMC map assigns to the member, even if there is no such node.
+    /// The UUID of the node that the BMC map assigns to the member. The node does not have to exist.
     pub named_node_uuid: Option<String>,
     /// The member's entry in the BMC map.
     pub mapped: Option<MapEntry>,
@@ -35,7 +37,7 @@ pub struct MemberDetail {
     pub instances: Vec<Instance>,
 }
 
-/// An entry of the BMC map, without the user name.
+/// An entry of the BMC map. The user name for the BMC login is omitted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MapEntry {
     /// The name of the member.
@@ -44,7 +46,7 @@ pub struct MapEntry {
     pub provider: String,
     /// The address of the BMC.
     pub target: String,
-    /// The hardware UUID of the server. Null for the test provider `lima`.
+    /// The hardware UUID of the member's machine. Null for the test provider `lima`.
     pub uuid: Option<String>,
     /// The names of the secrets that the entry uses.
     pub secrets: Vec<String>,
@@ -69,8 +71,8 @@ pub struct Guard {
     pub holds: bool,
     /// The reason code if the guard refuses.
     #[schema(value_type = Option<String>)]
-    pub reason: Option<Word<ReasonCode>>,
-    /// The result in one sentence, with its values.
+    pub reason: Option<OpenEnum<ReasonCode>>,
+    /// The result in one sentence, including the values that the guard checked.
     pub sentence: String,
     /// What to do if the guard refuses.
     pub remedy: Option<String>,
@@ -84,7 +86,7 @@ pub struct StoredProof {
     pub id: String,
     /// `power-off`, `lease-dead` or `person`.
     #[schema(value_type = String)]
-    pub kind: Word<ProofKind>,
+    pub kind: OpenEnum<ProofKind>,
     /// The incarnation of the member that the proof is for.
     pub incarnation: u64,
     /// When the proof was stored, in UTC.
@@ -97,11 +99,11 @@ pub struct StoredProof {
     /// What was observed, or who confirmed that the member is off.
     #[schema(value_type = Object)]
     pub evidence: Option<Value>,
-    /// Whether restarts of instances rely on the proof already.
+    /// Whether recovery of the member's instances has already begun on the basis of this proof.
     pub recovery_started: bool,
     /// Why the proof is invalid: `withdrawn` (the BMC read On afterwards) or `replaced` (by a later proof).
     #[schema(value_type = Option<String>)]
-    pub voided: Option<Word<VoidReason>>,
+    pub voided: Option<OpenEnum<VoidReason>>,
 }
 
 /// An instance of a member.
@@ -111,13 +113,14 @@ pub struct Instance {
     pub project: String,
     /// The instance's name.
     pub name: String,
-    /// `restart`, `move` or `stay`. Null if the leader's report does not contain the instance.
+    /// The plan for the instance if its member fails: `restart`, `move` or `stay`. Null if the leader's
+    /// report does not contain the instance.
     pub plan: Option<String>,
     /// The member that the instance restarts on or moves to.
     pub target: Option<String>,
-    /// Why the instance stays, or the progress of its restart.
+    /// A sentence that explains why the instance stays on its member, or how far its restart has progressed.
     pub sentence: String,
-    /// The progress of its restart. Null before the restart begins.
+    /// The progress of the instance's restart. Null before the restart begins.
     pub recovery: Option<Recovery>,
 }
 
@@ -128,7 +131,7 @@ pub struct Recovery {
     pub incarnation: u64,
     /// `planned`, `moving`, `moved`, `starting`, `done`, `stays`, `gave_up` or `proof_lost`.
     #[schema(value_type = String)]
-    pub step: Word<Step>,
+    pub step: OpenEnum<RestartStep>,
     /// Number of attempts of the current step.
     pub attempts: u32,
     /// The member that the instance restarts on.
@@ -147,7 +150,7 @@ pub struct Explanation {
     /// The member's condition, as a summary for people.
     pub condition: Condition,
     /// The decision about the member.
-    pub judged: Option<Judged>,
+    pub judged: Option<MemberVerdict>,
     /// The results of all guards, in order.
     pub guards: Vec<Guard>,
     /// The input of the decision, for all members. `apelora fence replay` can repeat the decision with it.
@@ -172,7 +175,7 @@ impl From<&GuardStatus> for Guard {
         Self {
             guard: guard.guard.clone(),
             holds: guard.reason.is_none(),
-            reason: guard.reason.as_deref().map(Word::from),
+            reason: guard.reason.as_deref().map(OpenEnum::from),
             sentence: guard.sentence.clone(),
             remedy: guard.remedy.clone(),
         }

@@ -10,7 +10,7 @@ pub struct Service {
     pub name: String,
     /// The version of the product.
     pub version: String,
-    /// How to request the typed maintenance API. Null if this server does not offer it.
+    /// How to request the typed maintenance API. Null if this Apelora server does not offer it.
     pub maintenance: Option<MaintenanceApi>,
 }
 
@@ -20,10 +20,10 @@ pub struct MaintenanceApi {
     /// The first Bare Metal microversion with typed maintenance. Null if clients must use `service_type`
     /// instead.
     pub microversion: Option<String>,
-    /// The API's own service type, for the header `OpenStack-API-Version`.
+    /// The service type that selects the typed maintenance API in the `OpenStack-API-Version` header.
     pub service_type: String,
-    /// The lowest version for this service type.
+    /// The lowest version for `service_type`.
     pub min_version: String,
-    /// The highest version for this service type.
+    /// The highest version for `service_type`.
     pub max_version: String,
 }

@@ -13,9 +13,9 @@ pub struct Settings {
     pub leader: Leader,
     /// The settings of the worker that wrote the latest report.
     pub worker: Vec<Setting>,
-    /// The settings of the server that sent this response.
+    /// The settings of the Apelora server that sent this response.
     pub server: Vec<Setting>,
-    /// The leader's BMC map. Null before its first report.
+    /// The status of the BMC map that the leader uses. Null until a leader has written a report.
     pub map: Option<BmcMap>,
     /// The entries of the BMC map, sorted by member.
     pub map_entries: Vec<MapEntry>,

@@ -1,4 +1,4 @@
-//! Reads recorded responses of the cluster API into their types, and writes them again, byte for byte.
+//! Round-trip tests: recorded cluster API responses must deserialize and serialize back to the same bytes.
 
 // This crate contains only tests and their helpers, which may panic.
 #![allow(clippy::unwrap_used, clippy::panic)]

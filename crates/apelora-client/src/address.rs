@@ -1,4 +1,4 @@
-//! Parses addresses of services from settings or a catalogue.
+//! Parses service URLs, which come from settings or from Keystone's service catalogue.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,21 +9,21 @@ use crate::ClientError;
 
 /// The address of a service: its endpoint, and a path prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Address {
+pub struct BaseUrl {
     /// Where to connect.
     pub endpoint: Endpoint,
     /// The path prefix without a trailing slash.
     pub base: String,
 }
 
-impl Address {
-    /// Parses `https://HOST[:PORT][/PATH]`. `setting` is the name of the setting, for errors.
+impl BaseUrl {
+    /// Parses `https://HOST[:PORT][/PATH]`. `setting` names the setting that the URL came from.
     ///
-    /// `http` is allowed for this host. Other hosts need `plain_http`, because anybody on the network path
-    /// could read the password or the token.
+    /// Plain `http` is always allowed for the local host. Other hosts need `plain_http`, because anybody on
+    /// the network path could read the password or the token.
     ///
     /// # Errors
-    /// The URL is invalid or not allowed. The text names the setting.
+    /// Fails if the URL is invalid or not allowed. The error message names the setting.
     pub fn read(setting: &str, url: &str, plain_http: bool) -> Result<Self, ClientError> {
         let refuse = |problem: &str| {
             let shown =
@@ -45,7 +45,7 @@ impl Address {
             Some("http") if plain_http || uri.host().is_some_and(on_this_host) => Endpoint::plain_http(authority.as_str()),
             Some("http") => {
                 return Err(refuse(
-                    "is http on another host, where everybody on the way can read and change what is sent; write https, or \
+                    "uses plain http to another host, so the traffic can be read and changed in transit; write https, or \
                      accept it with --plain-http 1 or APELORA_PLAIN_HTTP=1",
                 ));
             }
@@ -55,7 +55,7 @@ impl Address {
         Ok(Self { endpoint, base: uri.path().trim_end_matches('/').to_owned() })
     }
 
-    /// Removes this version from the end of the path. Addresses may be written with or without it.
+    /// Strips the suffix `version`, such as `v3`, from the path if present.
     #[must_use]
     pub fn without(mut self, version: &str) -> Self {
         if let Some(base) = self.base.strip_suffix(version).and_then(|base| base.strip_suffix('/')) {
@@ -65,7 +65,7 @@ impl Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for BaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.endpoint, self.base)
     }
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     fn read(url: &str, plain_http: bool) -> Result<String, String> {
-        let address = Address::read("endpoint", url, plain_http).map_err(|why| why.to_string())?;
+        let address = BaseUrl::read("endpoint", url, plain_http).map_err(|why| why.to_string())?;
         Ok(address.without("v1").to_string())
     }
 

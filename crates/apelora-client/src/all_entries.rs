@@ -1,4 +1,4 @@
-//! Lists the active entries of all nodes, for example after nodes changed their owner.
+//! Lists the active entries of all nodes, for example to review them after nodes have changed owner.
 
 use apelora_api::{PlacedMaintenanceEntries, PlacedMaintenanceEntry};
 use apelora_http::Method;
@@ -21,10 +21,12 @@ impl Page for PlacedMaintenanceEntries {
 impl Client {
     /// Reads the active entries of all nodes that the caller may see.
     ///
-    /// `stale_only` returns only entries whose project no longer owns or leases the node.
+    /// If `stale_only` is set, returns only the maintenance entries whose project no longer owns or leases
+    /// the node.
     ///
     /// # Errors
-    /// [`ClientError`]. [`ClientError::Unsupported`] if the server has no such list.
+    /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
+    /// server has no such list.
     pub async fn entries_of_all_nodes(
         &self,
         stale_only: bool,

@@ -1,4 +1,4 @@
-//! Reads the audit trail in pages. Source: the document at `/openapi.json`.
+//! Reads the audit trail page by page, as specified by the server's `/openapi.json`.
 
 use apelora_api::{AuditRow, AuditTrail};
 use apelora_http::Method;
@@ -24,11 +24,11 @@ pub struct AuditFilter {
     pub action: Option<String>,
     /// The outcome: `success`, `failed` or `refused`.
     pub outcome: Option<String>,
-    /// The user who did it.
+    /// The user who performed the action.
     pub actor: Option<String>,
-    /// The earliest time, included: ISO 8601.
+    /// The start of the time range (inclusive), in ISO 8601 format.
     pub from: Option<String>,
-    /// The latest time, excluded.
+    /// The end of the time range (exclusive).
     pub until: Option<String>,
     /// Whether the newest rows come first. Otherwise the oldest do.
     pub newest_first: bool,
@@ -57,10 +57,11 @@ pub struct AuditPage<T> {
 }
 
 impl Client {
-    /// Reads at most `limit` rows starting at the given position.
+    /// Reads at most `limit` audit rows that match `filter`, starting at the position `from`.
     ///
     /// # Errors
-    /// [`ClientError`]. [`ClientError::Unsupported`] if the server does not show its audit trail.
+    /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
+    /// server does not expose its audit trail.
     pub async fn audit(
         &self,
         filter: &AuditFilter,
@@ -76,7 +77,7 @@ impl Client {
     /// Like [`audit`](Self::audit), but returns the rows as text in the given format.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn audit_text(
         &self,
         filter: &AuditFilter,

@@ -38,9 +38,9 @@ pub struct LogIn {
     /// The credentials.
     pub proof: Credentials,
     /// The scope of the token.
-    pub scope: Scope,
-    /// The interface in the catalogue. Used if no endpoint is configured.
-    pub interface: Interface,
+    pub scope: RequestedScope,
+    /// The endpoint interface to pick from Keystone's catalogue when no endpoint is configured.
+    pub interface: EndpointInterface,
     /// The region in the catalogue. `None` uses the first region that has the service.
     pub region: Option<String>,
 }
@@ -55,7 +55,7 @@ pub enum Credentials {
         /// The password.
         password: SecretString,
     },
-    /// An existing token, to get one with another scope.
+    /// An existing token, to be exchanged for a token with a different scope.
     Token(SecretString),
     /// An application credential, which belongs to a project.
     ApplicationCredential {
@@ -91,29 +91,30 @@ pub enum Domain {
 
 /// The scope of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Scope {
+pub enum RequestedScope {
     /// A project.
     Project(Named),
     /// The whole deployment (`system: all`).
     System,
-    /// Keystone's choice: the application credential's project, or the user's default project.
+    /// No scope is requested. Keystone uses the application credential's project or the user's default
+    /// project.
     Implicit,
 }
 
 /// The interface of a service's endpoint in the catalogue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Interface {
-    /// For everybody.
+pub enum EndpointInterface {
+    /// The endpoint for end users.
     #[default]
     Public,
-    /// For other services.
+    /// The endpoint for other services.
     Internal,
-    /// For operators.
+    /// The endpoint for operators.
     Admin,
 }
 
-impl Interface {
-    /// The name in the catalogue.
+impl EndpointInterface {
+    /// The interface's name, as spelled in Keystone's catalogue.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -136,8 +137,7 @@ pub(crate) fn token_header(token: &[u8]) -> Result<(HeaderName, HeaderValue), Cl
     let trimmed = token.trim_ascii();
     if trimmed.is_empty() || !trimmed.iter().all(u8::is_ascii_graphic) {
         return Err(ClientError::Setting(
-            "the token is empty, or holds blanks or other characters that tokens do not have; check OS_TOKEN"
-                .to_owned(),
+            "the token is empty, or contains spaces or other invalid characters; check OS_TOKEN".to_owned(),
         ));
     }
     Ok((X_AUTH_TOKEN, secret_value(trimmed.to_vec())?))
@@ -160,11 +160,11 @@ pub(crate) fn basic_header(
     Ok((AUTHORIZATION, secret_value(format!("Basic {}", &*encoded).into_bytes())?))
 }
 
-/// Creates a header value that is not printed. Its memory is overwritten when dropped.
+/// Creates a sensitive header value, which is hidden from debug output and zeroized on drop.
 fn secret_value(bytes: Vec<u8>) -> Result<HeaderValue, ClientError> {
     let mut value =
         HeaderValue::from_maybe_shared(Bytes::from_owner(Zeroizing::new(bytes))).map_err(|_| {
-            ClientError::Setting("the credentials hold characters that no header may have".to_owned())
+            ClientError::Setting("the credentials contain characters that are invalid in a header".to_owned())
         })?;
     value.set_sensitive(true);
     Ok(value)
@@ -197,8 +197,8 @@ mod tests {
         let login = LogIn {
             url: "https://keystone".into(),
             proof: Credentials::Password { user: Named::Id("u".into()), password: "hunter2".into() },
-            scope: Scope::System,
-            interface: Interface::Public,
+            scope: RequestedScope::System,
+            interface: EndpointInterface::Public,
             region: None,
         };
         for auth in [

@@ -1,4 +1,4 @@
-//! The client: it authenticates, negotiates the version and repeats requests.
+//! The client, which handles authentication, version negotiation and retries.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use apelora_api::Service;
 use apelora_http::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
-use apelora_http::{Answer, ConnectionPool, HttpError, Limits, Method, Network, Peer, Request, Trust};
+use apelora_http::{
+    Answer, ConnectionLimits, ConnectionPool, HttpError, Method, Network, Peer, Request, Trust,
+};
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use secrecy::ExposeSecret as _;
@@ -15,11 +17,11 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::{Instant, sleep};
 
-use crate::address::Address;
+use crate::address::BaseUrl;
 use crate::auth::{LogIn, basic_header, token_header};
 use crate::{Auth, ClientError, Refusal, Retry, Version, keystone};
 
-/// The generic OpenStack microversion header, and the value that requests the typed maintenance API.
+/// The name of the generic OpenStack microversion header, used to request the typed maintenance API.
 const SHARED_VERSION: HeaderName = HeaderName::from_static("openstack-api-version");
 const TYPED_MAINTENANCE: HeaderValue = HeaderValue::from_static("baremetal-maintenance 1.0");
 const VERSION: HeaderName = HeaderName::from_static("x-openstack-ironic-api-version");
@@ -34,8 +36,9 @@ const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:6385";
 /// The characters to encode: all except the unreserved ones of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Limits of a connection. A page of a thousand detailed nodes has a few MiB.
-const LIMITS: Limits = Limits { connect: Duration::from_secs(10), head: 64 << 10, body: 64 << 20 };
+/// Connection timeout and response size limits. A page of a thousand detailed nodes takes a few MiB.
+const LIMITS: ConnectionLimits =
+    ConnectionLimits { connect: Duration::from_secs(10), head: 64 << 10, body: 64 << 20 };
 
 /// Maximum number of items in a page. The server's own limit may be lower.
 const PAGE: usize = 1000;
@@ -45,22 +48,24 @@ const PAGE: usize = 1000;
 pub struct Config {
     /// The address of the API.
     ///
-    /// `None` uses Keystone's catalogue, or without Keystone the default address on this host.
+    /// If `None`, the address comes from Keystone's catalogue. If Keystone is not used either, the client
+    /// connects to the default address on the local host.
     pub endpoint: Option<String>,
     /// How the client authenticates.
     pub auth: Auth,
     /// The trusted certificates for the API and Keystone.
     pub trust: Trust,
-    /// Whether `http` is allowed for other hosts than this one.
+    /// Whether unencrypted `http` is allowed to remote hosts.
     pub plain_http: bool,
     /// The timeout of a request, including authentication and version negotiation.
     pub timeout: Duration,
-    /// When refused requests are repeated.
+    /// The retry policy for requests that the server refuses temporarily.
     pub retry: Retry,
 }
 
 impl Default for Config {
-    /// The default address on this host, no authentication, and a timeout of one minute.
+    /// Returns a configuration with the default address on this host, no authentication, and a timeout of one
+    /// minute.
     fn default() -> Self {
         Self {
             endpoint: None,
@@ -78,21 +83,22 @@ impl Default for Config {
 pub struct Client {
     config: Config,
     /// The configured address.
-    configured: Option<Address>,
+    configured: Option<BaseUrl>,
     /// Keystone's address, if used.
-    keystone: Option<Address>,
-    session: Mutex<Option<Arc<Session>>>,
+    keystone: Option<BaseUrl>,
+    session: Mutex<Option<Arc<ResolvedServer>>>,
     /// The minor number of the API version in requests.
     version: AtomicU16,
-    /// Whether typed maintenance is requested through its separate API version instead of a Bare Metal
-    /// microversion. This is needed if Ironic serves the other routes.
+    /// Whether the client requests typed maintenance with the `baremetal-maintenance` version header.
+    ///
+    /// The header replaces the Bare Metal microversion for that feature when Ironic serves the other routes.
     beside_ironic: OnceCell<bool>,
 }
 
-/// The server's address and the credentials. Created by the first request.
+/// The API's address and the credentials, which the client determines before its first request.
 #[derive(Debug)]
-struct Session {
-    address: Address,
+struct ResolvedServer {
+    address: BaseUrl,
     connection: ConnectionPool,
     credential: Option<(HeaderName, HeaderValue)>,
 }
@@ -120,7 +126,7 @@ impl Call {
         Ok(self)
     }
 
-    /// Requires a server with typed entries. `what` names the feature for the error.
+    /// Marks the request as requiring typed maintenance. `what` names the feature in the error message.
     pub(crate) fn needs_entries(mut self, what: &'static str) -> Self {
         self.needs = Some(what);
         self
@@ -143,7 +149,7 @@ impl Query {
         self.0.extend(utf8_percent_encode(value, SEGMENT));
     }
 
-    /// The query with its `?`, or an empty text.
+    /// Returns the query string including its leading `?`, or an empty string if there are no parameters.
     pub(crate) fn text(&self) -> &str {
         &self.0
     }
@@ -157,15 +163,15 @@ pub(crate) trait Page: DeserializeOwned {
     /// Returns the items, and whether there may be more.
     fn into_parts(self) -> (Vec<Self::Item>, bool);
 
-    /// Returns the marker with which the next page starts.
+    /// Returns the pagination marker that requests the page after `item`.
     fn marker(item: &Self::Item) -> Option<&str>;
 }
 
 impl Client {
-    /// Creates a client. It connects with the first request.
+    /// Creates a client. No connection is opened until the first request.
     ///
     /// # Errors
-    /// An address is invalid.
+    /// Fails if an address is invalid.
     pub fn new(config: Config) -> Result<Self, ClientError> {
         let keystone = match &config.auth {
             Auth::Keystone(login) => Some(keystone::address(login, config.plain_http)?),
@@ -188,7 +194,7 @@ impl Client {
 
     /// Reads all pages of a list.
     ///
-    /// Each page uses the same filters, whatever the server's own link to the next page contains.
+    /// The client builds each page's URL from `query` instead of following the server's `next` link.
     pub(crate) async fn pages<P: Page>(
         &self,
         mut call: Call,
@@ -260,7 +266,11 @@ impl Client {
     }
 
     /// Asks the server whether it offers typed maintenance under a separate API version.
-    async fn offers_own_version(&self, session: &Session, version: Version) -> Result<bool, ClientError> {
+    async fn offers_own_version(
+        &self,
+        session: &ResolvedServer,
+        version: Version,
+    ) -> Result<bool, ClientError> {
         let about = Call::new(Method::Get, "/apelora/v1".to_owned());
         let answer = self.exchange(session, &about, version).await?;
         // A plain Ironic does not serve this route.
@@ -270,7 +280,7 @@ impl Client {
 
     async fn exchange(
         &self,
-        session: &Session,
+        session: &ResolvedServer,
         call: &Call,
         version: Version,
     ) -> Result<Answer, ClientError> {
@@ -294,7 +304,8 @@ impl Client {
         answer.map_err(|why| no_answer(&session.address, call.is_read(), why))
     }
 
-    /// Falls back to the server's highest API version. Returns false if that version was already requested.
+    /// Falls back to the server's highest API version. Returns false if the refused request already used that
+    /// version.
     fn lower(&self, answer: &Answer, asked: Version) -> Result<bool, ClientError> {
         let told = |name| {
             answer.headers.get(name).and_then(|value: &HeaderValue| Version::read(value.to_str().ok()?))
@@ -308,7 +319,7 @@ impl Client {
     }
 
     /// Returns the address and credentials. Logs in if necessary.
-    async fn session(&self) -> Result<Arc<Session>, ClientError> {
+    async fn session(&self) -> Result<Arc<ResolvedServer>, ClientError> {
         let mut session = self.session.lock().await;
         if let Some(session) = &*session {
             return Ok(Arc::clone(session));
@@ -333,12 +344,12 @@ impl Client {
         let address =
             address.ok_or_else(|| ClientError::Setting("endpoint: not set; give --endpoint".to_owned()))?;
         let connection = self.connection(&address);
-        let new = Arc::new(Session { address, connection, credential });
+        let new = Arc::new(ResolvedServer { address, connection, credential });
         *session = Some(Arc::clone(&new));
         Ok(new)
     }
 
-    fn connection(&self, to: &Address) -> ConnectionPool {
+    fn connection(&self, to: &BaseUrl) -> ConnectionPool {
         let peer = Peer {
             dial: Arc::new(Network),
             endpoint: to.endpoint.clone(),
@@ -349,7 +360,7 @@ impl Client {
         ConnectionPool::new(peer, 1)
     }
 
-    fn configured(&self) -> Option<Address> {
+    fn configured(&self) -> Option<BaseUrl> {
         self.configured.clone()
     }
 
@@ -367,19 +378,19 @@ impl Client {
     }
 }
 
-fn api_address(setting: &str, url: &str, plain_http: bool) -> Result<Address, ClientError> {
-    Ok(Address::read(setting, url, plain_http)?.without("v1"))
+fn api_address(setting: &str, url: &str, plain_http: bool) -> Result<BaseUrl, ClientError> {
+    Ok(BaseUrl::read(setting, url, plain_http)?.without("v1"))
 }
 
 /// Whether a temporarily refused request is known to have had no effect.
 ///
-/// This is true for reads, and when the server asks for a retry. In other cases the error may come from a
-/// proxy, after the server has made the change.
+/// A read never has an effect, and neither has a write that the server refused with `Retry-After`. In other
+/// cases the error may come from a proxy, after the server has made the change.
 fn nothing_done(call: &Call, refusal: &Refusal) -> bool {
     call.is_read() || refusal.retry_after.is_some()
 }
 
-fn no_answer(from: &Address, is_read: bool, why: HttpError) -> ClientError {
+fn no_answer(from: &BaseUrl, is_read: bool, why: HttpError) -> ClientError {
     let url = from.to_string();
     match is_read {
         _ if !why.may_have_been_sent() => ClientError::NotReached { url, why },
@@ -398,7 +409,7 @@ pub(crate) fn node_path(node: &str) -> Result<String, ClientError> {
     Ok(format!("/v1/nodes/{}", segment("the node", node)?))
 }
 
-/// Encodes a path segment. Refuses texts that would change the meaning of the path.
+/// Percent-encodes `text` as one path segment. Rejects values that would change the meaning of the path.
 pub(crate) fn segment(what: &str, text: &str) -> Result<String, ClientError> {
     match text {
         "" | "." | ".." => Err(ClientError::Input(format!("{what}: `{text}` is neither a name nor a uuid"))),

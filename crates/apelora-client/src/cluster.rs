@@ -1,6 +1,6 @@
-//! The cluster's members, their fencing, and operator confirmations.
+//! Client methods for cluster members, fence records and operator confirmations.
 //!
-//! Source: the document at `/openapi.json`.
+//! The routes are specified by the server's `/openapi.json`.
 
 use apelora_api::{
     BootEnded, ConfirmOff, ConfirmedOff, EndBoot, Explanation, FenceRecord, FenceRecords, MemberDetail,
@@ -19,7 +19,8 @@ impl Client {
     /// Reads the members of the cluster.
     ///
     /// # Errors
-    /// [`ClientError`]. [`ClientError::Unsupported`] if the server has no such list.
+    /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
+    /// server has no such list.
     pub async fn members(&self) -> Result<Members, ClientError> {
         self.get_json(MEMBERS.to_owned()).await.map_err(|why| lacks(why, "a list of the cluster's members"))
     }
@@ -27,7 +28,7 @@ impl Client {
     /// Reads a member with all details.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn member(&self, name: &str) -> Result<MemberDetail, ClientError> {
         self.get_json(member_path(name)?).await
     }
@@ -35,17 +36,19 @@ impl Client {
     /// Reads the latest decision about a member and the data on which it is based.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn explain(&self, member: &str) -> Result<Explanation, ClientError> {
         self.get_json(format!("{}/explain", member_path(member)?)).await
     }
 
-    /// Confirms that a member is off, in the given incarnation. Takes effect without a prompt.
+    /// Confirms that a member is off. The confirmation takes effect immediately, for the given incarnation
+    /// only.
     ///
-    /// `although_it_reads_on` is required if its BMC reports On.
+    /// `although_it_reads_on` must be set if the member's BMC reports On.
     ///
     /// # Errors
-    /// [`ClientError`]. 409 if the confirmation does not apply.
+    /// Returns a [`ClientError`] if the request fails. The status is 409 if the member's current state does
+    /// not allow the confirmation.
     pub async fn confirm_off(
         &self,
         member: &str,
@@ -59,19 +62,20 @@ impl Client {
         self.send_json(Call::new(Method::Post, path).json(&body)?).await
     }
 
-    /// States that a member hangs and is not booting. Then it may be switched off.
+    /// Declares that a member is hung rather than still booting, so that it may be switched off.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn end_boot(&self, member: &str, reason: &str) -> Result<BootEnded, ClientError> {
         let path = format!("{}/end-boot", member_path(member)?);
         self.send_json(Call::new(Method::Post, path).json(&EndBoot { reason: reason.to_owned() })?).await
     }
 
-    /// Trusts the member's entry in the BMC map again.
+    /// Marks a member's distrusted BMC as trusted again.
     ///
     /// # Errors
-    /// [`ClientError`]. 409 while the BMC contradicts the cluster.
+    /// Returns a [`ClientError`] if the request fails. The status is 409 while the BMC's power reading still
+    /// contradicts the member's status in the cluster.
     pub async fn trust(&self, member: &str, reason: &str) -> Result<Trusted, ClientError> {
         let path = format!("{}/trust", member_path(member)?);
         self.send_json(Call::new(Method::Post, path).json(&TrustAgain { reason: reason.to_owned() })?).await
@@ -80,17 +84,17 @@ impl Client {
     /// Reads a fence record with its evidence.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn fence_record(&self, id: &str) -> Result<FenceRecord, ClientError> {
         self.get_json(format!("{RECORDS}/{}", segment("the record", id)?)).await
     }
 
-    /// Reads the latest fence records of one member or of all.
+    /// Reads the latest fence records of one member or of all members.
     ///
-    /// There are at most 1000, newest first.
+    /// The result has at most 1000 records, newest first.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn fence_records(&self, member: Option<&str>) -> Result<Vec<FenceRecord>, ClientError> {
         let mut query = Query::default();
         if let Some(member) = member {
@@ -100,10 +104,11 @@ impl Client {
         Ok(decode::<FenceRecords>(&self.call(&call).await?)?.records)
     }
 
-    /// Reads the current settings.
+    /// Reads the API server's current settings.
     ///
     /// # Errors
-    /// [`ClientError`]. [`ClientError::Unsupported`] if the server does not show them.
+    /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
+    /// server does not expose its settings.
     pub async fn settings(&self) -> Result<Settings, ClientError> {
         let path = "/apelora/v1/settings".to_owned();
         self.get_json(path).await.map_err(|why| lacks(why, "an account of its settings"))

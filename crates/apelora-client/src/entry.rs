@@ -9,27 +9,27 @@ use serde_json::json;
 use crate::client::{Call, Query, decode, node_path, segment};
 use crate::{Client, ClientError};
 
-/// The name of the feature that an older server lacks, for the error.
+/// The feature name used in the error message when the server is too old for typed entries.
 const ENTRIES: &str = "a list of typed maintenance entries";
 
 impl Client {
-    /// Reads the active entries of a node, oldest first. `node` is its name or uuid.
+    /// Reads the active maintenance entries of a node, oldest first. `node` is the node's name or uuid.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn entries(&self, node: &str) -> Result<Vec<MaintenanceEntry>, ClientError> {
         let call = Call::new(Method::Get, path(node)?).needs_entries(ENTRIES);
         Ok(decode::<MaintenanceEntries>(&self.call(&call).await?)?.maintenance)
     }
 
-    /// Asserts an entry.
+    /// Creates the maintenance entry `new` on `node`.
     ///
-    /// If the caller already has a power lock on the node, asserting another updates the existing lock.
-    /// Omitted fields keep their values.
+    /// If `new` is a power lock and the caller already has one on the node, the server updates that lock
+    /// instead. Fields that `new` omits then keep their values.
     ///
     /// # Errors
-    /// [`ClientError`]. 409 if the caller's project already has an entry of this type and scope. This is not
-    /// retried.
+    /// Returns a [`ClientError`] if the request fails. The status is 409 if the caller's project already has
+    /// an entry of the same type and scope. The client does not retry such a conflict.
     pub async fn add_entry(
         &self,
         node: &str,
@@ -39,12 +39,13 @@ impl Client {
         decode(&self.call(&call).await?)
     }
 
-    /// Releases an entry by its uuid.
+    /// Releases a maintenance entry by its uuid.
     ///
-    /// `note` says why that is safe. It is required for another user's power lock.
+    /// `note` says why the release is safe. A note is required to release another user's power lock.
     ///
     /// # Errors
-    /// [`ClientError`]. 403 if the caller may not release it, or not without a note.
+    /// Returns a [`ClientError`] if the request fails. The status is 403 if the caller may not release the
+    /// entry, or if a required note is missing.
     pub async fn remove_entry(&self, node: &str, entry: &str, note: Option<&str>) -> Result<(), ClientError> {
         let mut query = Query::default();
         if let Some(note) = note {
@@ -55,20 +56,22 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Releases all entries of a node atomically. Works with every API version and server.
+    /// Releases all maintenance entries of a node atomically. This call works with every API version and
+    /// server.
     ///
     /// # Errors
-    /// [`ClientError`]. 403 names all entries that the caller may not release.
+    /// Returns a [`ClientError`] if the request fails. A 403 error names all entries that the caller may not
+    /// release.
     pub async fn clear_maintenance(&self, node: &str) -> Result<(), ClientError> {
         self.call(&Call::new(Method::Delete, path(node)?)).await.map(drop)
     }
 
-    /// Sets the maintenance flag of a node. Works with every API version and server.
+    /// Sets the maintenance flag of a node. This call works with every API version and server.
     ///
-    /// It creates the node's `legacy` entry or changes its reason.
+    /// Apelora creates a `legacy` entry for the node, or updates the reason of the existing one.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn set_maintenance(&self, node: &str, reason: Option<&str>) -> Result<(), ClientError> {
         let call = Call::new(Method::Put, path(node)?).json(&json!({"reason": reason}))?;
         self.call(&call).await.map(drop)

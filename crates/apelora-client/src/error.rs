@@ -12,12 +12,12 @@ use crate::Version;
 const REQUEST_ID: HeaderName = HeaderName::from_static("openstack-request-id");
 const OLD_REQUEST_ID: HeaderName = HeaderName::from_static("x-openstack-request-id");
 
-/// Maximum length of a server's message in characters.
+/// The length, in characters, to which the client truncates a server's error message.
 ///
-/// A 403 may name many entries, and a broken proxy may send whole pages.
+/// A 403 error may name many maintenance entries, and a broken proxy may send a whole HTML page.
 const MESSAGE_MAX: usize = 16 * 1024;
 
-/// Why a request failed. Some errors mean that a change may still have been made.
+/// Why a request failed. After some errors, the server may nevertheless have made the change.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The server refused the request.
@@ -32,7 +32,7 @@ pub enum ClientError {
         #[source]
         why: HttpError,
     },
-    /// A read got no complete answer. Nothing was changed.
+    /// A read request got no complete answer. Nothing was changed.
     #[error("{url} did not answer: {why}")]
     Unanswered {
         /// The server's address.
@@ -41,7 +41,7 @@ pub enum ClientError {
         #[source]
         why: HttpError,
     },
-    /// A change got no complete answer. It may have been made.
+    /// A write request got no complete answer. The server may or may not have made the change.
     #[error("{url} did not confirm the change, which may have been made: look before you try again ({why})")]
     Unknown {
         /// The server's address.
@@ -50,7 +50,7 @@ pub enum ClientError {
         #[source]
         why: HttpError,
     },
-    /// The server is too old, or is limited to an older version. Nothing was sent.
+    /// The client did not send the request, because it needs a newer API version than the server offers.
     #[error(
         "{what} needs version {needed} of the Bare Metal API, and this server has {served} at most; upgrade it, or remove \
          its APELORA_PIN_MAX_MICROVERSION"
@@ -87,7 +87,7 @@ pub enum ClientError {
     /// An argument is invalid, so no request could be created.
     #[error("{0}")]
     Input(String),
-    /// A setting is invalid. The text names it and the remedy.
+    /// A setting is invalid. The message names the setting and says how to fix it.
     #[error("{0}")]
     Setting(String),
 }
@@ -101,7 +101,8 @@ pub struct Refusal {
     pub message: String,
     /// The id of the request in the server's log.
     pub request_id: Option<String>,
-    /// The pause that the server asks for before a retry. If set, the server did nothing.
+    /// The delay that the server requests before a retry. If the server gave a delay, the refused request had
+    /// no effect.
     pub retry_after: Option<Duration>,
 }
 
@@ -121,8 +122,8 @@ impl Refusal {
 
     /// Whether the node is locked by another operation, so that a retry may succeed.
     ///
-    /// All Bare Metal services use the same message for a locked node. Other conflicts, such as a duplicate,
-    /// are permanent.
+    /// This case is recognized by its error message, which is the same in all Bare Metal services. Other
+    /// conflicts, such as a duplicate, are permanent.
     #[must_use]
     pub fn is_lock(&self) -> bool {
         self.status == 409 && self.message.contains(" is locked by host ")
@@ -187,15 +188,15 @@ fn is_text(headers: &HeaderMap) -> bool {
     of.is_some_and(|of| of.starts_with("text/plain"))
 }
 
-/// The message if the server gives none.
+/// Returns a fallback message for `status`, for responses that contain no message.
 const fn by_status(status: u16) -> &'static str {
     match status {
-        401 => "The server does not know who asks; check user, password or token",
+        401 => "The server could not authenticate you; check user, password or token",
         403 => "The server does not allow this",
         404 => "The server has nothing at this address; check the endpoint",
         406 => "The server does not have the version of the API that was asked for",
         502..=504 => "The server is not available",
-        300..=399 => "The server sends to another address, which is not followed; correct the endpoint",
+        300..=399 => "The server redirects to another address, which is not followed; correct the endpoint",
         _ => "The server refused this without a reason",
     }
 }

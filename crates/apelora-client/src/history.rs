@@ -13,7 +13,7 @@ use crate::{Client, ClientError};
 pub struct HistoryRecord {
     /// Its id.
     pub uuid: String,
-    /// When it was created, as the server writes it: ISO 8601 with an offset.
+    /// The creation time, as sent by the server: ISO 8601 with a UTC offset.
     pub created_at: Option<String>,
     /// `INFO` or `ERROR`.
     pub severity: Option<String>,
@@ -51,7 +51,7 @@ impl Client {
     /// Reads the whole history of a node, oldest record first.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn history(&self, node: &str) -> Result<Vec<HistoryRecord>, ClientError> {
         let mut query = Query::default();
         query.push("detail", "True");

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::ClientError;
-use crate::address::Address;
-use crate::auth::{Credentials, Domain, LogIn, Named, Scope, token_header};
+use crate::address::BaseUrl;
+use crate::auth::{Credentials, Domain, LogIn, Named, RequestedScope, token_header};
 use crate::error::request_id;
 
 const X_SUBJECT_TOKEN: HeaderName = HeaderName::from_static("x-subject-token");
@@ -29,12 +29,12 @@ pub(crate) struct LoggedIn {
 }
 
 /// Parses Keystone's address.
-pub(crate) fn address(login: &LogIn, plain_http: bool) -> Result<Address, ClientError> {
-    Ok(Address::read("OS_AUTH_URL", &login.url, plain_http)?.without("v3"))
+pub(crate) fn address(login: &LogIn, plain_http: bool) -> Result<BaseUrl, ClientError> {
+    Ok(BaseUrl::read("OS_AUTH_URL", &login.url, plain_http)?.without("v3"))
 }
 
 /// Creates the login request. Its body is zeroized when it is dropped.
-pub(crate) fn request(at: &Address, login: &LogIn) -> Result<Request, ClientError> {
+pub(crate) fn request(at: &BaseUrl, login: &LogIn) -> Result<Request, ClientError> {
     let body = login_body(&login.proof, &login.scope);
     let secret = match &login.proof {
         Credentials::Password { password, .. } => password.expose_secret(),
@@ -52,8 +52,9 @@ pub(crate) fn request(at: &Address, login: &LogIn) -> Result<Request, ClientErro
         .body(Bytes::from_owner(written)))
 }
 
-/// Parses Keystone's response. Its error messages are discarded, because some echo the request.
-pub(crate) fn read(answer: &Answer, at: &Address) -> Result<LoggedIn, ClientError> {
+/// Parses Keystone's response. Keystone's error messages are discarded, because some of them repeat the login
+/// request.
+pub(crate) fn read(answer: &Answer, at: &BaseUrl) -> Result<LoggedIn, ClientError> {
     let id = request_id(&answer.headers).map(|id| format!(" (request {id})")).unwrap_or_default();
     let status = answer.status;
     let refused = |why: &str| Err(ClientError::LogIn(format!("{why} (HTTP {status}){id}")));
@@ -70,7 +71,7 @@ pub(crate) fn read(answer: &Answer, at: &Address) -> Result<LoggedIn, ClientErro
                 "Keystone does not know the application credential; check OS_APPLICATION_CREDENTIAL_ID",
             );
         }
-        400 | 403 => return refused("Keystone refuses the log-in as it is; check the OS_ variables"),
+        400 | 403 => return refused("Keystone rejects the login request; check the OS_ variables"),
         500..=599 => return refused("Keystone is not available; try again later"),
         _ => return refused(&format!("{at} does not answer like Keystone; check OS_AUTH_URL")),
     }
@@ -82,7 +83,7 @@ pub(crate) fn read(answer: &Answer, at: &Address) -> Result<LoggedIn, ClientErro
     Ok(LoggedIn { credential, catalogue: body.token.catalog })
 }
 
-/// Whether an error comes from Keystone and not from another server at this address.
+/// Whether an error response really comes from Keystone, rather than from some other kind of server.
 fn is_keystones(answer: &Answer) -> bool {
     let body = serde_json::from_slice::<serde_json::Value>(&answer.body).unwrap_or_default();
     body["error"]["code"] == u64::from(answer.status)
@@ -144,50 +145,50 @@ struct CatalogueEndpoint {
 /// JSON that borrows its strings, so that no copy of a secret stays in memory.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Json<'a> {
+enum BorrowedJson<'a> {
     Text(&'a str),
     Flag(bool),
     List([&'a str; 1]),
-    Object(BTreeMap<&'static str, Json<'a>>),
+    Object(BTreeMap<&'static str, BorrowedJson<'a>>),
 }
 
-fn object<'a, const N: usize>(members: [(&'static str, Json<'a>); N]) -> Json<'a> {
-    Json::Object(members.into())
+fn object<'a, const N: usize>(members: [(&'static str, BorrowedJson<'a>); N]) -> BorrowedJson<'a> {
+    BorrowedJson::Object(members.into())
 }
 
 /// The body of the login request.
-fn login_body<'a>(proof: &'a Credentials, scope: &'a Scope) -> Json<'a> {
+fn login_body<'a>(proof: &'a Credentials, scope: &'a RequestedScope) -> BorrowedJson<'a> {
     let (method, details) = match proof {
         Credentials::Password { user, password } => {
             let mut user = named(user);
-            user.insert("password", Json::Text(password.expose_secret()));
-            ("password", object([("user", Json::Object(user))]))
+            user.insert("password", BorrowedJson::Text(password.expose_secret()));
+            ("password", object([("user", BorrowedJson::Object(user))]))
         }
-        Credentials::Token(token) => ("token", object([("id", Json::Text(token.expose_secret()))])),
+        Credentials::Token(token) => ("token", object([("id", BorrowedJson::Text(token.expose_secret()))])),
         Credentials::ApplicationCredential { id, secret } => (
             "application_credential",
-            object([("id", Json::Text(id)), ("secret", Json::Text(secret.expose_secret()))]),
+            object([("id", BorrowedJson::Text(id)), ("secret", BorrowedJson::Text(secret.expose_secret()))]),
         ),
     };
-    let identity = object([("methods", Json::List([method])), (method, details)]);
+    let identity = object([("methods", BorrowedJson::List([method])), (method, details)]);
     let scope = match scope {
-        Scope::Project(project) => object([("project", Json::Object(named(project)))]),
-        Scope::System => object([("system", object([("all", Json::Flag(true))]))]),
-        Scope::Implicit => return object([("auth", object([("identity", identity)]))]),
+        RequestedScope::Project(project) => object([("project", BorrowedJson::Object(named(project)))]),
+        RequestedScope::System => object([("system", object([("all", BorrowedJson::Flag(true))]))]),
+        RequestedScope::Implicit => return object([("auth", object([("identity", identity)]))]),
     };
     object([("auth", object([("identity", identity), ("scope", scope)]))])
 }
 
-/// A user or a project.
-fn named(of: &Named) -> BTreeMap<&'static str, Json<'_>> {
+/// Builds the JSON that identifies a user or project in a login request.
+fn named(of: &Named) -> BTreeMap<&'static str, BorrowedJson<'_>> {
     match of {
-        Named::Id(id) => BTreeMap::from([("id", Json::Text(id))]),
+        Named::Id(id) => BTreeMap::from([("id", BorrowedJson::Text(id))]),
         Named::Name { name, domain } => {
             let domain = match domain {
-                Domain::Id(id) => ("id", Json::Text(id)),
-                Domain::Name(name) => ("name", Json::Text(name)),
+                Domain::Id(id) => ("id", BorrowedJson::Text(id)),
+                Domain::Name(name) => ("name", BorrowedJson::Text(name)),
             };
-            BTreeMap::from([("name", Json::Text(name)), ("domain", object([domain]))])
+            BTreeMap::from([("name", BorrowedJson::Text(name)), ("domain", object([domain]))])
         }
     }
 }
@@ -197,9 +198,9 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::Interface;
+    use crate::EndpointInterface;
 
-    fn body(proof: &Credentials, of: &Scope) -> Value {
+    fn body(proof: &Credentials, of: &RequestedScope) -> Value {
         serde_json::to_value(login_body(proof, of)).unwrap()
     }
 
@@ -208,7 +209,7 @@ mod tests {
         let user = Named::Name { name: "alice".into(), domain: Domain::Name("Default".into()) };
         let by_password = Credentials::Password { user, password: "s\"cret".into() };
         assert_eq!(
-            body(&by_password, &Scope::System),
+            body(&by_password, &RequestedScope::System),
             json!({"auth": {
                 "identity": {"methods": ["password"], "password": {"user": {
                     "name": "alice", "domain": {"name": "Default"}, "password": "s\"cret"}}},
@@ -217,13 +218,13 @@ mod tests {
         let by_id = Credentials::Password { user: Named::Id("u1".into()), password: "p".into() };
         let project = Named::Name { name: "rack".into(), domain: Domain::Id("default".into()) };
         assert_eq!(
-            body(&by_id, &Scope::Project(project)),
+            body(&by_id, &RequestedScope::Project(project)),
             json!({"auth": {
                 "identity": {"methods": ["password"], "password": {"user": {"id": "u1", "password": "p"}}},
                 "scope": {"project": {"name": "rack", "domain": {"id": "default"}}}}})
         );
         assert_eq!(
-            body(&Credentials::Token("t1".into()), &Scope::Project(Named::Id("p1".into()))),
+            body(&Credentials::Token("t1".into()), &RequestedScope::Project(Named::Id("p1".into()))),
             json!({"auth": {
                 "identity": {"methods": ["token"], "token": {"id": "t1"}},
                 "scope": {"project": {"id": "p1"}}}})
@@ -243,16 +244,17 @@ mod tests {
         let login = |interface, region: Option<&str>| LogIn {
             url: "https://k".into(),
             proof: Credentials::Token("t".into()),
-            scope: Scope::System,
+            scope: RequestedScope::System,
             interface,
             region: region.map(str::to_owned),
         };
         let endpoint =
             |interface, region| found.endpoint(&login(interface, region)).map_err(|why| why.to_string());
-        assert_eq!(endpoint(Interface::Public, None), Ok("http://outer-a"));
-        assert_eq!(endpoint(Interface::Public, Some("b")), Ok("http://outer-b"));
-        assert_eq!(endpoint(Interface::Internal, None), Ok("http://inner"));
-        for (interface, region) in [(Interface::Admin, None), (Interface::Public, Some("c"))] {
+        assert_eq!(endpoint(EndpointInterface::Public, None), Ok("http://outer-a"));
+        assert_eq!(endpoint(EndpointInterface::Public, Some("b")), Ok("http://outer-b"));
+        assert_eq!(endpoint(EndpointInterface::Internal, None), Ok("http://inner"));
+        for (interface, region) in [(EndpointInterface::Admin, None), (EndpointInterface::Public, Some("c"))]
+        {
             assert!(endpoint(interface, region).unwrap_err().contains("--endpoint"));
         }
     }

@@ -8,9 +8,9 @@
 //!   command.
 //! * **Versions** are negotiated. Requests use [`Version::MAX`] or the server's highest version. If a request
 //!   needs a newer server, it is not sent, and the error names both versions.
-//! * **Retries** are limited in number and time ([`Retry`]). They happen only if the server certainly did
-//!   nothing: somebody else is working on the node (409), or the server says so (503). A duplicate (409) is
-//!   not retried.
+//! * **Retries** are limited in number and time ([`Retry`]). The client retries only if the request certainly
+//!   had no effect: another operation has locked the node (409), or the server asks for a retry (503). A
+//!   duplicate (409) is not retried.
 //! * **Errors** ([`ClientError`]) contain the server's message with status and request id, or say that a
 //!   change may have been made.
 //! * **Secrets** are never printed. Their memory is overwritten when they are dropped.
@@ -30,11 +30,11 @@ mod openstack;
 mod retry;
 mod version;
 
-pub use address::Address;
+pub use address::BaseUrl;
 pub use apelora_api as api;
 pub use apelora_http::Trust;
 pub use audit::{AuditFilter, AuditForm, AuditPage, AuditPosition};
-pub use auth::{Auth, Credentials, Domain, Interface, LogIn, Named, Scope};
+pub use auth::{Auth, Credentials, Domain, EndpointInterface, LogIn, Named, RequestedScope};
 pub use client::{Client, Config};
 pub use error::{ClientError, Refusal};
 pub use history::HistoryRecord;

@@ -7,13 +7,15 @@ use serde_json::{Map, Value};
 use crate::client::{Call, Page, Query, decode, node_path};
 use crate::{Client, ClientError};
 
-/// A node as the server shows it. Its fields depend on version, request and permissions.
+/// A node as returned by the server.
+///
+/// Which fields are present depends on the API version, the request and the caller's permissions.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(transparent)]
 pub struct Node(pub Map<String, Value>);
 
 impl Node {
-    /// A field. `None` if it is missing or null.
+    /// Returns the field `name`, or `None` if it is missing or null.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<&Value> {
         self.0.get(name).filter(|value| !value.is_null())
@@ -35,15 +37,15 @@ impl Node {
 /// Selects nodes and their fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeQuery {
-    /// Only nodes that are in maintenance, or only those that are not.
+    /// If set, selects only nodes whose maintenance flag has this value.
     pub maintenance: Option<bool>,
-    /// Only nodes of this owner.
+    /// If set, selects only nodes with the given owner.
     pub owner: Option<String>,
-    /// Only nodes of this lessee.
+    /// If set, selects only nodes with the given lessee.
     pub lessee: Option<String>,
-    /// Only nodes with this fault.
+    /// If set, selects only nodes with the given fault.
     pub fault: Option<String>,
-    /// The requested fields. Empty means all.
+    /// The node fields to fetch. An empty list fetches all fields.
     pub fields: Vec<String>,
 }
 
@@ -87,7 +89,7 @@ impl Client {
     /// Reads the nodes that the caller may see.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn nodes(&self, wanted: &NodeQuery) -> Result<Vec<Node>, ClientError> {
         let mut query = Query::default();
         if wanted.fields.is_empty() {
@@ -115,31 +117,32 @@ impl Client {
     /// Reads a node by its name or uuid.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn node(&self, node: &str) -> Result<Node, ClientError> {
         decode(&self.call(&Call::new(Method::Get, node_path(node)?)).await?)
     }
 
-    /// Creates a node with these fields. `driver` is required.
+    /// Creates a node from `fields`, which must include `driver`.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn create_node(&self, fields: &Map<String, Value>) -> Result<Node, ClientError> {
         decode(&self.call(&Call::new(Method::Post, "/v1/nodes".to_owned()).json(fields)?).await?)
     }
 
-    /// Changes a node. Either all operations take effect, or none.
+    /// Applies `patch` to a node atomically.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the request fails.
     pub async fn update_node(&self, node: &str, patch: &[PatchOp]) -> Result<Node, ClientError> {
         decode(&self.call(&Call::new(Method::Patch, node_path(node)?).json(&patch)?).await?)
     }
 
-    /// Deletes a node with its entries and history.
+    /// Deletes a node with its maintenance entries and history.
     ///
     /// # Errors
-    /// [`ClientError`]. 403 names the entries that the caller may not release.
+    /// Returns a [`ClientError`] if the request fails. A 403 error names the entries that the caller may not
+    /// release.
     pub async fn delete_node(&self, node: &str) -> Result<(), ClientError> {
         self.call(&Call::new(Method::Delete, node_path(node)?)).await.map(drop)
     }

@@ -7,20 +7,20 @@ use std::path::PathBuf;
 use secrecy::SecretString;
 
 use crate::auth::Domain;
-use crate::{Auth, ClientError, Credentials, Interface, LogIn, Named, Scope};
+use crate::{Auth, ClientError, Credentials, EndpointInterface, LogIn, Named, RequestedScope};
 
-/// The settings from the variables.
+/// The client settings read from the `OS_*` environment variables.
 #[derive(Debug, Clone, Default)]
 pub struct Variables {
     /// `OS_ENDPOINT`: the address of the API.
     pub endpoint: Option<String>,
-    /// `OS_AUTH_TYPE` and its variables.
+    /// The authentication method and credentials, from `OS_AUTH_TYPE` and related variables.
     pub auth: Auth,
     /// `OS_CACERT`: the file with the trusted certificates.
     pub ca_file: Option<PathBuf>,
 }
 
-/// Reads the variables. `get` returns the value of one; an empty value counts as missing.
+/// Reads the `OS_*` variables. `get` looks up a variable by name; an empty value counts as missing.
 ///
 /// `OS_AUTH_TYPE` is `none`, `http_basic`, `password` (or `v3password`), `token` (or `v3token`),
 /// `v3applicationcredential` or `admin_token` (a token that is sent unchanged). The default depends on the
@@ -28,7 +28,7 @@ pub struct Variables {
 /// `none` if neither is.
 ///
 /// # Errors
-/// A variable is missing or contradicts another one.
+/// Fails if a variable is missing or contradicts another one.
 pub fn from_variables(get: &dyn Fn(&str) -> Option<String>) -> Result<Variables, ClientError> {
     let get = |name: &str| get(name).filter(|value| !value.is_empty());
     let endpoint = get("OS_ENDPOINT").or_else(|| get("OS_ENDPOINT_OVERRIDE"));
@@ -90,9 +90,9 @@ fn log_in(
     let project = named(get, "OS_PROJECT_NAME", "OS_PROJECT_ID", "OS_PROJECT_DOMAIN");
     let scope = match (get("OS_SYSTEM_SCOPE").as_deref(), project) {
         // Keystone refuses an explicit scope with an application credential.
-        _ if matches!(proof, Credentials::ApplicationCredential { .. }) => Scope::Implicit,
-        (None, Some(project)) => Scope::Project(project),
-        (Some("all"), None) => Scope::System,
+        _ if matches!(proof, Credentials::ApplicationCredential { .. }) => RequestedScope::Implicit,
+        (None, Some(project)) => RequestedScope::Project(project),
+        (Some("all"), None) => RequestedScope::System,
         (Some("all"), Some(_)) => {
             return Err(ClientError::Setting(
                 "OS_SYSTEM_SCOPE: is set together with OS_PROJECT_NAME or OS_PROJECT_ID; unset one of them"
@@ -109,8 +109,8 @@ fn log_in(
         }
     };
     let interface = match get("OS_INTERFACE").or_else(|| get("OS_ENDPOINT_TYPE")) {
-        None => Interface::default(),
-        Some(text) => Interface::read(&text).ok_or_else(|| {
+        None => EndpointInterface::default(),
+        Some(text) => EndpointInterface::read(&text).ok_or_else(|| {
             ClientError::Setting(format!(
                 "OS_INTERFACE: `{text}` is not known; give public, internal or admin"
             ))
@@ -169,7 +169,7 @@ mod tests {
             ("OS_APPLICATION_CREDENTIAL_SECRET", "s"),
         ]);
         assert!(matches!(&credential.proof, Credentials::ApplicationCredential { id, .. } if id == "c"));
-        assert_eq!(credential.scope, Scope::Implicit);
+        assert_eq!(credential.scope, RequestedScope::Implicit);
     }
 
     #[test]
@@ -186,8 +186,8 @@ mod tests {
         assert_eq!(user(with(&[system, ("OS_DEFAULT_DOMAIN", "d")])), alice(Domain::Id("d".into())));
         assert_eq!(user(with(&[system, ("OS_USER_DOMAIN_NAME", "D")])), alice(Domain::Name("D".into())));
         assert_eq!(user(with(&[system, ("OS_USER_ID", "u1")])), Named::Id("u1".into()));
-        assert_eq!(with(&[system]).scope, Scope::System);
-        assert_eq!(with(&[("OS_PROJECT_ID", "p1")]).scope, Scope::Project(Named::Id("p1".into())));
+        assert_eq!(with(&[system]).scope, RequestedScope::System);
+        assert_eq!(with(&[("OS_PROJECT_ID", "p1")]).scope, RequestedScope::Project(Named::Id("p1".into())));
         let named = with(&[
             ("OS_PROJECT_NAME", "p"),
             ("OS_PROJECT_DOMAIN_ID", "d1"),
@@ -195,9 +195,9 @@ mod tests {
         ]);
         assert_eq!(
             named.scope,
-            Scope::Project(Named::Name { name: "p".into(), domain: Domain::Id("d1".into()) })
+            RequestedScope::Project(Named::Name { name: "p".into(), domain: Domain::Id("d1".into()) })
         );
-        assert_eq!(named.interface, Interface::Internal);
+        assert_eq!(named.interface, EndpointInterface::Internal);
     }
 
     #[test]

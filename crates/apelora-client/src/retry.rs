@@ -21,7 +21,7 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// Returns the pause before the next attempt, or `None` if there is none.
+    /// Returns the pause before the next attempt, or `None` if no more attempts are allowed.
     ///
     /// `made` is the number of attempts so far, `since` the time since the first, and `asked` the delay that
     /// the server requested.

@@ -5,7 +5,7 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use apelora_fencing::view::{Healing, Status};
+use apelora_fencing::view::{Healing, ListedStatus};
 use apelora_fencing::world::{LeaseFacts, MemberFacts, ViewFacts, World};
 use apelora_fencing::{Limits, decide};
 
@@ -18,7 +18,7 @@ fn world(members: usize) -> World {
         ever_online: true,
         ..MemberFacts::new(
             format!("server-{i:04}").as_str().into(),
-            Some(if i.is_multiple_of(10) { Status::Offline } else { Status::Online }),
+            Some(if i.is_multiple_of(10) { ListedStatus::Offline } else { ListedStatus::Online }),
         )
     };
     World {

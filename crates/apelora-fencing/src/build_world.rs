@@ -12,8 +12,8 @@ use crate::record::{MemberRow, Persisted};
 use crate::supervisor::Settings;
 use crate::time::BootTime;
 use crate::tracker::MemberTracker;
-use crate::view::{ClusterView, Listed, SecondView};
-use crate::world::{BmcPause, Hardware, LeaseFacts, MemberFacts, ViewFacts, World};
+use crate::view::{ClusterView, ListedMember, SecondView};
+use crate::world::{BmcPause, HardwareMatch, LeaseFacts, MemberFacts, ViewFacts, World};
 
 /// The inputs of a [`World`] that a pass does not read.
 pub(crate) struct WorldInputs<'a> {
@@ -52,13 +52,13 @@ pub(crate) fn build_world(pass: &Pass, stored: &Persisted, inputs: &WorldInputs<
         let compared = compare_hardware(own.filter(|own| !shared.contains(own)), entry);
         // A member that never reported its UUID may be mapped to a UUID that another member reported as its
         // own.
-        let is_of_another = compared == Hardware::Unverified
+        let is_of_another = compared == HardwareMatch::Unverified
             && entry.and_then(|entry| entry.identity.uuid()).is_some_and(|mapped| {
                 let mut others =
                     reported.iter().filter(|(other, uuid)| *other != name && !shared.contains(uuid));
                 others.any(|(_, uuid)| uuid.could_be(mapped))
             });
-        facts.hardware = if is_of_another { Hardware::Different } else { compared };
+        facts.hardware = if is_of_another { HardwareMatch::Different } else { compared };
         facts.with_last_send(stored, row, entry)
     });
     World {
@@ -83,7 +83,7 @@ pub(crate) fn build_world(pass: &Pass, stored: &Persisted, inputs: &WorldInputs<
 
 fn member_facts(
     name: &MemberName,
-    listed: Option<&Listed>,
+    listed: Option<&ListedMember>,
     entry: Option<&Arc<MapEntry>>,
     row: Option<&MemberRow>,
     inputs: &WorldInputs<'_>,
@@ -107,7 +107,7 @@ fn member_facts(
     }
 }
 
-/// The hardware UUIDs that the present members of the cluster reported.
+/// Returns the stored hardware UUID of each member that still belongs to the cluster.
 fn reported_hardware<'a>(
     view: Option<&ClusterView>,
     stored: &'a Persisted,
@@ -123,22 +123,22 @@ fn shared_hardware(reported: &[(&MemberName, SystemUuid)]) -> BTreeSet<SystemUui
     reported.iter().map(|(_, uuid)| *uuid).filter(|uuid| !seen.insert(*uuid)).collect()
 }
 
-/// Compares a member's own hardware UUID with the mapped one.
-fn compare_hardware(own: Option<SystemUuid>, entry: Option<&Arc<MapEntry>>) -> Hardware {
-    let Some(entry) = entry else { return Hardware::Unverified };
+/// Compares the hardware UUID that a member reports with the UUID in its BMC map entry.
+fn compare_hardware(own: Option<SystemUuid>, entry: Option<&Arc<MapEntry>>) -> HardwareMatch {
+    let Some(entry) = entry else { return HardwareMatch::Unverified };
     match (own, entry.identity.uuid()) {
         // Lab VMs are identified by name.
-        (_, None) => Hardware::Verified,
-        (None, Some(_)) => Hardware::Unverified,
-        (Some(own), Some(mapped)) if own.could_be(mapped) => Hardware::Verified,
-        (Some(_), Some(_)) => Hardware::Different,
+        (_, None) => HardwareMatch::Verified,
+        (None, Some(_)) => HardwareMatch::Unverified,
+        (Some(own), Some(mapped)) if own.could_be(mapped) => HardwareMatch::Verified,
+        (Some(_), Some(_)) => HardwareMatch::Different,
     }
 }
 
 impl MemberFacts {
-    /// Fills in the latest power-off that was sent to this member, matched by name or hardware UUID.
+    /// Fills in the latest power-off that was sent to this member.
     ///
-    /// A renamed member is recognized by its hardware.
+    /// Power-offs are matched by member name or by hardware UUID, so a renamed member is still recognized.
     fn with_last_send(
         mut self,
         stored: &Persisted,

@@ -1,46 +1,47 @@
 //! Hashes a supervisor's state in canonical form, for the exhaustive tests.
 //!
-//! States with the same hash behave the same from then on. Times become ages, capped at the point beyond
-//! which no limit treats them differently. Ticket and record numbers, evidence and data that is only
-//! displayed are left out. All structs are destructured completely, so a new field does not compile until it
-//! is handled here.
+//! If two states have the same hash, the supervisor behaves the same in both. Each timestamp is converted to
+//! an age, and the age is capped once it exceeds every limit it is compared with. The hash omits ticket
+//! numbers, record ids, evidence and display-only data. All structs are destructured completely, so a new
+//! field causes a compile error until it is handled here.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use crate::limits::Limits;
 use crate::name::{MemberName, RecordId};
-use crate::power_off::dialogue::{AfterRequest, Dialogue, LastReading, Request, Step};
-use crate::power_off::{Lost, Permit, Phase, Plan, PowerOff};
+use crate::power_off::dialogue::{AfterRequest, Dialogue, DialogueStep, LastReading, RequestState};
+use crate::power_off::{LostCommit, Permit, Phase, PowerOff, PowerOffPlan};
 use crate::proof::{OffStreak, SendReport};
 use crate::read_session::{ReadSession, ReadSessions};
 use crate::reason::ReasonCode;
 use crate::record::MemberRow;
-use crate::supervisor::{Latest, Supervisor};
+use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::tracker::{MemberTracker, Reachability, TrackedMember};
-use crate::view::{ClusterView, Status};
+use crate::view::{ClusterView, ListedStatus};
 use crate::watch::Watch;
 use crate::write::Write;
 use crate::write_queue::{PendingWrites, WriteQueue};
 
 /// Receives the parts of a supervisor's state for hashing.
 ///
-/// Parts about one member are kept separate, so that states with swapped members can be recognized.
+/// Each member's data is hashed separately, to recognize two states that differ only in which member has
+/// which role.
 pub trait StateSink {
-    /// Adds a part that concerns no single member.
+    /// Hashes a value that does not belong to a particular member.
     fn add(&mut self, part: impl Hash);
-    /// Adds a part that concerns `member`.
+    /// Hashes a value that belongs to `member`.
     fn add_for(&mut self, member: &MemberName, part: impl Hash);
-    /// Replaces a record's id by its position in the store.
+    /// Returns the position of `record` in the store, which is hashed instead of the record's id.
     fn record(&self, record: RecordId) -> u64;
 }
 
-/// Converts times to ages and remaining times.
+/// The current time, with helpers that convert a timestamp to an age or to the time remaining.
 #[derive(Clone, Copy)]
-struct Now(BootTime);
+struct RelativeClock(BootTime);
 
-impl Now {
+impl RelativeClock {
     /// The time since `at`, capped at `most`.
     fn age(self, at: BootTime, most: Duration) -> u64 {
         nanos(self.0.since(at).min(most))
@@ -83,7 +84,7 @@ impl Supervisor {
             wake_at,
             renewal_requested_at,
         } = self;
-        let now = Now(at);
+        let now = RelativeClock(at);
         c.add((
             *over,
             now.left(leadership.deadline, limits.lease_ttl),
@@ -114,7 +115,7 @@ impl Supervisor {
     fn hash_tracker(
         &self,
         MemberTracker { members, series_view_at, latest_view_at: _, database_leader: _ }: &MemberTracker,
-        now: Now,
+        now: RelativeClock,
         c: &mut impl StateSink,
     ) {
         let limits = &self.limits;
@@ -179,7 +180,7 @@ impl Supervisor {
 }
 
 impl Supervisor {
-    /// The number of power-offs that may have caused a silence starting at `since`.
+    /// Counts the power-offs sent shortly before `since`, the time at which a member fell silent.
     fn sends_before(&self, since: BootTime) -> usize {
         let Some(latest) = &self.latest else { return 0 };
         let sent = latest.stored.sends.iter().map(|send| latest.judged_at.earlier(send.age));
@@ -187,14 +188,15 @@ impl Supervisor {
     }
 }
 
-fn hash_streak(streak: &OffStreak, now: Now, limits: &Limits) -> u64 {
+fn hash_streak(streak: &OffStreak, now: RelativeClock, limits: &Limits) -> u64 {
     // The time until a second reading of Off counts; zero if it would count now.
     now.option_left(streak.second_from(limits), limits.off_gap_watched)
 }
 
-/// How the end reason of a power-off affects later decisions.
+/// Returns how a power-off that ends with `reason` affects later decisions.
 ///
-/// Returns how long the BMC is paused, and whether a person ended the record.
+/// The first value is how long the BMC must not be used. The second is whether a person's confirmation ended
+/// the power-off.
 fn reason_effects(reason: ReasonCode) -> (Option<Duration>, bool) {
     (PowerOff::pause_after(reason, &Limits::PRODUCTION), reason == ReasonCode::PersonConfirmed)
 }
@@ -262,7 +264,7 @@ fn hash_write_queue(WriteQueue { pending, in_flight, must_read_again }: &WriteQu
 fn hash_power_off(
     power_off: &PowerOff,
     awaited_pass: Option<crate::name::Ticket>,
-    now: Now,
+    now: RelativeClock,
     limits: &Limits,
     c: &mut impl StateSink,
 ) {
@@ -286,29 +288,33 @@ fn hash_power_off(
         Phase::ReadingBack(lost) => {
             c.add(std::mem::discriminant(lost));
             match lost {
-                Lost::Preparation => {}
-                Lost::Adoption(entry) => c.add((entry.is_some(), adopted_for)),
-                Lost::Final(last) => hash_write(&Write::Final(last.clone()), c),
+                LostCommit::Preparation => {}
+                LostCommit::Adoption(entry) => c.add((entry.is_some(), adopted_for)),
+                LostCommit::Final(last) => hash_write(&Write::Final(last.clone()), c),
             }
         }
         Phase::CommittingFinal(last) => hash_write(&Write::Final(last.clone()), c),
     }
 }
 
-fn hash_plan(Plan { entry: _, dry_run, was_off }: &Plan, c: &mut impl StateSink) {
+fn hash_plan(PowerOffPlan { entry: _, dry_run, was_off }: &PowerOffPlan, c: &mut impl StateSink) {
     c.add((dry_run, was_off));
 }
 
-fn hash_permit(permit: &Permit, now: Now, limits: &Limits) -> Result<u64, (Option<Duration>, bool)> {
+fn hash_permit(
+    permit: &Permit,
+    now: RelativeClock,
+    limits: &Limits,
+) -> Result<u64, (Option<Duration>, bool)> {
     permit.map(|until| now.left(until, limits.permit_valid)).map_err(reason_effects)
 }
 
-fn hash_dialogue(dialogue: &Dialogue, now: Now, limits: &Limits, c: &mut impl StateSink) {
+fn hash_dialogue(dialogue: &Dialogue, now: RelativeClock, limits: &Limits, c: &mut impl StateSink) {
     let Dialogue { entry: _, step, request, last_reading } = dialogue;
     let waits = match step {
-        Step::Opening(_) | Step::Reading(_) => None,
-        Step::Sending { session: _, reads_off } => Some(u64::from(*reads_off)),
-        Step::Waiting(_, at) => Some(now.left(*at, limits.readback_slow)),
+        DialogueStep::Opening(_) | DialogueStep::Reading(_) => None,
+        DialogueStep::Sending { session: _, reads_off } => Some(u64::from(*reads_off)),
+        DialogueStep::Waiting(_, at) => Some(now.left(*at, limits.readback_slow)),
     };
     let last = match last_reading {
         LastReading::None => None,
@@ -318,13 +324,13 @@ fn hash_dialogue(dialogue: &Dialogue, now: Now, limits: &Limits, c: &mut impl St
     c.add((std::mem::discriminant(step), step.session().is_some(), waits, last));
     c.add(std::mem::discriminant(request));
     match request {
-        Request::Permitted { permit, was_off } => c.add((hash_permit(permit, now, limits), was_off)),
-        Request::Sent { permit, tries, last, was_off, after: _ } => {
+        RequestState::Permitted { permit, was_off } => c.add((hash_permit(permit, now, limits), was_off)),
+        RequestState::Sent { permit, tries, last, was_off, after: _ } => {
             let SendReport { began: _, ended, answer, detail: _ } = last;
             let ended = now.age(*ended, limits.readback_fast_for);
             c.add((hash_permit(permit, now, limits), tries, was_off, answer, ended));
         }
-        Request::Adopted(_) => {}
+        RequestState::Adopted(_) => {}
     }
     if let Some(AfterRequest { streak, read_off, read_until }) = request.after() {
         let left = now.left(*read_until, limits.readback_deadline);
@@ -333,12 +339,12 @@ fn hash_dialogue(dialogue: &Dialogue, now: Now, limits: &Limits, c: &mut impl St
 }
 
 fn hash_latest(
-    Latest { view, healing, stored, map, judged: _, judged_at: _ }: &Latest,
+    LatestPass { view, healing, stored, map, judged: _, judged_at: _ }: &LatestPass,
     c: &mut impl StateSink,
 ) {
     c.add((healing, map.sha().map(|sha| *sha.as_bytes())));
     for listed in view.iter().flat_map(ClusterView::members) {
-        c.add_for(&listed.name, ("listed", listed.status == Status::Offline, listed.status.is_alive()));
+        c.add_for(&listed.name, ("listed", listed.status == ListedStatus::Offline, listed.status.is_alive()));
     }
     for (member, row) in &stored.members {
         let MemberRow { incarnation, online, boot, heartbeat, .. } = row;
@@ -353,9 +359,9 @@ fn hash_latest(
 /// Hashes the state with one hasher for each member.
 #[derive(Clone, Debug)]
 pub struct StateHashers<H> {
-    /// The hasher of the parts that concern no single member.
+    /// The hasher for values that do not belong to a particular member.
     pub common: H,
-    /// The hashers of the parts about each member.
+    /// One hasher per member, for the values that belong to that member.
     pub members: Vec<(MemberName, H)>,
     /// The ids of the stored records, oldest first.
     pub records: Vec<RecordId>,

@@ -1,7 +1,8 @@
 //! Summarizes a member's state for people, in one sentence.
 //!
-//! The summary also says whether a person must act. No decision depends on it. The leader creates it after
-//! each pass, and the member list, the member page, `apelora fence explain` and the worker's log all show it.
+//! The summary also says whether a person must act. It is for display only and affects no decision. The
+//! leader creates the summary after each pass, and it appears in the member list, on the member page, in
+//! `apelora fence explain` and in the worker's log.
 
 mod cause;
 mod restarts;
@@ -16,8 +17,8 @@ use crate::record::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus};
 use crate::status::{CheckStatus, InstanceStatus};
 use crate::supervisor::Obstacle;
 use crate::time::in_words;
-use crate::view::{Healing, Moved, Status};
-use crate::world::{Hardware, MemberFacts, World};
+use crate::view::{EvacuationStatus, Healing, ListedStatus};
+use crate::world::{HardwareMatch, MemberFacts, World};
 
 use cause::{lasting_reason, passing_reason, what_to_check};
 use restarts::RestartSummary;
@@ -27,7 +28,7 @@ use restarts::RestartSummary;
 pub enum MemberState {
     /// The member has been silent for too long and is not proven off. Its instances are down.
     NotProvenOff,
-    /// The member is off. No restart is in progress: all are done, cannot start, or are not needed.
+    /// The member is proven off. The restarts of its instances are finished, blocked or not needed.
     ProvenOff,
     /// The member is off, and its instances are being restarted elsewhere.
     RestartingElsewhere,
@@ -37,9 +38,9 @@ pub enum MemberState {
     Silent,
     /// The member is silent, but may be booting.
     Booting,
-    /// A power lock keeps the member on.
+    /// A power lock prevents the member from being switched off.
     Locked,
-    /// The member runs, but could not be switched off or replaced if it failed.
+    /// The member is running, but if it failed, Apelora could not switch it off or restart its instances.
     Unprotected,
     /// The member's instances were moved away on purpose.
     Evacuated,
@@ -86,7 +87,8 @@ impl MemberState {
         }
     }
 
-    /// Parses a stable name. A name that this version does not know yields `Unknown`.
+    /// Parses the name of a member state. Returns `Unknown` if this version of Apelora does not know the
+    /// name.
     pub fn from_word(word: &str) -> Self {
         Self::ALL.into_iter().find(|state| state.as_str() == word).unwrap_or(Self::Unknown)
     }
@@ -136,8 +138,8 @@ impl Condition {
 
     /// Describes a member whose state is out of date.
     ///
-    /// `last` is its last known state and `age` the time since then; both are `None` if no worker ever
-    /// checked it.
+    /// `last` is the member's last known condition, and `age` is how old that condition is. Both are `None`
+    /// if no worker has ever checked the member.
     pub fn outdated(last: Option<&Self>, age: Option<Duration>) -> Self {
         let Some(age) = age else {
             return Self::new(MemberState::Unknown, "not known: no worker has looked yet".to_owned());
@@ -148,7 +150,8 @@ impl Condition {
             .with_needs_person(last.is_some_and(|last| last.needs_person))
     }
 
-    /// Describes a member that a person confirmed off, before a worker has processed the confirmation.
+    /// Describes a member that a person has just confirmed to be off. No worker has processed the
+    /// confirmation yet.
     pub fn just_confirmed(age: Duration) -> Self {
         let ago = in_words(age);
         let sentence =
@@ -156,7 +159,8 @@ impl Condition {
         Self::new(MemberState::ProvenOff, sentence)
     }
 
-    /// Builds a condition from a verdict's sentence, for older workers that publish no condition.
+    /// Builds a fallback condition from the text of a verdict. The fallback is needed if the leader runs an
+    /// older version that does not publish conditions.
     pub fn of_verdict(sentence: &str) -> Self {
         Self::new(MemberState::Unknown, sentence.trim_end_matches('.').to_owned())
     }
@@ -193,7 +197,7 @@ pub struct Situation<'a> {
     pub age: Duration,
     /// How long ago the member's last heartbeat was, if known.
     pub heartbeat: Option<Duration>,
-    /// The status of the member's power-off in progress.
+    /// The record status of the member's power-off, if one is in progress.
     pub power_off: Option<RecordStatus>,
     /// Why the member's latest power-off ended without a proof.
     pub failed: Option<ReasonCode>,
@@ -231,8 +235,8 @@ impl Situation<'_> {
                 MemberState::NotAMember,
                 "not a member of the cluster, although the BMC map names it".to_owned(),
             ),
-            (Some(Status::Moved(moved)), _) => self.describe_evacuated(*moved),
-            (Some(Status::Offline), _) => self.describe_silent(),
+            (Some(ListedStatus::Moved(moved)), _) => self.describe_evacuated(*moved),
+            (Some(ListedStatus::Offline), _) => self.describe_silent(),
             (Some(other), _) => {
                 let word = other.as_str().escape_debug();
                 let sentence = format!(
@@ -243,7 +247,7 @@ impl Situation<'_> {
         }
     }
 
-    fn describe_running(&self, status: &Status) -> Condition {
+    fn describe_running(&self, status: &ListedStatus) -> Condition {
         let name = &self.facts.name;
         if self.facts.held {
             return Condition::new(MemberState::Locked, format!("running; {}", self.lock_clause()));
@@ -252,7 +256,7 @@ impl Situation<'_> {
             let exposed = Condition::new(MemberState::Unprotected, format!("running, but {why}"));
             exposed.with_needs_person(true).with_reason(reason.as_str())
         };
-        if self.facts.mapped && self.facts.hardware == Hardware::Different {
+        if self.facts.mapped && self.facts.hardware == HardwareMatch::Different {
             let own = self.row.and_then(|row| row.hardware);
             let own = own.map(|uuid| format!(" (its own hardware UUID is {uuid})")).unwrap_or_default();
             let why = format!("its BMC belongs to another server{own}: correct its entry in the BMC map");
@@ -278,17 +282,17 @@ impl Situation<'_> {
             return exposed(reason, why);
         }
         let sentence = match status {
-            Status::Blocked => "running; the cluster waits until all members have the same version",
+            ListedStatus::Blocked => "running; the cluster waits until all members have the same version",
             _ => "healthy",
         };
         Condition::new(MemberState::Healthy, sentence.to_owned())
     }
 
-    fn describe_evacuated(&self, moved: Moved) -> Condition {
+    fn describe_evacuated(&self, moved: EvacuationStatus) -> Condition {
         let mut sentence = match moved {
-            Moved::Evacuated => "evacuated: its instances were moved away on purpose",
-            Moved::Evacuating => "being evacuated: its instances are moved away on purpose",
-            Moved::Restoring => "coming back: its instances are moved back to it",
+            EvacuationStatus::Evacuated => "evacuated: its instances were moved away on purpose",
+            EvacuationStatus::Evacuating => "being evacuated: its instances are moved away on purpose",
+            EvacuationStatus::Restoring => "coming back: its instances are moved back to it",
         }
         .to_owned();
         if self.facts.held {
@@ -312,7 +316,7 @@ impl Situation<'_> {
         }
         let refusals = || {
             // A BMC that belongs to another server is the most important reason.
-            let wrong = (self.facts.mapped && self.facts.hardware == Hardware::Different)
+            let wrong = (self.facts.mapped && self.facts.hardware == HardwareMatch::Different)
                 .then_some(ReasonCode::HardwareMismatch);
             let distrusted = self.facts.distrusted.then_some(ReasonCode::Distrusted);
             let dry_run = self.dry_run.then_some(ReasonCode::DryRun);
@@ -363,7 +367,7 @@ impl Situation<'_> {
         let until = time_of_day(self.now + left);
         let what = match self.row.map(|row| row.boot) {
             Some(Boot::Awaited) => format!(
-                "booting, or still off: the whole cluster was away; it is not switched off until {left_words} after its \
+                "booting, or still off: the whole cluster was down; it is not switched off until {left_words} after its \
                  power is back"
             ),
             Some(Boot::Since(ago)) => format!(
@@ -378,10 +382,10 @@ impl Situation<'_> {
         Condition::new(MemberState::Booting, sentence).with_reason(ReasonCode::Booting.as_str())
     }
 
-    /// Explains the power lock.
+    /// Returns the part of the summary sentence that says who set the power lock, why and when.
     fn lock_clause(&self) -> String {
         let Some(PowerLock { by, reason, since }) = self.lock else {
-            return "it stays on: a power lock stands on its node".to_owned();
+            return "it stays on: its node has a power lock".to_owned();
         };
         let purpose = reason.as_ref().map(|reason| format!(" for \"{reason}\"")).unwrap_or_default();
         let age = self.now.saturating_sub(*since);

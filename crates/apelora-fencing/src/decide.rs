@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::guard::{Counts, Finding, GUARDS, Guard, GuardInput};
+use crate::guard::{Finding, GUARDS, Guard, GuardInput, MemberCounts};
 use crate::limits::Limits;
 use crate::name::MemberName;
 use crate::reason::ReasonCode;
@@ -16,14 +16,15 @@ pub enum Action {
     Intent,
     /// Do not switch the member off, but read its power regularly.
     ///
-    /// Chosen if the guards object only to the risk of a power-off. Reading the BMC carries no such risk.
+    /// This applies if the guards refuse only because a power-off would be risky. Reading the BMC is still
+    /// safe in that case.
     Watch,
     /// Do nothing.
     Refuse,
 }
 
 impl Action {
-    /// The name in snapshots and on pages.
+    /// The action's name, as used in stored decisions and on the web pages.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Intent => "intent",
@@ -52,8 +53,8 @@ impl Verdict {
 
     /// Explains the verdict in one sentence.
     ///
-    /// The sentence reports the first that applies: the member is proven off, a guard refuses, or all guards
-    /// hold.
+    /// If the member is proven off, the sentence says so. Otherwise it says why a guard refuses, or that all
+    /// guards hold.
     pub fn sentence(&self) -> String {
         let refusals = || self.findings.iter().filter(|f| !f.holds());
         match refusals().find(|f| f.guard == Guard::Proof).or_else(|| refusals().next()) {
@@ -68,7 +69,7 @@ impl Verdict {
 pub struct Decision {
     /// The verdicts on all members, in the order of [`World::members`].
     pub verdicts: Vec<Verdict>,
-    /// The index of the verdict on the member to switch off now.
+    /// The member to switch off now, if any, as an index into `verdicts`.
     pub chosen: Option<usize>,
 }
 
@@ -78,7 +79,7 @@ impl Decision {
         self.verdicts.iter().find(|v| v.member == *member)
     }
 
-    /// The verdict on the member to switch off now.
+    /// Returns the verdict of the member that was chosen to be switched off, if any.
     pub fn chosen(&self) -> Option<&Verdict> {
         self.chosen.and_then(|i| self.verdicts.get(i))
     }
@@ -87,9 +88,9 @@ impl Decision {
 /// Evaluates every guard for every member.
 ///
 /// This never fails. If several members may be switched off, the one that has been Offline longest is chosen,
-/// with ties broken by name. The others wait until that power-off has ended.
+/// with ties broken by name. The other members wait until that power-off has ended.
 pub fn decide(world: &World, limits: &Limits) -> Decision {
-    let counts = Counts::new(world);
+    let counts = MemberCounts::new(world);
     let verdicts: Vec<_> = world
         .members
         .iter()
@@ -122,7 +123,7 @@ fn choose_action(findings: &[Finding], input: &GuardInput<'_>) -> Action {
 
 /// Whether the member's BMC may still be polled although `reason` forbids a power-off.
 ///
-/// True for reasons that concern only the risk of switching off.
+/// True if `reason` only means that a power-off would be risky, because reading the BMC is still safe.
 fn allows_watching(reason: ReasonCode, input: &GuardInput<'_>) -> bool {
     match reason {
         ReasonCode::NotMinority

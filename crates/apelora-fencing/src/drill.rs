@@ -1,4 +1,4 @@
-//! The idle drill reads every BMC in the map regularly.
+//! The drill: regular readings of every BMC in the BMC map.
 //!
 //! It finds a wrong address, UUID or password before a member fails.
 
@@ -8,10 +8,10 @@ use std::time::Duration;
 use crate::limits::Limits;
 use crate::map::BmcMap;
 use crate::name::MemberName;
-use crate::proof::{PowerWord, Reading};
+use crate::proof::{PowerState, Reading};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
-use crate::write::{Check, Found};
+use crate::write::{Check, CheckFinding};
 
 /// The state of the drill, the periodic check of all BMCs.
 #[derive(Clone, Debug, Default)]
@@ -24,15 +24,16 @@ pub(crate) struct Drill {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DrillState {
     pub(crate) read_at: Option<BootTime>,
-    pub(crate) found: Option<Found>,
+    pub(crate) found: Option<CheckFinding>,
     /// When the BMC first read Off while the cluster listed the member as Online.
     pub(crate) off_while_online_since: Option<BootTime>,
 }
 
 impl Drill {
-    /// Chooses the member whose BMC is read next. In order of priority:
+    /// Chooses the member whose BMC is read next. The candidates are, in order of priority:
     ///
-    /// * An Online member whose BMC first read Off so long ago that another Off would be a contradiction.
+    /// * An Online member whose BMC read Off at least `distrust_after` ago. A second Off reading would show
+    ///   that the BMC contradicts the cluster.
     /// * A member that fell silent since its last reading.
     /// * The member that was read least recently.
     pub(crate) fn due(
@@ -47,7 +48,7 @@ impl Drill {
             let state = self.members.get(member).copied().unwrap_or_default();
             let old =
                 state.off_while_online_since.is_some_and(|since| now.since(since) >= limits.distrust_after);
-            let ripe = old && state.found != Some(Found::Contradiction);
+            let ripe = old && state.found != Some(CheckFinding::Contradiction);
             // A silent member's power state shows whether it may be booting. A person who wants to confirm
             // the member off needs that state too.
             let fell_silent =
@@ -57,17 +58,17 @@ impl Drill {
         map.iter().map(|(member, _)| member).filter(|m| free(m)).min_by_key(|m| key(m)).cloned()
     }
 
-    /// The time between two readings, short enough to read every member within one round.
+    /// The pause between two BMC readings, short enough to read every BMC within `Limits::drill_round`.
     pub(crate) fn pause(map: &BmcMap, limits: &Limits) -> Duration {
         let members = u32::try_from(map.len()).unwrap_or(u32::MAX).max(1);
         limits.drill_pause.min(limits.drill_round / members)
     }
 
-    /// Adds the result of a reading. Returns a check to store if the finding is new.
+    /// Records the result of a BMC reading. Returns a [`Check`] to store if there is a new finding.
     ///
-    /// The cluster lists a dead server as Online for a while, so one reading of Off is neither a
-    /// contradiction nor a good result. Until it is clear whether the server is dead or the BMC belongs to
-    /// another server, nothing is stored and the previous finding remains.
+    /// A single Off reading for an Online member is inconclusive. Either the server has just died and the
+    /// cluster has not noticed yet, or the BMC belongs to another server. Until a later reading settles this,
+    /// nothing is stored and the previous finding remains.
     pub(crate) fn on_result(
         &mut self,
         member: &MemberName,
@@ -80,25 +81,25 @@ impl Drill {
         state.read_at = Some(now);
         let first = state.off_while_online_since.take();
         let found = match (result, context.cluster) {
-            (Err(reason), _) => Found::Bad(*reason),
-            (Ok(reading), ClusterStatus::Online { since }) if reading.power() == PowerWord::Off => {
+            (Err(reason), _) => CheckFinding::Bad(*reason),
+            (Ok(reading), ClusterStatus::Online { since }) if reading.power() == PowerState::Off => {
                 let at = reading.ended();
                 let first = first.filter(|first| since <= *first).unwrap_or(at);
                 state.off_while_online_since = Some(first);
                 if at.since(first) < limits.distrust_after {
                     return None;
                 }
-                Found::Contradiction
+                CheckFinding::Contradiction
             }
-            (Ok(reading), ClusterStatus::Unknown) if reading.power() == PowerWord::Off => return None,
+            (Ok(reading), ClusterStatus::Unknown) if reading.power() == PowerState::Off => return None,
             // If the BMC cannot report the power state, a power-off could never be verified.
-            (Ok(reading), _) if reading.power() == PowerWord::Unknown => {
-                Found::Bad(ReasonCode::PowerStateUnknown)
+            (Ok(reading), _) if reading.power() == PowerState::Unknown => {
+                CheckFinding::Bad(ReasonCode::PowerStateUnknown)
             }
-            (Ok(_), _) => Found::Good,
+            (Ok(_), _) => CheckFinding::Good,
         };
         // Report the contradiction again if a person has marked the BMC as trusted since the last report.
-        let cleared = found == Found::Contradiction && !context.distrusted;
+        let cleared = found == CheckFinding::Contradiction && !context.distrusted;
         let news = state.found != Some(found) || cleared;
         state.found = Some(found);
         news.then(|| Check { member: member.clone(), found })
@@ -108,7 +109,7 @@ impl Drill {
 /// What is known about the member whose BMC was read.
 pub(crate) struct DrillContext {
     pub(crate) cluster: ClusterStatus,
-    /// Whether the member's map entry is distrusted, by the latest reading of the database.
+    /// Whether the member's BMC map entry was marked as distrusted when the database was last read.
     pub(crate) distrusted: bool,
 }
 
@@ -117,7 +118,7 @@ pub(crate) struct DrillContext {
 pub(crate) enum ClusterStatus {
     /// The member has been Online without interruption.
     Online { since: BootTime },
-    /// The member is not Online, or not a member.
+    /// The member is not Online, or the cluster does not list it.
     Away,
     /// The latest member list could not be read.
     Unknown,

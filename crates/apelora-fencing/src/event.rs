@@ -18,11 +18,13 @@ use crate::write::{CommitError, Committed, Write};
 /// An input of the supervisor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The result of [`Effect::Look`].
+    /// The result of [`Effect::StartPass`].
     Pass(Box<Pass>),
-    /// The result of an effect with a ticket. The supervisor ignores results that it no longer awaits.
-    Done(Ticket, Outcome),
-    /// The leader lease was renewed. Contains the new local deadline: the expiry minus the safety margin.
+    /// The result of an effect, identified by the effect's ticket. The supervisor ignores results that it no
+    /// longer awaits.
+    Done(Ticket, EffectOutcome),
+    /// The leader lease was renewed. The value is the new deadline on the local clock: the lease's expiry
+    /// minus the safety margin.
     Renewed(BootTime),
     /// The leader lease is lost.
     Lost,
@@ -32,18 +34,18 @@ pub enum Event {
 
 /// Everything that one pass reads.
 ///
-/// It is read in this order: the cluster, the leases, the database, the map.
+/// The worker reads the cluster first, then the storage leases, the database and the BMC map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pass {
-    /// The ticket of the [`Effect::Look`].
+    /// The ticket of the [`Effect::StartPass`].
     pub ticket: Ticket,
     /// The member list.
     pub view: Result<ClusterView, ViewError>,
-    /// The member list as another member reports it.
+    /// A second member list, fetched from a different member to cross-check `view`.
     pub second: SecondView,
     /// Whether the cluster restarts instances itself.
     pub healing: Healing,
-    /// The cluster that answered, if known.
+    /// The id of the cluster that answered, if known.
     pub cluster: Option<ClusterId>,
     /// What members report about themselves. Members that were not asked or did not answer are missing.
     pub reports: BTreeMap<MemberName, MemberReport>,
@@ -60,9 +62,9 @@ pub struct Pass {
 /// What a member reports about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct MemberReport {
-    /// Whether the member answered at its own address; `None` if it was not asked.
+    /// Whether the member answered a request sent directly to its address; `None` if no request was sent.
     pub answers: Option<bool>,
-    /// The member's hardware UUID, read since it came Online.
+    /// The hardware UUID that the member has reported since it last came Online.
     pub hardware: OwnUuid,
     /// How long the member's operating system has been running.
     pub up_for: Option<Duration>,
@@ -70,7 +72,7 @@ pub struct MemberReport {
 
 /// The result of an effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum EffectOutcome {
     /// The result of [`Effect::Commit`] or [`Effect::Permit`].
     Committed(Result<Committed, CommitError>),
     /// The result of [`Effect::Open`].
@@ -105,7 +107,7 @@ pub struct BmcError {
     pub detail: String,
 }
 
-/// The BMC to connect to, from one version of the map.
+/// The BMC to connect to, together with the version of the BMC map that names it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Target {
     /// The member.
@@ -118,46 +120,48 @@ pub struct Target {
 
 /// An action that the worker must carry out for the supervisor.
 ///
-/// The effects of one call are carried out in order. An effect with a ticket is answered by [`Event::Done`],
-/// with two exceptions: `Look` is answered by [`Event::Pass`], and `Close` has no answer.
+/// The worker carries out effects in the order in which the supervisor returns them. An effect with a ticket
+/// is answered by [`Event::Done`], with two exceptions: `StartPass` is answered by [`Event::Pass`], and `Close`
+/// has no answer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Start a pass and answer with [`Event::Pass`] within `Limits::pass_deadline`. A newer `Look` replaces
+    /// Start a pass and answer with [`Event::Pass`] within `Limits::pass_deadline`. A newer `StartPass` replaces
     /// an older one.
-    Look(Ticket),
+    StartPass(Ticket),
     /// Commit this write.
     Commit(Ticket, Write),
-    /// Commit the permit's write and keep the resulting permit with the BMC session.
+    /// Commit the permit for a power-off to the database, then keep the permit with the BMC session.
     Permit(Ticket, crate::proof::PermitRequest),
     /// Open a BMC session by the given deadline. `Read`, `SendOff` and `Close` refer to it by this ticket.
     Open(Ticket, Target, BootTime),
     /// Read identity and power state in this session by the given deadline.
     Read(Ticket, BootTime),
-    /// Send the power-off in this session by the given deadline.
+    /// Send the power-off request in the BMC session that the ticket identifies, before the given deadline.
     ///
-    /// The request needs the permit and must directly follow the given reading.
+    /// The worker must hold a permit, and the given reading must be the session's latest.
     SendOff(Ticket, Reading, BootTime),
-    /// Close the session. Its pending results are ignored.
+    /// Close the BMC session. The supervisor ignores any results that still arrive from it.
     Close(Ticket),
-    /// Renew the leader lease now, because too little of it is left for a power-off permit.
+    /// Renew the leader lease now, because it would expire too soon for a power-off.
     ///
     /// A successful renewal is reported as [`Event::Renewed`].
     Renew,
-    /// Send [`Event::Woke`] at this time. A newer `Wake` replaces an older one.
+    /// Send [`Event::Woke`] at the given time. A newer `Wake` replaces an older one.
     Wake(BootTime),
     /// Leadership has ended: stop everything and release the lease.
-    StepDown(Why),
+    StepDown(StepDownCause),
 }
 
 /// Why leadership ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Why {
+pub enum StepDownCause {
     /// The local deadline of the lease has passed.
     LeaseExpired,
-    /// A write found that another worker has become leader, or this worker lost the lease.
+    /// A write found that another worker has become leader, or this worker lost the leader lease.
     Deposed,
-    /// The cluster reports the worker's own host as Offline. Do not try to lead until it is Online.
+    /// The cluster reports the worker's own host as Offline. The worker must not try to lead until that host
+    /// is Online again.
     OwnHostOffline,
-    /// The database belongs to another cluster. Do not try to lead again.
+    /// The database belongs to another cluster. The worker must not try to lead again.
     OtherCluster,
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::limits::Limits;
 use crate::reason::ReasonCode;
 use crate::record::ProofKind;
-use crate::view::{Healing, Status, dead_domains};
-use crate::world::{Hardware, MemberFacts, World};
+use crate::view::{Healing, ListedStatus, dead_domains};
+use crate::world::{HardwareMatch, MemberFacts, World};
 
 /// A condition for switching a member off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,7 +21,7 @@ pub enum Guard {
     Member,
     /// The member has been Offline for long enough.
     Offline,
-    /// Fewer than half of the members are Offline. Members that are proven off count, too.
+    /// Fewer than half of the members are Offline. Members that are proven off also count as Offline.
     Minority,
     /// No other power-off is in progress.
     Single,
@@ -33,34 +33,34 @@ pub enum Guard {
     Lease,
     /// The BMC map is valid and names the member.
     Mapping,
-    /// The member does not use the lab provider, or that is allowed.
+    /// Refuses a BMC map entry that uses the lab-only Lima provider, unless the settings allow Lima.
     Lab,
     /// The worker does not run on the member.
     OwnHost,
     /// The member is not yet proven off.
     Proof,
-    /// No maintenance entry locks its power.
+    /// The member's node has no power lock.
     Held,
-    /// The member was seen Online before.
+    /// The member has been seen Online at least once.
     EverOnline,
-    /// A second member reports the same status.
+    /// A second member list, fetched from a different member, confirms this member's status.
     SecondView,
     /// The cluster does not restart instances itself.
     Healing,
     /// The member's entry in the BMC map is not distrusted.
     Trust,
-    /// The member's hardware UUID is the mapped one.
+    /// The hardware UUID that the member reports matches its BMC map entry.
     Hardware,
     /// The member is not booting.
     Boot,
     /// At least one member in the same failure domain is alive.
     FailureDomain,
-    /// The member's BMC is not paused after an error.
+    /// The member's BMC is not in the back-off period that follows an error.
     BmcPause,
 }
 
 impl Guard {
-    /// The name in snapshots and on pages.
+    /// The guard's name, as used in stored decisions and on the web pages.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Configuration => "configuration",
@@ -91,11 +91,11 @@ impl Guard {
 
 /// The value that a guard checked.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Measured {
-    /// A boolean check. The reason code says all there is to report.
+pub enum MeasuredValue {
+    /// The guard is a yes/no check, so there is no value to report.
     Flag,
     /// The status that the cluster reports.
-    Status(Option<Status>),
+    Status(Option<ListedStatus>),
     /// A duration and its limit.
     Time {
         /// The measured duration; `None` if there is nothing to measure.
@@ -107,7 +107,7 @@ pub enum Measured {
     Offline {
         /// Members that count as Offline.
         offline: usize,
-        /// Members that are listed.
+        /// The total number of members in the cluster.
         total: usize,
     },
 }
@@ -120,7 +120,7 @@ pub struct Finding {
     /// Why the guard refuses; `None` when it holds.
     pub refusal: Option<ReasonCode>,
     /// The value that the guard checked.
-    pub measured: Measured,
+    pub measured: MeasuredValue,
 }
 
 impl Finding {
@@ -130,7 +130,7 @@ impl Finding {
     }
 }
 
-/// Formats the result as one sentence with its values.
+/// Formats the guard's result as one sentence that includes the measured values.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.refusal {
@@ -138,20 +138,20 @@ impl fmt::Display for Finding {
             Some(reason) => f.write_str(reason.sentence().trim_end_matches('.'))?,
         }
         match &self.measured {
-            Measured::Flag => {}
-            Measured::Status(Some(status)) => write!(f, " (the cluster says {})", status.as_str())?,
-            Measured::Status(None) => f.write_str(" (the cluster says nothing)")?,
+            MeasuredValue::Flag => {}
+            MeasuredValue::Status(Some(status)) => write!(f, " (the cluster says {})", status.as_str())?,
+            MeasuredValue::Status(None) => f.write_str(" (the cluster says nothing)")?,
             // With a limit of zero, `is` is the remaining time of a wait.
-            Measured::Time { is: Some(is), limit } if limit.is_zero() => {
+            MeasuredValue::Time { is: Some(is), limit } if limit.is_zero() => {
                 write!(f, " (for {:.1} s more)", is.as_secs_f64())?;
             }
-            Measured::Time { is: Some(is), limit } => {
+            MeasuredValue::Time { is: Some(is), limit } => {
                 write!(f, " ({:.1} s, the limit is {:.1} s)", is.as_secs_f64(), limit.as_secs_f64())?;
             }
-            Measured::Time { is: None, limit } => {
+            MeasuredValue::Time { is: None, limit } => {
                 write!(f, " (never, the limit is {:.1} s)", limit.as_secs_f64())?;
             }
-            Measured::Offline { offline, total } => {
+            MeasuredValue::Offline { offline, total } => {
                 write!(f, " ({offline} of {total} members count as Offline)")?;
             }
         }
@@ -160,13 +160,13 @@ impl fmt::Display for Finding {
 }
 
 /// Counts over all members, computed once per decision.
-pub(crate) struct Counts<'a> {
+pub(crate) struct MemberCounts<'a> {
     pub(crate) offline: usize,
     pub(crate) total: usize,
     dead_domains: BTreeSet<&'a str>,
 }
 
-impl<'a> Counts<'a> {
+impl<'a> MemberCounts<'a> {
     pub(crate) fn new(world: &'a World) -> Self {
         let listed = || world.members.iter().filter_map(|m| m.status.as_ref().map(|s| (m, s)));
         Self {
@@ -179,7 +179,7 @@ impl<'a> Counts<'a> {
     }
 }
 
-impl Counts<'_> {
+impl MemberCounts<'_> {
     /// Whether the cluster has exactly two members.
     ///
     /// If one of them fails, no other member can confirm the failure.
@@ -192,11 +192,11 @@ impl Counts<'_> {
 pub(crate) struct GuardInput<'a> {
     pub(crate) world: &'a World,
     pub(crate) member: &'a MemberFacts,
-    pub(crate) counts: &'a Counts<'a>,
+    pub(crate) counts: &'a MemberCounts<'a>,
     pub(crate) limits: &'a Limits,
 }
 
-type GuardFn = fn(&GuardInput<'_>) -> (Option<ReasonCode>, Measured);
+type GuardFn = fn(&GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue);
 
 /// All guards, in the order in which they are shown.
 pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
@@ -224,67 +224,67 @@ pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
     (Guard::BmcPause, bmc_pause),
 ];
 
-fn flag(refuses: bool, reason: ReasonCode) -> (Option<ReasonCode>, Measured) {
-    (refuses.then_some(reason), Measured::Flag)
+fn flag(refuses: bool, reason: ReasonCode) -> (Option<ReasonCode>, MeasuredValue) {
+    (refuses.then_some(reason), MeasuredValue::Flag)
 }
 
-fn configuration(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn configuration(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let refuses = c.world.fence_after < c.limits.fence_after_min;
-    let measured = Measured::Time { is: Some(c.world.fence_after), limit: c.limits.fence_after_min };
+    let measured = MeasuredValue::Time { is: Some(c.world.fence_after), limit: c.limits.fence_after_min };
     (refuses.then_some(ReasonCode::BadConfiguration), measured)
 }
 
-fn view(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn view(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     flag(!c.world.view.readable, ReasonCode::ViewUnreadable)
 }
 
-fn member(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn member(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     // If the list is unreadable, a missing member means nothing.
     flag(c.world.view.readable && c.member.status.is_none(), ReasonCode::NotAMember)
 }
 
-fn offline(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn offline(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let refusal = match &c.member.status {
         None => None,
-        Some(Status::Offline) => {
+        Some(ListedStatus::Offline) => {
             let limit = c.world.fence_after;
             let too_short = c.member.offline_for.is_none_or(|is| is < limit);
             return (
                 too_short.then_some(ReasonCode::OfflineTooShort),
-                Measured::Time { is: c.member.offline_for, limit },
+                MeasuredValue::Time { is: c.member.offline_for, limit },
             );
         }
         Some(_) => Some(ReasonCode::NotOffline),
     };
-    (refusal, Measured::Status(c.member.status.clone()))
+    (refusal, MeasuredValue::Status(c.member.status.clone()))
 }
 
-fn minority(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
-    let Counts { offline, total, .. } = *c.counts;
+fn minority(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+    let MemberCounts { offline, total, .. } = *c.counts;
     let holds = 2 * offline < total || !c.world.view.readable;
-    ((!holds).then_some(ReasonCode::NotMinority), Measured::Offline { offline, total })
+    ((!holds).then_some(ReasonCode::NotMinority), MeasuredValue::Offline { offline, total })
 }
 
-fn single(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn single(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let refusal = c.world.open.as_ref().map(|open| {
         if *open == c.member.name { ReasonCode::AlreadyInProgress } else { ReasonCode::AnotherInProgress }
     });
-    (refusal, Measured::Flag)
+    (refusal, MeasuredValue::Flag)
 }
 
-fn loop_guard(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn loop_guard(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let limit = c.limits.loop_guard;
     let refuses = c.member.last_send.is_some_and(|sent| sent < limit && !c.member.online_since_send);
-    (refuses.then_some(ReasonCode::PoweredOffRecently), Measured::Time { is: c.member.last_send, limit })
+    (refuses.then_some(ReasonCode::PoweredOffRecently), MeasuredValue::Time { is: c.member.last_send, limit })
 }
 
-fn history(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn history(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let limit = c.limits.loop_guard;
     let refuses = c.world.history_gap.is_some_and(|gap| gap < limit && !c.member.online_since_gap);
-    (refuses.then_some(ReasonCode::HistoryLost), Measured::Time { is: c.world.history_gap, limit })
+    (refuses.then_some(ReasonCode::HistoryLost), MeasuredValue::Time { is: c.world.history_gap, limit })
 }
 
-fn lease(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn lease(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let limit = c.limits.lease_for_send();
     let remaining = c.world.lease.remaining;
     let refusal = if !c.world.lease.held {
@@ -294,10 +294,10 @@ fn lease(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
     } else {
         None
     };
-    (refusal, Measured::Time { is: Some(remaining), limit })
+    (refusal, MeasuredValue::Time { is: Some(remaining), limit })
 }
 
-fn mapping(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn mapping(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let refusal = if !c.world.mapping_valid {
         Some(ReasonCode::MappingInvalid)
     } else if !c.member.mapped {
@@ -305,53 +305,53 @@ fn mapping(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
     } else {
         None
     };
-    (refusal, Measured::Flag)
+    (refusal, MeasuredValue::Flag)
 }
 
-fn proof(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn proof(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let refusal = c.member.proof.map(|kind| match kind {
         ProofKind::Person => ReasonCode::PersonConfirmed,
         ProofKind::PowerOff | ProofKind::LeaseDead => ReasonCode::AlreadyFenced,
     });
-    (refusal, Measured::Flag)
+    (refusal, MeasuredValue::Flag)
 }
 
-fn second_view(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn second_view(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let view = &c.world.view;
     let confirmed = c.member.second_view_agrees || (c.world.single_view && view.leader_online);
     let refuses = view.readable && c.member.status.is_some() && !(view.responder_online && confirmed);
     flag(refuses, ReasonCode::ViewDisagrees)
 }
 
-fn hardware(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn hardware(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let refusal = match c.member.hardware {
         _ if !c.member.mapped => None,
-        Hardware::Different => Some(ReasonCode::HardwareMismatch),
-        Hardware::Unverified if c.world.verified_only => Some(ReasonCode::HardwareUnverified),
-        Hardware::Unverified | Hardware::Verified => None,
+        HardwareMatch::Different => Some(ReasonCode::HardwareMismatch),
+        HardwareMatch::Unverified if c.world.verified_only => Some(ReasonCode::HardwareUnverified),
+        HardwareMatch::Unverified | HardwareMatch::Verified => None,
     };
-    (refusal, Measured::Flag)
+    (refusal, MeasuredValue::Flag)
 }
 
-fn boot(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn boot(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     match c.member.boot_left {
         Some(left) if !left.is_zero() => {
-            (Some(ReasonCode::Booting), Measured::Time { is: Some(left), limit: Duration::ZERO })
+            (Some(ReasonCode::Booting), MeasuredValue::Time { is: Some(left), limit: Duration::ZERO })
         }
-        _ => (None, Measured::Flag),
+        _ => (None, MeasuredValue::Flag),
     }
 }
 
-fn failure_domain(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn failure_domain(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     let dead = c.member.failure_domain.as_deref().is_some_and(|d| c.counts.dead_domains.contains(d));
     flag(c.world.failure_domain_rule && dead, ReasonCode::FailureDomain)
 }
 
-fn bmc_pause(c: &GuardInput<'_>) -> (Option<ReasonCode>, Measured) {
+fn bmc_pause(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     match c.member.bmc_pause {
         Some(pause) if !pause.left.is_zero() => {
-            (Some(pause.reason), Measured::Time { is: Some(pause.left), limit: Duration::ZERO })
+            (Some(pause.reason), MeasuredValue::Time { is: Some(pause.left), limit: Duration::ZERO })
         }
-        _ => (None, Measured::Flag),
+        _ => (None, MeasuredValue::Flag),
     }
 }

@@ -1,6 +1,6 @@
 //! Checks that a BMC belongs to the server that the BMC map names.
 //!
-//! Adapters only report what they read ([`RawIdentity`]). Only this module compares it with the map
+//! The BMC adapters return the identity unchecked ([`RawIdentity`]), and this module compares it with the map
 //! (tests/data/ipmi/README.md section 7, tests/data/redfish/README.md section 2).
 
 use std::fmt;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::reason::ReasonCode;
 
-/// A server's hardware UUID (SMBIOS type 1). Not the UUID of a node.
+/// A server's hardware UUID (SMBIOS type 1). It is distinct from the UUID that identifies a node in the API.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SystemUuid([u8; 16]);
 
@@ -20,7 +20,7 @@ pub struct SystemUuid([u8; 16]);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ByteOrder {
-    /// In the order in which it is printed (RFC 4122).
+    /// The bytes are in the same order as in the UUID's text form (RFC 4122).
     Rfc4122,
     /// The first three fields byte-swapped (SMBIOS 2.6).
     Smbios,
@@ -32,7 +32,7 @@ impl ByteOrder {
     /// All byte orders that BMCs use.
     pub const ALL: [Self; 3] = [Self::Rfc4122, Self::Smbios, Self::Reversed];
 
-    /// The name in logs and evidence.
+    /// The byte order's name, as used in logs and evidence.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Rfc4122 => "rfc4122",
@@ -59,7 +59,7 @@ const PLACEHOLDERS: [&str; 7] = [
 pub struct InvalidUuid;
 
 impl SystemUuid {
-    /// Creates the UUID from its bytes in printed order.
+    /// Creates the UUID from bytes that are in the same order as in its text form.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
@@ -69,7 +69,7 @@ impl SystemUuid {
         Uuid::from_bytes(self.0)
     }
 
-    /// The bytes that a BMC of this server sends in `order`.
+    /// Returns this UUID's bytes as a BMC with the byte order `order` would send them.
     pub const fn encoded(self, order: ByteOrder) -> [u8; 16] {
         let b = self.0;
         match order {
@@ -94,7 +94,7 @@ impl SystemUuid {
                 .any(|p| ByteOrder::ALL.iter().any(|o| p.encoded(*o) == self.0))
     }
 
-    /// Whether a BMC could report the same bytes for this server and for `other`.
+    /// Whether this UUID could be mistaken for `other`, given that BMCs use different byte orders.
     pub fn could_be(self, other: Self) -> bool {
         ByteOrder::ALL.iter().any(|o| ByteOrder::ALL.iter().any(|p| self.encoded(*o) == other.encoded(*p)))
     }
@@ -131,7 +131,8 @@ impl OwnUuid {
 
     /// Whether the member's hardware was replaced since the UUID `before` was stored.
     ///
-    /// A server never loses its UUID, so a member that no longer has one is a different server.
+    /// A server never loses its UUID. So if a member had a UUID and now reports none, its hardware was
+    /// replaced.
     pub fn replaces(self, before: Option<SystemUuid>) -> bool {
         before.is_some_and(|before| match self {
             Self::Unread => false,
@@ -200,19 +201,19 @@ pub enum RawIdentity {
 /// The identity that the BMC map requires, and how it is compared.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MappedIdentity {
-    /// Redfish: the reported UUID must equal this one in printed byte order.
+    /// Redfish: the BMC must report exactly this UUID. Other byte orders are not accepted.
     ///
     /// The comparison ignores case.
     Exact(SystemUuid),
-    /// IPMI: must equal the UUID in one of the three byte orders.
+    /// IPMI: the BMC must report this UUID, in any of the three byte orders.
     AnyOrder(SystemUuid),
-    /// Lab only: must equal the VM's name.
+    /// Lab only: Lima must report exactly the given VM name.
     LabName(String),
 }
 
 /// How a reported identity matched the map.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Matched {
+pub enum IdentityMatch {
     /// The UUID, and the byte order it was reported in.
     Uuid(SystemUuid, ByteOrder),
     /// The lab VM's name.
@@ -225,8 +226,8 @@ pub enum IdentityError {
     /// The BMC reports no UUID.
     #[error("the BMC reports no system UUID")]
     Missing,
-    /// The reported value is not a UUID, or not of this provider's kind.
-    #[error("the BMC reports a system UUID that is none")]
+    /// The reported value is not a valid UUID, or is the wrong kind of identity for the BMC's protocol.
+    #[error("the BMC reports an invalid system UUID")]
     Invalid,
     /// The BMC reports a firmware placeholder UUID.
     #[error("the BMC reports the placeholder {0}")]
@@ -241,7 +242,7 @@ pub enum IdentityError {
     },
     /// The BMC reports the mapped UUID in another byte order.
     ///
-    /// Redfish accepts only the printed order.
+    /// For Redfish, the byte order must be the same as in the BMC map.
     #[error(
         "the BMC reports {reported}, which is the mapped {mapped} with its bytes in another order; configure {reported}"
     )]
@@ -285,8 +286,8 @@ impl MappedIdentity {
     /// Compares the identity that a BMC reported with the mapped one.
     ///
     /// # Errors
-    /// Returns how the two identities differ.
-    pub fn check(&self, reported: &RawIdentity) -> Result<Matched, IdentityError> {
+    /// Fails if the reported identity is missing, invalid or different.
+    pub fn check(&self, reported: &RawIdentity) -> Result<IdentityMatch, IdentityError> {
         match (self, reported) {
             (_, RawIdentity::Missing) => Err(IdentityError::Missing),
             (Self::Exact(_), RawIdentity::Text(text)) if text.is_empty() => Err(IdentityError::Missing),
@@ -295,7 +296,7 @@ impl MappedIdentity {
                 if seen.is_placeholder() {
                     Err(IdentityError::Placeholder(seen))
                 } else if seen == *mapped {
-                    Ok(Matched::Uuid(seen, ByteOrder::Rfc4122))
+                    Ok(IdentityMatch::Uuid(seen, ByteOrder::Rfc4122))
                 } else if ByteOrder::ALL.iter().any(|o| mapped.encoded(*o) == seen.0) {
                     Err(IdentityError::Swapped { reported: seen, mapped: *mapped })
                 } else {
@@ -308,7 +309,7 @@ impl MappedIdentity {
                     return Err(IdentityError::Placeholder(seen));
                 }
                 match ByteOrder::ALL.into_iter().find(|o| mapped.encoded(*o) == *bytes) {
-                    Some(order) => Ok(Matched::Uuid(*mapped, order)),
+                    Some(order) => Ok(IdentityMatch::Uuid(*mapped, order)),
                     None => Err(IdentityError::Mismatch {
                         reported: seen.to_string(),
                         mapped: mapped.to_string(),
@@ -316,7 +317,7 @@ impl MappedIdentity {
                 }
             }
             (Self::LabName(mapped), RawIdentity::LabName(seen)) if mapped == seen => {
-                Ok(Matched::LabName(seen.clone()))
+                Ok(IdentityMatch::LabName(seen.clone()))
             }
             (Self::LabName(mapped), RawIdentity::LabName(seen)) => {
                 Err(IdentityError::Mismatch { reported: seen.clone(), mapped: mapped.clone() })
@@ -368,7 +369,7 @@ mod tests {
         let mapped = MappedIdentity::AnyOrder(uuid(A));
         for order in ByteOrder::ALL {
             let bytes = uuid(A).encoded(order);
-            assert_eq!(mapped.check(&RawIdentity::Guid(bytes)), Ok(Matched::Uuid(uuid(A), order)));
+            assert_eq!(mapped.check(&RawIdentity::Guid(bytes)), Ok(IdentityMatch::Uuid(uuid(A), order)));
         }
         let mut fourth = uuid(A).encoded(ByteOrder::Smbios);
         fourth[8..].reverse();

@@ -16,9 +16,10 @@ use crate::name::MemberName;
 use crate::time::BootTime;
 
 pub use hosts_file::LeaseConfigError;
-pub use report::{LeaseReason, LeaseRow, Proves};
+pub use report::{LeaseReason, LeaseReportRow, ProofProgress};
 
-/// The state of a host, as the sanlock daemon names it. A host that released its lease has none.
+/// The state of a host, as the sanlock daemon reports it. The daemon reports no state for a host that
+/// released its storage lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum HostState {
@@ -45,13 +46,14 @@ pub struct HostRow {
     pub state: Option<HostState>,
     /// The host id written in the lease.
     pub owner_id: u64,
-    /// How many times the host id has joined the lockspace.
+    /// How many times a host has joined the lockspace with this host id.
     pub generation: u64,
-    /// The time of the last renewal, in seconds on the *host's* clock. Only compared for equality.
+    /// When the host last renewed its storage lease, in seconds on that host's own clock. The value is only
+    /// compared for equality.
     pub timestamp: u64,
     /// When the observer last read the lease.
     pub last_check: u64,
-    /// When the observer last read a changed timestamp.
+    /// When the observer last saw the lease's timestamp change.
     pub last_live: u64,
     /// The host's I/O timeout in seconds.
     pub io_timeout: u64,
@@ -91,7 +93,8 @@ pub struct LeaseReading {
     pub lockspace: String,
     /// When the reading started, on the worker's clock.
     pub read_at: BootTime,
-    /// Identifies the daemon process. If the daemon changes or restarts, earlier readings no longer count.
+    /// Identifies the sanlock daemon's process. If the daemon changes or restarts, earlier readings no longer
+    /// count.
     pub daemon: String,
     /// The state of the observer.
     pub observer: Observer,
@@ -99,9 +102,9 @@ pub struct LeaseReading {
     pub hosts: Vec<HostRow>,
 }
 
-/// A reason not to trust a reading.
+/// A reason not to trust a reading of the storage leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Doubt {
+pub enum DistrustReason {
     /// The observer is joining or leaving the lockspace.
     NotJoined,
     /// The observer lost its lease.
@@ -118,12 +121,12 @@ pub enum Doubt {
     OwnRenewalOld,
     /// The observer has not read this lease recently.
     RowCheckOld,
-    /// The observer sees no other live host, so it is probably cut off itself.
+    /// The observing sanlock daemon sees no other live host, which suggests that its own host is cut off.
     NoOtherLive,
 }
 
-impl Doubt {
-    /// The stable name. It matches sanlock's own term where there is one.
+impl DistrustReason {
+    /// Returns the reason's stable name, which is sanlock's own term where one exists.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NotJoined => "not_joined",
@@ -141,9 +144,9 @@ impl Doubt {
 
 /// Maximum age of the observer's data, in I/O timeouts.
 const FRESH_TIMEOUTS: u64 = 3;
-/// How long a lease must stay unchanged before its host counts as failing, in I/O timeouts.
+/// How long a storage lease must stay unchanged before its host counts as failing, in I/O timeouts.
 const FAIL_TIMEOUTS: u64 = 8;
-/// Time that a host's watchdog needs to reset it, in seconds (`watchdog_fire_timeout`).
+/// How long a watchdog takes to reset its host, in seconds (`watchdog_fire_timeout`).
 const WATCHDOG_SECONDS: u64 = 60;
 /// Time between two renewals, in I/O timeouts.
 const RENEWAL_TIMEOUTS: u64 = 2;
@@ -157,7 +160,7 @@ impl LeaseReading {
     }
 
     /// All reasons not to trust what this reading says about `host_id`.
-    pub fn doubts(&self, host_id: u64) -> Vec<Doubt> {
+    pub fn doubts(&self, host_id: u64) -> Vec<DistrustReason> {
         let o = &self.observer;
         let patience = o.io_timeout.saturating_mul(FRESH_TIMEOUTS);
         let is_old = |at: u64| o.monotime.checked_sub(at).is_none_or(|age| age > patience);
@@ -165,35 +168,36 @@ impl LeaseReading {
         let joined_hosts =
             self.hosts.iter().filter(|h| h.state.is_some_and(|s| s != HostState::Free)).count();
         let checks = [
-            (!o.joined, Doubt::NotJoined),
-            (o.space_dead, Doubt::SpaceDead),
-            (o.killing_pids, Doubt::KillingPids),
-            (o.renew_fail, Doubt::RenewFail),
-            (o.corrupt_result != 0, Doubt::Corrupt),
-            (o.renewal_last_result != 1, Doubt::RenewalResult),
-            (is_old(o.renewal_last_success), Doubt::OwnRenewalOld),
-            (self.host(host_id).is_some_and(|h| is_old(h.last_check)), Doubt::RowCheckOld),
-            (joined_hosts > 2 && !self.hosts.iter().any(other_live), Doubt::NoOtherLive),
+            (!o.joined, DistrustReason::NotJoined),
+            (o.space_dead, DistrustReason::SpaceDead),
+            (o.killing_pids, DistrustReason::KillingPids),
+            (o.renew_fail, DistrustReason::RenewFail),
+            (o.corrupt_result != 0, DistrustReason::Corrupt),
+            (o.renewal_last_result != 1, DistrustReason::RenewalResult),
+            (is_old(o.renewal_last_success), DistrustReason::OwnRenewalOld),
+            (self.host(host_id).is_some_and(|h| is_old(h.last_check)), DistrustReason::RowCheckOld),
+            (joined_hosts > 2 && !self.hosts.iter().any(other_live), DistrustReason::NoOtherLive),
         ];
         checks.into_iter().filter(|(applies, _)| *applies).map(|(_, doubt)| doubt).collect()
     }
 }
 
 impl HostRow {
-    /// Whether the host's watchdog must have fired before the observer's last reading.
+    /// Whether the observer saw the storage lease stay unchanged for so long that the host's watchdog must
+    /// have fired.
     ///
-    /// This is stricter than the daemon's `DEAD`, which includes time during which the daemon did not read
-    /// the lease.
+    /// This is stricter than sanlock's `DEAD` state, because sanlock also counts time during which it did not
+    /// read the lease.
     pub const fn unchanged_over_dead_time(&self) -> bool {
         self.unchanged_s() > self.dead_after_s()
     }
 
-    /// How long the observer's readings showed no change, in seconds.
+    /// How long the observer has seen the lease stay unchanged, in seconds.
     pub const fn unchanged_s(&self) -> u64 {
         self.last_check.saturating_sub(self.last_live)
     }
 
-    /// How long the lease must stay unchanged before the host counts as dead, in seconds.
+    /// How long the storage lease must stay unchanged before the host counts as dead, in seconds.
     pub const fn dead_after_s(&self) -> u64 {
         self.io_timeout.saturating_mul(FAIL_TIMEOUTS).saturating_add(WATCHDOG_SECONDS)
     }
@@ -203,9 +207,10 @@ impl HostRow {
         self.io_timeout.saturating_mul(RENEWAL_TIMEOUTS)
     }
 
-    /// Whether this row counts as one of the two readings that a proof needs.
+    /// Whether this row shows that the host is dead. A proof needs two readings with such a row.
     ///
-    /// Without an I/O timeout in the lease, the time until the host is dead is not known.
+    /// Returns `false` if the storage lease has no I/O timeout, because the required waiting time cannot be
+    /// computed then.
     pub fn says_dead(&self) -> bool {
         self.state == Some(HostState::Dead)
             && self.owner_id == self.host_id
@@ -222,27 +227,28 @@ pub struct LeaseHost {
     pub host_ids: BTreeMap<String, u64>,
     /// Whether an operator attests that the member has a working watchdog.
     ///
-    /// Without a watchdog, the member's leases prove nothing.
+    /// Without a watchdog, the member's storage leases prove nothing.
     pub watchdog: bool,
 }
 
 /// The configuration of all storage leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LeaseConfig {
-    /// All lockspaces that contain volumes. A member must be dead in each of them.
+    /// All lockspaces that contain volumes. A member is proven off only if its storage lease is dead in all
+    /// of them.
     pub lockspaces: Vec<String>,
-    /// The members.
+    /// The lease configuration of each member.
     pub members: BTreeMap<MemberName, LeaseHost>,
 }
 
 /// A member's lease in one lockspace, stored while the member was Online.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct LeaseSeen {
+pub struct RecordedLease {
     /// The lockspace.
     pub lockspace: String,
     /// The host id.
     pub host_id: u64,
-    /// How many times the host id had joined the lockspace.
+    /// How many times a host had joined the lockspace with this host id.
     pub generation: u64,
     /// The host's name in the lease.
     pub owner_name: String,
@@ -252,17 +258,18 @@ pub struct LeaseSeen {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseEvidence {
     /// The lease.
-    pub lease: LeaseSeen,
+    pub lease: RecordedLease,
     /// The lease's timestamp, which did not change.
     pub timestamp: u64,
-    /// How long the observer saw no change, in seconds.
+    /// How long the observer saw the lease stay unchanged, in seconds.
     pub unchanged_s: u64,
 }
 
 /// Proof that a member is dead, based on its storage leases.
 ///
 /// In every lockspace, two readings must show that the lease the member held while Online is now dead. An
-/// operator must also attest the member's watchdog. Only [`LeaseWatch::dead`] creates this proof.
+/// operator must also have confirmed that the member has a working watchdog. Only [`LeaseWatch::dead`]
+/// creates this proof.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseDeadProof {
     evidence: Vec<LeaseEvidence>,
@@ -275,7 +282,7 @@ impl LeaseDeadProof {
     }
 }
 
-/// The first trusted reading that showed a host dead. The host's lease has not changed since.
+/// The first trusted reading that showed a host dead. The host's storage lease has not changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct FirstDeadReading {
     row: HostRow,
@@ -284,14 +291,15 @@ struct FirstDeadReading {
 }
 
 impl FirstDeadReading {
-    /// Whether `now` is at least one renewal interval later, and the observer has reread the lease since.
+    /// Whether the reading `now` can serve as the second reading of a proof. It must be at least one renewal
+    /// interval later than the first, and the observer must have reread the storage lease in between.
     fn is_followed_by(&self, now: &LeaseReading, row: &HostRow) -> bool {
         now.read_at.since(self.read_at) >= Duration::from_secs(row.renewal_s())
             && row.last_check > self.row.last_check
     }
 }
 
-/// Collects a leader's lease readings over its passes.
+/// Tracks the readings of the storage leases from one pass to the next.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LeaseWatch {
     latest: BTreeMap<String, LeaseReading>,
@@ -299,7 +307,8 @@ pub struct LeaseWatch {
 }
 
 impl LeaseWatch {
-    /// Forgets all readings. Needed after a gap between passes or a jump of the worker's clock.
+    /// Forgets all storage lease readings. Call this after a gap between passes or a jump of the worker's
+    /// clock.
     pub fn reset(&mut self) {
         self.latest.clear();
         self.dead.clear();
@@ -334,8 +343,8 @@ impl LeaseWatch {
         self.dead = dead;
     }
 
-    /// The live leases of `member`, to be stored while it is Online.
-    pub fn alive(&self, config: &LeaseConfig, member: &MemberName) -> Vec<LeaseSeen> {
+    /// Returns the live storage leases of `member`. The leader stores them while the member is Online.
+    pub fn alive(&self, config: &LeaseConfig, member: &MemberName) -> Vec<RecordedLease> {
         let Some(host) = config.members.get(member) else { return Vec::new() };
         let seen = host.host_ids.iter().filter_map(|(lockspace, id)| {
             let reading = self.latest.get(lockspace)?;
@@ -344,7 +353,7 @@ impl LeaseWatch {
                 && row.owner_id == *id
                 && reading.doubts(*id).is_empty()
                 && config.other_owner(member, &row.owner_name).is_none();
-            alive.then(|| LeaseSeen {
+            alive.then(|| RecordedLease {
                 lockspace: lockspace.clone(),
                 host_id: *id,
                 generation: row.generation,
@@ -356,7 +365,7 @@ impl LeaseWatch {
 
     /// Whether the host of `member` still holds a storage lease that is not dead.
     ///
-    /// Only a trusted reading counts. An unreadable lease does not delay anything.
+    /// Returns `false` if there is no trusted reading, so that an unreadable lease does not delay restarts.
     pub fn is_held(&self, config: &LeaseConfig, member: &MemberName) -> bool {
         let Some(host) = config.members.get(member) else { return false };
         host.host_ids.iter().any(|(lockspace, id)| {
@@ -368,12 +377,12 @@ impl LeaseWatch {
 
     /// Returns a proof if `member` is dead in every configured lockspace.
     ///
-    /// `seen` contains the leases that were stored while the member was Online.
+    /// `seen` contains the storage leases that the member held while it was Online.
     pub fn dead(
         &self,
         config: &LeaseConfig,
         member: &MemberName,
-        seen: &[LeaseSeen],
+        seen: &[RecordedLease],
     ) -> Option<LeaseDeadProof> {
         let host = config.members.get(member).filter(|h| h.watchdog)?;
         if config.lockspaces.is_empty() {

@@ -11,12 +11,13 @@ use thiserror::Error;
 /// [`Limits::broken`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Limits {
-    /// Time between two passes. After a gap of more than two intervals, the time that each member has been
-    /// Online or Offline is counted from zero again.
+    /// Time between two passes. If two passes are more than twice this far apart, the leader resets its
+    /// timers of how long each member has been Online or Offline.
     pub pass_interval: Duration,
     /// Timeout of a pass. A pass that takes longer is started again.
     pub pass_deadline: Duration,
-    /// How long a member must be Offline without interruption (`APELORA_BMC_FENCE_AFTER_SECS`).
+    /// The grace period: how long a member must stay Offline before it is switched off
+    /// (`APELORA_BMC_FENCE_AFTER_SECS`).
     pub fence_after: Duration,
     /// The smallest `fence_after` that can be configured.
     pub fence_after_min: Duration,
@@ -24,7 +25,7 @@ pub struct Limits {
     pub lease_ttl: Duration,
     /// Time between two renewals of the lease.
     pub lease_renewal: Duration,
-    /// Timeout of one SQL statement of a renewal.
+    /// Timeout for each SQL statement that renews the leader lease.
     pub lease_statement: Duration,
     /// Safety margin of the leader lease.
     ///
@@ -39,7 +40,8 @@ pub struct Limits {
     pub open_deadline: Duration,
     /// Timeout of one reading of identity and power state.
     pub read_deadline: Duration,
-    /// How many power-off requests one permit allows. A retry requires that the BMC reads On again.
+    /// The maximum number of power-off requests per permit. A request is repeated only if the BMC still reads
+    /// On.
     pub posts_per_permit: u8,
     /// Time between readings directly after a power-off request.
     pub readback_fast: Duration,
@@ -47,18 +49,18 @@ pub struct Limits {
     pub readback_fast_for: Duration,
     /// Time between readings once `readback_fast_for` has passed.
     pub readback_slow: Duration,
-    /// How long after a power-off request the last reading may start.
+    /// How long the leader keeps polling the BMC after a power-off request.
     ///
-    /// If this leader sent no request, the time counts from when it adopted the record, or from the first
-    /// reading of Off.
+    /// If an earlier leader sent the request, the period starts when the current leader takes over the
+    /// power-off, or at the first Off reading.
     pub readback_deadline: Duration,
-    /// Minimum time between two Off readings after a power-off request.
+    /// Minimum time between the two Off readings of a proof, if this leader sent a power-off request.
     pub off_gap_sent: Duration,
-    /// Minimum time between two Off readings if this leader sent no request.
+    /// Minimum time between the two Off readings of a proof, if this leader sent no power-off request.
     pub off_gap_watched: Duration,
-    /// How long a member's BMC is not used after it refused or did not answer.
+    /// How long to back off after a BMC refused a request or did not answer.
     pub pause_refused: Duration,
-    /// How long a member's BMC is not used after it rejected the credentials.
+    /// How long to back off after a BMC rejected the credentials.
     pub pause_credential: Duration,
     /// Minimum time between two power-offs of a member, unless it was Online in between.
     pub loop_guard: Duration,
@@ -70,13 +72,14 @@ pub struct Limits {
     pub watch_every: Duration,
     /// Maximum number of silent members whose BMCs are watched (polled) at the same time.
     pub watch_at_most: usize,
-    /// The BMC of an Online member is distrusted if it reads Off twice, at least this far apart.
+    /// Apelora distrusts a BMC that reads Off twice, at least this far apart, while its member stays Online.
     ///
     /// This is longer than Incus needs to notice a dead member, so a real failure never causes distrust.
     pub distrust_after: Duration,
-    /// How often a BMC is read while its member is watched or recently switched off.
+    /// The polling interval for the BMC of a member that is being watched or was recently switched off.
     ///
-    /// A proof older than this needs another reading before the first restart relies on it.
+    /// If the last Off reading is older than this, the BMC is read again before the first instance is
+    /// restarted.
     pub recheck_every: Duration,
     /// How long a server may take to boot before it counts as hanging (`APELORA_BMC_BOOT_SECS`).
     pub boot_time: Duration,
@@ -85,20 +88,20 @@ pub struct Limits {
     /// If another member falls silent within this time after a power-off, the wrong server may have been
     /// switched off.
     pub silent_after_send: Duration,
-    /// Maximum time between a member's last heartbeat and its failure.
+    /// The interval of the cluster's heartbeats.
     ///
-    /// This is one round of the cluster's heartbeats.
+    /// A member that stops sending heartbeats has failed at most this long after its last one.
     pub heartbeat_round: Duration,
-    /// A member that fails within this time after its power lock is released counts as booting.
+    /// How long after the release of a power lock a member's failure is treated as a reboot.
     ///
-    /// The cluster lists a dead member as alive for a while, so the lock may have been released too early.
-    /// The rule does not apply if the member sent a heartbeat after the release.
+    /// Incus needs a while to notice that a member is down, so the server may already have been rebooting
+    /// when the lock was released. The rule does not apply if the member sent a heartbeat after the release.
     pub unlock_pause: Duration,
-    /// How long an unreleased storage lease delays restarts after a power-off.
+    /// The maximum time that instance restarts wait for the storage lease of a switched-off member to end.
     ///
     /// The lease of a host that is off counts as dead after about 160 s.
     pub lease_delay: Duration,
-    /// Interval at which an unchanged refusal to switch a member off is audited again.
+    /// If a power-off keeps being refused for the same reasons, the audit row is repeated at this interval.
     pub audit_again: Duration,
 }
 
@@ -184,10 +187,10 @@ impl Limits {
         audit_again: secs(600),
     };
 
-    /// Production limits with the three configurable values, in whole seconds.
+    /// Returns the production limits with the three configurable values replaced. Arguments are in seconds.
     ///
     /// # Errors
-    /// Names the setting that is out of range and the allowed values.
+    /// Fails if a value is out of range. The error names the setting and its allowed values.
     pub fn configured(fence_after: u64, pass_interval: u64, boot_time: u64) -> Result<Self, LimitError> {
         let least = Self::PRODUCTION.fence_after_min.as_secs();
         if fence_after < least {
@@ -216,14 +219,14 @@ impl Limits {
         self.pass_interval.saturating_mul(2)
     }
 
-    /// The lease time that must be left when a power-off request starts.
+    /// How long the leader lease must still be valid when a power-off request starts.
     pub const fn lease_for_send(&self) -> Duration {
         self.send_deadline.saturating_add(self.lease_margin)
     }
 
-    /// Describes the first constraint between the limits that is violated.
+    /// Checks that the limits are consistent with each other, and returns the first violated constraint.
     ///
-    /// `None` if all hold.
+    /// Returns `None` if all constraints hold.
     pub const fn broken(&self) -> Option<&'static str> {
         // Each entry: the condition, and the rule in words.
         let rules = [

@@ -1,7 +1,7 @@
 //! The BMC map: which members may be switched off, and through which BMC.
 //!
-//! One invalid entry makes the whole map invalid, and then nothing is switched off. Using only part of a map
-//! could mistake one server for another.
+//! One invalid entry makes the whole map invalid, and then nothing is switched off. With a partly valid map,
+//! Apelora could mistake one server for another.
 
 mod address;
 mod parse;
@@ -20,7 +20,7 @@ pub use address::{Address, AddressError};
 use crate::identity::MappedIdentity;
 use crate::name::MemberName;
 
-/// The SHA-256 of the map file. It identifies one version of the map in records and evidence.
+/// The SHA-256 of the map file. It identifies one version of the map in power-off records and their evidence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MapSha([u8; 32]);
 
@@ -55,14 +55,14 @@ pub enum Provider {
     Redfish,
     /// IPMI 2.0 over LAN.
     Ipmi,
-    /// The power control of a MAAS, which asks the BMC.
+    /// The power API of a MAAS server, which talks to the BMC on Apelora's behalf.
     Maas,
     /// A Lima VM, in the lab only.
     Lima,
 }
 
 impl Provider {
-    /// The name in the map, in audit rows and in metrics.
+    /// The provider's name, as used in the BMC map, audit rows and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Redfish => "redfish",
@@ -82,7 +82,7 @@ pub enum CipherSuite {
     Suite17,
 }
 
-/// The name of an environment variable that contains a secret. Never the secret itself.
+/// The name of an environment variable that contains a secret. This type never holds the secret itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SecretName(String);
 
@@ -93,14 +93,14 @@ impl SecretName {
     }
 }
 
-/// How to connect and log in to a BMC. Does not include the server's identity.
+/// How to connect and log in to a BMC. The expected identity of the server is stored separately.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Access {
     /// Redfish.
     Redfish {
         /// Host and port; the default port is 443.
         address: Address,
-        /// The path of the system, `/redfish/v1/Systems/<one segment>`.
+        /// The path of the Redfish system resource: `/redfish/v1/Systems/<id>`.
         ///
         /// If it is `None`, the system is found by its UUID.
         system: Option<String>,
@@ -110,7 +110,7 @@ pub enum Access {
         secret: SecretName,
         /// A file with the only certificates trusted for this BMC.
         ///
-        /// If it is `None`, the system's root certificates are used.
+        /// If it is `None`, the operating system's root certificates are used.
         ca_file: Option<String>,
         /// SHA-256 fingerprints of the pinned certificates, at most two. They are used instead of `ca_file`.
         certificate_sha256: Vec<[u8; 32]>,
@@ -138,7 +138,7 @@ pub enum Access {
         secret: SecretName,
         /// A file with the only certificates trusted for this MAAS.
         ///
-        /// If it is `None`, the system's root certificates are used.
+        /// If it is `None`, the operating system's root certificates are used.
         ca_file: Option<String>,
     },
     /// A Lima VM.
@@ -194,7 +194,7 @@ impl MapEntry {
         self.access.secrets().chain(self.second.iter().flat_map(|second| second.access.secrets()))
     }
 
-    /// The BMC's address without the user, for records and audit rows.
+    /// The BMC's address without the user name, as stored in records and audit rows.
     pub fn target(&self) -> String {
         match &self.access {
             Access::Redfish { address, system: Some(system), .. } => format!("{address}{system}"),
@@ -218,7 +218,7 @@ impl BmcMap {
     /// `never_stop` lists VMs that the map must not name (`APELORA_LAB_SAN_VMS`).
     ///
     /// # Errors
-    /// Returns the first problem, with member and key. The whole map is then invalid.
+    /// Fails if any part of the map is invalid. The error names the member and the key of the first problem.
     pub fn parse(bytes: &[u8], never_stop: &[String]) -> Result<Self, MapError> {
         parse::parse(bytes, never_stop)
     }
@@ -243,18 +243,18 @@ impl BmcMap {
         self.members.len()
     }
 
-    /// Whether the map names no member, which is valid.
+    /// Whether the map has no entries. An empty map is valid.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 }
 
-/// The state of the map in a pass.
+/// The result of loading the BMC map during a pass.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MapState {
     /// `APELORA_BMC_MAP` is not set.
     Absent,
-    /// The file cannot be read or is invalid. Nothing is switched off.
+    /// The BMC map file cannot be read or is invalid, so Apelora switches no server off.
     Invalid,
     /// The map is valid.
     Valid(Arc<BmcMap>),
@@ -282,24 +282,24 @@ impl MapState {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MapError {
     /// The file is too large.
-    #[error("the BMC map has {0} bytes; more than 4 MiB is not read")]
+    #[error("the BMC map has {0} bytes; the limit is 4 MiB")]
     TooLarge(usize),
     /// The file is not valid JSON, or its keys or values are wrong.
     ///
     /// That includes duplicate and unknown keys.
     #[error("the BMC map is not readable: {0}")]
     Json(String),
-    /// A value of one member is invalid.
+    /// One member's entry has an invalid value.
     #[error("member `{member}`, `{key}`: {problem}")]
     Entry {
         /// The member's name.
         member: String,
-        /// The key.
+        /// The JSON key whose value is invalid.
         key: &'static str,
         /// What is wrong and what is expected.
         problem: String,
     },
-    /// Two members may be the same server, or use the same BMC.
+    /// The entries of two members use the same BMC, or could refer to the same server.
     #[error("members `{a}` and `{b}` {problem}; correct one of them")]
     Twins {
         /// The first member.

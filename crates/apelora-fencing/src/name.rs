@@ -8,10 +8,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A cluster member's Incus name. Cheap to clone and to compare; compared byte for byte, as Incus does.
+/// A cluster member's Incus name. Cloning and comparing are cheap. As in Incus, names are compared byte for
+/// byte.
 #[derive(Clone)]
 pub struct MemberName {
-    /// The first eight bytes as a zero-padded integer. Most comparisons need nothing more.
+    /// The name's first eight bytes as a zero-padded integer. Most comparisons only need to look at this
+    /// prefix.
     start: u64,
     text: Arc<str>,
 }
@@ -93,12 +95,12 @@ impl<'de> Deserialize<'de> for MemberName {
 #[serde(transparent)]
 pub struct RecordId(pub Uuid);
 
-/// Identifies one run of a worker process. A host name would not do, because it survives a restart.
+/// Identifies one run of a worker process. Unlike a host name, this id changes when the process restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct HolderId(pub Uuid);
 
-/// The fencing token of the leader lease. It grows with every acquisition.
+/// The fencing token of the leader lease. It increases each time a worker acquires the lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
@@ -115,7 +117,8 @@ pub struct ClusterId(pub String);
 #[serde(transparent)]
 pub struct Incarnation(pub u64);
 
-/// Matches an effect with its result. A supervisor never uses a number twice.
+/// A request number that links an [`Effect`](crate::Effect) to its result. A supervisor never reuses a
+/// number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 

@@ -1,30 +1,31 @@
-//! Runs one power-off, from its intent or adoption until its record is closed.
+//! Runs one power-off, from opening its database record to closing that record.
 //!
-//! It implements the state machine of tests/data/fencing/README.md section 2 for all BMC protocols. It does
-//! not evaluate guards: the supervisor tells it whether they still hold.
+//! A leader can also take over a record that an earlier leader left open. This module implements the state
+//! machine of tests/data/fencing/README.md section 2 for all BMC protocols. The supervisor evaluates the
+//! guards and passes in the result.
 
 pub(crate) mod dialogue;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::dialogue::{Dialogue, Next, Request, Step};
+use self::dialogue::{AfterReading, Dialogue, DialogueStep, RequestState};
 use crate::event::{BmcError, Effect, ReadDone, Target};
 use crate::identity::IdentityError;
 use crate::limits::Limits;
 use crate::map::{MapEntry, MapSha};
 use crate::name::{Incarnation, MemberName, RecordId, Ticket};
-use crate::proof::{PermitRequest, PowerOffProof, PowerWord, Reading, SendAnswer, SendReport};
+use crate::proof::{PermitRequest, PowerOffProof, PowerState, Reading, SendAnswer, SendReport};
 use crate::reason::{ReasonCode, ReasonKind};
 use crate::record::{OpenRecord, RecordStatus};
 use crate::time::BootTime;
-use crate::write::{CommitError, Committed, Evidence, Final, Outcome, Saw, Write};
+use crate::write::{CommitError, Committed, Evidence, EvidenceKind, FinalRecord, RecordOutcome, Write};
 use crate::write_queue::WriteQueue;
 
 /// The maximum number of evidence entries. Polling the BMC after a request normally produces about a hundred.
 const MAX_EVIDENCE: usize = 256;
 
-/// What a power-off or a BMC reading may access while it handles an event.
+/// The parts of the supervisor that power-offs and BMC read sessions need while handling an event.
 pub(crate) struct Context<'a> {
     pub(crate) now: BootTime,
     pub(crate) limits: &'a Limits,
@@ -42,12 +43,12 @@ impl Context<'_> {
 
 /// The parameters of a power-off that this leader is preparing.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct PowerOffPlan {
     pub(crate) entry: Arc<MapEntry>,
-    /// Whether to stop before the permit (`--dry-run`).
+    /// Whether to stop before committing the permit, so that no power-off is sent (`--dry-run`).
     pub(crate) dry_run: bool,
-    /// Whether the BMC read Off before this record was opened. An On then means that somebody switched the
-    /// server on.
+    /// Whether the BMC read Off before this power-off began. If so, a later On reading means that somebody
+    /// switched the server on.
     pub(crate) was_off: bool,
 }
 
@@ -58,36 +59,39 @@ pub(crate) type Permit = Result<BootTime, ReasonCode>;
 #[derive(Clone, Debug)]
 pub(crate) enum Phase {
     /// Waits for the commit of the intent.
-    CommittingIntent(Plan),
-    /// Waits for the first BMC session, before the permit.
-    OpeningSession(Plan, Ticket),
-    /// Waits for a pass newer than the ticket `after`, so that the permit is based on fresh data.
-    AwaitingPass { plan: Plan, session: Ticket, after: Ticket },
+    CommittingIntent(PowerOffPlan),
+    /// Waits for the first BMC session to open. The permit has not been requested yet.
+    OpeningSession(PowerOffPlan, Ticket),
+    /// Waits for a pass whose ticket is greater than `after`, so that the permit is based on fresh data.
+    AwaitingPass { plan: PowerOffPlan, session: Ticket, after: Ticket },
     /// Waits for the commit of the permit.
-    CommittingPermit { plan: Plan, session: Ticket, permit: Permit },
-    /// Waits for the commit that takes over an earlier leader's record.
+    CommittingPermit { plan: PowerOffPlan, session: Ticket, permit: Permit },
+    /// Waits for the commit that takes over an earlier leader's power-off record.
     ///
-    /// Contains the member's map entry, or `None` if the record is based on another version of the BMC map.
+    /// The value is the member's BMC map entry, or `None` if the record is based on another version of the
+    /// BMC map.
     CommittingAdoption(Option<Arc<MapEntry>>),
-    /// Reads the BMC and sends the request.
+    /// Talks to the BMC: reads the power state and sends the power-off request.
     InDialogue(Dialogue),
-    /// Reads the record back, because the answer to a commit was lost.
-    ReadingBack(Lost),
+    /// Rereads the power-off record to find out whether a commit succeeded, because the database's reply was
+    /// lost.
+    ReadingBack(LostCommit),
     /// Waits for the commit of the final state.
     ///
     /// If the database is unavailable, the commit is retried after the next pass.
-    CommittingFinal(Final),
+    CommittingFinal(FinalRecord),
 }
 
-/// The commit whose answer was lost.
+/// Identifies the commit for which the database's reply was lost.
 #[derive(Clone, Debug)]
-pub(crate) enum Lost {
-    /// The intent or the permit. Nothing is sent for this record any more.
+pub(crate) enum LostCommit {
+    /// The reply was lost while committing the intent or the permit. The leader abandons the power-off
+    /// without sending a request.
     Preparation,
     /// The takeover of an earlier leader's record.
     Adoption(Option<Arc<MapEntry>>),
-    /// The final state.
-    Final(Final),
+    /// The commit of the record's final state.
+    Final(FinalRecord),
 }
 
 /// A power-off in progress, or the open record of an earlier leader.
@@ -98,7 +102,7 @@ pub(crate) struct PowerOff {
     pub(crate) incarnation: Incarnation,
     pub(crate) map: MapSha,
     pub(crate) started_at: BootTime,
-    /// Whether the member was seen alive since the intent. If so, this power-off yields no proof.
+    /// Whether the member was seen alive since this power-off began. If so, this power-off yields no proof.
     pub(crate) seen_alive: bool,
     pub(crate) evidence: Vec<Evidence>,
     pub(crate) phase: Phase,
@@ -123,11 +127,11 @@ impl PowerOff {
             started_at: now,
             seen_alive: false,
             evidence: Vec::new(),
-            phase: Phase::CommittingIntent(Plan { entry, dry_run, was_off }),
+            phase: Phase::CommittingIntent(PowerOffPlan { entry, dry_run, was_off }),
         }
     }
 
-    /// Takes over an earlier leader's record. This leader only reads the BMC and sends no request.
+    /// Takes over an earlier leader's power-off record. This leader only reads the BMC and sends no request.
     pub(crate) fn adopt(open: &OpenRecord, entry: Option<Arc<MapEntry>>, cx: &mut Context<'_>) -> Self {
         cx.writes.queue_record_write(Write::Adopt(open.id));
         Self {
@@ -142,7 +146,7 @@ impl PowerOff {
         }
     }
 
-    /// The member's map entry, as long as its BMC is needed.
+    /// The member's BMC map entry; `None` once this power-off no longer needs the BMC.
     pub(crate) fn entry(&self) -> Option<&Arc<MapEntry>> {
         match &self.phase {
             Phase::CommittingIntent(plan)
@@ -174,7 +178,7 @@ impl PowerOff {
         matches!(&self.phase, Phase::InDialogue(dialogue) if dialogue.may_have_sent())
     }
 
-    fn add_evidence(&mut self, now: BootTime, what: Saw, detail: &str) {
+    fn add_evidence(&mut self, now: BootTime, what: EvidenceKind, detail: &str) {
         if self.evidence.len() < MAX_EVIDENCE {
             self.evidence.push(Evidence { offset: now.since(self.started_at), what, detail: detail.into() });
         }
@@ -197,7 +201,8 @@ impl PowerOff {
         self.commit_final(cx, self.may_have_sent(), reason, proof);
     }
 
-    /// Stores the final state. The record succeeds only with a proof.
+    /// Commits the final state of the power-off record. The power-off counts as successful only if there is a
+    /// proof.
     fn commit_final(
         &mut self,
         cx: &mut Context<'_>,
@@ -206,19 +211,20 @@ impl PowerOff {
         proof: Option<PowerOffProof>,
     ) {
         let outcome = match (&proof, sent) {
-            (Some(_), _) => Outcome::Success,
-            (None, true) => Outcome::Failed,
-            (None, false) => Outcome::Refused,
+            (Some(_), _) => RecordOutcome::Success,
+            (None, true) => RecordOutcome::Failed,
+            (None, false) => RecordOutcome::Refused,
         };
         let evidence = std::mem::take(&mut self.evidence);
-        let last = Final { record: self.record, outcome, reason, sent, proof, evidence };
+        let last = FinalRecord { record: self.record, outcome, reason, sent, proof, evidence };
         self.phase = Phase::CommittingFinal(last.clone());
         cx.writes.queue_record_write(Write::Final(last));
     }
 
-    /// Handles a pass.
+    /// Advances the power-off after a pass has finished.
     ///
-    /// `guards` is the time at which a permit would expire, or the first reason against a power-off.
+    /// If all guards hold, `guards` contains the expiry time for a permit. Otherwise it contains the first
+    /// reason for refusing the power-off.
     pub(crate) fn on_pass(&mut self, cx: &mut Context<'_>, pass: Ticket, guards: Permit) {
         match (&self.phase, guards) {
             (Phase::ReadingBack(_), _) => self.retry_write(cx, Write::ReadBack(self.record)),
@@ -262,16 +268,17 @@ impl PowerOff {
         }
     }
 
-    /// Called when the member answers at its own address.
+    /// Called when the member answers a request sent directly to its address.
     ///
     /// Resets the count of Off readings, unless this leader has sent a power-off request.
     pub(crate) fn on_member_answer(&mut self) {
-        if let Phase::InDialogue(Dialogue { request: Request::Adopted(after), .. }) = &mut self.phase {
+        if let Phase::InDialogue(Dialogue { request: RequestState::Adopted(after), .. }) = &mut self.phase {
             after.streak.interrupt();
         }
     }
 
-    /// Notes that the member was seen alive. No request and no proof can follow.
+    /// Records that the member was seen alive. From now on, this power-off sends no request and yields no
+    /// proof.
     pub(crate) fn mark_alive(&mut self) {
         self.seen_alive = true;
         if let Some(permit) = self.permit_mut() {
@@ -279,14 +286,15 @@ impl PowerOff {
         }
     }
 
-    /// Retries a write that the database did not accept. Called once per pass.
+    /// Retries a write that the database did not accept. This runs once per pass.
     fn retry_write(&self, cx: &mut Context<'_>, write: Write) {
         if !cx.writes.is_busy() {
             cx.writes.queue_record_write(write);
         }
     }
 
-    /// Handles the result of a write of this record. Returns whether the power-off has ended.
+    /// Handles the result of committing a change to the power-off record. Returns whether the power-off has
+    /// ended.
     pub(crate) fn on_committed(
         &mut self,
         cx: &mut Context<'_>,
@@ -302,9 +310,9 @@ impl PowerOff {
             (Phase::ReadingBack(_), _) => {}
             (phase, Err(CommitError::Unknown)) => {
                 let lost = match phase {
-                    Phase::CommittingAdoption(entry) => Lost::Adoption(entry.clone()),
-                    Phase::CommittingFinal(last) => Lost::Final(last.clone()),
-                    _ => Lost::Preparation,
+                    Phase::CommittingAdoption(entry) => LostCommit::Adoption(entry.clone()),
+                    Phase::CommittingFinal(last) => LostCommit::Final(last.clone()),
+                    _ => LostCommit::Preparation,
                 };
                 self.close_session(cx);
                 self.phase = Phase::ReadingBack(lost);
@@ -317,8 +325,8 @@ impl PowerOff {
             }
             (Phase::CommittingPermit { plan, session, permit }, Ok(_)) => {
                 cx.effects.push(Effect::Read(*session, cx.now + cx.limits.read_deadline));
-                let request = Request::Permitted { permit: *permit, was_off: plan.was_off };
-                let dialogue = Dialogue::new(plan.entry.clone(), Step::Reading(*session), request);
+                let request = RequestState::Permitted { permit: *permit, was_off: plan.was_off };
+                let dialogue = Dialogue::new(plan.entry.clone(), DialogueStep::Reading(*session), request);
                 self.phase = Phase::InDialogue(dialogue);
             }
             (Phase::CommittingPermit { .. }, Err(CommitError::Refused(reason))) => {
@@ -333,8 +341,8 @@ impl PowerOff {
                     return false;
                 };
                 let session = self.open_session(cx, &entry);
-                let request = Request::adopted(self.started_at + cx.limits.readback_deadline);
-                self.phase = Phase::InDialogue(Dialogue::new(entry, Step::Opening(session), request));
+                let request = RequestState::adopted(self.started_at + cx.limits.readback_deadline);
+                self.phase = Phase::InDialogue(Dialogue::new(entry, DialogueStep::Opening(session), request));
             }
             (Phase::CommittingAdoption(_), Ok(Committed::Record(Some(_)))) => {
                 self.commit_final(cx, false, ReasonCode::LeaderChanged, None);
@@ -351,8 +359,8 @@ impl PowerOff {
         false
     }
 
-    /// Handles the record's status as read back after a commit's answer was lost. Returns whether the
-    /// power-off has ended.
+    /// Handles the result of rereading the power-off record after the reply to a commit was lost. Returns
+    /// whether the power-off has ended.
     fn on_read_back(&mut self, cx: &mut Context<'_>, found: Option<RecordStatus>) -> bool {
         let Phase::ReadingBack(lost) = &self.phase else { return false };
         if !found.is_some_and(RecordStatus::is_open) {
@@ -360,12 +368,12 @@ impl PowerOff {
         }
         match lost.clone() {
             // Without the commit's answer this worker never got the permit, so no request was sent.
-            Lost::Preparation => self.commit_final(cx, false, ReasonCode::CommitUnknown, None),
-            Lost::Adoption(entry) => {
+            LostCommit::Preparation => self.commit_final(cx, false, ReasonCode::CommitUnknown, None),
+            LostCommit::Adoption(entry) => {
                 self.phase = Phase::CommittingAdoption(entry);
                 cx.writes.queue_record_write(Write::Adopt(self.record));
             }
-            Lost::Final(last) => {
+            LostCommit::Final(last) => {
                 self.phase = Phase::CommittingFinal(last.clone());
                 cx.writes.queue_record_write(Write::Final(last));
             }
@@ -376,8 +384,8 @@ impl PowerOff {
     /// Handles the result of opening a BMC session.
     pub(crate) fn on_opened(&mut self, cx: &mut Context<'_>, result: Result<(), BmcError>) {
         match &result {
-            Ok(()) => self.add_evidence(cx.now, Saw::Opened, ""),
-            Err(error) => self.add_evidence(cx.now, Saw::Trouble(error.reason), &error.detail),
+            Ok(()) => self.add_evidence(cx.now, EvidenceKind::Opened, ""),
+            Err(error) => self.add_evidence(cx.now, EvidenceKind::Error(error.reason), &error.detail),
         }
         match (&mut self.phase, result) {
             (Phase::OpeningSession(plan, session), Ok(())) => {
@@ -391,37 +399,38 @@ impl PowerOff {
         }
     }
 
-    /// Reads the BMC, in a new session if there is none.
+    /// Starts a reading of the BMC, opening a session first if necessary.
     fn start_reading(&mut self, cx: &mut Context<'_>) {
         let Phase::InDialogue(dialogue) = &self.phase else { return };
         let step = match dialogue.step.session() {
             Some(session) => {
                 cx.effects.push(Effect::Read(session, cx.now + cx.limits.read_deadline));
-                Step::Reading(session)
+                DialogueStep::Reading(session)
             }
-            None => Step::Opening(self.open_session(cx, &dialogue.entry)),
+            None => DialogueStep::Opening(self.open_session(cx, &dialogue.entry)),
         };
         self.take_step(step);
     }
 
-    fn take_step(&mut self, step: Step) {
+    fn take_step(&mut self, step: DialogueStep) {
         if let Phase::InDialogue(dialogue) = &mut self.phase {
             dialogue.step = step;
         }
     }
 
-    /// Handles the result of a reading. Returns the mapped server's power state, if it was read.
+    /// Handles the result of a BMC reading. Returns the power state if the reading succeeded and came from
+    /// the expected server.
     pub(crate) fn on_read(
         &mut self,
         cx: &mut Context<'_>,
         session: Ticket,
         done: ReadDone,
-    ) -> Option<PowerWord> {
+    ) -> Option<PowerState> {
         let Phase::InDialogue(dialogue) = &mut self.phase else { return None };
         let reported = match done.result {
             Ok(reported) => reported,
             Err(error) => {
-                self.add_evidence(cx.now, Saw::Trouble(error.reason), &error.detail);
+                self.add_evidence(cx.now, EvidenceKind::Error(error.reason), &error.detail);
                 self.close_session(cx);
                 self.on_read_failure(cx, &error);
                 return None;
@@ -430,14 +439,14 @@ impl PowerOff {
         match Reading::verify(&reported, &dialogue.entry.identity, session, (done.began, done.ended)) {
             Ok(reading) => {
                 let next = dialogue.on_power(cx.now, &reading, self.seen_alive, cx.limits);
-                self.add_evidence(cx.now, Saw::Power(reading.power()), &reported.detail);
+                self.add_evidence(cx.now, EvidenceKind::Power(reading.power()), &reported.detail);
                 match next {
-                    Next::Wait => self.schedule_reading(cx, Some(session)),
-                    Next::End(reason, proof) => self.close_record(cx, reason, proof),
-                    Next::Send => {
-                        self.take_step(Step::Sending {
+                    AfterReading::Wait => self.schedule_reading(cx, Some(session)),
+                    AfterReading::End(reason, proof) => self.close_record(cx, reason, proof),
+                    AfterReading::Send => {
+                        self.take_step(DialogueStep::Sending {
                             session,
-                            reads_off: reading.power() == PowerWord::Off,
+                            reads_off: reading.power() == PowerState::Off,
                         });
                         let deadline = cx.now + cx.limits.send_deadline;
                         cx.effects.push(Effect::SendOff(session, reading, deadline));
@@ -452,20 +461,21 @@ impl PowerOff {
         }
     }
 
-    /// Handles a reading whose identity is not that of the mapped server.
+    /// Handles a reading in which the BMC reported an identity that does not match the BMC map.
     ///
-    /// If the right server answered before, this raises an alarm: the request may have reached the wrong one.
+    /// Raises an alarm if the identity matched earlier, because the power-off request may have reached the
+    /// wrong server.
     fn on_wrong_server(&mut self, cx: &mut Context<'_>, error: &IdentityError) {
         let known = matches!(&self.phase, Phase::InDialogue(dialogue) if dialogue.has_answered());
         let reason = if known { ReasonCode::UuidChanged } else { error.reason() };
-        self.add_evidence(cx.now, Saw::Trouble(reason), &error.to_string());
+        self.add_evidence(cx.now, EvidenceKind::Error(reason), &error.to_string());
         self.close_record(cx, reason, None);
     }
 
     /// Handles the result of a power-off request.
     pub(crate) fn on_sent(&mut self, cx: &mut Context<'_>, report: SendReport) {
         let answer = report.answer;
-        self.add_evidence(cx.now, Saw::Sent(answer), &report.detail);
+        self.add_evidence(cx.now, EvidenceKind::Sent(answer), &report.detail);
         if let Phase::InDialogue(dialogue) = &mut self.phase {
             dialogue.on_sent(report, cx.limits);
         }
@@ -476,7 +486,8 @@ impl PowerOff {
         }
     }
 
-    /// Handles a failure to open or read a session: closes the session and resets the count of Off readings.
+    /// Handles a failure to connect to or read the BMC: closes the session and resets the count of Off
+    /// readings.
     fn on_read_failure(&mut self, cx: &mut Context<'_>, error: &BmcError) {
         let Phase::InDialogue(dialogue) = &mut self.phase else { return };
         if dialogue.on_failure(cx.now, error) {
@@ -490,7 +501,7 @@ impl PowerOff {
     fn schedule_reading(&mut self, cx: &mut Context<'_>, session: Option<Ticket>) {
         let Phase::InDialogue(dialogue) = &mut self.phase else { return };
         let next = dialogue.next_reading(cx.now, cx.limits);
-        dialogue.step = Step::Waiting(session, next.unwrap_or(cx.now));
+        dialogue.step = DialogueStep::Waiting(session, next.unwrap_or(cx.now));
         if next.is_none() {
             let reason = dialogue.failure();
             self.close_record(cx, reason, None);
@@ -504,7 +515,7 @@ impl PowerOff {
         }
     }
 
-    /// If the power-off is waiting for a pass, returns the ticket that the pass must be newer than.
+    /// Returns `Some(ticket)` if the power-off is waiting for a pass that starts after `ticket` was issued.
     pub(crate) const fn awaited_pass_after(&self) -> Option<Ticket> {
         match self.phase {
             Phase::AwaitingPass { after, .. } => Some(after),
@@ -512,7 +523,7 @@ impl PowerOff {
         }
     }
 
-    /// Whether the permit has yet to be requested. If so, enough of the leader lease must remain for it.
+    /// Whether the permit has yet to be requested. If so, the leader lease may need an early renewal.
     pub(crate) const fn awaits_permit(&self) -> bool {
         matches!(
             self.phase,
@@ -523,20 +534,20 @@ impl PowerOff {
     /// The time of the next reading.
     pub(crate) const fn wake_at(&self) -> Option<BootTime> {
         match self.phase {
-            Phase::InDialogue(Dialogue { step: Step::Waiting(_, at), .. }) => Some(at),
+            Phase::InDialogue(Dialogue { step: DialogueStep::Waiting(_, at), .. }) => Some(at),
             _ => None,
         }
     }
 
-    /// Why the record ends, once that is decided.
+    /// The reason with which the power-off record is being closed; `None` while the outcome is still open.
     pub(crate) const fn end_reason(&self) -> Option<ReasonCode> {
         match &self.phase {
-            Phase::CommittingFinal(last) | Phase::ReadingBack(Lost::Final(last)) => Some(last.reason),
+            Phase::CommittingFinal(last) | Phase::ReadingBack(LostCommit::Final(last)) => Some(last.reason),
             _ => None,
         }
     }
 
-    /// How long the member's BMC is paused after the power-off ended for this reason.
+    /// How long to leave the member's BMC alone after a power-off has ended with `reason`.
     pub(crate) fn pause_after(reason: ReasonCode, limits: &Limits) -> Option<Duration> {
         match (reason, reason.kind()) {
             (ReasonCode::Credential | ReasonCode::IpmiAuth | ReasonCode::IpmiPrivilege, _) => {

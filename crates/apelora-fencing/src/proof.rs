@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::identity::{IdentityError, MappedIdentity, Matched, RawIdentity};
+use crate::identity::{IdentityError, IdentityMatch, MappedIdentity, RawIdentity};
 use crate::limits::Limits;
 use crate::map::MapSha;
 use crate::name::{RecordId, Ticket};
@@ -16,7 +16,7 @@ use crate::time::BootTime;
 
 /// The power state that a BMC reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
-pub enum PowerWord {
+pub enum PowerState {
     /// On.
     On,
     /// Off. Only this state can prove a member off.
@@ -31,7 +31,7 @@ pub enum PowerWord {
     Unknown,
 }
 
-impl PowerWord {
+impl PowerState {
     /// Parses a Redfish `PowerState`. The match is case-sensitive.
     pub fn from_redfish(word: Option<&str>) -> Self {
         match word {
@@ -44,7 +44,7 @@ impl PowerWord {
         }
     }
 
-    /// The state's name in evidence.
+    /// The state's name, as stored in the evidence of a power-off.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::On => "On",
@@ -56,7 +56,7 @@ impl PowerWord {
         }
     }
 
-    /// Whether the system runs or may run.
+    /// Whether a server in this power state could still be running.
     pub const fn is_running(self) -> bool {
         matches!(self, Self::On | Self::PoweringOn | Self::PoweringOff | Self::Paused)
     }
@@ -71,32 +71,32 @@ pub struct Reported {
     /// The reported identity.
     pub identity: RawIdentity,
     /// The power state.
-    pub power: PowerWord,
+    pub power: PowerState,
     /// Details such as status code, cipher suite or certificate digest.
     ///
-    /// Limited in length; never a secret or a whole answer.
+    /// The text is limited in length, and never contains a secret or the BMC's complete response.
     pub detail: String,
 }
 
-/// A power state that was read from the mapped server.
+/// A power state read from a BMC whose server identity matches the BMC map.
 ///
 /// The identity was read first, in the same BMC session.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Reading {
     session: SessionId,
-    power: PowerWord,
+    power: PowerState,
     began: BootTime,
     ended: BootTime,
-    matched: Matched,
+    matched: IdentityMatch,
 }
 
 impl Reading {
-    /// Accepts a report only if it comes from the mapped server.
+    /// Creates a verified reading, provided that the reported identity matches the BMC map.
     ///
-    /// `began` and `ended` are the times on the boot-time clock before and after the reading.
+    /// `began` and `ended` are the times at which the reading started and ended.
     ///
     /// # Errors
-    /// Says how the reported identity differs from the mapped one.
+    /// Fails if the identity in `reported` does not match `mapped`.
     pub fn verify(
         reported: &Reported,
         mapped: &MappedIdentity,
@@ -108,7 +108,7 @@ impl Reading {
     }
 
     /// The power state.
-    pub const fn power(&self) -> PowerWord {
+    pub const fn power(&self) -> PowerState {
         self.power
     }
 
@@ -117,8 +117,8 @@ impl Reading {
         self.session
     }
 
-    /// How the identity matched.
-    pub const fn matched(&self) -> &Matched {
+    /// How the identity that the BMC reported matched the BMC map.
+    pub const fn matched(&self) -> &IdentityMatch {
         &self.matched
     }
 
@@ -133,13 +133,14 @@ impl Reading {
 pub enum SendAnswer {
     /// The BMC accepted the request. This does not prove that the server is off.
     Accepted,
-    /// The BMC refused the request itself (HTTP 400 or 409, IPMI completion code D5).
+    /// The BMC declined to carry out the power-off (HTTP 400 or 409, IPMI completion code D5).
     ///
     /// The subsequent readings determine the outcome.
     Declined,
-    /// The BMC refused the user (HTTP 401 or 403, IPMI D4) or redirected (3xx). Nothing more is sent.
+    /// The BMC denied access (HTTP 401 or 403, IPMI D4) or answered with a redirect (3xx). The leader does
+    /// not repeat the request.
     Rejected(ReasonCode),
-    /// No answer arrived, but the request may have been sent.
+    /// No answer arrived, but the request may have reached the BMC.
     Unanswered,
     /// Nothing was sent.
     NotSent(ReasonCode),
@@ -148,9 +149,9 @@ pub enum SendAnswer {
 /// The report about one power-off request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SendReport {
-    /// When the first byte may have been sent.
+    /// The earliest time at which the request's first byte could have been sent.
     pub began: BootTime,
-    /// When the answer arrived, or waiting for it ended.
+    /// When the answer arrived, or when the worker stopped waiting for an answer.
     pub ended: BootTime,
     /// The result.
     pub answer: SendAnswer,
@@ -165,20 +166,21 @@ impl SendReport {
     }
 }
 
-/// Whether a power-off request came before two Off readings.
+/// Whether this leader sent a power-off request before the two Off readings of a proof.
 ///
 /// This determines the minimum time between the two readings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Ground {
-    /// A request ended at this time. Readings that started earlier do not count.
+pub enum OffOrigin {
+    /// This leader's power-off request ended at the given time. Readings that started earlier do not count
+    /// towards a proof.
     Sent(BootTime),
-    /// This leader sent no request.
+    /// This leader sent no power-off request.
     ///
-    /// Either the BMC is only being watched, or this leader is finishing an earlier leader's record.
+    /// Either it is only watching the BMC, or it is finishing a power-off that an earlier leader began.
     Watched,
 }
 
-impl Ground {
+impl OffOrigin {
     /// The minimum time from the end of the first Off reading to the start of the second.
     pub const fn gap(self, limits: &Limits) -> Duration {
         match self {
@@ -193,38 +195,39 @@ impl Ground {
 /// Any other reading in between restarts the count (PROOF-STABLE in tests/data/fencing/README.md).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OffStreak {
-    ground: Ground,
+    ground: OffOrigin,
     first: Option<Reading>,
 }
 
 impl OffStreak {
-    /// Creates a streak without a reading.
-    pub const fn new(ground: Ground) -> Self {
+    /// Creates an empty streak.
+    pub const fn new(ground: OffOrigin) -> Self {
         Self { ground, first: None }
     }
 
-    /// The first Off reading that still counts.
+    /// The first Off reading of the current streak.
     pub const fn first(&self) -> Option<&Reading> {
         self.first.as_ref()
     }
 
-    /// The earliest start of the second reading.
+    /// The earliest time at which a second Off reading can start and count towards the proof.
     pub fn second_from(&self, limits: &Limits) -> Option<BootTime> {
         self.first.as_ref().map(|f| f.ended + self.ground.gap(limits))
     }
 
-    /// Restarts the count after a failed reading, or a reading of another server.
+    /// Resets the count of consecutive Off readings. Call this when a reading fails or reports the wrong
+    /// server identity.
     pub fn interrupt(&mut self) {
         self.first = None;
     }
 
-    /// Adds a reading. Returns the proof if this reading completes it.
+    /// Adds a reading. Returns a proof once there are two Off readings far enough apart.
     pub fn see(&mut self, reading: &Reading, limits: &Limits) -> Option<PowerOffProof> {
-        if reading.power != PowerWord::Off {
+        if reading.power != PowerState::Off {
             self.first = None;
             return None;
         }
-        if let Ground::Sent(at) = self.ground
+        if let OffOrigin::Sent(at) = self.ground
             && reading.began < at
         {
             return None;
@@ -251,15 +254,15 @@ impl OffStreak {
 /// Two verified Off readings, far enough apart, with no other reading in between.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PowerOffProof {
-    ground: Ground,
+    ground: OffOrigin,
     first_off: BootTime,
     second_off: BootTime,
-    matched: Matched,
+    matched: IdentityMatch,
 }
 
 impl PowerOffProof {
     /// Whether a power-off request came before the readings.
-    pub const fn ground(&self) -> Ground {
+    pub const fn ground(&self) -> OffOrigin {
         self.ground
     }
 
@@ -269,15 +272,15 @@ impl PowerOffProof {
     }
 
     /// The identity of the server that is off.
-    pub const fn matched(&self) -> &Matched {
+    pub const fn matched(&self) -> &IdentityMatch {
         &self.matched
     }
 }
 
 /// A request for the permit to send a power-off.
 ///
-/// Only the supervisor creates one. It contains the record, the map version and a deadline. After the
-/// deadline, the member list that justified the power-off is too old.
+/// Only the supervisor creates one. It contains the id of the power-off record, the version of the BMC map
+/// and a deadline. After the deadline, the member list that justified the power-off is too old.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PermitRequest {
     record: RecordId,
@@ -295,7 +298,7 @@ impl PermitRequest {
         self.record
     }
 
-    /// The current version of the BMC map. The record must be based on the same version.
+    /// The current version of the BMC map. The power-off record must be based on the same version.
     pub const fn map(&self) -> MapSha {
         self.map
     }
@@ -305,16 +308,16 @@ impl PermitRequest {
         self.until
     }
 
-    /// Turns the request into the permit. The store calls it after the permit's commit succeeded.
+    /// Converts this request into a permit. The store calls this method after it has committed the permit.
     pub const fn committed(self) -> SendPermit {
         SendPermit { record: self.record, map: self.map, until: self.until }
     }
 }
 
-/// The right to send one power-off for one record.
+/// The right to send the power-off request for one power-off record.
 ///
-/// It is not `Clone`. The worker keeps it with the BMC session, lends it to the adapter and drops it when the
-/// record ends.
+/// The type is not `Clone`. The worker keeps the permit with the BMC session, lends it to the BMC adapter and
+/// drops it when the record is closed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SendPermit {
     record: RecordId,
@@ -328,7 +331,8 @@ impl SendPermit {
         self.record
     }
 
-    /// The version of the map that the target must come from.
+    /// The version of the BMC map that the permit is valid for. The BMC's address must come from this
+    /// version.
     pub const fn map(&self) -> MapSha {
         self.map
     }
@@ -338,7 +342,8 @@ impl SendPermit {
         self.until
     }
 
-    /// Whether a request may start now. Check it directly before sending the first byte.
+    /// Whether the permit is still valid at `now`. Call this immediately before sending the request's first
+    /// byte.
     pub fn allows(&self, now: BootTime) -> bool {
         now < self.until
     }
@@ -354,7 +359,7 @@ mod tests {
         BootTime::new(Duration::from_millis(ms))
     }
 
-    fn reading(power: PowerWord, began: u64, ended: u64) -> Reading {
+    fn reading(power: PowerState, began: u64, ended: u64) -> Reading {
         let mapped = MappedIdentity::LabName("apelora-a".into());
         let reported =
             Reported { identity: RawIdentity::LabName("apelora-a".into()), power, detail: String::new() };
@@ -366,7 +371,7 @@ mod tests {
         let mapped = MappedIdentity::LabName("apelora-a".into());
         let reported = Reported {
             identity: RawIdentity::LabName("apelora-b".into()),
-            power: PowerWord::Off,
+            power: PowerState::Off,
             detail: String::new(),
         };
         assert!(Reading::verify(&reported, &mapped, Ticket(1), (at(0), at(1))).is_err());
@@ -374,49 +379,49 @@ mod tests {
 
     #[test]
     fn gap_is_measured_from_end_to_begin() {
-        for (ground, gap) in [(Ground::Sent(at(0)), 1_000), (Ground::Watched, 60_000)] {
+        for (ground, gap) in [(OffOrigin::Sent(at(0)), 1_000), (OffOrigin::Watched, 60_000)] {
             let mut streak = OffStreak::new(ground);
-            assert_eq!(streak.see(&reading(PowerWord::Off, 0, 500), &L), None);
+            assert_eq!(streak.see(&reading(PowerState::Off, 0, 500), &L), None);
             assert_eq!(streak.second_from(&L), Some(at(500 + gap)));
-            assert_eq!(streak.see(&reading(PowerWord::Off, 499 + gap, 900 + gap), &L), None, "{ground:?}");
-            assert!(streak.see(&reading(PowerWord::Off, 500 + gap, 900 + gap), &L).is_some(), "{ground:?}");
+            assert_eq!(streak.see(&reading(PowerState::Off, 499 + gap, 900 + gap), &L), None, "{ground:?}");
+            assert!(streak.see(&reading(PowerState::Off, 500 + gap, 900 + gap), &L).is_some(), "{ground:?}");
         }
     }
 
     #[test]
     fn anything_between_starts_again() {
         for other in [
-            PowerWord::On,
-            PowerWord::PoweringOff,
-            PowerWord::PoweringOn,
-            PowerWord::Paused,
-            PowerWord::Unknown,
+            PowerState::On,
+            PowerState::PoweringOff,
+            PowerState::PoweringOn,
+            PowerState::Paused,
+            PowerState::Unknown,
         ] {
-            let mut streak = OffStreak::new(Ground::Sent(at(0)));
-            streak.see(&reading(PowerWord::Off, 0, 0), &L);
+            let mut streak = OffStreak::new(OffOrigin::Sent(at(0)));
+            streak.see(&reading(PowerState::Off, 0, 0), &L);
             streak.see(&reading(other, 500, 500), &L);
-            assert_eq!(streak.see(&reading(PowerWord::Off, 1_500, 1_500), &L), None, "{other:?}");
-            assert!(streak.see(&reading(PowerWord::Off, 2_500, 2_500), &L).is_some(), "{other:?}");
+            assert_eq!(streak.see(&reading(PowerState::Off, 1_500, 1_500), &L), None, "{other:?}");
+            assert!(streak.see(&reading(PowerState::Off, 2_500, 2_500), &L).is_some(), "{other:?}");
         }
-        let mut streak = OffStreak::new(Ground::Watched);
-        streak.see(&reading(PowerWord::Off, 0, 0), &L);
+        let mut streak = OffStreak::new(OffOrigin::Watched);
+        streak.see(&reading(PowerState::Off, 0, 0), &L);
         streak.interrupt();
-        assert_eq!(streak.see(&reading(PowerWord::Off, 70_000, 70_000), &L), None);
+        assert_eq!(streak.see(&reading(PowerState::Off, 70_000, 70_000), &L), None);
     }
 
     #[test]
     fn a_reading_from_before_the_send_does_not_count() {
-        let mut streak = OffStreak::new(Ground::Sent(at(1_000)));
-        assert_eq!(streak.see(&reading(PowerWord::Off, 999, 1_200), &L), None);
+        let mut streak = OffStreak::new(OffOrigin::Sent(at(1_000)));
+        assert_eq!(streak.see(&reading(PowerState::Off, 999, 1_200), &L), None);
         assert_eq!(streak.first(), None);
     }
 
     #[test]
     fn redfish_words_are_exact() {
         for word in [None, Some("off"), Some("OFF"), Some("Off "), Some("")] {
-            assert_eq!(PowerWord::from_redfish(word), PowerWord::Unknown, "{word:?}");
+            assert_eq!(PowerState::from_redfish(word), PowerState::Unknown, "{word:?}");
         }
-        assert_eq!(PowerWord::from_redfish(Some("Off")), PowerWord::Off);
+        assert_eq!(PowerState::from_redfish(Some("Off")), PowerState::Off);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! BMC sessions that only read a member's power state.
 //!
-//! They need no fence record, do not block a power-off of another member, and cannot send anything, because
-//! they have no permit.
+//! These sessions have no permit, so they cannot send a power-off. They need no power-off record and do not
+//! block the power-off of another member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::reason::ReasonCode;
 
 /// Why a member's BMC is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Purpose {
+pub(crate) enum ReadPurpose {
     /// The member is silent but may not be switched off, so its BMC is polled.
     Watch,
     /// The member's proof is being checked again.
@@ -28,7 +28,7 @@ pub(crate) enum Purpose {
 #[derive(Clone, Debug)]
 pub(crate) struct ReadSession {
     pub(crate) member: MemberName,
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: ReadPurpose,
     pub(crate) entry: Arc<MapEntry>,
     pub(crate) is_open: bool,
 }
@@ -42,7 +42,7 @@ pub(crate) struct ReadSessions {
 /// A read session that ended, with its result.
 pub(crate) struct FinishedRead {
     pub(crate) session: ReadSession,
-    /// The verified reading, or the problem.
+    /// The verified reading, or the reason why the reading failed.
     pub(crate) result: Result<Reading, ReasonCode>,
 }
 
@@ -52,13 +52,13 @@ impl ReadSessions {
         self.by_ticket.values().any(|session| session.member == *member)
     }
 
-    /// The number of sessions with this purpose.
-    pub(crate) fn count(&self, purpose: Purpose) -> usize {
+    /// The number of sessions that were opened for `purpose`.
+    pub(crate) fn count(&self, purpose: ReadPurpose) -> usize {
         self.by_ticket.values().filter(|session| session.purpose == purpose).count()
     }
 
     /// Opens a session.
-    pub(crate) fn start(&mut self, cx: &mut Context<'_>, target: Target, purpose: Purpose) {
+    pub(crate) fn start(&mut self, cx: &mut Context<'_>, target: Target, purpose: ReadPurpose) {
         let ticket = cx.ticket();
         let session = ReadSession {
             member: target.member.clone(),
@@ -70,7 +70,7 @@ impl ReadSessions {
         cx.effects.push(Effect::Open(ticket, target, cx.now + cx.limits.open_deadline));
     }
 
-    /// Closes the sessions of `member`, because a power-off needs its BMC.
+    /// Closes all read sessions to the BMC of `member`, to free that BMC for a power-off.
     pub(crate) fn close(&mut self, cx: &mut Context<'_>, member: &MemberName) {
         self.by_ticket.retain(|ticket, session| {
             let ends = session.member == *member;

@@ -17,7 +17,7 @@ macro_rules! reasons {
         }
 
         impl ReasonCode {
-            /// All reason codes, in the order of the table.
+            /// All reason codes, in the order of their definition.
             pub const ALL: &'static [Self] = &[$(Self::$name,)+];
 
             /// The stable name.
@@ -58,7 +58,7 @@ pub enum ReasonKind {
 
 reasons! {
     BadConfiguration, "bad_configuration", Guard,
-        "The configured grace is below its minimum.",
+        "The configured grace period is below its minimum.",
         "Set APELORA_BMC_FENCE_AFTER_SECS to 20 or more and restart the worker.";
     ViewUnreadable, "view_unreadable", Guard,
         "The cluster's member list could not be read or contradicts itself.",
@@ -71,16 +71,16 @@ reasons! {
         "Nothing to do. An evacuated member is never reported Offline: if it is dead, confirm it by hand.";
     OfflineTooShort, "offline_too_short", Guard,
         "The member has not been Offline for long enough without interruption.",
-        "Wait: the grace runs from this leader's first look and starts again after any other answer.";
+        "Wait: the grace period starts when this leader first sees it Offline; any other answer resets it.";
     NotMinority, "not_minority", Guard,
-        "Half or more of the members are Offline, which points at this side's own isolation.",
-        "Look at the network and the power first. Members whose BMC reads Off are proven off all the same; others need a person's confirmation.";
+        "Half or more of the members are Offline, so this side may be the one that is cut off.",
+        "Look at the network and the power first. Members whose BMC reads Off are still proven off; others need a person's confirmation.";
     AnotherInProgress, "another_in_progress", Guard,
         "Another member is being powered off.",
         "Wait for its outcome; one at a time.";
     AlreadyInProgress, "already_in_progress", Guard,
         "This member is being powered off already.",
-        "Wait for the outcome of the open record.";
+        "Wait for the outcome of that power-off.";
     PoweredOffRecently, "powered_off_recently", Guard,
         "A power-off was or may have been sent in the last ten minutes and the member has not been seen Online since.",
         "Find out why it did not come back or did not go off; confirm it by hand if it is off.";
@@ -89,42 +89,42 @@ reasons! {
         "Wait for ten minutes after the restore, or confirm the member by hand.";
     NotLeader, "not_leader", Guard,
         "This worker does not hold the leader lease.",
-        "Nothing to do: the worker that leads decides.";
+        "Nothing to do: the leading worker decides.";
     LeaseTooShort, "lease_too_short", Guard,
-        "The leader lease does not last long enough to cover a power-off.",
+        "The leader lease would expire before a power-off could finish.",
         "If it persists, the database answers too slowly for the lease to be renewed in time.";
     NotMapped, "not_mapped", Guard,
         "The BMC map does not name this member.",
         "Add the member to the file named by APELORA_BMC_MAP, or confirm it by hand.";
     MappingInvalid, "mapping_invalid", Guard,
-        "The BMC map is invalid as a whole, so nothing is switched off.",
-        "Correct the entry that the worker's log names; `apelora bmc check` repeats it.";
+        "The whole BMC map is invalid, so nothing is switched off.",
+        "Correct the entry that the worker's log names; `apelora bmc check` shows it too.";
     LabNotAllowed, "lab_not_allowed", Guard,
         "The member uses the lab provider, which is not enabled.",
         "Set APELORA_BMC_ALLOW_LAB=1 in a lab; never in production.";
     Distrusted, "distrusted", Guard,
-        "This member's BMC is not trusted: what it did or said contradicts what the cluster saw.",
+        "This member's BMC is not trusted: its behaviour contradicts what the cluster reported.",
         "Check cables, address and UUID, then `apelora bmc trust MEMBER --reason TEXT`.";
     OwnHost, "own_host", Guard,
         "The member is the host that this worker runs on.",
         "Run a second worker on another host; it will lead and decide.";
     HardwareMismatch, "hardware_mismatch", Guard,
-        "The BMC map gives this member the hardware of another server: the hardware UUIDs that the members report say so.",
-        "Correct this member's entry in the BMC map; `apelora bmc check` prints both UUIDs. Until then nothing is sent to that BMC and nothing it says is believed.";
+        "The BMC map assigns another server to this member, according to the hardware UUIDs that the members report.",
+        "Correct this member's entry in the BMC map; `apelora bmc check` prints both UUIDs. Until then nothing is sent to that BMC and its readings are ignored.";
     HardwareUnverified, "hardware_unverified", Guard,
-        "The member's own hardware UUID could not be compared with the BMC map, and APELORA_BMC_REQUIRE_VERIFIED insists on that.",
+        "The member's own hardware UUID could not be compared with the BMC map, and APELORA_BMC_REQUIRE_VERIFIED requires that.",
         "Give the board a UUID of its own with the vendor's tool, or set APELORA_BMC_REQUIRE_VERIFIED=0.";
     Booting, "booting", Guard,
-        "The member may be booting: its power came back without Apelora, or the whole cluster was away.",
-        "Wait until it is Online or the time is over. If it hangs: `apelora member end-boot MEMBER --reason TEXT`.";
+        "The member may be booting: its power came back without Apelora, or the whole cluster was down.",
+        "Wait until it is Online or its boot time has run out. If it hangs: `apelora member end-boot MEMBER --reason TEXT`.";
     PersonConfirmed, "person_confirmed", Guard,
         "A person has confirmed that this member is off.",
-        "Its instances restart elsewhere; `apelora member show MEMBER` says how far they are, or what they wait for.";
+        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
     AlreadyFenced, "already_fenced", Guard,
         "The member is already proven off for this failure.",
-        "Its instances restart elsewhere; `apelora member show MEMBER` says how far they are, or what they wait for.";
+        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
     Held, "held", Guard,
-        "A maintenance entry of a type that locks power stands on this member's node.",
+        "This member's node has a power lock (a maintenance entry that prevents a power-off).",
         "Release the entry if the server may be switched off.";
     NeverOnline, "never_online", Guard,
         "This installation has never seen the member Online.",
@@ -140,7 +140,7 @@ reasons! {
         "Run `incus config set cluster.healing_threshold=0`, or attest it with APELORA_INCUS_HEALING_OFF=1.";
 
     AnotherFellSilent, "another_fell_silent", Protocol,
-        "Another member fell silent right after this one was switched off: this BMC may have switched that one.",
+        "Another member fell silent right after this one was switched off: this BMC may control the other server.",
         "Look at both servers. Correct the BMC map, then `apelora bmc trust MEMBER --reason TEXT` for both; if this one is off, confirm it by hand.";
     BackOnline, "back_online", Protocol,
         "The member was seen Online again.",
@@ -155,10 +155,10 @@ reasons! {
         "The leader lease ended before the power-off could be finished.",
         "Nothing to do: the next leader takes the record over.";
     PermitExpired, "permit_expired", Protocol,
-        "The power-off was not sent because its permit ended first.",
+        "The power-off was not sent because its permit had expired.",
         "Nothing to do. If it repeats, the BMC or the database answers too slowly.";
     CommitUnknown, "commit_unknown", Protocol,
-        "The database did not answer a commit, so nothing was sent.",
+        "The database did not confirm a commit, so nothing was sent.",
         "Nothing to do: it is decided again.";
     StoreUnreadable, "store_unreadable", Protocol,
         "The database could not be read.",
@@ -168,16 +168,16 @@ reasons! {
         "Nothing to do if it runs. If it does not, wait until the cluster reports it Offline; as long as the list cannot be read, nothing could be restarted anyway.";
     ReadsOn, "reads_on", Protocol,
         "The member's BMC reads On, or the member itself answers, so it is not confirmed off.",
-        "Look at the server. Only if you see that it is off all the same: `apelora member confirm-off MEMBER --although-it-reads-on`.";
+        "Look at the server. Only if you see that it really is off: `apelora member confirm-off MEMBER --although-it-reads-on`.";
     DryRun, "dry_run", Protocol,
-        "The worker runs with --dry-run: it stopped before the permit.",
+        "The worker runs with --dry-run, so it sent no power-off.",
         "Start the worker without --dry-run to let it act.";
 
     BmcUnreachable, "bmc_unreachable", Bmc,
         "The BMC could not be reached; that says nothing about the member.",
         "Check the management network. A BMC often dies with its server's power: confirm by hand, or wait for the storage lease.";
     SecretMissing, "secret_missing", Bmc,
-        "The environment of the worker does not hold the BMC's secret.",
+        "The environment of the worker lacks the BMC's secret.",
         "Set the variable that the BMC map names and restart the worker.";
     Credential, "http_auth", Bmc,
         "The BMC rejected the user, the password or the role.",
@@ -192,7 +192,7 @@ reasons! {
         "The BMC offers neither cipher suite 17 nor 3, or not the one that is pinned.",
         "Update the BMC's firmware or use Redfish.";
     Protocol, "bmc_protocol", Bmc,
-        "The BMC's answer breaks the protocol.",
+        "The BMC's answer violates the protocol.",
         "Update the BMC's firmware; `apelora bmc check` shows the answer's form.";
     UuidMissing, "uuid_missing", Bmc,
         "The BMC reports no system UUID.",
@@ -213,17 +213,17 @@ reasons! {
         "The BMC lists no system.",
         "Restart the BMC or name the system's path in the BMC map.";
     TooManySystems, "too_many_systems", Bmc,
-        "The BMC lists more systems than are searched.",
+        "The BMC lists too many systems to search.",
         "Name the system's path in the BMC map.";
     SystemPathMismatch, "system_path_mismatch", Bmc,
-        "The BMC answered with another system than the one asked for.",
+        "The BMC answered for a different system than the one requested.",
         "Correct the system's path in the BMC map.";
     PowerStateUnknown, "power_state_unknown", Bmc,
         "The BMC reports a power state that is neither On nor Off.",
-        "Restart the BMC; if it stays so, confirm the member by hand.";
+        "Restart the BMC; if this persists, confirm the member by hand.";
     PowerFault, "power_fault", Bmc,
         "The BMC reports that it tried to switch the power and failed.",
-        "Look at the server: its Off is not a proof.";
+        "Look at the server: an Off reading from this BMC proves nothing.";
     ResetNotOffered, "reset_not_offered", Bmc,
         "The BMC does not offer a forced power-off for this system.",
         "Update the BMC's firmware or use the other provider.";
@@ -231,13 +231,13 @@ reasons! {
         "The BMC names a reset target or a member outside the mapped system.",
         "Name the system's path in the BMC map; report it to the vendor.";
     HttpStatus, "http_status", Bmc,
-        "The BMC answered a reading with an error.",
+        "The BMC answered a read request with an error.",
         "`apelora bmc check` shows the status; Redfish may be disabled on the BMC.";
     Redirect, "redirect", Bmc,
-        "The BMC redirected the request elsewhere, which is never followed.",
-        "Map the address and the path that really answer.";
+        "The BMC redirected the request, and Apelora never follows redirects.",
+        "Put the final address and path into the BMC map.";
     BodyTooLarge, "body_too_large", Bmc,
-        "The BMC's answer is larger than is read.",
+        "The BMC's answer exceeds the size limit.",
         "Update the BMC's firmware.";
     BadJson, "bad_json", Bmc,
         "The BMC's answer is not the JSON that is expected.",
@@ -258,7 +258,7 @@ reasons! {
         "The BMC's certificate is not signed by a trusted authority.",
         "Install a certificate of your own authority and name it in ca_file, or pin this one: `apelora bmc certificate MEMBER`.";
     TlsPin, "tls_pin", Bmc,
-        "The BMC shows another certificate than the one that the BMC map names.",
+        "The BMC presents a different certificate from the one pinned in the BMC map.",
         "Find out why: a reset, a new board or another device. Only then `apelora bmc certificate MEMBER --replace`.";
     TlsSharedKey, "tls_shared_key", Bmc,
         "The BMC's certificate has a factory key that many devices share, so it proves nothing.",
@@ -287,10 +287,10 @@ reasons! {
 
     PoweredOff, "powered_off", Success,
         "The member was switched off and reads Off.",
-        "Its instances restart elsewhere; `apelora member show MEMBER` says how far they are, or what they wait for.";
+        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
     AlreadyOff, "already_off", Success,
-        "The member read Off already; the power-off was sent all the same, and it reads Off.",
-        "Its instances restart elsewhere; `apelora member show MEMBER` says how far they are, or what they wait for.";
+        "The member read Off already; the power-off was sent anyway, and it still reads Off.",
+        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
 }
 
 impl fmt::Display for ReasonCode {
@@ -299,9 +299,9 @@ impl fmt::Display for ReasonCode {
     }
 }
 
-/// The name is not a reason code.
+/// The error returned when parsing a string that is not a known reason code.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("`{0}` is no reason code")]
+#[error("`{0}` is not a reason code")]
 pub struct UnknownReason(pub String);
 
 impl FromStr for ReasonCode {

@@ -1,4 +1,4 @@
-//! The stored rows about fencing, as a pass reads them. Times are given as ages.
+//! The fencing data that a pass reads from the database. Timestamps are converted to ages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::event::MemberReport;
 use crate::identity::SystemUuid;
-use crate::lease::LeaseSeen;
+use crate::lease::RecordedLease;
 use crate::map::MapSha;
 use crate::name::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::view::HeartbeatTime;
@@ -27,7 +27,7 @@ pub enum RecordStatus {
     Failed,
     /// Final: nothing was sent.
     Refused,
-    /// Final: a person confirmed the member off first; nothing was sent.
+    /// Final: a person confirmed that the member is off before any power-off request was sent.
     Superseded,
 }
 
@@ -48,7 +48,7 @@ impl RecordStatus {
         }
     }
 
-    /// Whether the record is open. Only one record can be open at a time.
+    /// Whether the power-off record is open. Only one record can be open at a time.
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Intent | Self::Sent)
     }
@@ -67,7 +67,7 @@ pub struct OpenRecord {
     pub incarnation: Incarnation,
     /// `Intent` or `Sent`.
     pub status: RecordStatus,
-    /// The BMC map that the record was made from.
+    /// The version of the BMC map that was in use when the power-off record was opened.
     pub map: MapSha,
     /// The epoch of the leader that last wrote the record.
     pub epoch: Epoch,
@@ -118,22 +118,24 @@ pub struct ProofRow {
 
 /// Whether a member that is not Online may be booting.
 ///
-/// A booting server looks like a hanging one: its BMC reads On and it is silent. It counts as booting if its
-/// power came back without any action by Apelora.
+/// A booting server looks like a hung server: both are silent while their BMC reads On. A member counts as
+/// booting if its power came back without any action by Apelora.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Boot<T> {
     /// There is no sign of a boot.
     #[default]
     No,
-    /// The BMC read Off since the member was last Online. The next On starts a boot.
+    /// The BMC has read Off since the member was last Online. The next On reading counts as the start of a
+    /// boot.
     WasOff,
-    /// The whole cluster was down and the member is not back yet. The next On reading starts a boot.
+    /// The whole cluster was down and the member is not back yet. The next On reading counts as the start of
+    /// a boot.
     Awaited,
-    /// The power came back. `T` is either the time or the age of that event.
+    /// The power came back. The value says when, either as a timestamp or as an age.
     Since(T),
-    /// The BMC reads Off again after a boot that started at this time.
+    /// A boot started at the given time, but the BMC now reads Off again.
     ///
-    /// An update restarts a server several times.
+    /// This happens during updates, which restart a server several times.
     Paused(T),
     /// A person said that the member is not booting.
     Over,
@@ -152,7 +154,7 @@ impl<T> Boot<T> {
         }
     }
 
-    /// Applies a boot sign. `now` becomes the start time of a new boot.
+    /// Returns the state after observing `sign`. If `sign` indicates a new boot, that boot starts at `now`.
     pub fn after(self, sign: BootSign, now: T) -> Self {
         match (self, sign) {
             (_, BootSign::PowerCameBack) => Self::Since(now),
@@ -192,7 +194,7 @@ impl<T> Boot<T> {
 }
 
 impl Boot<Duration> {
-    /// How much longer the member counts as booting; `None` if no boot prevents a power-off.
+    /// How much longer the member counts as booting; `None` if it does not count as booting now.
     pub fn left(self, boot_time: Duration) -> Option<Duration> {
         match self {
             Self::Awaited => Some(boot_time),
@@ -213,10 +215,10 @@ pub enum BootSign {
     ClusterWasAway,
 }
 
-/// Whether a proof about the incarnation `proven` is valid for a member.
+/// Whether a proof that was stored for the incarnation `proven` is still valid.
 ///
-/// It must be the current incarnation, and the member must not be stored as Online (PROOF-INCARNATION in
-/// tests/data/fencing/README.md).
+/// `proven` must be the member's current incarnation, and the member must not be marked as Online in the
+/// database (PROOF-INCARNATION in tests/data/fencing/README.md).
 pub(crate) fn is_proven_off(proven: Incarnation, current: Incarnation, online: bool) -> bool {
     proven == current && !online
 }
@@ -230,24 +232,25 @@ pub struct MemberRow {
     pub online: bool,
     /// How long ago the member last came Online after being away.
     pub last_online: Option<Duration>,
-    /// The latest proof that was not withdrawn, of any incarnation.
+    /// The latest proof that was not withdrawn. It may belong to an earlier incarnation.
     pub proof: Option<ProofRow>,
-    /// Whether an entry on the member's node locks its power.
+    /// Whether the member's node has a power lock.
     pub held: bool,
     /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
     /// The storage leases that the member held while it was Online.
-    pub leases: Vec<LeaseSeen>,
-    /// The hardware UUID that the member last reported itself.
+    pub leases: Vec<RecordedLease>,
+    /// The hardware UUID most recently reported by the member (not by its BMC).
     pub hardware: Option<SystemUuid>,
-    /// The member's last heartbeat before it went down. If the cluster reports a different one, the member
-    /// was up again in between.
+    /// The time of the member's last heartbeat before it went down. If the cluster later reports a different
+    /// time, the member has been up again in the meantime.
     pub heartbeat: Option<HeartbeatTime>,
     /// Whether the member may be booting, and how long ago the boot began.
     pub boot: Boot<Duration>,
     /// The node that the BMC map assigns to the member.
     ///
-    /// While a power lock is in place, the member stays bound to its previous node.
+    /// If the map assigns a different node while the member has a power lock, the change waits until the lock
+    /// is released.
     pub node: Option<Uuid>,
 }
 
@@ -268,18 +271,19 @@ impl MemberRow {
 pub struct SendRow {
     /// The member.
     pub member: MemberName,
-    /// The hardware UUID of the target, which identifies a renamed member.
+    /// The hardware UUID of the server, used to recognize the member even if it was renamed.
     pub uuid: Option<SystemUuid>,
-    /// How long ago it was sent.
+    /// How long ago the power-off request was sent.
     pub age: Duration,
-    /// Whether its record is still open, which means that this power-off is the one in progress.
+    /// Whether this power-off is still in progress, that is, its record is open.
     pub open: bool,
 }
 
 impl Persisted {
-    /// Whether the database belongs to a different cluster from the one that answered.
+    /// Whether the database belongs to a cluster other than the one that the worker is connected to.
     ///
-    /// A cluster with a new certificate is recognized by the hardware UUIDs of its members.
+    /// Clusters are identified by their certificate. If the certificate has changed, the members' hardware
+    /// UUIDs can still show that it is the same cluster.
     pub fn is_of_another_cluster(
         &self,
         found: &ClusterId,
@@ -302,7 +306,7 @@ pub struct Persisted {
     pub open: Option<OpenRecord>,
     /// All power-offs within the last `Limits::loop_guard`. Older ones may be included.
     pub sends: Vec<SendRow>,
-    /// How long ago the database was restored or lost commits, if known.
+    /// How long ago the database lost part of its history, for example by being restored from a backup.
     pub history_gap: Option<Duration>,
     /// The cluster that this database belongs to.
     pub cluster: Option<ClusterId>,

@@ -5,14 +5,14 @@
 //! * It moves or starts an instance only with a permission requested directly before
 //!   ([`crate::Supervisor::may_recover`]).
 //! * It moves or starts an instance only after checking where it is now.
-//! * It stores each step before it takes it. After a crash, the next leader checks the instance and
-//!   continues.
+//! * It stores each step before carrying that step out. After a crash, the next leader checks where the
+//!   instance is and continues.
 //! * It gives up if somebody else moved the instance.
 //!
-//! [`crate::restart::plan`] chooses the target. A move only changes the cluster's database, so it succeeds
-//! whatever the old server does. The start needs the storage lease and fails without a side effect until the
-//! old lease has ended (tests/data/incus/README.md section 3). That is why starts are retried for a long
-//! time.
+//! [`crate::restart_plan::plan`] chooses the target member. Moving an instance only changes the cluster's
+//! database, so it succeeds regardless of the old server's state. Starting an instance fails, without side
+//! effects, until the old server's storage lease has ended (tests/data/incus/README.md section 3). That is
+//! why starts are retried for a long time.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ const MAX_STARTS_WITHOUT_EFFECT: u32 = 3;
 /// The progress of an instance's restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Step {
+pub enum RestartStep {
     /// The instance must be moved.
     Planned,
     /// A move was or may have been requested.
@@ -38,17 +38,18 @@ pub enum Step {
     Moved,
     /// A start was or may have been requested.
     Starting,
-    /// The instance runs at its target, or is stopped there as configured.
+    /// The instance is on the target member. It is running, unless the plan was to leave it stopped.
     Done,
     /// The instance stays where it is.
     Stays,
-    /// The restart failed. A person must decide.
+    /// Apelora gave up on the restart. A person must decide what happens to the instance.
     GaveUp,
-    /// The restart ended because the member was not proven off any more. The next proof allows a new one.
+    /// The restart was abandoned because the member is no longer proven off. A new proof allows a new
+    /// restart.
     ProofLost,
 }
 
-impl Step {
+impl RestartStep {
     /// All steps.
     pub const ALL: [Self; 8] = [
         Self::Planned,
@@ -93,7 +94,7 @@ impl Step {
 
 /// The stored state of one restart.
 ///
-/// Its key is member, incarnation, project and instance.
+/// The row is identified by `member`, `incarnation`, `project` and `instance`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RecoveryRow {
     /// The failed member.
@@ -106,10 +107,10 @@ pub struct RecoveryRow {
     pub instance: String,
     /// The target member; `None` if there is none.
     pub target: Option<MemberName>,
-    /// Whether to start the instance at its target, or only move it.
+    /// Whether to start the instance after the move. If `false`, the instance is only moved.
     pub start: bool,
     /// The progress.
-    pub step: Step,
+    pub step: RestartStep,
     /// How many times the current step has failed.
     pub attempts: u32,
     /// A human-readable description of the latest result.
@@ -121,15 +122,16 @@ pub struct RecoveryRow {
 pub enum Permission {
     /// It is allowed now.
     Granted,
-    /// Not now, for example because the cluster cannot be read. Ask again.
+    /// The action is not allowed at the moment, for example because the cluster cannot be read. Ask again
+    /// later.
     NotNow,
-    /// Never again for this incarnation: the member is back, or its proof was withdrawn.
+    /// The action will never be allowed for this incarnation: the member is back, or its proof was withdrawn.
     Over,
 }
 
 /// Where the cluster says an instance is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Place {
+pub enum InstanceLocation {
     /// The instance does not exist any more.
     Gone,
     /// The instance is on this member.
@@ -143,36 +145,37 @@ pub enum Place {
 
 /// The next action.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Act {
-    /// Store the row. Do nothing else before it is stored.
-    Note(RecoveryRow),
+pub enum RestartAction {
+    /// Store the restart's row in the database. The caller must do nothing else until the row is stored.
+    Save(RecoveryRow),
     /// Ask the cluster where the instance is.
-    Look,
+    Locate,
     /// Ask the cluster to move the instance to this member.
     Move(MemberName),
     /// Ask the cluster to start the instance.
     Start,
     /// Wait, then ask for the next action.
-    Rest(Duration),
+    Wait(Duration),
     /// The restart has ended.
     End,
 }
 
 /// The result of an action.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Heard {
-    /// The row of [`Act::Note`] is stored.
-    Noted,
-    /// The answer to [`Act::Look`].
-    Place(Place),
-    /// [`Act::Look`] failed. Contains a human-readable reason.
+pub enum ActionResult {
+    /// The row of [`RestartAction::Save`] is stored.
+    Saved,
+    /// The answer to [`RestartAction::Locate`].
+    Located(InstanceLocation),
+    /// [`RestartAction::Locate`] failed. The string is a human-readable reason.
     Unreadable(String),
-    /// [`Act::Move`] or [`Act::Start`] failed, or its outcome is unknown. Contains a human-readable reason.
-    Trouble(String),
-    /// The cluster reports that [`Act::Move`] or [`Act::Start`] succeeded.
+    /// [`RestartAction::Move`] or [`RestartAction::Start`] failed, or its outcome is unknown. The string is a
+    /// human-readable reason.
+    Failed(String),
+    /// The cluster reports that [`RestartAction::Move`] or [`RestartAction::Start`] succeeded.
     Accepted,
-    /// The wait requested by [`Act::Rest`] is over.
-    Rested,
+    /// The wait requested by [`RestartAction::Wait`] is over.
+    Waited,
 }
 
 /// The restart of one instance.
@@ -182,16 +185,16 @@ pub struct Restart {
     /// The row in the database, if known.
     stored: Option<RecoveryRow>,
     /// Where the instance was after the last action.
-    place: Option<Place>,
+    place: Option<InstanceLocation>,
     /// How long to wait before the next action.
     rest: Option<Duration>,
     /// Whether a person must be warned that the instance may be running on two servers.
     may_run_twice: bool,
-    /// Earlier targets. A move to one of them may still take effect.
+    /// Members that were chosen as the target earlier. A pending move to one of them may still complete.
     earlier_targets: Vec<MemberName>,
-    /// Whether the last move or start was reported as successful, but not yet checked.
+    /// Whether Incus reported that the last move or start succeeded, and Apelora has yet to verify that.
     reported_done: bool,
-    /// How many starts succeeded although the instance did not run afterwards.
+    /// How many times the cluster reported a successful start, but the instance was not running afterwards.
     starts_without_effect: u32,
 }
 
@@ -220,74 +223,74 @@ impl Restart {
         &self.row
     }
 
-    /// Whether the restart ended although the instance may still run on its old server.
+    /// Whether the restart has ended and the instance may still be running on its old server.
     ///
-    /// A second copy would then use the same storage.
+    /// In that case, two copies of the instance could be using the same storage.
     pub const fn is_doubtful(&self) -> bool {
         self.may_run_twice
     }
 
-    /// Changes the target, unless the instance has already arrived.
+    /// Changes the target member, unless the instance has already been moved.
     ///
-    /// If an earlier move to the old target still takes effect, the old target is used again.
+    /// If a pending move to the old target completes after all, the restart switches back to that target.
     pub fn retarget(&mut self, target: Option<MemberName>) {
-        if self.row.step > Step::Moving || self.row.target == target {
+        if self.row.step > RestartStep::Moving || self.row.target == target {
             return;
         }
         let before = std::mem::replace(&mut self.row.target, target);
-        if self.row.step == Step::Moving {
+        if self.row.step == RestartStep::Moving {
             self.earlier_targets.extend(before);
         }
     }
 
-    /// Returns the next action. `permission` must be current.
-    pub fn next(&mut self, permission: Permission) -> Act {
+    /// Returns the next action. `permission` must have been obtained immediately before this call.
+    pub fn next(&mut self, permission: Permission) -> RestartAction {
         if !self.row.step.is_end() && permission == Permission::Over {
             self.end_without_proof();
         }
         if self.stored.as_ref() != Some(&self.row) {
-            return Act::Note(self.row.clone());
+            return RestartAction::Save(self.row.clone());
         }
         if self.row.step.is_end() {
-            return Act::End;
+            return RestartAction::End;
         }
         if let Some(rest) = self.rest {
-            return Act::Rest(rest);
+            return RestartAction::Wait(rest);
         }
-        let Some(place) = self.place.clone() else { return Act::Look };
-        if let Place::At { member, .. } = &place
+        let Some(place) = self.place.clone() else { return RestartAction::Locate };
+        if let InstanceLocation::At { member, .. } = &place
             && self.earlier_targets.contains(member)
-            && self.row.step <= Step::Moving
+            && self.row.step <= RestartStep::Moving
         {
             self.row.target = Some(member.clone());
         }
         if self.runs_on_old_server(&place) {
             let why = format!("it runs on {}, which may be back", self.row.member);
             self.place = None;
-            self.heard(Heard::Unreadable(why));
+            self.heard(ActionResult::Unreadable(why));
             return self.next(permission);
         }
         let (step, act) = match self.next_step(&place) {
             Ok(planned) => planned,
             Err((step, why)) => {
                 self.end(step, why);
-                return Act::Note(self.row.clone());
+                return RestartAction::Save(self.row.clone());
             }
         };
         if self.row.step != step {
             self.row.attempts = 0;
             self.row.step = step;
             self.reported_done = false;
-            return Act::Note(self.row.clone());
+            return RestartAction::Save(self.row.clone());
         }
         if std::mem::take(&mut self.reported_done) {
             self.on_no_effect(&act);
             return self.next(permission);
         }
-        if matches!(act, Act::Move(_) | Act::Start) {
+        if matches!(act, RestartAction::Move(_) | RestartAction::Start) {
             if permission != Permission::Granted {
                 self.place = None;
-                return Act::Rest(RETRY_PAUSE);
+                return RestartAction::Wait(RETRY_PAUSE);
             }
             // The action makes the cached location of the instance stale.
             self.place = None;
@@ -296,106 +299,122 @@ impl Restart {
     }
 
     /// Handles the result of an action.
-    pub fn heard(&mut self, heard: Heard) {
+    pub fn heard(&mut self, heard: ActionResult) {
         match heard {
-            Heard::Noted => {
+            ActionResult::Saved => {
                 self.stored = Some(self.row.clone());
                 self.place = None;
             }
-            Heard::Place(place) => self.place = Some(place),
-            Heard::Rested => self.rest = None,
-            Heard::Accepted => self.reported_done = true,
+            ActionResult::Located(place) => self.place = Some(place),
+            ActionResult::Waited => self.rest = None,
+            ActionResult::Accepted => self.reported_done = true,
             // This is not a failed attempt. A long outage of the cluster must not use up the attempts.
-            Heard::Unreadable(why) => {
+            ActionResult::Unreadable(why) => {
                 self.row.detail = why;
                 self.rest = Some(RETRY_PAUSE);
             }
-            Heard::Trouble(why) => {
+            ActionResult::Failed(why) => {
                 self.row.attempts += 1;
                 self.row.detail = why;
                 self.rest = Some(retry_pause(self.row.attempts));
                 if self.row.attempts >= MOST_ATTEMPTS {
                     let why = format!("given up after {MOST_ATTEMPTS} attempts: {}", self.row.detail);
-                    self.end(Step::GaveUp, why);
+                    self.end(RestartStep::GaveUp, why);
                 }
             }
         }
     }
 
     /// Handles an action that the cluster reported as successful but that had no effect.
-    fn on_no_effect(&mut self, act: &Act) {
+    fn on_no_effect(&mut self, act: &RestartAction) {
         self.place = None;
-        let is_start = *act == Act::Start;
+        let is_start = *act == RestartAction::Start;
         self.starts_without_effect += u32::from(is_start);
-        let what = if is_start { "started, but it does not run" } else { "moved, but it is where it was" };
-        self.heard(Heard::Trouble(format!("the cluster says that it was {what}")));
+        let what =
+            if is_start { "started, but it does not run" } else { "moved, but its location did not change" };
+        self.heard(ActionResult::Failed(format!("the cluster says that it was {what}")));
         if self.starts_without_effect >= MAX_STARTS_WITHOUT_EFFECT && !self.row.step.is_end() {
             let why = format!(
                 "it was started {MAX_STARTS_WITHOUT_EFFECT} times, and did not run afterwards: look at its own log"
             );
-            self.end(Step::GaveUp, why);
+            self.end(RestartStep::GaveUp, why);
         }
     }
 
-    /// Whether the instance runs on its old server. If so, that server is not off, and nothing is moved.
-    fn runs_on_old_server(&self, place: &Place) -> bool {
-        let at_home = matches!(place, Place::At { member, running: true } if *member == self.row.member);
-        at_home && self.row.step <= Step::Moving && self.row.target.as_ref() != Some(&self.row.member)
+    /// Whether the instance is running on its old server. If so, that server is not off, and the instance
+    /// must not be moved.
+    fn runs_on_old_server(&self, place: &InstanceLocation) -> bool {
+        let at_home =
+            matches!(place, InstanceLocation::At { member, running: true } if *member == self.row.member);
+        at_home && self.row.step <= RestartStep::Moving && self.row.target.as_ref() != Some(&self.row.member)
     }
 
-    /// Whether the instance was last seen running on its old server, which should be off.
+    /// Whether the instance was last seen running on its old server, although that server is supposed to be
+    /// off.
     pub fn seen_at_home(&self) -> bool {
         self.place.as_ref().is_some_and(|place| self.runs_on_old_server(place))
     }
 
-    /// Ends this restart because the target has failed too. A new restart will move the instance off that
-    /// target.
+    /// Ends this restart because its target member has failed too. A new restart will move the instance off
+    /// that target.
     pub fn followed(&mut self) {
         if let (false, Some(target)) = (self.row.step.is_end(), self.row.target.clone()) {
             let why = format!("{target}, where it was moved to, failed too; its restart goes on from there");
-            self.end(Step::GaveUp, why);
+            self.end(RestartStep::GaveUp, why);
         }
     }
 
-    /// Returns the next step and its action, or how the restart ends.
-    fn next_step(&self, place: &Place) -> Result<(Step, Act), (Step, String)> {
-        let Place::At { member, running } = place else {
-            return Err((Step::GaveUp, "it was deleted".to_owned()));
+    /// Returns the next step and its action. If the restart is over, returns `Err` with the final step and a
+    /// message.
+    fn next_step(
+        &self,
+        place: &InstanceLocation,
+    ) -> Result<(RestartStep, RestartAction), (RestartStep, String)> {
+        let InstanceLocation::At { member, running } = place else {
+            return Err((RestartStep::GaveUp, "it was deleted".to_owned()));
         };
         let Some(target) = &self.row.target else {
             let why = match *member == self.row.member {
                 true => "there is no member to move it to".to_owned(),
                 false => format!("somebody moved it to {member}; it is left to them"),
             };
-            return Err((Step::GaveUp, why));
+            return Err((RestartStep::GaveUp, why));
         };
         if member == target {
             return match (self.row.start, running) {
-                (true, false) if self.row.step < Step::Moved => Ok((Step::Moved, Act::Look)),
-                (true, false) => Ok((Step::Starting, Act::Start)),
-                (true, true) => Err((Step::Done, self.success_detail(target))),
-                (false, _) => Err((Step::Done, format!("is on {target}, not started, as it is configured"))),
+                (true, false) if self.row.step < RestartStep::Moved => {
+                    Ok((RestartStep::Moved, RestartAction::Locate))
+                }
+                (true, false) => Ok((RestartStep::Starting, RestartAction::Start)),
+                (true, true) => Err((RestartStep::Done, self.success_detail(target))),
+                (false, _) => {
+                    Err((RestartStep::Done, format!("is on {target}, left stopped, as configured")))
+                }
             };
         }
         if *member != self.row.member {
-            return Err((Step::GaveUp, format!("somebody moved it to {member}; it is left to them")));
+            return Err((RestartStep::GaveUp, format!("somebody moved it to {member}; it is left to them")));
         }
-        if self.row.step >= Step::Moved {
-            return Err((Step::GaveUp, format!("somebody moved it back to {member}; it is left to them")));
+        if self.row.step >= RestartStep::Moved {
+            return Err((
+                RestartStep::GaveUp,
+                format!("somebody moved it back to {member}; it is left to them"),
+            ));
         }
-        Ok((Step::Moving, Act::Move(target.clone())))
+        Ok((RestartStep::Moving, RestartAction::Move(target.clone())))
     }
 
-    /// Describes a successful restart for the audit trail, including the last failed attempt.
+    /// Describes a successful restart for the audit trail. If earlier attempts failed, mentions the last
+    /// failure.
     fn success_detail(&self, target: &MemberName) -> String {
         let RecoveryRow { step, attempts, detail, .. } = &self.row;
-        if *step != Step::Starting || *attempts == 0 {
+        if *step != RestartStep::Starting || *attempts == 0 {
             return format!("runs on {target}");
         }
         format!("runs on {target}; starts that failed before: {attempts}, the last one with: {detail}")
     }
 
-    fn end(&mut self, step: Step, why: String) {
+    fn end(&mut self, step: RestartStep, why: String) {
         self.row.step = step;
         self.row.detail = why;
         self.rest = None;
@@ -405,27 +424,27 @@ impl Restart {
     fn end_without_proof(&mut self) {
         let RecoveryRow { member, .. } = &self.row;
         // An action is only requested after its step was stored.
-        let step = self.stored.as_ref().map_or(Step::Planned, |stored| stored.step);
+        let step = self.stored.as_ref().map_or(RestartStep::Planned, |stored| stored.step);
         let why = match (step, &self.row.target) {
-            (Step::Planned, _) | (_, None) => {
+            (RestartStep::Planned, _) | (_, None) => {
                 format!("{member} is not proven off any more; it was not moved and starts there by itself")
             }
             (_, Some(target)) => {
                 self.may_run_twice = true;
                 format!(
-                    "{member} is not proven off any more; it was, or may have been, moved to {target} and may run on \
-                     {member} still: make sure that it does not before it is started"
+                    "{member} is not proven off any more; it was, or may have been, moved to {target} and may still \
+                     run on {member}: rule that out before you start it"
                 )
             }
         };
-        self.end(Step::ProofLost, why);
+        self.end(RestartStep::ProofLost, why);
     }
 }
 
-/// The time between two requests for permission.
+/// How long to wait before asking for permission again after [`Permission::NotNow`].
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// The time before a retry, which grows up to half a minute.
+/// The delay before a retry. It grows with `attempts`, up to 30 s.
 fn retry_pause(attempts: u32) -> Duration {
     (RETRY_PAUSE * attempts).min(Duration::from_secs(30))
 }

@@ -1,8 +1,8 @@
 //! Replays decisions from their stored inputs, for `apelora fence replay`.
 //!
-//! The input is JSON, the output one JSON line for each world. Two forms are accepted: a [`World`], as stored
-//! with each decision, and a case of `guard-vectors.json`. A case is an object with `input`; the whole file
-//! is an object with `cases`. A document may span several lines.
+//! The input is a sequence of JSON documents, each of which may span several lines. A document is a [`World`]
+//! as stored with each decision, a test case from `guard-vectors.json` (an object with the key `input`), or
+//! that whole file (an object with the key `cases`). The output is one line of JSON per decision.
 
 use std::io::{self, BufRead, Write};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::limits::Limits;
 use crate::name::MemberName;
 use crate::reason::ReasonCode;
 use crate::record::ProofKind;
-use crate::view::{Healing, Status};
+use crate::view::{Healing, ListedStatus};
 use crate::world::{LeaseFacts, MemberFacts, ViewFacts, World};
 
 /// The maximum size of a document that spans several lines, in bytes.
@@ -28,12 +28,12 @@ pub enum ReplayError {
     /// Reading or writing failed.
     #[error("line {line}: {source}")]
     Io {
-        /// The line.
+        /// The line number in the input.
         line: usize,
         /// The I/O error.
         source: io::Error,
     },
-    /// A document is neither a world nor a test case.
+    /// A JSON document in the input is neither a [`World`] nor a test case.
     #[error("line {line}, field `{field}`: {problem}")]
     Document {
         /// The line on which the document starts.
@@ -60,11 +60,11 @@ pub struct ReplaySummary {
     pub intents: usize,
 }
 
-/// A case of `guard-vectors.json`.
+/// A test case from `guard-vectors.json`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Case {
-    /// What the case shows.
+    /// A name that describes what the case tests.
     pub name: Option<String>,
     /// The input of the decision.
     pub input: CaseInput,
@@ -79,11 +79,11 @@ pub struct Case {
 pub struct Expected {
     /// `intent` or `refuse`.
     pub action: String,
-    /// All reasons.
+    /// All expected reasons for refusing the power-off.
     pub reasons: Vec<ReasonCode>,
 }
 
-/// The input of a case: one candidate for a power-off. Durations are in seconds.
+/// The input of a test case, which describes one candidate for a power-off. Durations are in seconds.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[allow(missing_docs, reason = "the fields are named and explained by guard-vectors.json")]
@@ -110,13 +110,13 @@ pub struct CaseInput {
     pub second_view_agrees: bool,
 }
 
-/// One member of a case.
+/// A cluster member in a test case.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[allow(missing_docs, reason = "the fields are named and explained by guard-vectors.json")]
 pub struct CaseMember {
     pub name: MemberName,
-    pub status: Status,
+    pub status: ListedStatus,
 }
 
 /// A number in a case is not a valid duration.
@@ -128,10 +128,10 @@ pub struct InvalidDuration {
 }
 
 impl CaseInput {
-    /// Converts the case to a world and its limits.
+    /// Converts the test case to the [`World`] and [`Limits`] that a decision needs.
     ///
     /// # Errors
-    /// Names the field that is not a valid duration.
+    /// Fails if a field is not a valid duration. The error names the field.
     pub fn world(&self) -> Result<(World, Limits), InvalidDuration> {
         // Rounds down to milliseconds, so the result is never longer than the input.
         let time = |field, s: f64| {
@@ -239,11 +239,11 @@ impl<'a> MemberLine<'a> {
     }
 }
 
-/// Reads worlds and writes the decision on each as one JSON line.
+/// Reads decision inputs from `input`, repeats each decision, and writes one JSON line per decision.
 ///
 /// # Errors
-/// Stops at the first document that is neither a world nor a test case, and names the line and field. Earlier
-/// results are already written.
+/// Fails at the first document that is neither a [`World`] nor a test case. The error names the line and the
+/// field. The results for earlier documents have already been written by then.
 pub fn replay(input: impl BufRead, output: impl Write) -> Result<ReplaySummary, ReplayError> {
     let mut replay = Replay { output, done: ReplaySummary::default() };
     let mut document = String::new();

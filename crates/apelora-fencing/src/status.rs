@@ -1,7 +1,7 @@
 //! The status document that the leader publishes for people and programs.
 //!
-//! No decision depends on it. Fields may be added, so readers ignore unknown fields. Ages are relative to the
-//! time at which the document was written.
+//! The document is informational and affects no decision. Fields may be added, so readers ignore unknown
+//! fields. Ages are relative to the time at which the document was written.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,14 +14,14 @@ use crate::world::World;
 /// The status document.
 ///
 /// `W` is the type of the decision's input. A reader that only forwards this input uses untyped JSON, so that
-/// it can also read the document of a newer leader.
+/// it can also read the document of a leader that runs a newer version.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Status<W = World> {
+pub struct StatusDocument<W = World> {
     /// The name of the worker's service (`APELORA_HOST`).
     pub worker: String,
-    /// Whether the worker runs with `--dry-run` and stops before every permit.
+    /// Whether the worker runs with `--dry-run`, so that it decides but never sends a power-off.
     pub dry_run: bool,
-    /// The latest pass; `None` until the first pass of this leadership ended.
+    /// The latest pass; `None` until this leader has finished its first pass.
     pub pass: Option<PassStatus<W>>,
     /// The power-off in progress.
     pub in_progress: Option<InProgress>,
@@ -38,7 +38,7 @@ pub struct Status<W = World> {
 pub struct PassStatus<W = World> {
     /// How long ago the pass was evaluated.
     pub age_ms: u64,
-    /// The member that returned the member list; `None` if it could not be read.
+    /// The member that returned the member list; `None` if the list could not be read.
     pub responder: Option<MemberName>,
     /// The member that returned the second member list, used as a cross-check.
     pub second: Option<MemberName>,
@@ -65,7 +65,7 @@ pub enum MapCondition {
     None,
     /// The map is valid.
     Valid,
-    /// The map is invalid. Nothing is switched off until it is corrected.
+    /// The BMC map is invalid. Apelora switches no server off until an operator corrects the map.
     Invalid,
 }
 
@@ -84,7 +84,7 @@ pub struct MapStatus {
     pub members: Vec<MappedStatus>,
 }
 
-/// One entry of the BMC map, without the user.
+/// One entry of the BMC map. The BMC user name is omitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MappedStatus {
     /// The member.
@@ -93,9 +93,9 @@ pub struct MappedStatus {
     pub provider: String,
     /// The BMC's address.
     pub target: String,
-    /// The hardware UUID; `None` in the lab.
+    /// The server's hardware UUID; `None` for a lab VM.
     pub uuid: Option<String>,
-    /// The names of its secrets.
+    /// The names of the environment variables that hold this entry's secrets.
     pub secrets: Vec<String>,
 }
 
@@ -118,7 +118,7 @@ pub struct MemberStatus {
     /// The member's power state, if the latest reading returned one.
     #[serde(default)]
     pub power: Option<PowerStatus>,
-    /// Whether the member answers at its own address.
+    /// Whether the member answers requests sent directly to its address.
     #[serde(default)]
     pub answers: bool,
     /// The instances that the member ran, and what happens to them.
@@ -132,7 +132,7 @@ pub struct GuardStatus {
     pub guard: String,
     /// The reason code if the guard refuses.
     pub reason: Option<String>,
-    /// The result in one sentence, with its values.
+    /// The guard's result as one sentence that includes the measured values.
     pub sentence: String,
     /// What to do if the guard refuses.
     pub remedy: Option<String>,
@@ -169,7 +169,8 @@ pub struct InstanceStatus {
     pub plan: String,
     /// The target member; `None` if the instance stays.
     pub target: Option<MemberName>,
-    /// The progress of the instance's restart, as [`crate::recovery::Step::as_str`]; `None` before it starts.
+    /// The progress of the instance's restart, as [`crate::recovery::RestartStep::as_str`]; `None` before the
+    /// restart begins.
     #[serde(default)]
     pub step: Option<String>,
     /// Why the instance stays, or the progress of its restart.
@@ -181,9 +182,9 @@ pub struct InstanceStatus {
 pub struct SettingStatus {
     /// The environment variable's name.
     pub name: String,
-    /// The value as text. Never contains a secret.
+    /// The setting's value as text. It never contains a secret.
     pub value: String,
-    /// `default`, `file`, `environment` or `flag`.
+    /// Where the value comes from: `default`, `file`, `environment` or `flag`.
     pub source: String,
 }
 

@@ -10,20 +10,20 @@ use std::sync::Arc;
 
 use crate::decide::Decision;
 use crate::drill::Drill;
-use crate::event::{Effect, Event, Outcome, Target, Why};
+use crate::event::{Effect, EffectOutcome, Event, StepDownCause, Target};
 use crate::lease::{LeaseConfig, LeaseWatch};
 use crate::limits::Limits;
 use crate::map::{MapEntry, MapState, Provider};
 use crate::name::{Epoch, HolderId, MemberName, RecordId, Ticket};
 use crate::power_off::{Context, PowerOff};
-use crate::proof::PowerWord;
-use crate::read_session::{Purpose, ReadSessions};
+use crate::proof::PowerState;
+use crate::read_session::{ReadPurpose, ReadSessions};
 use crate::record::{MemberRow, Persisted, ProofKind};
 use crate::time::BootTime;
 use crate::tracker::{MemberTracker, TrackedMember};
-use crate::view::{ClusterView, Healing, Status};
+use crate::view::{ClusterView, Healing, ListedStatus};
 use crate::world::World;
-use crate::write::{CommitError, Found, Intent, Observation, Seen, Write};
+use crate::write::{CheckFinding, CommitError, Intent, Observation, ObservedMember, Write};
 use crate::write_queue::{FinishedWrite, WriteQueue};
 
 /// The supervisor's settings, apart from [`Limits`].
@@ -31,15 +31,16 @@ use crate::write_queue::{FinishedWrite, WriteQueue};
 pub struct Settings {
     /// The cluster member that this worker runs on, if any.
     pub own_host: Option<MemberName>,
-    /// Whether one member list is enough, without a second to confirm it (`APELORA_INCUS_SINGLE_VIEW`).
+    /// Whether to skip cross-checking the member list with a second member (`APELORA_INCUS_SINGLE_VIEW`).
     pub single_view: bool,
     /// Whether only members with verified hardware may be switched off (`APELORA_BMC_REQUIRE_VERIFIED`).
     pub verified_only: bool,
-    /// Whether to refuse power-offs in a failure domain that is all Offline (`APELORA_FAILURE_DOMAIN_RULE`).
+    /// Whether to refuse power-offs in a failure domain whose members are all Offline
+    /// (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
     /// Whether the Lima provider for lab VMs may be used (`APELORA_BMC_ALLOW_LAB`).
     pub allow_lab: bool,
-    /// `--dry-run`: decide and audit, but stop before the permit.
+    /// `--dry-run`: make decisions and write audit rows, but never commit a permit or send a power-off.
     pub dry_run: bool,
     /// The configuration of the storage leases (`APELORA_SANLOCK_HOSTS`).
     pub leases: LeaseConfig,
@@ -59,13 +60,14 @@ pub struct Leadership {
     pub epoch: Epoch,
     /// The id of this worker process.
     pub holder: HolderId,
-    /// When the worker must stop acting: the lease's expiry minus the safety margin, on the local clock.
+    /// When the worker must stop acting: the leader lease's expiry minus the safety margin, on the local
+    /// clock.
     pub deadline: BootTime,
 }
 
 /// The results of the latest pass.
 #[derive(Clone, Debug)]
-pub(crate) struct Latest {
+pub(crate) struct LatestPass {
     pub(crate) view: Option<ClusterView>,
     pub(crate) healing: Healing,
     pub(crate) stored: Persisted,
@@ -87,57 +89,58 @@ pub enum Obstacle {
     /// The cluster does not list the member any more.
     NotListed,
     /// The member's status in the cluster does not show that it is dead.
-    Listed(Status),
+    Listed(ListedStatus),
     /// The member may have been up again since it was proven off.
     ///
-    /// No leader observed it continuously, and its heartbeats do not settle the question.
+    /// No leader observed the member continuously, and its heartbeat times do not rule out that it was up.
     NotWatched,
-    /// The cluster restarts instances itself, or may do so.
+    /// The cluster's own automatic healing is enabled, or is not known to be disabled.
     Healing(Healing),
     /// The member's BMC must be read again to confirm the proof.
     NotReadAgain,
     /// The member's BMC must be read again to confirm the proof, but the BMC map is invalid.
     InvalidMap,
-    /// This other member fell silent right after the power-off.
+    /// The named member fell silent right after the power-off, so the wrong server may have been switched
+    /// off.
     FellSilent(MemberName),
-    /// The named member went silent too, and the two may be swapped in the BMC map.
+    /// The named member is silent too, and the BMC map may have swapped its BMC with the failed member's.
     MayBeSwapped(MemberName),
     /// The member's storage lease is not released yet.
     StorageLease,
-    /// The member answers at its own address.
+    /// The member still answers requests sent directly to its address.
     Answers,
-    /// The member answered at its own address after it was proven off, and is silent again.
+    /// The member answered a direct request after it was proven off, but has since stopped answering.
     WasAlive,
 }
 
-/// Formats the obstacle as a clause that says what to do about it.
+/// Formats the obstacle and its remedy as part of a sentence.
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotLeading => f.write_str("this worker has judged nothing yet"),
+            Self::NotLeading => f.write_str("this worker has not checked it yet"),
             Self::NotProven => f.write_str("it is not proven off, or not any more"),
             Self::Unreadable => f.write_str("the member list cannot be read"),
             Self::NotListed => f.write_str(
-                "the cluster does not list it any more, so that nobody can see whether it comes back; once that is \
-                 impossible, start by hand what was moved and does not run",
+                "the cluster does not list it any more, so its return would go unnoticed; make sure that it cannot \
+                 come back, then start by hand the moved instances that are stopped",
             ),
             Self::Listed(status) if status.is_alive() => {
                 write!(f, "the cluster reports it as {}", status.as_str())
             }
             Self::Listed(status) => write!(
                 f,
-                "the cluster reports it as {}, which says neither that it is dead nor that it is alive",
+                "the cluster reports it as {}, which does not show whether it is running",
                 status.as_str().escape_debug()
             ),
             Self::NotWatched => f.write_str(
-                "nobody watched it since it was proven off, and the cluster does not tell whether it was back; make sure \
+                "nobody watched it since it was proven off, and the cluster does not show whether it ran meanwhile; make sure \
                  that it is off, then confirm that once more",
             ),
             Self::Healing(Healing::On) => f.write_str(
                 "the cluster's own healing is on; switch it off with `incus config set cluster.healing_threshold=0`",
             ),
             Self::Healing(_) => f.write_str(
-                "whether the cluster's own healing is off cannot be read; attest it by APELORA_INCUS_HEALING_OFF=1",
+                "the cluster's healing setting cannot be read; if healing is off, set APELORA_INCUS_HEALING_OFF=1",
             ),
             Self::NotReadAgain => f.write_str("its BMC is being read once more"),
             Self::InvalidMap => f.write_str(
@@ -154,8 +157,8 @@ impl fmt::Display for Obstacle {
             ),
             Self::StorageLease => f.write_str("its storage lease is not released yet"),
             Self::Answers => f.write_str(
-                "it answers at its own address: it may be back, so nothing is moved or started; if it is not to be back, \
-                 switch it off",
+                "it answers at its own address: it may be back, so nothing is moved or started; if it should not be \
+                 running, switch it off",
             ),
             Self::WasAlive => f.write_str(
                 "it was seen alive after it was proven off and may run its instances; make sure that it is off",
@@ -166,22 +169,23 @@ impl fmt::Display for Obstacle {
 
 /// Runs the fencing protocol for one term as leader.
 ///
-/// Every election creates a new supervisor, so each leader measures from zero how long members are Offline.
+/// Every election creates a new supervisor, so the members' Offline timers restart from zero with each new
+/// leader.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
     pub(crate) limits: Arc<Limits>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) leadership: Leadership,
-    /// Nothing starts before this time: the election plus the lease's safety margin.
+    /// The earliest time at which this leader may act: the time of its election plus `Limits::lease_margin`.
     pub(crate) acts_from: BootTime,
     pub(crate) over: bool,
     pub(crate) last_ticket: u64,
     /// The pass whose result is awaited, and when it was requested.
     pub(crate) awaited_pass: Option<(Ticket, BootTime)>,
     pub(crate) next_pass_at: BootTime,
-    /// The last pass that started before the latest commit ended.
+    /// The ticket of the last pass that may have read the database before this leader's latest commit.
     ///
-    /// Passes up to and including this ticket may have read stale rows.
+    /// That pass and all earlier ones may have read stale rows.
     pub(crate) stale_passes: Ticket,
     pub(crate) tracker: MemberTracker,
     pub(crate) lease_watch: LeaseWatch,
@@ -189,15 +193,15 @@ pub struct Supervisor {
     pub(crate) power_off: Option<PowerOff>,
     pub(crate) sessions: ReadSessions,
     pub(crate) drill: Drill,
-    /// In an `Arc`, so that the exhaustive tests can clone a supervisor cheaply.
-    pub(crate) latest: Option<Arc<Latest>>,
+    /// The results of the latest pass. The `Arc` lets the exhaustive tests clone a supervisor cheaply.
+    pub(crate) latest: Option<Arc<LatestPass>>,
     pub(crate) wake_at: Option<BootTime>,
     /// When an early renewal of the lease was last requested.
     pub(crate) renewal_requested_at: Option<BootTime>,
 }
 
 impl Supervisor {
-    /// Creates the supervisor of a leadership that was acquired at `now`.
+    /// Creates the supervisor for a worker that became the leader at `now`.
     pub fn elected(now: BootTime, leadership: Leadership, limits: Limits, settings: Settings) -> Self {
         let acts_from = now + limits.lease_margin;
         Self {
@@ -224,7 +228,7 @@ impl Supervisor {
 
     /// Handles an event and returns the actions to carry out.
     ///
-    /// Call it once with [`Event::Woke`] after the election.
+    /// After the election, call this once with [`Event::Woke`] to start the supervisor.
     pub fn on(&mut self, now: BootTime, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         if self.over {
@@ -234,10 +238,10 @@ impl Supervisor {
             self.leadership.deadline = self.leadership.deadline.max(deadline);
         }
         if now >= self.leadership.deadline {
-            return self.step_down(Why::LeaseExpired);
+            return self.step_down(StepDownCause::LeaseExpired);
         }
         match event {
-            Event::Lost => return self.step_down(Why::Deposed),
+            Event::Lost => return self.step_down(StepDownCause::Deposed),
             Event::Pass(pass) => {
                 if let Some(why) = self.on_pass(now, *pass, &mut effects) {
                     return self.step_down(why);
@@ -245,7 +249,7 @@ impl Supervisor {
             }
             Event::Done(ticket, outcome) => {
                 if self.on_done(now, ticket, outcome, &mut effects) {
-                    return self.step_down(Why::Deposed);
+                    return self.step_down(StepDownCause::Deposed);
                 }
             }
             Event::Renewed(_) | Event::Woke => {}
@@ -281,28 +285,28 @@ impl Supervisor {
 
     /// Whether instances of `member` may be restarted elsewhere now.
     ///
-    /// Ask before every step of a recovery.
+    /// Call this before every step of a recovery.
     pub fn may_recover(&self, now: BootTime, member: &MemberName) -> bool {
         self.recovery_obstacle(now, member).is_none()
     }
 
-    /// Whether `member` answered at its own address when it was last asked.
+    /// Whether `member` answered the latest request sent directly to its address.
     pub fn answers(&self, member: &MemberName) -> bool {
         self.tracker.members.get(member).is_some_and(TrackedMember::answers)
     }
 
     /// Why instances of `member` may not be restarted elsewhere now; `None` if they may.
     ///
-    /// All of this must hold:
+    /// Restarts are allowed only if all of the following hold:
     ///
-    /// * A valid proof exists, and the member was not back since it was stored.
+    /// * A valid proof exists, and the member has not come back since the proof was stored.
     /// * The latest pass is at most two intervals old. It lists the member as Offline, or as evacuated if a
     ///   person confirmed that it is off.
     /// * The cluster does not restart instances itself.
     /// * If the proof came from the BMC, a recent reading confirmed it.
     /// * No other member fell silent right after the power-off.
-    /// * The Off reading cannot be that of another silent member.
-    /// * The member's storage lease is released or dead, or the delay for it is over.
+    /// * There is no suspicion that the BMC that read Off belongs to another silent member.
+    /// * The member's storage lease is released or dead, or `Limits::lease_delay` has passed.
     pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
         let latest = self.latest.as_ref().filter(|_| !self.over && now < self.leadership.deadline);
         let Some(latest) = latest else { return Some(Obstacle::NotLeading) };
@@ -314,9 +318,9 @@ impl Supervisor {
         let Some(view) = &latest.view else { return Some(Obstacle::Unreadable) };
         let Some(listed) = view.listed(member) else { return Some(Obstacle::NotListed) };
         match &listed.status {
-            Status::Offline => {}
+            ListedStatus::Offline => {}
             // An evacuated member may be dead or alive, so only a person's confirmation counts.
-            Status::Moved(_) if proof.kind == ProofKind::Person => {}
+            ListedStatus::Moved(_) if proof.kind == ProofKind::Person => {}
             status => return Some(Obstacle::Listed(status.clone())),
         }
         if self.writes.ends_proof_of(member) {
@@ -367,7 +371,8 @@ impl Supervisor {
 
     /// Whether the next pass should probe each member directly, at its own address.
     ///
-    /// True while a member is down and its power-off or its restarts may be in progress.
+    /// Probing is needed while any member is down. Members that have been proven off for longer than
+    /// `Limits::loop_guard` are ignored.
     pub fn asks_members(&self) -> bool {
         // Waiting for answers would make the member list too old for the permit.
         if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit) {
@@ -382,7 +387,7 @@ impl Supervisor {
         view.members().iter().any(|listed| !listed.status.is_alive() && !is_settled(&listed.name))
     }
 
-    /// The map entry of `member`, unless its protocol is not allowed.
+    /// The BMC map entry of `member`; `None` if there is none or the settings forbid its protocol.
     pub(crate) fn allowed_entry<'a>(
         &self,
         map: &'a MapState,
@@ -401,7 +406,7 @@ impl Supervisor {
         Context { now, limits, tickets, writes, effects }
     }
 
-    fn step_down(&mut self, why: Why) -> Vec<Effect> {
+    fn step_down(&mut self, why: StepDownCause) -> Vec<Effect> {
         self.over = true;
         let session = self.power_off.take().and_then(|power_off| power_off.session());
         let readings = std::mem::take(&mut self.sessions.by_ticket).into_keys();
@@ -413,7 +418,7 @@ impl Supervisor {
         &mut self,
         now: BootTime,
         ticket: Ticket,
-        outcome: Outcome,
+        outcome: EffectOutcome,
         effects: &mut Vec<Effect>,
     ) -> bool {
         let is_its_session =
@@ -427,31 +432,31 @@ impl Supervisor {
         };
         let mut read = None;
         let finished_read = match (outcome, &mut self.power_off) {
-            (Outcome::Committed(result), _) => {
+            (EffectOutcome::Committed(result), _) => {
                 let Some(finished) = cx.writes.finish(ticket, result) else { return false };
                 return self.on_committed(now, finished, effects);
             }
-            (Outcome::Opened(result), Some(power_off)) if is_its_session => {
+            (EffectOutcome::Opened(result), Some(power_off)) if is_its_session => {
                 power_off.on_opened(&mut cx, result);
                 None
             }
-            (Outcome::Read(done), Some(power_off)) if is_its_session => {
+            (EffectOutcome::Read(done), Some(power_off)) if is_its_session => {
                 read =
                     power_off.on_read(&mut cx, ticket, done).map(|power| (power_off.member.clone(), power));
                 None
             }
-            (Outcome::Sent(report), Some(power_off)) if is_its_session => {
+            (EffectOutcome::Sent(report), Some(power_off)) if is_its_session => {
                 power_off.on_sent(&mut cx, report);
                 None
             }
-            (Outcome::Opened(result), _) => self.sessions.on_opened(&mut cx, ticket, result),
-            (Outcome::Read(done), _) => self.sessions.on_read(&mut cx, ticket, done),
-            (Outcome::Sent(_), _) => None,
+            (EffectOutcome::Opened(result), _) => self.sessions.on_opened(&mut cx, ticket, result),
+            (EffectOutcome::Read(done), _) => self.sessions.on_read(&mut cx, ticket, done),
+            (EffectOutcome::Sent(_), _) => None,
         };
         match read {
             // The Off is stored later: with the proof if there is one, otherwise by the next pass.
-            Some((member, PowerWord::Off)) => {
-                self.tracker.member_mut(&member).record_power(PowerWord::Off, now);
+            Some((member, PowerState::Off)) => {
+                self.tracker.member_mut(&member).record_power(PowerState::Off, now);
             }
             Some((member, power)) => self.handle_power_state(now, &member, power),
             None => {}
@@ -474,11 +479,13 @@ impl Supervisor {
             // used again.
             for Observation { member, seen } in seen {
                 let Some(row) = latest.stored.members.get_mut(member) else { continue };
-                row.online = matches!(seen, Seen::Online(_));
+                row.online = matches!(seen, ObservedMember::Online(_));
                 match seen {
-                    Seen::Online(details) => row.hardware = details.hardware.or_stored(row.hardware),
-                    Seen::Away(heartbeat) => row.heartbeat = heartbeat.or(row.heartbeat),
-                    Seen::WasBack(heartbeat) => {
+                    ObservedMember::Online(details) => {
+                        row.hardware = details.hardware.or_stored(row.hardware)
+                    }
+                    ObservedMember::Away(heartbeat) => row.heartbeat = heartbeat.or(row.heartbeat),
+                    ObservedMember::WasBack(heartbeat) => {
                         row.heartbeat = heartbeat.map(|last| last.at);
                         row.proof = None;
                     }
@@ -487,7 +494,7 @@ impl Supervisor {
         }
         if let (Write::Checked(checks), Ok(_), Some(latest)) = (&write, &result, &mut self.latest) {
             let latest = Arc::make_mut(latest);
-            for check in checks.iter().filter(|c| c.found == Found::Contradiction) {
+            for check in checks.iter().filter(|c| c.found == CheckFinding::Contradiction) {
                 if let Some(row) = latest.stored.members.get_mut(&check.member) {
                     row.distrusted = true;
                 }
@@ -512,7 +519,7 @@ impl Supervisor {
         false
     }
 
-    /// Does everything that is due. Called after every event.
+    /// Starts all actions that are due at `now`. This runs after every event.
     fn run_due_actions(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         let ticket = Ticket(self.last_ticket + 1);
         if let Some(effect) = self.writes.next(now, ticket) {
@@ -536,7 +543,8 @@ impl Supervisor {
         }
     }
 
-    /// Starts a power-off when its intent is committed. From then on nothing else uses the member's BMC.
+    /// Starts a power-off when its intent is sent to the database. From then on, nothing else uses the
+    /// member's BMC.
     fn start_power_off(&mut self, now: BootTime, intent: Intent, effects: &mut Vec<Effect>) {
         let Some(entry) = self.latest.as_ref().and_then(|l| l.map.entry(&intent.member)).cloned() else {
             return;
@@ -557,8 +565,8 @@ impl Supervisor {
         ));
     }
 
-    /// Requests an early renewal if the lease would expire while a permit is valid
-    /// (tests/data/fencing/lease.md section 4).
+    /// Requests an early renewal of the leader lease if the lease might expire before the power-off permit
+    /// does (tests/data/fencing/lease.md section 4).
     fn request_renewal(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         let needed = self.limits.lease_for_send() + self.limits.permit_valid;
         let asked = self.renewal_requested_at.is_some_and(|at| now.since(at) < self.limits.lease_statement);
@@ -588,11 +596,11 @@ impl Supervisor {
             let ticket = Ticket(self.last_ticket);
             self.awaited_pass = Some((ticket, now));
             self.next_pass_at = now + self.limits.pass_interval;
-            effects.push(Effect::Look(ticket));
+            effects.push(Effect::StartPass(ticket));
         }
     }
 
-    /// The next time at which something is due without an event.
+    /// The next time at which the supervisor must wake up, even if no other event arrives.
     fn next_wake(&self) -> BootTime {
         let look = match self.awaited_pass {
             Some((_, began)) => began + self.limits.pass_deadline,
@@ -600,11 +608,11 @@ impl Supervisor {
         };
         let watches = self.tracker.members.iter().filter_map(|(member, t)| Some((member, t.watch.as_ref()?)));
         let watches = watches.filter(|(member, _)| !self.sessions.is_reading(member)).map(|(_, watch)| watch);
-        let full = self.sessions.count(Purpose::Watch) >= self.limits.watch_at_most;
+        let full = self.sessions.count(ReadPurpose::Watch) >= self.limits.watch_at_most;
         let watch = watches.map(|w| w.next_read_at.max(self.acts_from)).min().filter(|_| !full);
         let power_off = self.power_off.as_ref().and_then(PowerOff::wake_at);
         let mapped = matches!(self.latest.as_ref().map(|l| &l.map), Some(MapState::Valid(_)));
-        let drills = mapped && self.sessions.count(Purpose::Drill) == 0;
+        let drills = mapped && self.sessions.count(ReadPurpose::Drill) == 0;
         let drill = drills.then(|| self.drill.next_read_at.max(self.acts_from));
         [power_off, watch, drill, Some(self.leadership.deadline)]
             .into_iter()

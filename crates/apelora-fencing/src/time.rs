@@ -1,28 +1,28 @@
-//! Time since the machine booted, which replaces the wall clock in this crate.
+//! The boot-time clock. This crate measures time since the machine booted instead of using the wall clock.
 
 use std::ops::Add;
 use std::time::Duration;
 
 /// A time on the worker's boot-time clock (`CLOCK_BOOTTIME`), which also counts during suspend.
 ///
-/// `std::time::Instant` is `CLOCK_MONOTONIC` on Linux and stops during suspend. A lease could then seem valid
-/// for hours after it expired (tests/data/fencing/lease.md section 3).
+/// `std::time::Instant` is `CLOCK_MONOTONIC` on Linux and stops during suspend. The leader lease could then
+/// seem valid for hours after it expired (tests/data/fencing/lease.md section 3).
 ///
-/// A value can lie before the boot, because other servers started and proofs were stored before this machine
-/// booted.
+/// A `BootTime` can be earlier than this machine's boot. This is needed for older events, such as the boot of
+/// another server or the storing of a proof.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BootTime(Duration);
 
-/// The default `BootTime` is this long before the boot.
+/// The offset of the zero point: `BootTime::default()` is this long before the machine booted.
 const BEFORE_BOOT: Duration = Duration::from_secs(20 * 365 * 86_400);
 
 impl BootTime {
-    /// The time `since_boot` after the machine booted.
+    /// Creates a time from the duration since the machine booted.
     pub const fn new(since_boot: Duration) -> Self {
         Self(BEFORE_BOOT.saturating_add(since_boot))
     }
 
-    /// The time since the boot of the machine; zero before it.
+    /// The duration from the machine's boot to `self`; zero if `self` is earlier than the boot.
     pub const fn since_boot(self) -> Duration {
         self.0.saturating_sub(BEFORE_BOOT)
     }
@@ -32,7 +32,7 @@ impl BootTime {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Subtracts `by` from this time.
+    /// Subtracts `by` from `self`.
     pub const fn earlier(self, by: Duration) -> Self {
         Self(self.0.saturating_sub(by))
     }

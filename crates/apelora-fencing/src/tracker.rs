@@ -1,4 +1,4 @@
-//! Tracks the state of each member over the passes of one leader.
+//! Tracks what the current leader has observed about each member from pass to pass.
 //!
 //! A status series is an unbroken run of passes in which a member had the same status.
 
@@ -7,42 +7,44 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::event::MemberReport;
 use crate::limits::Limits;
 use crate::name::MemberName;
-use crate::proof::PowerWord;
+use crate::proof::PowerState;
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
-use crate::view::{ClusterView, Status};
+use crate::view::{ClusterView, ListedStatus};
 use crate::watch::Watch;
 
 /// What this leader has observed of one member.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TrackedMember {
-    /// Since when every pass has found the member Offline.
+    /// The start of the current unbroken run of passes in which the member was Offline.
     pub(crate) offline_since: Option<BootTime>,
-    /// Since when every pass has found the member alive.
+    /// The start of the current unbroken run of passes in which the member was alive.
     pub(crate) online_since: Option<BootTime>,
-    /// Since when no pass has found the member alive.
+    /// The start of the current unbroken run of passes in which the member was not listed as alive.
     pub(crate) away_since: Option<BootTime>,
-    /// Why and until when the member's BMC is paused after an error.
+    /// The BMC error that caused a back-off, and the time at which the back-off ends.
     pub(crate) bmc_pause: Option<(ReasonCode, BootTime)>,
-    /// The refusal that was last audited, and when.
+    /// The reasons and time of the last refused power-off that was written to the audit trail.
     pub(crate) last_audited: Option<(BTreeSet<ReasonCode>, BootTime)>,
     /// The watch that reads the member's BMC.
     pub(crate) watch: Option<Watch>,
-    /// When the member's BMC last read Off. Cleared when the BMC reports a running system.
+    /// When the member's BMC last read Off. The field is cleared when the BMC reports a running system.
     pub(crate) off_at: Option<BootTime>,
-    /// When the member's BMC first read On, if the preceding Off is not in the database.
+    /// When the BMC read On after an Off reading. The field is only set if that Off reading is not stored in
+    /// the database.
     pub(crate) power_back_at: Option<BootTime>,
     /// When the member's BMC was last read to check an existing proof.
     pub(crate) rechecked_at: Option<BootTime>,
-    /// Whether the member answers at its own address.
+    /// Whether the member answers requests sent directly to its address.
     pub(crate) reachability: Reachability,
     /// When the member's power lock was released, if the member was listed as alive at that time.
     pub(crate) unlocked_at: Option<BootTime>,
-    /// A silent member that may be swapped with this one in the BMC map. Cleared by the next Off reading.
+    /// A silent member whose BMC map entry may be swapped with this member's. The next Off reading clears the
+    /// field.
     pub(crate) swap_suspect: Option<MemberName>,
 }
 
-/// Whether a member answers at its own address.
+/// Whether a member answers requests sent directly to its address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Reachability {
     /// This leader has not asked the member.
@@ -60,15 +62,15 @@ pub(crate) enum Reachability {
 }
 
 impl TrackedMember {
-    /// Whether the member answered at its own address when it was last asked.
+    /// Whether the member answered the latest request sent directly to its address.
     pub(crate) fn answers(&self) -> bool {
         self.reachability == Reachability::Answers
     }
 
     /// Stores a power state that the member's BMC reported.
-    pub(crate) fn record_power(&mut self, power: PowerWord, now: BootTime) {
+    pub(crate) fn record_power(&mut self, power: PowerState, now: BootTime) {
         match power {
-            PowerWord::Off => {
+            PowerState::Off => {
                 self.off_at = Some(now);
                 self.swap_suspect = None;
             }
@@ -97,9 +99,10 @@ pub(crate) struct MemberTracker {
     pub(crate) members: BTreeMap<MemberName, TrackedMember>,
     /// When the latest member list was requested; `None` after a gap in observation.
     pub(crate) series_view_at: Option<BootTime>,
-    /// When the latest readable member list was requested. Unlike `series_view_at`, this survives a gap.
+    /// When the latest readable member list was requested. Unlike `series_view_at`, this field is not reset
+    /// after a gap between passes.
     pub(crate) latest_view_at: Option<BootTime>,
-    /// The leader of the cluster's database in the latest view.
+    /// The member that leads the Incus cluster's database, according to the latest member list.
     pub(crate) database_leader: Option<MemberName>,
 }
 
@@ -108,12 +111,13 @@ pub(crate) struct MemberTracker {
 pub(crate) struct ViewGap {
     /// Whether observation was interrupted, so that all status durations restart from zero.
     pub(crate) series_broken: bool,
-    /// Whether the gap was so long that the whole cluster is assumed to have been down.
+    /// Whether the gap between two readable member lists was so long that the whole cluster is assumed to
+    /// have been down.
     pub(crate) cluster_away: bool,
 }
 
 impl MemberTracker {
-    /// Resets all status durations, because nothing is known about the time since the last member list.
+    /// Resets the timers of how long each member has had its status. Call this after a gap in observation.
     pub(crate) fn reset(&mut self) {
         for tracked in self.members.values_mut() {
             tracked.offline_since = None;
@@ -124,7 +128,7 @@ impl MemberTracker {
         self.series_view_at = None;
     }
 
-    /// Adds a readable view that arrived at `now`.
+    /// Updates the tracked members from a member list that arrived at `now`.
     pub(crate) fn update(&mut self, view: &ClusterView, now: BootTime, limits: &Limits) -> ViewGap {
         let series_broken = match self.series_view_at {
             // After a change of the database leader, healthy members may be reported as Offline.
@@ -147,7 +151,7 @@ impl MemberTracker {
             // Count from the arrival of the answer, not from the request, so that the duration is never
             // overestimated.
             let series = |holds: bool, since: Option<BootTime>| holds.then(|| since.unwrap_or(now));
-            tracked.offline_since = series(listed.status == Status::Offline, tracked.offline_since);
+            tracked.offline_since = series(listed.status == ListedStatus::Offline, tracked.offline_since);
             tracked.online_since = series(listed.status.is_alive(), tracked.online_since);
             tracked.away_since = series(!listed.status.is_alive(), tracked.away_since);
         }
@@ -165,7 +169,7 @@ impl MemberTracker {
 
     /// Records which members answered the direct probes sent at `asked`.
     ///
-    /// An answer also restarts the count of Off readings of a watched member.
+    /// If a watched member answers, its count of consecutive Off readings is reset.
     pub(crate) fn update_reachability(
         &mut self,
         reports: &BTreeMap<MemberName, MemberReport>,
@@ -184,8 +188,9 @@ impl MemberTracker {
 
     /// Finds another member that fell silent right after the power-off of `switched_off`.
     ///
-    /// The BMC may have switched off that member instead. `sent` is when the power-off was sent. A member
-    /// that is still listed as alive long after it fell silent is considered alive.
+    /// The BMC may have switched off that member by mistake. `sent` is the time of the power-off request. A
+    /// member is cleared of suspicion if it has been silent for `Limits::silent_after_send` and Incus still
+    /// lists it as alive.
     pub(crate) fn fell_silent_after(
         &self,
         switched_off: &MemberName,
@@ -204,7 +209,7 @@ impl MemberTracker {
                 // The member never answered this leader, so estimate when it failed: at most one heartbeat
                 // round after its last heartbeat.
                 Reachability::Unknown | Reachability::Silent { answered: false, .. }
-                    if listed.status == Status::Offline =>
+                    if listed.status == ListedStatus::Offline =>
                 {
                     listed.heartbeat.is_some_and(|h| within(now.earlier(h.ago) + limits.heartbeat_round))
                 }

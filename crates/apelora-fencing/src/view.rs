@@ -13,25 +13,25 @@ use crate::time::BootTime;
 ///
 /// Names are compared exactly: `OFFLINE` and `offline` are unknown statuses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Status {
+pub enum ListedStatus {
     /// `Online`.
     Online,
     /// `Offline`.
     Offline,
     /// `Blocked`: alive, but waiting until all members have the same version.
     Blocked,
-    /// `Evacuated`, `Evacuating` or `Restoring`. These hide whether the member is alive.
-    Moved(Moved),
+    /// `Evacuated`, `Evacuating` or `Restoring`. These statuses do not show whether the member is alive.
+    Moved(EvacuationStatus),
     /// Any other status.
     ///
-    /// It counts as Offline for the rule that only a minority may be Offline, but never makes a member a
-    /// candidate for a power-off.
+    /// Such a member is never switched off. However, the guard that limits the number of Offline members
+    /// counts it as Offline.
     Unknown(String),
 }
 
-/// The status of a member whose instances are moved away or back.
+/// The status of a member that is evacuated, or is being evacuated or restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Moved {
+pub enum EvacuationStatus {
     /// `Evacuated`.
     Evacuated,
     /// `Evacuating`.
@@ -40,16 +40,16 @@ pub enum Moved {
     Restoring,
 }
 
-impl Status {
+impl ListedStatus {
     /// Parses a status.
     pub fn from_word(word: &str) -> Self {
         match word {
             "Online" => Self::Online,
             "Offline" => Self::Offline,
             "Blocked" => Self::Blocked,
-            "Evacuated" => Self::Moved(Moved::Evacuated),
-            "Evacuating" => Self::Moved(Moved::Evacuating),
-            "Restoring" => Self::Moved(Moved::Restoring),
+            "Evacuated" => Self::Moved(EvacuationStatus::Evacuated),
+            "Evacuating" => Self::Moved(EvacuationStatus::Evacuating),
+            "Restoring" => Self::Moved(EvacuationStatus::Restoring),
             other => Self::Unknown(other.into()),
         }
     }
@@ -60,31 +60,32 @@ impl Status {
             Self::Online => "Online",
             Self::Offline => "Offline",
             Self::Blocked => "Blocked",
-            Self::Moved(Moved::Evacuated) => "Evacuated",
-            Self::Moved(Moved::Evacuating) => "Evacuating",
-            Self::Moved(Moved::Restoring) => "Restoring",
+            Self::Moved(EvacuationStatus::Evacuated) => "Evacuated",
+            Self::Moved(EvacuationStatus::Evacuating) => "Evacuating",
+            Self::Moved(EvacuationStatus::Restoring) => "Restoring",
             Self::Unknown(word) => word,
         }
     }
 
-    /// Whether the cluster received a recent heartbeat. Evacuated members may be dead or alive.
+    /// Whether this status implies a recent heartbeat. Returns `false` for evacuated members, which may be
+    /// dead or alive.
     pub const fn is_alive(&self) -> bool {
         matches!(self, Self::Online | Self::Blocked)
     }
 
-    /// Whether this status counts as Offline for the rule that only a minority may be Offline.
+    /// Whether a member with this status counts towards the limit on the number of Offline members.
     pub const fn counts_offline(&self) -> bool {
         matches!(self, Self::Offline | Self::Unknown(_))
     }
 }
 
-impl Serialize for Status {
+impl Serialize for ListedStatus {
     fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
         s.serialize_str(self.as_str())
     }
 }
 
-impl<'de> Deserialize<'de> for Status {
+impl<'de> Deserialize<'de> for ListedStatus {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let word = std::borrow::Cow::<'de, str>::deserialize(d)?;
         Ok(Self::from_word(&word))
@@ -93,30 +94,31 @@ impl<'de> Deserialize<'de> for Status {
 
 /// One entry of the member list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Listed {
+pub struct ListedMember {
     /// The member.
     pub name: MemberName,
     /// Its status.
-    pub status: Status,
+    pub status: ListedStatus,
     /// Its failure domain, if the cluster uses them.
     pub failure_domain: Option<String>,
     /// The member's last heartbeat, which the cluster reports for Offline members.
     pub heartbeat: Option<LastHeartbeat>,
 }
 
-impl Listed {
+impl ListedMember {
     /// Creates an entry without failure domain and heartbeat.
-    pub const fn new(name: MemberName, status: Status) -> Self {
+    pub const fn new(name: MemberName, status: ListedStatus) -> Self {
         Self { name, status, failure_domain: None, heartbeat: None }
     }
 }
 
-/// The last heartbeat of a member that is away. It stays the same until the member returns.
+/// The last heartbeat of a member that is down. The heartbeat's time does not change until the member is
+/// back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LastHeartbeat {
     /// The time of the heartbeat.
     pub at: HeartbeatTime,
-    /// How long ago it was, by the clock of the member that answered.
+    /// The age of the heartbeat, by the clock of the member that returned the member list.
     pub ago: Duration,
 }
 
@@ -132,7 +134,7 @@ pub struct ClusterView {
     asked: BootTime,
     responder: MemberName,
     leader: Option<MemberName>,
-    members: Vec<Listed>,
+    members: Vec<ListedMember>,
 }
 
 /// Why a member list cannot be used. Such an error never means that a member is Offline.
@@ -150,18 +152,18 @@ pub enum ViewError {
 }
 
 impl ClusterView {
-    /// Creates a view from one answer.
+    /// Creates a view from the member list that one member returned.
     ///
-    /// `asked` is the time just *before* the request was sent. `responder` is the member that answered, as it
-    /// names itself. `leader` is the member with the role `database-leader`.
+    /// `asked` is the time just *before* the request was sent. `responder` is the name that the answering
+    /// member reported for itself. `leader` is the member with the role `database-leader`.
     ///
     /// # Errors
-    /// The list is empty or contains a member twice.
+    /// Fails if `members` is empty or contains a member twice.
     pub fn new(
         asked: BootTime,
         responder: MemberName,
         leader: Option<MemberName>,
-        mut members: Vec<Listed>,
+        mut members: Vec<ListedMember>,
     ) -> Result<Self, ViewError> {
         members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         if members.is_empty() {
@@ -189,51 +191,51 @@ impl ClusterView {
     }
 
     /// The members, sorted by name.
-    pub fn members(&self) -> &[Listed] {
+    pub fn members(&self) -> &[ListedMember] {
         &self.members
     }
 
     /// The entry of `member`, if it is listed.
-    pub fn listed(&self, member: &MemberName) -> Option<&Listed> {
+    pub fn listed(&self, member: &MemberName) -> Option<&ListedMember> {
         let i = self.members.binary_search_by(|l| l.name.cmp(member)).ok()?;
         self.members.get(i)
     }
 
     /// The status of `member`, if it is listed.
-    pub fn status(&self, member: &MemberName) -> Option<&Status> {
+    pub fn status(&self, member: &MemberName) -> Option<&ListedStatus> {
         self.listed(member).map(|listed| &listed.status)
     }
 
     /// Whether the member that answered lists itself as Online.
     pub fn responder_is_alive(&self) -> bool {
-        self.status(&self.responder) == Some(&Status::Online)
+        self.status(&self.responder) == Some(&ListedStatus::Online)
     }
 
     /// Whether the leader of the cluster's database is listed as Online.
     pub fn leader_is_alive(&self) -> bool {
-        self.leader.as_ref().and_then(|l| self.status(l)) == Some(&Status::Online)
+        self.leader.as_ref().and_then(|l| self.status(l)) == Some(&ListedStatus::Online)
     }
 }
 
-/// The member list from a second member.
+/// A second member list, fetched from a different member to cross-check the first.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum SecondView {
     /// The list that another member returned.
     Seen(ClusterView),
-    /// Only one endpoint is configured, or the others do not answer.
+    /// There is no second list: only one Incus endpoint is configured, or the other endpoints do not answer.
     Missing,
 }
 
 impl SecondView {
-    /// Returns the second view if it can confirm `first`.
+    /// Returns the second member list if it is suitable for cross-checking `first`.
     ///
-    /// It must come from another member that both views list as Online, and both must list the same members.
-    /// A member cannot confirm its own answer, and lists with different members indicate different clusters.
+    /// The second list must come from a different member, and both lists must show that member as Online.
+    /// Both lists must also contain the same members; otherwise they may come from different clusters.
     pub fn witness(&self, first: &ClusterView) -> Option<&ClusterView> {
         let Self::Seen(second) = self else { return None };
         let is_witness = second.responder != first.responder
             && second.responder_is_alive()
-            && first.status(&second.responder) == Some(&Status::Online)
+            && first.status(&second.responder) == Some(&ListedStatus::Online)
             && second.members.len() == first.members.len()
             && second.members.iter().zip(&first.members).all(|(a, b)| a.name == b.name);
         is_witness.then_some(second)
@@ -242,19 +244,20 @@ impl SecondView {
 
 /// Whether the cluster itself restarts the instances of failed members.
 ///
-/// It would do so without a proof that the member is off.
+/// Incus calls this healing, and does it without proof that the member is off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Healing {
-    /// Healing is off, or the setting cannot be read and an operator attests that it is off.
+    /// Incus reports that healing is off. If the setting cannot be read, an operator's attestation counts
+    /// instead.
     Off,
-    /// Healing is on. An operator's attestation does not override this.
+    /// Incus reports that healing is on. This overrides an operator's attestation that it is off.
     On,
     /// The setting cannot be read, and nobody attests that healing is off.
     Unknown,
 }
 
-/// The failure domains with at least two members, all of which count as Offline.
+/// Returns the failure domains whose members all count as Offline. Domains with only one member are ignored.
 pub fn dead_domains<'a>(members: impl Iterator<Item = (&'a str, bool)>) -> BTreeSet<&'a str> {
     let mut domains: std::collections::BTreeMap<&str, (usize, bool)> = std::collections::BTreeMap::new();
     for (domain, offline) in members {
@@ -270,13 +273,13 @@ mod tests {
     use super::*;
 
     fn view(responder: &str, members: &[(&str, &str)]) -> ClusterView {
-        let listed = members.iter().map(|(n, s)| Listed::new((*n).into(), Status::from_word(s)));
+        let listed = members.iter().map(|(n, s)| ListedMember::new((*n).into(), ListedStatus::from_word(s)));
         ClusterView::new(BootTime::default(), responder.into(), None, listed.collect()).unwrap()
     }
 
     #[test]
     fn a_list_that_contradicts_itself_is_no_view() {
-        let twice = |n: &str| Listed::new(n.into(), Status::Online);
+        let twice = |n: &str| ListedMember::new(n.into(), ListedStatus::Online);
         let now = BootTime::default();
         assert_eq!(ClusterView::new(now, "a".into(), None, vec![]), Err(ViewError::Empty));
         let members = vec![twice("a"), twice("b"), twice("a")];

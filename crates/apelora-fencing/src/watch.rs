@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::limits::Limits;
 use crate::map::MapEntry;
-use crate::proof::{Ground, OffStreak, PowerOffProof, Reading};
+use crate::proof::{OffOrigin, OffStreak, PowerOffProof, Reading};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
 
@@ -16,16 +16,16 @@ pub(crate) struct Watch {
     pub(crate) streak: OffStreak,
     /// When the next reading is due.
     pub(crate) next_read_at: BootTime,
-    /// The map entry in use. If it changes, the watch restarts.
+    /// The BMC map entry that this watch uses. If the entry changes, the watch starts over.
     pub(crate) entry: Arc<MapEntry>,
 }
 
 impl Watch {
     pub(crate) const fn new(entry: Arc<MapEntry>, now: BootTime) -> Self {
-        Self { streak: OffStreak::new(Ground::Watched), next_read_at: now, entry }
+        Self { streak: OffStreak::new(OffOrigin::Watched), next_read_at: now, entry }
     }
 
-    /// Adds the result of a reading. Returns the proof if this reading completes it.
+    /// Records the result of a reading. Returns a proof once there are two Off readings far enough apart.
     pub(crate) fn on_result(
         &mut self,
         result: &Result<Reading, ReasonCode>,

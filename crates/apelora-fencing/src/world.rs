@@ -1,6 +1,6 @@
-//! The complete input of a decision, as plain data with ages instead of times.
+//! The complete input of a decision, as plain data. It contains ages instead of timestamps.
 //!
-//! It is stored with each decision, so that `apelora fence replay` can repeat it.
+//! The input is stored with each decision, so that `apelora fence replay` can repeat the decision.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::name::MemberName;
 use crate::reason::ReasonCode;
 use crate::record::ProofKind;
-use crate::view::{Healing, Status};
+use crate::view::{Healing, ListedStatus};
 
 /// The input of one decision.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -22,21 +22,22 @@ pub struct World {
     pub view: ViewFacts,
     /// The leader lease of this worker.
     pub lease: LeaseFacts,
-    /// Whether the BMC map is valid. A missing map is valid but names no member.
+    /// Whether the BMC map is valid. If no map is configured, that counts as a valid, empty map.
     pub mapping_valid: bool,
-    /// The member whose record is open.
+    /// The member whose power-off is in progress (has an open record), if any.
     pub open: Option<MemberName>,
-    /// How long ago the database was restored or lost commits, if known.
+    /// How long ago the database lost part of its history, for example by being restored from a backup.
     #[serde(rename = "history_gap_ms", with = "ms::option")]
     pub history_gap: Option<Duration>,
-    /// Whether the failure domain rule is on (`APELORA_FAILURE_DOMAIN_RULE`).
+    /// Whether to refuse power-offs in a failure domain whose members are all Offline
+    /// (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// Whether one member list is enough, without a second to confirm it (`APELORA_INCUS_SINGLE_VIEW`).
+    /// Whether to skip cross-checking the member list with a second member (`APELORA_INCUS_SINGLE_VIEW`).
     pub single_view: bool,
     /// Whether only members with verified hardware may be switched off.
     #[serde(default)]
     pub verified_only: bool,
-    /// All members that are listed, mapped or stored, sorted by name.
+    /// All members that appear in the cluster's member list, the BMC map or the database, sorted by name.
     pub members: Vec<MemberFacts>,
 }
 
@@ -46,7 +47,7 @@ pub struct World {
 pub struct ViewFacts {
     /// Whether the list can be used.
     pub readable: bool,
-    /// Whether the member that returned the list lists itself as Online.
+    /// Whether the member that answered reports its own status as Online.
     pub responder_online: bool,
     /// Whether the leader of the cluster's database is listed as Online.
     pub leader_online: bool,
@@ -60,7 +61,7 @@ pub struct ViewFacts {
 pub struct LeaseFacts {
     /// Whether this worker holds the lease.
     pub held: bool,
-    /// The time until the lease's local deadline.
+    /// The time left until this worker must stop acting as leader, unless it renews the leader lease.
     #[serde(rename = "remaining_ms", with = "ms")]
     pub remaining: Duration,
 }
@@ -72,51 +73,51 @@ pub struct MemberFacts {
     /// Its name.
     pub name: MemberName,
     /// Its status; `None` if the cluster does not list it.
-    pub status: Option<Status>,
+    pub status: Option<ListedStatus>,
     /// Its failure domain, if it has one.
     pub failure_domain: Option<String>,
     /// How long the member has been Offline without interruption; `None` if it is not Offline.
     #[serde(rename = "offline_for_ms", with = "ms::option")]
     pub offline_for: Option<Duration>,
-    /// Whether a second member reports the same status.
+    /// Whether the second member list confirms this member's status.
     pub second_view_agrees: bool,
     /// Whether the BMC map names the member.
     pub mapped: bool,
-    /// Whether the member uses the lab provider although that is not allowed.
+    /// Whether the member's BMC map entry uses the lab-only Lima provider although the settings forbid it.
     pub lab_refused: bool,
     /// Whether this worker runs on the member.
     pub own_host: bool,
     /// Whether the member was ever seen Online.
     pub ever_online: bool,
-    /// The kind of the member's valid proof.
+    /// How the member was proven off; `None` if it has no valid proof.
     pub proof: Option<ProofKind>,
-    /// Whether a maintenance entry locks the member's power.
+    /// Whether the member has a power lock.
     pub held: bool,
     /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
-    /// How long ago a power-off was or may have been sent to the member.
+    /// The age of the latest power-off request that may have reached the member's BMC.
     ///
     /// Power-offs are matched by member name and by hardware UUID.
     #[serde(rename = "last_send_ms", with = "ms::option")]
     pub last_send: Option<Duration>,
     /// Whether the member came Online again after the power-off in `last_send`.
     pub online_since_send: bool,
-    /// Whether it came Online again after [`World::history_gap`].
+    /// Whether the member came Online again after the database lost history ([`World::history_gap`]).
     pub online_since_gap: bool,
     /// Set while the member's BMC is paused after an error.
     pub bmc_pause: Option<BmcPause>,
-    /// How the member's own hardware UUID compares with the mapped one.
+    /// Whether the hardware UUID that the member reports matches its BMC map entry.
     #[serde(default)]
-    pub hardware: Hardware,
+    pub hardware: HardwareMatch,
     /// How much longer the member counts as booting.
     #[serde(default, rename = "boot_left_ms", with = "ms::option")]
     pub boot_left: Option<Duration>,
 }
 
-/// The result of comparing a member's own hardware UUID with the mapped one.
+/// The result of comparing the hardware UUID that a member reports with the UUID in the BMC map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Hardware {
+pub enum HardwareMatch {
     /// The UUIDs are equal.
     Verified,
     /// The UUIDs differ, so the BMC belongs to another server.
@@ -128,7 +129,7 @@ pub enum Hardware {
     Unverified,
 }
 
-/// A pause in which a BMC is not used after an error.
+/// A back-off period: after an error, the BMC is not contacted for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BmcPause {
@@ -142,8 +143,8 @@ pub struct BmcPause {
 impl MemberFacts {
     /// Creates the facts for a member from only its name and status.
     ///
-    /// Guards that need more information refuse.
-    pub fn new(name: MemberName, status: Option<Status>) -> Self {
+    /// All other fields get defaults that do not allow a power-off.
+    pub fn new(name: MemberName, status: Option<ListedStatus>) -> Self {
         Self {
             name,
             status,
@@ -161,7 +162,7 @@ impl MemberFacts {
             online_since_send: false,
             online_since_gap: false,
             bmc_pause: None,
-            hardware: Hardware::Unverified,
+            hardware: HardwareMatch::Unverified,
             boot_left: None,
         }
     }

@@ -1,9 +1,10 @@
 //! The leader's database writes, as data.
 //!
-//! Each write is one transaction. It first updates the row of the leader lease. It is rolled back if the
-//! lease has another holder or epoch, or has expired by the database's clock (tests/data/fencing/lease.md
-//! section 2). Each variant of [`Write`] states its conditions and effects. [`crate::memory::MemoryStore`]
-//! implements them, and the SQL store must do the same in one transaction.
+//! Each write is one transaction. The transaction first updates the row of the leader lease, and is rolled
+//! back if the lease has another holder or epoch, or has expired by the database's clock
+//! (tests/data/fencing/lease.md section 2). Each variant of [`Write`] states its conditions and effects.
+//! [`crate::memory_store::MemoryStore`] implements them, and the SQL store must do the same in one
+//! transaction.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,10 +12,10 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::identity::{OwnUuid, SystemUuid};
-use crate::lease::{LeaseDeadProof, LeaseSeen};
+use crate::lease::{LeaseDeadProof, RecordedLease};
 use crate::map::{MapSha, Provider};
 use crate::name::{ClusterId, Incarnation, MemberName, RecordId};
-use crate::proof::{PermitRequest, PowerOffProof, PowerWord, SendAnswer};
+use crate::proof::{PermitRequest, PowerOffProof, PowerState, SendAnswer};
 use crate::reason::ReasonCode;
 use crate::record::{BootSign, ProofKind, RecordStatus};
 use crate::view::{HeartbeatTime, LastHeartbeat};
@@ -22,36 +23,37 @@ use crate::view::{HeartbeatTime, LastHeartbeat};
 /// One transaction of the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Write {
-    /// Stores member states that differ from the stored ones.
+    /// Stores the observed state of each member whose state has changed.
     ///
-    /// * `Online`: if the member is not stored as Online, or its hardware has changed, its incarnation is
-    ///   incremented and the time is stored. This invalidates its proofs. If one was valid until then, its
-    ///   end is audited as `cluster.member.returned`. Reporting no UUID when one is stored also counts as
-    ///   changed hardware.
-    /// * `WasBack`: the same, but the member is stored as not Online. The stored time is that of its last
-    ///   heartbeat, minus `Limits::heartbeat_round`. If the stored or the new heartbeat is unknown, nothing
-    ///   shows that the member was Online, so the stored time and the signs of a boot are kept.
+    /// * `Online`: starts a new incarnation if the member was not stored as Online or its hardware has
+    ///   changed, and stores when it came Online. The new incarnation invalidates any proof, which is audited
+    ///   as `cluster.member.returned`. A member that had a UUID and now reports none counts as having changed
+    ///   hardware.
+    /// * `WasBack`: also starts a new incarnation, but stores the member as not Online. The time when it came
+    ///   Online is set to its last heartbeat minus `Limits::heartbeat_round`. If the stored or the new
+    ///   heartbeat is unknown, the member may never have been Online, so that time and the boot state stay
+    ///   unchanged.
     /// * `Away`: the member is stored as not Online.
     Observed(Vec<Observation>),
-    /// Stores signs that members may be booting. Ignored for members stored as Online.
+    /// Stores signs that members may be booting. The write skips members that the database marks as Online.
     Boots(Vec<(MemberName, BootSign)>),
     /// Stores the nodes that the BMC map assigns to members. Members without a row are skipped.
     Bound(Vec<(MemberName, Option<Uuid>)>),
     /// Stores which cluster the database belongs to.
     Cluster(ClusterId),
-    /// Audits refusals as `cluster.member.power_off` with outcome `refused`.
-    Refused(Vec<Refusal>),
+    /// Writes an audit row for each refused power-off (`cluster.member.power_off`, outcome `refused`).
+    Refused(Vec<AuditedRefusal>),
     /// Opens the record of a power-off, with the input of its decision.
     ///
     /// All of this must hold:
     ///
     /// * No other record is open.
-    /// * The incarnation is the stored one, and not 0.
+    /// * The intent's incarnation equals the member's stored incarnation, and is not 0.
     /// * The member is not stored as Online and has no valid proof.
     /// * It is not power-locked, distrusted or booting.
     /// * It has not reported a hardware UUID that differs from the BMC map.
-    /// * By the database's clock, `Limits::loop_guard` allows another power-off of this name and this
-    ///   hardware.
+    /// * `Limits::loop_guard` allows another power-off. Earlier power-offs are matched by member name and by
+    ///   hardware UUID, and their age is measured by the database's clock.
     Intent(Intent),
     /// Permits the power-off: the status changes from `Intent` to `Sent`, and the time is stored.
     ///
@@ -62,39 +64,44 @@ pub enum Write {
     /// * The member is not stored as Online and has no valid proof.
     /// * It is not power-locked, distrusted or booting.
     Permit(PermitRequest),
-    /// Takes over an earlier leader's open record. The new leader only reads the BMC and sends no request.
+    /// Takes over an earlier leader's open power-off record. The new leader only reads the BMC and sends no
+    /// request.
     Adopt(RecordId),
-    /// Closes the record with its evidence and one audit row.
+    /// Closes the power-off record, stores its evidence and writes one audit row.
     ///
-    /// The proof is stored only if the incarnation is still the record's and the member is not stored as
-    /// Online. An existing valid proof, such as a person's, is kept.
-    Final(Final),
-    /// Reads a record's status after the answer to a commit was lost.
+    /// The proof is stored only if the member's incarnation has not changed since the record was opened, and
+    /// the member is not stored as Online. An existing valid proof, such as a person's confirmation, is kept.
+    Final(FinalRecord),
+    /// Reads the status of a power-off record after the answer to a commit was lost.
     ///
-    /// Like every write it updates the lease first, so it waits for the transaction whose outcome is unknown.
+    /// Like every write, this first updates the row of the leader lease. The row lock makes it wait until the
+    /// earlier transaction has committed or rolled back.
     ReadBack(RecordId),
     /// Stores a proof that needed no power-off: dead storage leases, or a BMC that already reads Off.
     ///
-    /// The conditions are those of `Final`, and the member must not have a valid proof yet.
+    /// The conditions are those of `FinalRecord`, and the member must not have a valid proof yet.
     Proof(NewProof),
-    /// Withdraws a proof that was contradicted, even if restarts already rely on it. Audited.
+    /// Withdraws a contradicted proof, even if restarts already rely on that proof, and writes an audit row.
     ///
     /// If the power came back, the member counts as booting. If another member fell silent after the
     /// power-off, both members' entries in the BMC map become distrusted.
     Withdraw(Withdrawal),
     /// Stores the results of periodic BMC checks that differ from the previous results.
     Checked(Vec<Check>),
-    /// Records that restarts rely on the proof from now on. Refused if the proof is no longer valid.
+    /// Marks the member's proof as being used for restarting instances. The store refuses the write if the
+    /// proof is no longer valid.
     RecoveryStarted {
         /// The member that is proven off.
         member: MemberName,
         /// The incarnation that the proof is for.
         incarnation: Incarnation,
     },
-    /// Records that a member was seen alive although it is proven off. Refused if the proof is no longer valid.
+    /// Records that a member was seen alive although it is proven off. The store refuses the write if the
+    /// proof is no longer valid.
     ///
-    /// The proof remains valid, but restarts wait for a newer proof, even under another leader. The write is
-    /// ignored if a proof of another kind has replaced this one, such as a person's confirmation.
+    /// The proof stays in the database, but no leader restarts instances until there is a newer proof. The
+    /// write is ignored if the proof has already been replaced by one of another kind, such as a person's
+    /// confirmation.
     SeenAlive {
         /// The member that is proven off.
         member: MemberName,
@@ -109,7 +116,7 @@ impl Write {
     /// The record that this write concerns, if any.
     pub const fn record(&self) -> Option<RecordId> {
         match self {
-            Self::Intent(Intent { record, .. }) | Self::Final(Final { record, .. }) => Some(*record),
+            Self::Intent(Intent { record, .. }) | Self::Final(FinalRecord { record, .. }) => Some(*record),
             Self::Permit(request) => Some(request.record()),
             Self::Adopt(record) | Self::ReadBack(record) => Some(*record),
             _ => None,
@@ -123,25 +130,26 @@ pub struct Observation {
     /// The member.
     pub member: MemberName,
     /// The state.
-    pub seen: Seen,
+    pub seen: ObservedMember,
 }
 
-/// The observed state of a member, from the member list and its own reports.
+/// A member's observed state, based on the member list and on what the member reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Seen {
+pub enum ObservedMember {
     /// The member is Online.
-    Online(Details),
-    /// The member is not Online. Contains its last heartbeat, if known.
+    Online(OnlineDetails),
+    /// The member is not Online. The value is the time of its last heartbeat, if known.
     Away(Option<HeartbeatTime>),
-    /// The member is not Online, but was or may have been up again without a leader noticing.
+    /// The member is not Online now, but may have been up in the meantime without a leader noticing.
     ///
-    /// Either its last heartbeat differs from the stored one, or no leader watched it all the time and the
-    /// heartbeat is unknown.
+    /// This is assumed in two cases: the member's last heartbeat differs from the stored one, or the
+    /// heartbeat is unknown and no leader observed the member continuously.
     WasBack(Option<LastHeartbeat>),
 }
 
-impl Seen {
-    /// Whether the member was alive since its last proof, which invalidates the proof.
+impl ObservedMember {
+    /// Whether this observation invalidates the member's proof, because the member is or may have been up
+    /// again.
     pub const fn ends_proof(&self) -> bool {
         matches!(self, Self::Online(_) | Self::WasBack(_))
     }
@@ -149,34 +157,34 @@ impl Seen {
 
 /// Details of a member that is Online. Fields that could not be read keep their stored values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Details {
+pub struct OnlineDetails {
     /// The member's storage leases.
-    pub leases: Vec<LeaseSeen>,
-    /// The hardware UUID that the member reports itself.
+    pub leases: Vec<RecordedLease>,
+    /// The hardware UUID reported by the member (not by its BMC).
     pub hardware: OwnUuid,
 }
 
-/// A refusal to be audited.
+/// A refused power-off, to be written to the audit trail.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Refusal {
+pub struct AuditedRefusal {
     /// The member.
     pub member: MemberName,
     /// All reasons.
     pub reasons: BTreeSet<ReasonCode>,
     /// The values that the guards checked.
-    pub numbers: Numbers,
+    pub numbers: GuardValues,
 }
 
 /// The values that the guards checked, for records and audit rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Numbers {
+pub struct GuardValues {
     /// How long the member has been Offline without interruption.
     pub offline_for: Duration,
     /// The number of listed members.
     pub members_total: usize,
     /// The number of members that count as Offline.
     pub members_offline: usize,
-    /// The remaining lease time.
+    /// The time left on the leader lease.
     pub lease_remaining: Duration,
 }
 
@@ -189,33 +197,33 @@ pub struct Intent {
     pub member: MemberName,
     /// The member's incarnation.
     pub incarnation: Incarnation,
-    /// The hardware UUID in the BMC map; `None` in the lab.
+    /// The hardware UUID in the BMC map; `None` for a lab VM.
     pub uuid: Option<SystemUuid>,
     /// The protocol used to reach the BMC.
     pub provider: Provider,
-    /// The BMC's address, without the user.
+    /// The BMC's address, without the user name.
     pub target: String,
     /// The version of the BMC map.
     pub map: MapSha,
     /// The values that the guards checked.
-    pub numbers: Numbers,
+    pub numbers: GuardValues,
     /// The members that returned the first and the second member list.
     pub witnesses: (MemberName, Option<MemberName>),
 }
 
-/// The outcome of a record.
+/// The outcome of a power-off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Outcome {
+pub enum RecordOutcome {
     /// The member is proven off.
     Success,
-    /// A power-off was or may have been sent, but nothing is proven.
+    /// A power-off request may have reached the BMC, but the member was not proven off.
     Failed,
     /// Nothing was sent.
     Refused,
 }
 
-impl Outcome {
-    /// The name in audit rows and in `apelora_bmc_power_offs_total{outcome}`.
+impl RecordOutcome {
+    /// The outcome's name, as used in audit rows and in the metric `apelora_bmc_power_offs_total`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Success => "success",
@@ -227,12 +235,12 @@ impl Outcome {
 
 /// The final state of a record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Final {
+pub struct FinalRecord {
     /// The record.
     pub record: RecordId,
-    /// The outcome. If the incarnation has changed, the store replaces it by `Failed` or `Refused` with
-    /// reason `back_online`.
-    pub outcome: Outcome,
+    /// The outcome of the power-off. If the member's incarnation has changed meanwhile, the store records
+    /// `Failed` or `Refused` instead, with the reason `back_online`.
+    pub outcome: RecordOutcome,
     /// The reason.
     pub reason: ReasonCode,
     /// Whether a power-off was or may have been sent.
@@ -249,20 +257,20 @@ pub struct Evidence {
     /// The time since this leader opened or adopted the record, on the boot-time clock.
     pub offset: Duration,
     /// What happened.
-    pub what: Saw,
+    pub what: EvidenceKind,
     /// Details from the adapter, limited in length and without secrets.
     pub detail: String,
 }
 
 /// The kinds of evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Saw {
+pub enum EvidenceKind {
     /// A BMC session was opened.
     Opened,
-    /// The mapped server's power state was read.
-    Power(PowerWord),
-    /// Connecting or reading failed, or another server answered.
-    Trouble(ReasonCode),
+    /// The power state was read, and the server's identity matched the BMC map.
+    Power(PowerState),
+    /// Connecting or reading failed, or the BMC reported the identity of a different server.
+    Error(ReasonCode),
     /// A power-off was requested; contains the BMC's answer.
     Sent(SendAnswer),
 }
@@ -275,19 +283,19 @@ pub struct NewProof {
     /// The member's incarnation.
     pub incarnation: Incarnation,
     /// What the proof is based on.
-    pub ground: ProofGround,
+    pub ground: ProofSource,
 }
 
 /// Why a member counts as off although no power-off was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum ProofGround {
+pub enum ProofSource {
     /// The member's storage leases are dead.
     LeaseDead(LeaseDeadProof),
     /// The BMC of a watched member read Off twice.
     Watched(PowerOffProof),
 }
 
-impl ProofGround {
+impl ProofSource {
     /// The kind of proof to store.
     pub const fn kind(&self) -> ProofKind {
         match self {
@@ -312,7 +320,7 @@ pub struct Withdrawal {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Contradiction {
     /// The BMC reports this power state, which means that the server is running.
-    Reads(PowerWord),
+    Reads(PowerState),
     /// Another member fell silent right after the power-off.
     ///
     /// The BMC may have switched off that member instead.
@@ -325,18 +333,18 @@ pub struct Check {
     /// The member.
     pub member: MemberName,
     /// The finding.
-    pub found: Found,
+    pub found: CheckFinding,
 }
 
 /// The possible findings of a periodic BMC check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Found {
-    /// The mapped server answered.
+pub enum CheckFinding {
+    /// The BMC answered, and the server's identity matches the BMC map.
     Good,
     /// A problem that would prevent a power-off.
     Bad(ReasonCode),
-    /// The BMC keeps reading Off while the member is Online. Its map entry is distrusted until a person
-    /// trusts it again.
+    /// The BMC keeps reading Off while the member is Online. Apelora does not use the BMC until a person
+    /// marks it as trusted again.
     Contradiction,
 }
 
@@ -345,24 +353,24 @@ pub enum Found {
 pub enum Committed {
     /// The write was stored.
     Done,
-    /// The result of `Final` or `Proof`: whether a proof was accepted.
+    /// The result of `FinalRecord` or `Proof`: whether a proof was accepted.
     Proof(bool),
-    /// The record's status, after `ReadBack` or `Adopt`.
+    /// The status of the power-off record, after `ReadBack` or `Adopt`.
     ///
-    /// `None` if there is no such record; after `Adopt` also if it is already closed.
+    /// `None` if the record does not exist. `Adopt` also returns `None` if the record is already closed.
     Record(Option<RecordStatus>),
 }
 
-/// Why a commit failed, or that its outcome is unknown.
+/// The error of a commit that failed or whose outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CommitError {
-    /// Another leader holds the lease, or the lease has expired. This worker no longer leads.
+    /// Another worker holds the leader lease, or the lease has expired. This worker is no longer the leader.
     Deposed,
     /// A condition of the write is not met. Nothing was written.
     Refused(ReasonCode),
-    /// The answer was lost. The write may or may not have been committed.
+    /// The database's reply was lost. The write may or may not have been committed.
     Unknown,
-    /// The database refused the transaction for now. Nothing was written.
+    /// The database is temporarily unable to run the transaction. Nothing was written.
     Unavailable,
 }
 
@@ -376,7 +384,7 @@ pub struct AuditRow {
     /// The record, if any.
     pub record: Option<RecordId>,
     /// The outcome, for `cluster.member.power_off`.
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<RecordOutcome>,
     /// The reason.
     pub reason: Option<ReasonCode>,
     /// Whether a power-off was or may have been sent.

@@ -1,7 +1,7 @@
 //! Queues the leader's writes and commits them one at a time.
 //!
-//! Writes of the power-off record come first. If a write's outcome is unknown, no other write follows until a
-//! pass has read the database again.
+//! Writes to the record of the current power-off have priority. If a write's outcome is unknown, all other
+//! kinds of writes wait until a pass has read the database again.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::name::{ClusterId, MemberName, Ticket};
 use crate::record::BootSign;
 use crate::time::BootTime;
 use crate::write::{
-    Check, CommitError, Committed, Intent, NewProof, Observation, Refusal, Seen, Withdrawal, Write,
+    AuditedRefusal, Check, CommitError, Committed, Intent, NewProof, Observation, ObservedMember, Withdrawal,
+    Write,
 };
 
 /// The pending writes, in the order in which they are committed.
@@ -21,23 +22,24 @@ pub(crate) struct PendingWrites {
     /// The next write of the power-off record: `Permit`, `Adopt`, `Final` or `ReadBack`.
     pub(crate) record: Option<Write>,
     /// Observed member states that differ from the stored ones.
-    pub(crate) observed: BTreeMap<MemberName, Seen>,
+    pub(crate) observed: BTreeMap<MemberName, ObservedMember>,
     /// The latest boot sign of each member.
     pub(crate) boots: BTreeMap<MemberName, BootSign>,
     /// Proofs obtained without a power-off. They stay queued until they are stored or become invalid.
     pub(crate) proofs: BTreeMap<MemberName, NewProof>,
-    /// Members whose node in the BMC map differs from the stored one.
+    /// Members that the BMC map now assigns to a different node, each with the new node.
     pub(crate) bound: BTreeMap<MemberName, Option<Uuid>>,
-    /// The cluster that the database belongs to, until it is stored.
+    /// The id of the cluster to bind the database to, if that write is pending.
     pub(crate) cluster: Option<ClusterId>,
     /// Proofs that were contradicted.
     pub(crate) withdrawals: Vec<Withdrawal>,
-    /// The intent and its deadline, after which the pass that justified it is too old.
+    /// The pending intent and its deadline. After the deadline, the data that justified the intent is too
+    /// old.
     pub(crate) intent: Option<(Intent, BootTime)>,
     /// Results of the periodic BMC checks.
     pub(crate) checks: Vec<Check>,
     /// Refusals to audit.
-    pub(crate) refusals: Vec<Refusal>,
+    pub(crate) refusals: Vec<AuditedRefusal>,
 }
 
 /// The queue of the leader's database writes.
@@ -46,10 +48,10 @@ pub(crate) struct WriteQueue {
     pub(crate) pending: PendingWrites,
     /// The write whose answer is awaited.
     pub(crate) in_flight: Option<(Ticket, Write)>,
-    /// Set if the outcome of a write is unknown or the database was unavailable.
+    /// Whether the outcome of a write is unknown or the database was unavailable.
     ///
-    /// Until a later pass has read the database, only the power-off record may be written, and no permit is
-    /// committed.
+    /// If so, writes wait until a later pass has read the database. Only the power-off record may still be
+    /// updated, but no permit may be committed.
     pub(crate) must_read_again: bool,
 }
 
@@ -60,7 +62,8 @@ pub(crate) struct FinishedWrite {
 }
 
 impl WriteQueue {
-    /// Handles the answer to `ticket`; `None` if it is not awaited.
+    /// Handles the result of the write that `ticket` identifies. Returns `None` if that write is not in
+    /// flight.
     pub(crate) fn finish(
         &mut self,
         ticket: Ticket,
@@ -74,15 +77,15 @@ impl WriteQueue {
         Some(FinishedWrite { write, result })
     }
 
-    /// Requeues writes that later passes would not recreate.
+    /// Puts a failed write back into the queue, unless the next pass would generate it again anyway.
     ///
-    /// Passes recreate refusals and observations of members that are away.
+    /// Passes regenerate two kinds of writes: refusals, and observations that a member is not Online.
     fn requeue(&mut self, write: &Write) {
         match write {
             Write::Observed(seen) => {
                 let newer = &mut self.pending.observed;
                 for Observation { member, seen } in seen.iter().filter(|o| o.seen.ends_proof()) {
-                    if !newer.get(member).is_some_and(Seen::ends_proof) {
+                    if !newer.get(member).is_some_and(ObservedMember::ends_proof) {
                         newer.insert(member.clone(), seen.clone());
                     }
                 }
@@ -108,14 +111,14 @@ impl WriteQueue {
         }
     }
 
-    /// Whether a write is in flight. A pass that started earlier cannot show its outcome.
+    /// Whether a write has been sent to the database and its result is still outstanding.
     pub(crate) const fn is_busy(&self) -> bool {
         self.in_flight.is_some()
     }
 
-    /// Whether `member` was alive since its last proof, but that is not stored yet.
+    /// Whether an uncommitted write records that `member` has come back.
     pub(crate) fn has_unstored_return(&self, member: &MemberName) -> bool {
-        let waiting = self.pending.observed.get(member).is_some_and(Seen::ends_proof);
+        let waiting = self.pending.observed.get(member).is_some_and(ObservedMember::ends_proof);
         let going = match &self.in_flight {
             Some((_, Write::Observed(seen))) => {
                 seen.iter().any(|o| o.member == *member && o.seen.ends_proof())
@@ -125,7 +128,7 @@ impl WriteQueue {
         waiting || going
     }
 
-    /// Whether the proof of `member` ended, but that is not stored yet.
+    /// Whether an uncommitted write will invalidate the proof of `member`.
     pub(crate) fn ends_proof_of(&self, member: &MemberName) -> bool {
         self.pending.withdrawals.iter().any(|w| w.member == *member) || self.has_unstored_return(member)
     }

@@ -6,7 +6,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::pin::sha256;
 
-/// Maximum length of a name in a description, in characters.
+/// Maximum length of the subject or issuer in a [`CertificateSummary`], in characters.
 const NAME_LIMIT: usize = 120;
 
 /// The fingerprint, names and dates of a certificate, for manual verification.
@@ -16,7 +16,8 @@ const NAME_LIMIT: usize = 120;
 pub struct CertificateSummary {
     /// The SHA-256 fingerprint of the whole certificate.
     pub sha256: [u8; 32],
-    /// The SHA-256 digest of its public key (`SubjectPublicKeyInfo`). Always known after a TLS handshake.
+    /// The SHA-256 digest of its public key (`SubjectPublicKeyInfo`). The digest is always known after a TLS
+    /// handshake.
     pub key_sha256: Option<[u8; 32]>,
     /// The subject, truncated to one line.
     pub subject: String,

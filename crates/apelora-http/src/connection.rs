@@ -21,21 +21,21 @@ use tokio_rustls::TlsConnector;
 use crate::meter::{Meter, Metered};
 use crate::trust::client_config;
 use crate::{
-    Answer, BoxIo, Cause, ClientIdentity, Dial, Dialed, Endpoint, HttpError, Part, Request, Step, TlsRefusal,
-    Trust,
+    Answer, BoxIo, Cause, ClientIdentity, Dial, Dialed, Endpoint, HttpError, Part, Request, TimeoutPhase,
+    TlsRefusal, Trust,
 };
 
-/// The lowest limit on the size of a response head that the HTTP parser supports, in bytes.
+/// The smallest value that the HTTP parser accepts as the size limit for response headers, in bytes.
 const MIN_HEAD_LIMIT: usize = 8 * 1024;
 
 /// Timeout and size limits of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct ConnectionLimits {
     /// Maximum time to connect: reading the trust file, name resolution, TCP and TLS.
     ///
     /// An earlier deadline from the caller takes precedence.
     pub connect: Duration,
-    /// Maximum size of an answer's head in bytes, at least 8 KiB.
+    /// Maximum size of an answer's status line and headers, in bytes. The minimum is 8 KiB.
     pub head: usize,
     /// Maximum size of an answer's body in bytes.
     pub body: usize,
@@ -68,7 +68,7 @@ pub struct Connection {
     abandoned: bool,
     host: HeaderValue,
     meter: Arc<Meter>,
-    limits: Limits,
+    limits: ConnectionLimits,
     peer: Option<SocketAddr>,
     leaf: Option<Vec<u8>>,
 }
@@ -85,7 +85,7 @@ pub struct Peer {
     /// The client certificate, for a peer that asks for one.
     pub identity: Option<Arc<ClientIdentity>>,
     /// The limits of each connection.
-    pub limits: Limits,
+    pub limits: ConnectionLimits,
 }
 
 impl Peer {
@@ -95,25 +95,25 @@ impl Peer {
     /// and within
     /// `limits.connect`. Unix sockets and plain HTTP have no TLS and ignore `trust`.
     ///
-    /// The client certificate is sent only on request, and only after the peer's own certificate was
-    /// accepted. With TLS 1.3, the peer checks the client certificate too late for this call to see a
+    /// The client certificate is sent only if the peer asks for it, and only after the peer's own certificate
+    /// was accepted. With TLS 1.3, the peer checks the client certificate too late for this call to see a
     /// rejection. The first request then fails with [`Cause::Tls`].
     ///
     /// # Errors
-    /// [`HttpError::Tls`] if TLS verification fails, [`HttpError::NotSent`] if the peer cannot be reached,
-    /// [`HttpError::Deadline`] on timeout.
+    /// Returns [`HttpError::Tls`] if TLS verification fails, [`HttpError::NotSent`] if the peer cannot be
+    /// reached, and [`HttpError::Deadline`] on timeout.
     pub async fn connect(&self, by: Instant) -> Result<Connection, HttpError> {
         let by = by.min(Instant::now() + self.limits.connect);
         let OpenStream { io, peer, leaf } = self.open(by).await?;
         Connection::over(io, &self.endpoint, &self.limits, peer, leaf).await
     }
 
-    /// Opens a stream by the deadline `by`, with TLS if the endpoint has it.
+    /// Opens a stream by the deadline `by`, including the TLS handshake for an HTTPS endpoint.
     pub(crate) async fn open(&self, by: Instant) -> Result<OpenStream, HttpError> {
         let Self { dial, endpoint: to, trust, identity, .. } = self;
         let late = |during| move |_| HttpError::Deadline { during, sent: false, status: None };
         let Endpoint::Https(https) = to else {
-            let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(Step::Connecting))?;
+            let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(TimeoutPhase::Connecting))?;
             let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
             return Ok(OpenStream { io, peer, leaf: None });
         };
@@ -122,17 +122,17 @@ impl Peer {
         let reading = tokio::task::spawn_blocking(move || client_config(&trust, identity.as_deref()));
         let config = timeout_at(by, reading)
             .await
-            .map_err(late(Step::Trust))?
+            .map_err(late(TimeoutPhase::Trust))?
             .map_err(|why| HttpError::Tls(TlsRefusal::Unusable(why.to_string())))?
             .map_err(HttpError::Tls)?;
         let Some(name) = https.server_name() else {
             return Err(HttpError::NotSent(Cause::Request(format!("{to} names no server"))));
         };
-        let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(Step::Connecting))?;
+        let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(TimeoutPhase::Connecting))?;
         let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
         let tls = timeout_at(by, TlsConnector::from(config).connect(name, io))
             .await
-            .map_err(late(Step::Handshake))?
+            .map_err(late(TimeoutPhase::Handshake))?
             .map_err(|why| handshake_error(&why))?;
         let leaf =
             tls.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(|leaf| leaf.to_vec());
@@ -149,7 +149,7 @@ pub(crate) struct OpenStream {
 }
 
 fn too_late() -> HttpError {
-    HttpError::Deadline { during: Step::Ready, sent: false, status: None }
+    HttpError::Deadline { during: TimeoutPhase::Ready, sent: false, status: None }
 }
 
 fn handshake_error(why: &std::io::Error) -> HttpError {
@@ -163,11 +163,11 @@ impl Connection {
     async fn over(
         io: BoxIo,
         to: &Endpoint,
-        limits: &Limits,
+        limits: &ConnectionLimits,
         peer: Option<SocketAddr>,
         leaf: Option<Vec<u8>>,
     ) -> Result<Self, HttpError> {
-        let limits = Limits { head: limits.head.max(MIN_HEAD_LIMIT), ..*limits };
+        let limits = ConnectionLimits { head: limits.head.max(MIN_HEAD_LIMIT), ..*limits };
         let unusable = |why: String| HttpError::NotSent(Cause::Request(why));
         let host = HeaderValue::from_str(&to.host_header()).map_err(|why| unusable(why.to_string()))?;
         let meter = Arc::new(Meter::default());
@@ -215,9 +215,10 @@ impl Connection {
         self.meter.received()
     }
 
-    /// Waits until a request can be sent. Returns `false` if the connection is unusable or `by` passes.
+    /// Waits until a request can be sent. Returns `false` if the connection is unusable or the deadline `by`
+    /// expires.
     ///
-    /// It checks the sockets first, to detect a peer that has already closed the connection.
+    /// Pending socket events are processed first, to detect a peer that has already closed the connection.
     pub async fn ready(&mut self, by: Instant) -> bool {
         if self.abandoned {
             return false;
@@ -247,8 +248,8 @@ impl Connection {
     /// sent, the connection cannot be used again.
     ///
     /// # Errors
-    /// See [`HttpError`]. Its [`may_have_been_sent`](HttpError::may_have_been_sent) says whether the peer may
-    /// have received the request.
+    /// Fails if it cannot send the request or read the answer. [`HttpError::may_have_been_sent`] says whether
+    /// the peer may have received the request.
     pub async fn send(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
         if self.abandoned {
             return Err(HttpError::NotSent(Cause::Abandoned));
@@ -263,13 +264,15 @@ impl Connection {
         self.send_now(request, by).await
     }
 
-    /// Like [`send`](Self::send), but writes at the first poll, without waiting for the connection.
+    /// Like [`send`](Self::send), but starts writing as soon as the future is polled, without waiting for the
+    /// connection to become ready.
     ///
     /// Use it after [`ready`](Self::ready) when there must be no delay between the caller's final check and
     /// the first byte of the request.
     ///
     /// # Errors
-    /// Like [`send`](Self::send). [`HttpError::NotSent`] if the connection is not ready.
+    /// Fails in the same cases as [`send`](Self::send). Also returns [`HttpError::NotSent`] if the connection
+    /// is not ready.
     pub async fn send_now(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
         if self.abandoned {
             return Err(HttpError::NotSent(Cause::Abandoned));
@@ -325,7 +328,7 @@ impl Connection {
         let answering = self.sender.try_send_request(request);
         let answer = timeout_at(by, drive(&mut self.driver, &mut self.ended, answering))
             .await
-            .map_err(|_| HttpError::Deadline { during: Step::Head, sent: true, status: None })?;
+            .map_err(|_| HttpError::Deadline { during: TimeoutPhase::Head, sent: true, status: None })?;
         let answer = match answer {
             Ok(answer) => answer,
             // hyper returns the request only if it has not started to write it.
@@ -337,7 +340,11 @@ impl Connection {
         let status = head.status.as_u16();
         let collected = timeout_at(by, drive(&mut self.driver, &mut self.ended, collect(body, body_limit)))
             .await
-            .map_err(|_| HttpError::Deadline { during: Step::Body, sent: true, status: Some(status) })?;
+            .map_err(|_| HttpError::Deadline {
+                during: TimeoutPhase::Body,
+                sent: true,
+                status: Some(status),
+            })?;
         match collected {
             Ok(body) => Ok(Answer { status, headers: head.headers, body, connection: self.id }),
             Err(Some(why)) => Err(self.lost(&why, Part::Body, body_limit, Some(status))),
@@ -363,7 +370,7 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// Awaits `work` while polling the connection, which `work` needs to make progress.
+/// Awaits `work` and polls the connection at the same time. Without that polling, `work` would stall.
 async fn drive<T>(
     driver: &mut Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
     ended: &mut bool,

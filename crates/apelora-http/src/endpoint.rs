@@ -51,7 +51,7 @@ impl Endpoint {
     /// Parses `host`, `host:port`, `[v6]:port` or a bare IPv6 address, for HTTPS.
     ///
     /// # Errors
-    /// The text has a scheme, a path, a user, no valid host or no valid port.
+    /// Fails if `address` contains a scheme, a path or a user name, or if its host or port is invalid.
     pub fn https(address: &str) -> Result<Self, EndpointError> {
         HostPort::read(address, HTTPS_PORT).map(Self::Https)
     }
@@ -61,7 +61,7 @@ impl Endpoint {
     /// Use it only for the local host, or if the operator has allowed plain HTTP.
     ///
     /// # Errors
-    /// Like [`https`](Self::https).
+    /// Fails in the same cases as [`https`](Self::https).
     pub fn plain_http(address: &str) -> Result<Self, EndpointError> {
         HostPort::read(address, HTTP_PORT).map(Self::Http)
     }
@@ -151,7 +151,7 @@ impl HostPort {
         self.port
     }
 
-    /// The fixed address, if the name must not be resolved.
+    /// The IP address and port to connect to instead of resolving the host name, if set.
     pub(crate) fn resolved(&self) -> Option<SocketAddr> {
         self.resolved
     }

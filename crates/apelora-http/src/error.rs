@@ -22,7 +22,7 @@ pub enum HttpError {
         /// The status, if the head of the answer had arrived.
         status: Option<u16>,
     },
-    /// The answer exceeds a limit. The connection is closed.
+    /// The answer exceeds a size limit, so the client closed the connection.
     #[error("the answer's {part} is larger than {limit} bytes")]
     TooLarge {
         /// The part that is too large.
@@ -32,14 +32,14 @@ pub enum HttpError {
         /// The status, if the head of the answer had arrived.
         status: Option<u16>,
     },
-    /// The peer's certificate or TLS was refused. No request was sent.
+    /// The peer's certificate was rejected, or TLS could not be negotiated. No request was sent.
     #[error("{0}")]
     Tls(#[source] TlsRefusal),
     /// The deadline passed.
     #[error("the deadline passed while {during}")]
     Deadline {
         /// The step that took too long.
-        during: Step,
+        during: TimeoutPhase,
         /// Whether the request may have been sent.
         sent: bool,
         /// The status, if the head of the answer had arrived.
@@ -118,7 +118,7 @@ pub enum Cause {
     #[error("the request is not valid: {0}")]
     Request(String),
     /// An earlier request on this connection was aborted before its answer was complete.
-    #[error("an earlier request on this connection was given up")]
+    #[error("an earlier request on this connection was cancelled")]
     Abandoned,
 }
 
@@ -148,7 +148,7 @@ impl std::fmt::Display for Part {
 
 /// The step during which a deadline passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum TimeoutPhase {
     /// Reading the file of trusted certificates.
     Trust,
     /// Resolving the name and connecting.
@@ -163,7 +163,7 @@ pub enum Step {
     Body,
 }
 
-impl std::fmt::Display for Step {
+impl std::fmt::Display for TimeoutPhase {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Trust => "the trusted certificates were read",

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::cause;
-use crate::{Cause, HttpError, Peer, Step};
+use crate::{Cause, HttpError, Peer, TimeoutPhase};
 
 /// Maximum number of connections that are kept for later requests.
 const MAX_IDLE: usize = 64;
@@ -24,8 +24,8 @@ const MAX_IDLE: usize = 64;
 pub struct Forwarder<B> {
     peer: Peer,
     max_idle_time: Duration,
-    /// The keep-alive connections, each with the start time of its last answer. Some may still be receiving
-    /// the body of that answer.
+    /// The keep-alive connections, each with the time at which its latest answer began to arrive. A
+    /// connection may still be receiving the body of that answer.
     kept: Mutex<Vec<(SendRequest<B>, Instant)>>,
 }
 
@@ -55,8 +55,8 @@ where
     /// is used.
     ///
     /// # Errors
-    /// See [`HttpError`]. Its [`may_have_been_sent`](HttpError::may_have_been_sent) says whether the peer may
-    /// have received the request.
+    /// Fails if it cannot send the request or read the answer. [`HttpError::may_have_been_sent`] says whether
+    /// the peer may have received the request.
     pub async fn send(
         &self,
         mut request: hyper::Request<B>,
@@ -84,7 +84,9 @@ where
                     return Ok(answer);
                 }
                 Ok(Err(failure)) => failure,
-                Err(_) => return Err(HttpError::Deadline { during: Step::Head, sent: true, status: None }),
+                Err(_) => {
+                    return Err(HttpError::Deadline { during: TimeoutPhase::Head, sent: true, status: None });
+                }
             };
             // hyper returns the request only if it has not started to write it.
             let unsent = failure.take_message();

@@ -23,11 +23,12 @@ const ENCRYPTED: [&[u8]; 2] = [b"BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,EN
 #[derive(Clone)]
 pub struct ClientIdentity(Arc<CertifiedKey>);
 
-/// Why a [`ClientIdentity`] cannot be created. Never contains parts of a key.
+/// Why a [`ClientIdentity`] cannot be created. The error never contains any part of a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {problem}")]
-pub struct IdentityError {
-    /// The input at fault: the file's path, or a label for the certificate or key given as PEM text.
+pub struct ClientIdentityError {
+    /// Which input is invalid: a file path or, for in-memory PEM data, a label that names the certificate or
+    /// key.
     pub place: String,
     /// The problem.
     pub problem: IdentityProblem,
@@ -57,7 +58,7 @@ pub enum IdentityProblem {
     SeveralKeys,
     /// The key is encrypted with a password.
     #[error(
-        "the private key is encrypted, and nobody is here to type its password; write a file without one, readable by \
+        "the private key is encrypted, and a service cannot prompt for a password; write an unencrypted copy, readable by \
          the service only: openssl pkey -in OLD -out NEW"
     )]
     EncryptedKey,
@@ -67,20 +68,20 @@ pub enum IdentityProblem {
     )]
     Key(String),
     /// The key belongs to another certificate.
-    #[error("the private key does not belong to the certificate of {0}; name the two files of one pair")]
+    #[error("the private key does not belong to the certificate of {0}; give a matching certificate and key")]
     Mismatch(String),
 }
 
 impl ClientIdentity {
-    /// Loads the certificate and the key from PEM files. Blocks the thread.
+    /// Loads the certificate and the key from PEM files. This call blocks the thread.
     ///
     /// Both paths may name the same file. The size limit is 1 MiB per file.
     ///
     /// # Errors
-    /// [`IdentityError`] with the file's path.
-    pub fn from_files(certificate: &Path, key: &Path) -> Result<Self, IdentityError> {
+    /// Fails if a file cannot be read or is invalid. The error names the file.
+    pub fn from_files(certificate: &Path, key: &Path) -> Result<Self, ClientIdentityError> {
         let read = |path: &Path| {
-            read_limited(path).map(Zeroizing::new).map_err(|why| IdentityError {
+            read_limited(path).map(Zeroizing::new).map_err(|why| ClientIdentityError {
                 place: path.display().to_string(),
                 problem: IdentityProblem::Unreadable(why.to_string()),
             })
@@ -94,8 +95,8 @@ impl ClientIdentity {
     /// Both arguments may be the same buffer.
     ///
     /// # Errors
-    /// [`IdentityError`].
-    pub fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, IdentityError> {
+    /// Fails if the certificate or the key is invalid.
+    pub fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, ClientIdentityError> {
         Self::read("the client certificate", certificate, "the client key", key)
     }
 
@@ -109,8 +110,13 @@ impl ClientIdentity {
         Arc::new(SingleCertAndKey::from(Arc::clone(&self.0)))
     }
 
-    fn read(cert_place: &str, chain: &[u8], key_place: &str, secret: &[u8]) -> Result<Self, IdentityError> {
-        let at = |place: &str, problem| IdentityError { place: place.to_owned(), problem };
+    fn read(
+        cert_place: &str,
+        chain: &[u8],
+        key_place: &str,
+        secret: &[u8],
+    ) -> Result<Self, ClientIdentityError> {
+        let at = |place: &str, problem| ClientIdentityError { place: place.to_owned(), problem };
         let chain = certificates(chain).map_err(|problem| at(cert_place, problem))?;
         let mut key = private_key(secret).map_err(|problem| at(key_place, problem))?;
         let signing = any_supported_type(&key);
@@ -170,7 +176,7 @@ fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, IdentityProblem> {
     }
 }
 
-/// Converts a PEM error. Discards its message, which might quote a line of the key.
+/// Converts a PEM error without keeping its message, which might quote a line of the key.
 fn of_pem(why: &pem::Error) -> IdentityProblem {
     IdentityProblem::Pem(
         match why {

@@ -12,7 +12,7 @@
 //!   it.
 //! * **Deadlines** are absolute [`tokio::time::Instant`]s from the caller. They include name resolution,
 //!   reading the trust file, the TLS handshake and every byte of the answer.
-//! * **Size limits** ([`Limits`]): the head and the body of an answer each have a limit. The total number of
+//! * **Size limits** ([`ConnectionLimits`]): the head and the body of an answer each have a limit. The total number of
 //!   bytes received, framing included, may not exceed the sum of the two.
 //! * **Retries**: a request is retried only if a reused connection turns out to be closed and the retry is
 //!   safe ([`HttpError::allows_repeat`]).
@@ -34,13 +34,13 @@ mod tls_refusal;
 mod trust;
 
 pub use certificate::{CertificateSummary, PinMismatch};
-pub use connection::{Connection, ConnectionId, Limits, Peer};
+pub use connection::{Connection, ConnectionId, ConnectionLimits, Peer};
 pub use dial::{BoxIo, Dial, Dialed, Dialing, Io, Network};
 pub use endpoint::{Endpoint, EndpointError};
-pub use error::{Cause, HttpError, Part, Step};
+pub use error::{Cause, HttpError, Part, TimeoutPhase};
 pub use forward::Forwarder;
 pub use hyper::{Uri, header};
-pub use identity::{ClientIdentity, IdentityError, IdentityProblem};
+pub use identity::{ClientIdentity, ClientIdentityError, IdentityProblem};
 pub use message::{Answer, Method, Request};
 pub use pool::ConnectionPool;
 pub use tls_refusal::TlsRefusal;

@@ -62,7 +62,8 @@ impl Request {
         self
     }
 
-    /// Marks the request as safe to resend when it is unclear whether it arrived. A GET always is.
+    /// Marks the request as safe to resend when it is unclear whether it arrived. GET requests are repeatable
+    /// by default.
     #[must_use]
     pub fn repeatable(mut self) -> Self {
         self.repeatable = true;

@@ -12,7 +12,7 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// Connections to one peer. Each serves one request at a time.
 ///
-/// It has no background task, and never more connections than concurrent requests.
+/// The pool has no background task. It opens a connection only when a request finds no idle one to reuse.
 pub struct ConnectionPool {
     peer: Peer,
     max_idle: usize,
@@ -38,7 +38,7 @@ impl ConnectionPool {
     /// connection, if [`HttpError::allows_repeat`] permits it. There are no other retries.
     ///
     /// # Errors
-    /// See [`HttpError`].
+    /// Returns an [`HttpError`] if no complete answer arrives.
     pub async fn send(&self, request: Request, by: Instant) -> Result<Answer, HttpError> {
         if let Some(mut kept) = self.take_ready(by).await {
             match kept.send_now(request.clone(), by).await {

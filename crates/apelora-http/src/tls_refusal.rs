@@ -1,4 +1,4 @@
-//! Why a peer's certificate or TLS was refused, and the remedy for the operator.
+//! Reasons why a TLS connection was refused, each with advice for the operator.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use crate::PinMismatch;
 /// Maximum number of subject alternative names listed in an error message.
 const NAMES_SHOWN: usize = 4;
 
-/// Why a peer was refused. Neither the request nor its credentials were sent.
+/// Why the client refused a peer. The client sent neither the request nor its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsRefusal {
@@ -26,7 +26,7 @@ pub enum TlsRefusal {
     WrongName {
         /// The name or address in the endpoint.
         wanted: String,
-        /// The first few names of the certificate.
+        /// The first few subject alternative names in the certificate.
         presented: Vec<String>,
     },
     /// The certificate has no subject alternative name.
@@ -62,13 +62,13 @@ pub enum TlsRefusal {
     /// The certificate is not one of the pinned ones.
     #[error("the certificate is not the pinned one: {0}; {remedy}", remedy = self.remedy())]
     NotPinned(Box<PinMismatch>),
-    /// The certificate's private key is publicly known. Holds a description of the key's origin.
-    #[error("everybody can have the private key of this certificate ({key}): {remedy}", key = .0, remedy = self.remedy())]
+    /// The certificate's private key is publicly known. The variant holds a description of the key's origin.
+    #[error("the private key of this certificate is publicly known ({key}): {remedy}", key = .0, remedy = self.remedy())]
     SharedKey(String),
     /// The certificate differs from the one that the same caller saw earlier.
-    #[error("the server shows another certificate than before: {}", self.remedy())]
+    #[error("the server presents a different certificate than before: {}", self.remedy())]
     Changed,
-    /// The peer requires a client certificate, or rejects ours. Holds the name of the TLS alert.
+    /// The peer requires a client certificate, or rejects ours. The variant holds the name of the TLS alert.
     #[error("the server does not accept this client's certificate ({why}): {remedy}", why = .0, remedy = self.remedy())]
     ClientCertificate(String),
     /// There is no common protocol version, cipher suite or signature scheme.
@@ -119,14 +119,14 @@ impl TlsRefusal {
                  authority; a self-signed server certificate must itself be in the CA file"
             }
             Self::AuthorityAsServer => {
-                "pin this very certificate, or replace it by one of your own authority with CA:FALSE and a subjectAltName"
+                "pin this exact certificate, or replace it by one of your own authority with CA:FALSE and a subjectAltName"
             }
             Self::WrongPurpose => "make a certificate with extendedKeyUsage serverAuth",
             Self::Weak(_) => {
                 "make an X.509 version 3 certificate with ECDSA or RSA of 2048 bits or more and SHA-256 or better"
             }
             Self::WrongSignature => {
-                "if the trusted authority was made anew under the same name, put its present certificate into the CA file; \
+                "if the trusted authority was recreated under the same name, put its current certificate into the CA file; \
                  otherwise find out which device answers, because it does not have the certificate's key"
             }
             Self::NotPinned(_) => "if the server's certificate was renewed on purpose, pin the new one",
@@ -146,7 +146,7 @@ impl TlsRefusal {
         }
     }
 
-    /// Converts `error` if it is an alert from the peer about the client certificate.
+    /// Returns a refusal if `error` is a TLS alert from the peer about the client certificate.
     ///
     /// Source: RFC 8446 section 6.2.
     pub(crate) fn of_client(error: &Error) -> Option<Self> {

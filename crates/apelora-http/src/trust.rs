@@ -21,26 +21,29 @@ const FILE_LIMIT: u64 = 1 << 20;
 /// The trusted server certificates. The verification cannot be turned off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trust {
-    /// The operating system's roots. The certificate must match the endpoint's name or address.
+    /// Trusts the operating system's root certificates. The peer's certificate must match the endpoint's name
+    /// or address.
     SystemRoots,
-    /// Only the certificates of this PEM file. The certificate must match the endpoint's name or address.
+    /// Trusts only the certificates in the given PEM file. The peer's certificate must match the endpoint's
+    /// name or address.
     ///
     /// The file is read for each connection, so renewing the CA needs no restart. If the file is missing or
     /// empty, every peer is refused.
     OnlyFile(PathBuf),
     /// Only the pinned leaf certificates, each given as the SHA-256 digest of its DER form.
     ///
-    /// Name and dates of the certificate are ignored. The peer must prove that it has the certificate's key.
+    /// The certificate's names and validity dates are ignored. The peer must prove that it has the
+    /// certificate's key.
     PinnedLeaf(Vec<[u8; 32]>),
 }
 
 impl Trust {
     /// Creates a [`Trust::PinnedLeaf`] from the server certificates of a PEM file.
     ///
-    /// The file can contain the current certificate and the next one. It is read only once.
+    /// The file can contain both the current certificate and its replacement. The file is read only once.
     ///
     /// # Errors
-    /// The file cannot be read, contains no certificate, or contains an invalid one.
+    /// Fails if the file cannot be read, contains no certificate, or contains an invalid one.
     pub fn pinned_leaf_file(path: &Path) -> Result<Self, PinFileError> {
         let refused = |why: String| PinFileError { path: path.to_owned(), why };
         let pem = read_limited(path).map_err(|why| refused(why.to_string()))?;
@@ -51,7 +54,7 @@ impl Trust {
 /// The file of pinned server certificates cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the file of pinned server certificates {} cannot be used: {why}; put the server's own certificate into it, in PEM \
-         form, and the next one beside it before the server's is renewed", .path.display())]
+         form, and add the new one before a renewal", .path.display())]
 pub struct PinFileError {
     /// The file.
     pub path: PathBuf,
@@ -66,13 +69,13 @@ fn pins_of_pem(pem: &[u8]) -> Result<Vec<[u8; 32]>, String> {
         let certificate = certificate.map_err(|why| format!("not valid PEM: {why}"))?;
         // The pin of a malformed certificate could never match, so report the mistake right away.
         webpki::EndEntityCert::try_from(&certificate)
-            .map_err(|why| format!("certificate number {} in it is none: {why}", pins.len() + 1))?;
+            .map_err(|why| format!("certificate number {} in it is invalid: {why}", pins.len() + 1))?;
         pins.push(sha256(&certificate));
     }
     if pins.is_empty() { Err("it holds no certificate".to_owned()) } else { Ok(pins) }
 }
 
-/// Creates the TLS configuration of a connection. Reads files, so call it on a blocking thread.
+/// Creates the TLS configuration of a connection. This function reads files, so call it on a blocking thread.
 pub(crate) fn client_config(
     trust: &Trust,
     identity: Option<&ClientIdentity>,

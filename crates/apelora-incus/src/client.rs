@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::{
-    ClientIdentity, ConnectionId, ConnectionPool, Dial, Endpoint, HttpError, Limits, Network, Peer, Step,
-    Trust,
+    ClientIdentity, ConnectionId, ConnectionLimits, ConnectionPool, Dial, Endpoint, HttpError, Network, Peer,
+    TimeoutPhase, Trust,
 };
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -18,11 +18,12 @@ use crate::operation::Operation;
 use crate::request::{ApiRequest, MAX_BODY};
 use crate::resources::Resources;
 use crate::server::RawServer;
-use crate::strict::Object;
-use crate::{Ended, Instance, Member, MemberResources, OperationId, Pool, Server, View};
+use crate::strict_json::Object;
+use crate::{Instance, Member, MemberResources, OperationId, OperationOutcome, Pool, ServerInfo, View};
 
-/// The connection's limits. Each request sets its own limit for the response body within these.
-const LIMITS: Limits = Limits { connect: Duration::from_secs(5), head: 64 << 10, body: MAX_BODY };
+/// The limits of the connection. Each request may set a lower size limit for its response body.
+const LIMITS: ConnectionLimits =
+    ConnectionLimits { connect: Duration::from_secs(5), head: 64 << 10, body: MAX_BODY };
 
 /// Maximum time of a single wait for an operation (`tests/data/incus/README.md` section 6, rule 4).
 const MAX_WAIT: Duration = Duration::from_secs(30);
@@ -33,7 +34,7 @@ const WAIT_MARGIN: Duration = Duration::from_secs(5);
 /// Minimum interval between two `/wait` requests for the same operation.
 const MIN_WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Answers larger than this, in bytes, are parsed on a blocking thread.
+/// The size in bytes above which an answer is parsed on a blocking thread.
 const BLOCKING_PARSE_THRESHOLD: usize = 256 << 10;
 
 /// A client for one endpoint. All deadlines are absolute.
@@ -63,8 +64,8 @@ impl Client {
 
     /// Creates a client for the same endpoint with its own connection.
     ///
-    /// Use it for concurrent calls, which could otherwise take the connection between the two requests of
-    /// this client's [`view`](Self::view).
+    /// [`view`](Self::view) must send two requests over the same connection. Make concurrent calls on another
+    /// client, so that they cannot take that connection away.
     #[must_use]
     pub fn another(&self) -> Self {
         Self::of(self.0.peer().clone())
@@ -80,31 +81,32 @@ impl Client {
         &self.0.peer().endpoint
     }
 
-    /// The server's description of itself.
+    /// Reads the Incus daemon's description of itself.
     ///
     /// # Errors
-    /// [`IncusError`]. If the server returns only its public information, the error is
-    /// [`Refusal::Untrusted`].
-    pub async fn server(&self, by: Instant) -> Result<Server, IncusError> {
+    /// Fails if Incus does not send a valid answer. If Incus returns only its public information, the error
+    /// is [`Refusal::Untrusted`].
+    pub async fn server(&self, by: Instant) -> Result<ServerInfo, IncusError> {
         Ok(self.server_over(by).await?.0)
     }
 
     /// Reads the member list, as the answering member sees it.
     ///
     /// # Errors
-    /// [`IncusError`].
+    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn members(&self, by: Instant) -> Result<Vec<Member>, IncusError> {
         Ok(self.members_over(by).await?.0)
     }
 
     /// Reads the member list and the name of the member that answered.
     ///
-    /// Both come over one connection, because several members may share an address.
+    /// Both requests use the same connection. Several members may share an address, so a second connection
+    /// could reach a different member.
     ///
     /// # Errors
-    /// [`IncusError`]. [`Refusal::NotClustered`] if the server is not in a cluster.
-    /// [`Problem::ConnectionChanged`] if the connection broke between the two requests, or a concurrent call took
-    /// it; then the next call may succeed.
+    /// Fails if either request fails. The error is [`Refusal::NotClustered`] if the Incus daemon is not in a
+    /// cluster. It is [`Problem::ConnectionChanged`] if the connection broke, or was taken by a concurrent
+    /// call, between the two requests. In that case a retry may succeed.
     pub async fn view(&self, by: Instant) -> Result<View, IncusError> {
         let (server, first) = self.server_over(by).await?;
         if !server.clustered {
@@ -121,11 +123,11 @@ impl Client {
 
     /// Reads the memory and uptime of a member.
     ///
-    /// The request is forwarded to the member. It hangs for 10 s or more if the member is dead but not
-    /// Offline yet. An error does not prove anything about the member.
+    /// Incus forwards the request to that member. The call hangs for 10 s or more if the member is dead but
+    /// Incus has not marked it Offline yet. An error does not prove anything about the member.
     ///
     /// # Errors
-    /// [`IncusError`].
+    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn member_state(&self, name: &str, by: Instant) -> Result<MemberResources, IncusError> {
         let state = self.object::<MemberState>(ApiRequest::MemberState { member: name }, by).await?.0;
         Ok(state.into())
@@ -133,11 +135,11 @@ impl Client {
 
     /// Reads the hardware UUID that a member's firmware reports, if any.
     ///
-    /// A restricted client certificate is sufficient. The request is forwarded to the member. It hangs for 10
-    /// s or more if the member is dead but not Offline yet.
+    /// A restricted client certificate is sufficient. Incus forwards the request to that member. The call
+    /// hangs for 10 s or more if the member is dead but Incus has not marked it Offline yet.
     ///
     /// # Errors
-    /// [`IncusError`].
+    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn hardware_uuid(&self, member: &str, by: Instant) -> Result<Option<String>, IncusError> {
         let resources = self.object::<Resources>(ApiRequest::Resources { member }, by).await?.0;
         Ok(resources.uuid())
@@ -145,20 +147,20 @@ impl Client {
 
     /// Reads all instances of all projects that this client may see.
     ///
-    /// It hangs for up to 30 s if a member is dead but not Offline yet.
+    /// The call hangs for up to 30 s if a member is dead but Incus has not marked it Offline yet.
     ///
     /// # Errors
-    /// [`IncusError`].
+    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn instances(&self, by: Instant) -> Result<Vec<Instance>, IncusError> {
         self.all_instances(false, by).await
     }
 
     /// Like [`instances`](Self::instances), but with [`Instance::has_backups`].
     ///
-    /// This is much more expensive, because the server reads the state of every instance.
+    /// This is much more expensive, because Incus reads the state of every instance.
     ///
     /// # Errors
-    /// [`IncusError`].
+    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn instances_in_full(&self, by: Instant) -> Result<Vec<Instance>, IncusError> {
         self.all_instances(true, by).await
     }
@@ -166,7 +168,8 @@ impl Client {
     /// Reads one instance. An answer about another instance is an error.
     ///
     /// # Errors
-    /// [`IncusError`]. [`Refusal::NotFound`] if it does not exist.
+    /// Returns an [`IncusError`] if the request fails, with [`Refusal::NotFound`] if the instance does not
+    /// exist.
     pub async fn instance(&self, project: &str, name: &str, by: Instant) -> Result<Instance, IncusError> {
         let ask = ApiRequest::Instance { project, name };
         let instance = self.object::<RawInstance>(ask, by).await?.0;
@@ -183,18 +186,19 @@ impl Client {
     /// A restricted client certificate may not be allowed to see them ([`Refusal::Restricted`]).
     ///
     /// # Errors
-    /// [`IncusError`].
+    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn pools(&self, by: Instant) -> Result<Vec<Pool>, IncusError> {
         Ok(self.objects(ApiRequest::Pools, by).await?.0)
     }
 
-    /// Asks Incus to reassign an instance to another member in the cluster's database.
+    /// Asks Incus to reassign an instance to another member in the Incus database.
     ///
     /// The instance must be stopped, or its member must be Offline. Incus checks neither locks nor the power
     /// state to verify that the member is really off.
     ///
     /// # Errors
-    /// [`IncusError`]. See [`IncusError::may_have_been_sent`].
+    /// Fails unless Incus confirms that it accepted the request. [`IncusError::may_have_been_sent`] says
+    /// whether Incus may have received the request.
     pub async fn move_instance(
         &self,
         project: &str,
@@ -208,7 +212,8 @@ impl Client {
     /// Asks Incus to start an instance on its current member.
     ///
     /// # Errors
-    /// [`IncusError`]. See [`IncusError::may_have_been_sent`].
+    /// Fails unless Incus confirms that it accepted the request. [`IncusError::may_have_been_sent`] says
+    /// whether Incus may have received the request.
     pub async fn start_instance(
         &self,
         project: &str,
@@ -224,7 +229,8 @@ impl Client {
     /// member on its own.
     ///
     /// # Errors
-    /// [`IncusError`]. See [`IncusError::may_have_been_sent`].
+    /// Fails unless Incus confirms that it accepted the request. [`IncusError::may_have_been_sent`] says
+    /// whether Incus may have received the request.
     pub async fn evacuate(&self, member: &str, by: Instant) -> Result<OperationId, IncusError> {
         self.accepted(ApiRequest::Evacuate { member }, by).await
     }
@@ -234,7 +240,8 @@ impl Client {
     /// Call this only at an operator's request.
     ///
     /// # Errors
-    /// [`IncusError`]. See [`IncusError::may_have_been_sent`].
+    /// Fails unless Incus confirms that it accepted the request. [`IncusError::may_have_been_sent`] says
+    /// whether Incus may have received the request.
     pub async fn restore(&self, member: &str, by: Instant) -> Result<OperationId, IncusError> {
         self.accepted(ApiRequest::Restore { member }, by).await
     }
@@ -242,11 +249,10 @@ impl Client {
     /// Waits until an operation ends, with requests of at most 30 s each.
     ///
     /// # Errors
-    /// [`Problem::StillRunning`] if the operation has not ended by the deadline `by`. After any other error
-    /// the result is
-    /// unknown, as with [`Ended::Unknown`]. An error never implies that the operation failed: read the
-    /// instance again to find out.
-    pub async fn wait(&self, operation: &OperationId, by: Instant) -> Result<Ended, IncusError> {
+    /// Returns [`Problem::StillRunning`] if the operation has not ended by the deadline `by`. After any other
+    /// error the result is unknown, as with [`OperationOutcome::Unknown`]. An error never implies that the
+    /// operation failed: read the instance again to find out.
+    pub async fn wait(&self, operation: &OperationId, by: Instant) -> Result<OperationOutcome, IncusError> {
         loop {
             let asked = Instant::now();
             let left = by.saturating_duration_since(asked);
@@ -279,21 +285,24 @@ impl Client {
 
     /// Reads whether and how an operation ended, without waiting.
     ///
-    /// For a failed operation, the result carries the more specific error code from the `/wait` request.
+    /// `code` is the error code from a preceding `/wait` request, if any. If the operation failed, `code`
+    /// replaces the operation's own, less specific code.
     async fn poll_operation(
         &self,
         operation: &OperationId,
         code: Option<u64>,
         by: Instant,
-    ) -> Result<Option<Ended>, IncusError> {
+    ) -> Result<Option<OperationOutcome>, IncusError> {
         let ask = ApiRequest::Operation(operation);
         let ended = match self.object::<Operation>(ask, by).await {
             Ok((shown, _)) => self.end_of(ask, operation, &shown)?,
-            Err(why) if why.refusal() == Some(Refusal::NotFound) => Some(Ended::Unknown),
+            Err(why) if why.refusal() == Some(Refusal::NotFound) => Some(OperationOutcome::Unknown),
             Err(why) => return Err(why),
         };
         Ok(match (ended, code) {
-            (Some(Ended::Failed { text, .. }), Some(code)) => Some(Ended::Failed { code, text }),
+            (Some(OperationOutcome::Failed { text, .. }), Some(code)) => {
+                Some(OperationOutcome::Failed { code, text })
+            }
             (ended, _) => ended,
         })
     }
@@ -303,16 +312,16 @@ impl Client {
         ask: ApiRequest<'_>,
         operation: &OperationId,
         shown: &Operation,
-    ) -> Result<Option<Ended>, IncusError> {
+    ) -> Result<Option<OperationOutcome>, IncusError> {
         if shown.id != operation.uuid() {
             return Err(self.failed(ask, wrong("metadata.id", "it is another operation")));
         }
         Ok(shown.ended())
     }
 
-    async fn server_over(&self, by: Instant) -> Result<(Server, ConnectionId), IncusError> {
+    async fn server_over(&self, by: Instant) -> Result<(ServerInfo, ConnectionId), IncusError> {
         let (raw, id) = self.object::<RawServer>(ApiRequest::Server, by).await?;
-        let server = Server::try_from(raw).map_err(|why| self.failed(ApiRequest::Server, why))?;
+        let server = ServerInfo::try_from(raw).map_err(|why| self.failed(ApiRequest::Server, why))?;
         Ok((server, id))
     }
 
@@ -386,9 +395,11 @@ impl Client {
             match timeout_at(by, reading).await {
                 Ok(Ok(content)) => content,
                 Ok(Err(why)) => Err(wrong("body", why.to_string())),
-                Err(_) => {
-                    Err(Problem::Http(HttpError::Deadline { during: Step::Body, sent: true, status: None }))
-                }
+                Err(_) => Err(Problem::Http(HttpError::Deadline {
+                    during: TimeoutPhase::Body,
+                    sent: true,
+                    status: None,
+                })),
             }
         };
         content.map(|content| (content, id)).map_err(failed)

@@ -2,14 +2,14 @@
 
 use serde::Deserialize;
 
-/// A device, with profiles applied.
+/// A device of an instance, defined on the instance itself or inherited from a profile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Device {
     /// Its name in the instance.
     pub name: String,
     /// Its type as reported by Incus: `disk`, `nic`, `gpu`, `usb`, `pci` …
     pub kind: String,
-    /// The storage pool, if the disk is a volume of one.
+    /// The storage pool, if the device is a disk backed by a storage volume.
     pub pool: Option<String>,
     /// The source of a disk: a volume's name, or a path or other source outside of pools.
     pub source: Option<String>,
@@ -21,8 +21,9 @@ pub struct Device {
 
 /// How tightly a device binds an instance to its server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Tie {
-    /// The device does not bind the instance. For a disk, check separately whether its pool is shared.
+pub enum ServerBinding {
+    /// The device does not prevent a move to another server. For a disk, the caller must still check that its
+    /// storage pool is shared.
     Free,
     /// The device works on another server only if that server has the same setup.
     ///
@@ -30,7 +31,8 @@ pub enum Tie {
     /// with `auto`. Examples: an interface on an unmanaged bridge, a proxy, a TPM, and a Ceph image outside
     /// any pool.
     Loose,
-    /// The device exists only on this server: a host path, or a GPU, USB, PCI or character device.
+    /// The device exists only on the instance's current host: a host path, or a GPU, USB, PCI or character
+    /// device.
     ///
     /// Unknown device types are also classified this way.
     Server,
@@ -42,18 +44,20 @@ const GENERATED_SOURCES: [&str; 2] = ["cloud-init:config", "agent:config"];
 impl Device {
     /// How tightly the device binds its instance to the current server.
     #[must_use]
-    pub fn tie(&self) -> Tie {
+    pub fn tie(&self) -> ServerBinding {
         match self.kind.as_str() {
-            "none" => Tie::Free,
-            "disk" if self.pool.is_some() => Tie::Free,
+            "none" => ServerBinding::Free,
+            "disk" if self.pool.is_some() => ServerBinding::Free,
             "disk" => match self.source.as_deref() {
-                Some(source) if GENERATED_SOURCES.contains(&source) => Tie::Free,
-                Some(source) if source.starts_with("ceph:") || source.starts_with("cephfs:") => Tie::Loose,
-                _ => Tie::Server,
+                Some(source) if GENERATED_SOURCES.contains(&source) => ServerBinding::Free,
+                Some(source) if source.starts_with("ceph:") || source.starts_with("cephfs:") => {
+                    ServerBinding::Loose
+                }
+                _ => ServerBinding::Server,
             },
-            "nic" if self.network.is_some() => Tie::Free,
-            "nic" | "proxy" | "tpm" => Tie::Loose,
-            _ => Tie::Server,
+            "nic" if self.network.is_some() => ServerBinding::Free,
+            "nic" | "proxy" | "tpm" => ServerBinding::Loose,
+            _ => ServerBinding::Server,
         }
     }
 }
@@ -89,28 +93,28 @@ mod tests {
     #[test]
     fn what_ties_an_instance_to_its_server() {
         for (json, tie) in [
-            (r#"{"type":"disk","path":"/","pool":"local"}"#, Tie::Free),
-            (r#"{"type":"disk","path":"/data","pool":"shared","source":"vol"}"#, Tie::Free),
-            (r#"{"type":"disk","path":"/data","source":"/srv/data"}"#, Tie::Server),
-            (r#"{"type":"disk","path":"/data","pool":"","source":"/srv/data"}"#, Tie::Server),
-            (r#"{"type":"disk","path":"/data"}"#, Tie::Server),
-            (r#"{"type":"disk","source":"cloud-init:config"}"#, Tie::Free),
-            (r#"{"type":"disk","source":"agent:config"}"#, Tie::Free),
-            (r#"{"type":"disk","source":"cloud-init:other"}"#, Tie::Server),
-            (r#"{"type":"disk","source":"ceph:pool/image"}"#, Tie::Loose),
-            (r#"{"type":"disk","source":"cephfs:fs/path"}"#, Tie::Loose),
-            (r#"{"type":"nic","network":"ovn1"}"#, Tie::Free),
-            (r#"{"type":"nic","nictype":"bridged","parent":"br0"}"#, Tie::Loose),
-            (r#"{"type":"proxy","listen":"tcp:0.0.0.0:80"}"#, Tie::Loose),
-            (r#"{"type":"tpm"}"#, Tie::Loose),
-            (r#"{"type":"none"}"#, Tie::Free),
-            (r#"{"type":"gpu"}"#, Tie::Server),
-            (r#"{"type":"usb"}"#, Tie::Server),
-            (r#"{"type":"pci"}"#, Tie::Server),
-            (r#"{"type":"unix-char","source":"/dev/x"}"#, Tie::Server),
-            (r#"{"type":"infiniband","network":"x"}"#, Tie::Server),
-            (r#"{"type":"Disk","pool":"shared"}"#, Tie::Server),
-            (r#"{"type":""}"#, Tie::Server),
+            (r#"{"type":"disk","path":"/","pool":"local"}"#, ServerBinding::Free),
+            (r#"{"type":"disk","path":"/data","pool":"shared","source":"vol"}"#, ServerBinding::Free),
+            (r#"{"type":"disk","path":"/data","source":"/srv/data"}"#, ServerBinding::Server),
+            (r#"{"type":"disk","path":"/data","pool":"","source":"/srv/data"}"#, ServerBinding::Server),
+            (r#"{"type":"disk","path":"/data"}"#, ServerBinding::Server),
+            (r#"{"type":"disk","source":"cloud-init:config"}"#, ServerBinding::Free),
+            (r#"{"type":"disk","source":"agent:config"}"#, ServerBinding::Free),
+            (r#"{"type":"disk","source":"cloud-init:other"}"#, ServerBinding::Server),
+            (r#"{"type":"disk","source":"ceph:pool/image"}"#, ServerBinding::Loose),
+            (r#"{"type":"disk","source":"cephfs:fs/path"}"#, ServerBinding::Loose),
+            (r#"{"type":"nic","network":"ovn1"}"#, ServerBinding::Free),
+            (r#"{"type":"nic","nictype":"bridged","parent":"br0"}"#, ServerBinding::Loose),
+            (r#"{"type":"proxy","listen":"tcp:0.0.0.0:80"}"#, ServerBinding::Loose),
+            (r#"{"type":"tpm"}"#, ServerBinding::Loose),
+            (r#"{"type":"none"}"#, ServerBinding::Free),
+            (r#"{"type":"gpu"}"#, ServerBinding::Server),
+            (r#"{"type":"usb"}"#, ServerBinding::Server),
+            (r#"{"type":"pci"}"#, ServerBinding::Server),
+            (r#"{"type":"unix-char","source":"/dev/x"}"#, ServerBinding::Server),
+            (r#"{"type":"infiniband","network":"x"}"#, ServerBinding::Server),
+            (r#"{"type":"Disk","pool":"shared"}"#, ServerBinding::Server),
+            (r#"{"type":""}"#, ServerBinding::Server),
         ] {
             let device = serde_json::from_str::<RawDevice>(json).unwrap().named("d".to_owned());
             assert_eq!(device.tie(), tie, "{json}");

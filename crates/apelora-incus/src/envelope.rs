@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::error::{Problem, Refusal, shown};
 use crate::operation::OperationId;
-use crate::strict::Object;
+use crate::strict_json::Object;
 
 #[derive(Deserialize)]
 struct Envelope<'a> {
@@ -53,7 +53,7 @@ pub(crate) fn read<T: DeserializeOwned>(answer: &Answer, any_status: bool) -> Re
 fn refused(envelope: Envelope<'_>) -> Problem {
     let Envelope { error_code: code, error, .. } = envelope;
     if code < 400 {
-        return wrong("error_code", format!("{code} is the code of no error"));
+        return wrong("error_code", format!("{code} is not an error code"));
     }
     Problem::Refused { kind: Refusal::of(code, &error), code, text: shown(&error) }
 }

@@ -7,7 +7,8 @@ use apelora_http::{Cause, HttpError, TlsRefusal};
 /// Maximum length of text quoted from a peer, in characters.
 const TEXT_LIMIT: usize = 2000;
 
-/// A failed call. It never means that a member is Offline or that an operation failed.
+/// A failed API call. This error is no evidence that a member is Offline or that a background operation
+/// failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{asked} at {endpoint}: {problem}{}", self.what_to_do())]
 pub struct IncusError {
@@ -23,7 +24,8 @@ pub struct IncusError {
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
-    /// There is no complete answer: the server was not reached or not trusted, or a limit was exceeded.
+    /// There is no complete answer: the client could not reach Incus or did not trust its certificate, or a
+    /// limit was exceeded.
     #[error("{0}")]
     Http(#[source] HttpError),
     /// The server answered with an error.
@@ -48,7 +50,8 @@ pub enum Problem {
     /// The server answered with a redirect. Redirects are never followed.
     #[error("the server answers with a redirect ({0}), which is not followed")]
     Redirect(u16),
-    /// The request was not sent, because a name in it could make it address something else.
+    /// The request was not sent, because it contains an unsafe name, such as `..`, that could select the
+    /// wrong resource.
     #[error("the name `{name}` of the {what} is not used: {why}")]
     Name {
         /// The kind of object.
@@ -63,7 +66,7 @@ pub enum Problem {
     StillRunning,
     /// The two requests of a [`View`](crate::View) used different connections, so different members may have
     /// answered them.
-    #[error("the connection broke between the server's name and its member list")]
+    #[error("the connection broke after the server's name was read, before its member list")]
     ConnectionChanged,
 }
 
@@ -74,24 +77,26 @@ pub enum NameProblem {
     #[error("it is empty")]
     Empty,
     /// The name is `.` or `..`, which would change the request path.
-    #[error("it is a step in a path")]
+    #[error("it is a relative path segment")]
     Dots,
     /// The name is longer than 255 bytes.
     #[error("it is longer than 255 bytes")]
     Long,
-    /// The name begins with `@`. As a target, it would denote a group of members.
+    /// The name begins with `@`. In the `target` parameter, Incus would read it as the name of a cluster
+    /// group.
     #[error("with @ it means a group of members, not one")]
     Group,
 }
 
-/// The kinds of errors from the server.
+/// The kinds of errors that Incus returns.
 ///
 /// For finer distinctions, check the error's code and text, or read the cluster's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Refusal {
-    /// The server does not trust this client (`not authorized`, or `auth` is not `trusted`).
+    /// Incus does not trust this client (`not authorized`, or `auth` is not `trusted`).
     Untrusted,
-    /// The client is trusted but not allowed to do this. The code is 403 or 500.
+    /// The client is trusted, but its certificate is restricted and does not permit the request (code 403 or
+    /// 500).
     ///
     /// The request concerns another project or the whole cluster.
     Restricted,
@@ -101,7 +106,7 @@ pub enum Refusal {
     NotFound,
     /// Any other code from 400 to 499: the state of the cluster does not allow the request.
     Conflict,
-    /// Any other code: the server, its database or a required member does not work at present.
+    /// Any other code: the Incus daemon, its database or a required member is currently not working.
     Failed,
 }
 
@@ -143,7 +148,7 @@ impl IncusError {
                 Some("fencing needs a cluster: check that APELORA_INCUS_URL names members of one")
             }
             Problem::Redirect(_) => {
-                Some("name the Incus server itself in APELORA_INCUS_URL, not a web server before it")
+                Some("name the Incus server itself in APELORA_INCUS_URL, not a proxy in front of it")
             }
             Problem::NotUnderstood { .. } => Some(
                 "check that APELORA_INCUS_URL names an Incus server, and its version against the supported ones",
@@ -170,9 +175,9 @@ impl IncusError {
         }
     }
 
-    /// Whether a byte of the request may have reached the server.
+    /// Whether a byte of the request may have reached Incus.
     ///
-    /// If so, read the instance again after a failed move or start, to find out what happened.
+    /// If this is true for a failed move or start, read the instance again to find out what happened.
     #[must_use]
     pub fn may_have_been_sent(&self) -> bool {
         match &self.problem {
@@ -200,7 +205,7 @@ fn of_http(why: &HttpError, unix: bool) -> Option<&'static str> {
         }),
         HttpError::Tls(TlsRefusal::NotPinned(_)) => Some(
             "put the present cluster certificate (/var/lib/incus/cluster.crt) into the file of APELORA_INCUS_SERVER_CERT; \
-             keep the old one beside it while members are renewed; if nobody renewed it, somebody is between",
+             keep the old one beside it while members are renewed; if nobody renewed it, the connection is being intercepted",
         ),
         HttpError::Tls(
             TlsRefusal::UnknownIssuer

@@ -7,7 +7,7 @@ use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 /// The last heartbeat of an Offline member, as reported by the answering member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LastHeartbeat {
-    /// When the cluster's leader stored the heartbeat, in seconds since 1970 (UTC).
+    /// When the Incus database leader stored the heartbeat, in seconds since 1970 (UTC).
     ///
     /// It stays the same until the member is back.
     pub at: i64,
@@ -61,7 +61,7 @@ fn numbers(text: &str, between: char) -> Option<[u16; 3]> {
     parts.next().is_none().then_some(three)
 }
 
-/// Parses digits only. The standard library would also accept a sign.
+/// Parses a number that consists only of digits. `str::parse` alone would also accept a sign.
 fn number(text: &str) -> Option<u16> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }

@@ -8,8 +8,8 @@ use serde::de::IgnoredAny;
 use crate::device::RawDevice;
 use crate::envelope::wrong;
 use crate::error::Problem;
-use crate::strict::{ConfigSubset, Object, UniqueMap, nullable};
-use crate::{Device, Tie};
+use crate::strict_json::{ConfigSubset, Object, UniqueMap, nullable};
+use crate::{Device, ServerBinding};
 
 /// An instance, as one member reports it. Project and name identify it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct Instance {
     pub project: String,
     /// Its name.
     pub name: String,
-    /// The member that the cluster's database assigns the instance to, even if that member is down.
+    /// The member that the Incus database assigns the instance to, even if that member is down.
     pub location: String,
     /// Its status as reported by Incus: `Running`, `Stopped`, `Frozen`, `Error` …
     ///
@@ -26,11 +26,13 @@ pub struct Instance {
     pub status: String,
     /// Its type as reported by Incus: `container` or `virtual-machine`.
     pub kind: String,
-    /// Its configuration, which only its member knows. `None` if that member cannot be reached.
+    /// The instance's configuration. The value is `None` if the member that hosts the instance is
+    /// unreachable.
     ///
     /// In that case the caller has to rely on a configuration that it read earlier.
     pub config: Option<InstanceConfig>,
-    /// Whether it has backups. `None` if not requested or unknown.
+    /// Whether it has backups. The value is `None` if the client did not ask for backups, or Incus did not
+    /// report them.
     ///
     /// Incus does not move instances with backups.
     pub has_backups: Option<bool>,
@@ -45,11 +47,12 @@ pub struct InstanceConfig {
     pub ephemeral: bool,
     /// Whether the instance starts with its server (`boot.autostart`).
     pub autostart: Autostart,
-    /// `boot.autostart.priority`. Higher ones start first. 0 if it is missing or not a number.
+    /// `boot.autostart.priority`. Instances with higher values start first. The value is 0 if the setting is
+    /// missing or not a number.
     pub autostart_priority: i64,
-    /// `cluster.evacuate` as reported by Incus. `None` if it is not set.
+    /// `cluster.evacuate` as reported by Incus. The value is `None` if it is not set.
     pub evacuate: Option<String>,
-    /// `volatile.last_state.power` as reported by Incus. `RUNNING` if it was running.
+    /// `volatile.last_state.power` as reported by Incus. The value is `RUNNING` if the instance was running.
     pub last_power: Option<String>,
     /// `limits.memory` as reported by Incus. See [`memory_bytes`](Self::memory_bytes).
     pub memory: Option<String>,
@@ -60,7 +63,7 @@ pub struct InstanceConfig {
 /// The value of `boot.autostart`: whether an instance starts with its server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Autostart {
-    /// Not set. The last power state decides.
+    /// `boot.autostart` is not set, so the instance's last power state decides whether it starts.
     Unset,
     /// The instance starts.
     Yes,
@@ -80,9 +83,10 @@ impl Autostart {
         }
     }
 
-    /// Whether the setting starts the instance. `None` if the last power state decides.
+    /// Whether the instance starts when its server boots. Returns `None` if that depends on its last power
+    /// state.
     ///
-    /// An unknown value does not start it.
+    /// An unknown value yields `Some(false)`.
     #[must_use]
     pub fn setting(&self) -> Option<bool> {
         match self {
@@ -102,7 +106,7 @@ impl InstanceConfig {
         self.last_power.as_deref() == Some("RUNNING")
     }
 
-    /// The pool of its root disk. `None` if there is no root disk or more than one.
+    /// The pool of its root disk. Returns `None` if there is no root disk or more than one.
     #[must_use]
     pub fn root_pool(&self) -> Option<&str> {
         let mut roots = self.devices.iter().filter(|d| d.kind == "disk" && d.path.as_deref() == Some("/"));
@@ -120,13 +124,13 @@ impl InstanceConfig {
 
     /// How tightly the most restrictive device binds the instance to its server.
     #[must_use]
-    pub fn tie(&self) -> Tie {
-        self.devices.iter().map(Device::tie).max().unwrap_or(Tie::Free)
+    pub fn tie(&self) -> ServerBinding {
+        self.devices.iter().map(Device::tie).max().unwrap_or(ServerBinding::Free)
     }
 
     /// `limits.memory` in bytes.
     ///
-    /// `None` if the limit is not set, is a percentage of the server's memory, or cannot be parsed.
+    /// Returns `None` if the limit is not set, is a percentage of the server's memory, or cannot be parsed.
     #[must_use]
     pub fn memory_bytes(&self) -> Option<u64> {
         let text = self.memory.as_deref()?;
@@ -182,7 +186,10 @@ fn present<'de, T: Deserialize<'de>, D: serde::Deserializer<'de>>(
 }
 
 impl RawInstance {
-    /// Converts a raw instance. `place` is its path in the answer; `full` means that backups were requested.
+    /// Converts the deserialised JSON to an [`Instance`].
+    ///
+    /// `place` is the instance's JSON path, for error messages. `full` says whether the request asked for
+    /// backups.
     fn read(self, place: &str, full: bool) -> Result<Instance, Problem> {
         for (field, value) in [("name", &self.name), ("project", &self.project), ("location", &self.location)]
         {
@@ -223,7 +230,7 @@ impl RawInstance {
         self.read("metadata", false)
     }
 
-    /// Converts a list. An instance that occurs twice is an error.
+    /// Converts a deserialised list of instances. Fails if the list contains the same instance twice.
     pub(crate) fn read_all(all: Vec<Object<Self>>, full: bool) -> Result<Vec<Instance>, Problem> {
         let mut read = Vec::with_capacity(all.len());
         let mut seen = BTreeSet::new();
@@ -320,12 +327,12 @@ mod tests {
         assert_eq!(config(&[data]).root_pool(), None);
         assert_eq!(config(&[root, ("r2", "disk", Some("local"), Some("/"))]).root_pool(), None, "which?");
         let both = config(&[data, root]);
-        assert_eq!((both.root_pool(), both.tie()), (Some("shared"), Tie::Free));
+        assert_eq!((both.root_pool(), both.tie()), (Some("shared"), ServerBinding::Free));
         assert_eq!(both.pools(), BTreeSet::from(["local", "shared"]));
-        assert_eq!(config(&[root, ("eth0", "nic", None, None)]).tie(), Tie::Loose);
+        assert_eq!(config(&[root, ("eth0", "nic", None, None)]).tie(), ServerBinding::Loose);
         assert_eq!(
             config(&[("gpu", "gpu", None, None), ("eth0", "nic", None, None), root]).tie(),
-            Tie::Server
+            ServerBinding::Server
         );
     }
 }

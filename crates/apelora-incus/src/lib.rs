@@ -21,12 +21,12 @@
 //! | [`Client::evacuate`], [`Client::restore`] | `POST /1.0/cluster/members/{name}/state` with `evacuate`, `restore` | 1 MiB |
 //! | [`Client::wait`] | `GET {operation}/wait?timeout={seconds}`, `GET {operation}` | 1 MiB |
 //!
-//! The client cannot send other requests: it never stops, deletes or configures anything. A member is
-//! evacuated or restored only at an operator's request; `clippy.toml` forbids these two calls elsewhere.
+//! The client cannot send other requests: it never stops, deletes or configures anything. Apelora evacuates
+//! or restores a member only at an operator's request; `clippy.toml` forbids these two calls elsewhere.
 //!
-//! In the recordings, an instance takes about 2 KB of a list. The limit of 64 MiB therefore fits ten thousand
-//! instances even at 6 KB each. A larger list fails with an explicit error. Large answers are parsed on a
-//! blocking thread.
+//! In the recordings, an instance adds about 2 KB to the instance list. The limit of 64 MiB therefore fits
+//! ten thousand instances even at 6 KB each. A larger list fails with an explicit error. Large answers are
+//! parsed on a blocking thread.
 //!
 //! # Behaviour
 //!
@@ -35,7 +35,7 @@
 //!   that may overlap with it need their own client ([`Client::another`]).
 //! * **Trust.** All members share one self-signed certificate that names a single host. It is therefore
 //!   pinned ([`apelora_http::Trust::pinned_leaf_file`]), and the peer must prove that it has the key. The
-//!   certificate does not identify a member, so [`Server::name`] is unverified. Incus uses TLS 1.3. The
+//!   certificate does not identify a member, so [`ServerInfo::name`] is unverified. Incus uses TLS 1.3. The
 //!   client certificate ([`apelora_http::ClientIdentity`]) is sent only to a trusted peer that asks for it.
 //! * **Deadlines** are absolute. They include waiting for the connection, name resolution, TLS and every
 //!   byte.
@@ -62,16 +62,16 @@ mod pool;
 mod request;
 mod resources;
 mod server;
-mod strict;
+mod strict_json;
 mod url;
 
 pub use client::Client;
-pub use device::{Device, Tie};
+pub use device::{Device, ServerBinding};
 pub use error::{IncusError, NameProblem, Problem, Refusal};
 pub use heartbeat::LastHeartbeat;
 pub use instance::{Autostart, Instance, InstanceConfig};
 pub use member::{Member, MemberResources};
-pub use operation::{Ended, OperationId};
+pub use operation::{OperationId, OperationOutcome};
 pub use pool::Pool;
-pub use server::{HealingSetting, Server, View};
+pub use server::{HealingSetting, ServerInfo, View};
 pub use url::{UrlError, endpoint};

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::LastHeartbeat;
-use crate::strict::{Object, list};
+use crate::strict_json::{Object, list};
 
 /// A member in the member list.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -18,19 +18,19 @@ pub struct Member {
     /// Incus' reason for the status. For an Offline member it contains the [last
     /// heartbeat](Self::last_heartbeat).
     pub message: String,
-    /// Whether it has a role in the cluster's database.
+    /// Whether it has a role in the Incus database.
     pub database: bool,
     /// Its roles.
     #[serde(deserialize_with = "list")]
     pub roles: Vec<String>,
-    /// Its failure domain. `default` if none is set.
+    /// Its failure domain. The value is `default` if none is set.
     pub failure_domain: String,
     /// Its CPU architecture.
     pub architecture: String,
 }
 
 impl Member {
-    /// Whether it leads the cluster's database, according to the answering member.
+    /// Whether this member is the leader of Incus' cluster database, according to the member that answered.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.roles.iter().any(|role| role == "database-leader")
@@ -38,7 +38,7 @@ impl Member {
 
     /// The last heartbeat of an Offline member.
     ///
-    /// `None` for any other status, or if `message` does not contain it.
+    /// Returns `None` for any other status, or if `message` does not contain it.
     #[must_use]
     pub fn last_heartbeat(&self) -> Option<LastHeartbeat> {
         if self.status == "Offline" { LastHeartbeat::parse(&self.message) } else { None }

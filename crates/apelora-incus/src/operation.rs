@@ -15,9 +15,9 @@ const FINAL: u16 = 200;
 pub struct OperationId(String);
 
 impl OperationId {
-    /// Parses the path from an answer or a stored record.
+    /// Parses an operation's path, as found in an answer from Incus or in Apelora's database.
     ///
-    /// It must be `/1.0/operations/` and a UUID. A query after it is dropped.
+    /// `path` must be `/1.0/operations/` followed by a UUID. Any query string is dropped.
     #[must_use]
     pub fn parse(path: &str) -> Option<Self> {
         let path = path.split_once('?').map_or(path, |(path, _)| path);
@@ -51,9 +51,9 @@ fn is_uuid(text: &str) -> bool {
         })
 }
 
-/// How an operation ended, if the server still knows.
+/// The final result of an operation, or `Unknown` if Incus has forgotten the operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ended {
+pub enum OperationOutcome {
     /// The operation succeeded.
     Success,
     /// The operation failed or was cancelled.
@@ -63,10 +63,10 @@ pub enum Ended {
         /// The error, without control characters, truncated to 2000 characters.
         text: String,
     },
-    /// The server has no record of the operation.
+    /// Incus does not know the operation.
     ///
-    /// The operation ended more than 5 s ago, or the member that ran it died. It may or may not have taken
-    /// effect, so read the instance again.
+    /// The operation ended more than 5 s ago, or the member that ran it died. The operation may or may not
+    /// have taken effect, so read the instance again.
     Unknown,
 }
 
@@ -80,13 +80,13 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
-    /// The operation's result. `None` if it is still running.
-    pub(crate) fn ended(&self) -> Option<Ended> {
+    /// The operation's result. Returns `None` if it is still running.
+    pub(crate) fn ended(&self) -> Option<OperationOutcome> {
         match self.status_code {
-            FINAL => Some(Ended::Success),
+            FINAL => Some(OperationOutcome::Success),
             code if code > FINAL => {
                 let text = if self.err.is_empty() { &self.status } else { &self.err };
-                Some(Ended::Failed { code: code.into(), text: shown(text) })
+                Some(OperationOutcome::Failed { code: code.into(), text: shown(text) })
             }
             _ => None,
         }

@@ -17,7 +17,7 @@ pub struct Pool {
 const SHARED: [&str; 4] = ["ceph", "linstor", "lvmcluster", "truenas"];
 
 impl Pool {
-    /// Whether its volumes are available on every member. False for an unknown driver.
+    /// Whether its volumes are available on every member. Returns false for an unknown driver.
     #[must_use]
     pub fn is_shared(&self) -> bool {
         SHARED.contains(&self.driver.as_str())

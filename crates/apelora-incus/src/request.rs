@@ -69,8 +69,9 @@ impl ApiRequest<'_> {
         }
     }
 
-    /// Whether Incus sends the HTTP status before it knows the result (`tests/data/incus/README.md` section
-    /// 1).
+    /// Whether to ignore the HTTP status of the answer, because Incus sends it before the result is known.
+    ///
+    /// Source: `tests/data/incus/README.md` section 1.
     pub(crate) fn ignores_http_status(self) -> bool {
         matches!(self, Self::Wait { .. })
     }
@@ -94,7 +95,7 @@ impl ApiRequest<'_> {
         format!("{method} {}", self.raw_path())
     }
 
-    /// Builds the HTTP request. Rejects names that would address something else, such as `..`.
+    /// Builds the HTTP request. Rejects unsafe names, such as `..`, that could select the wrong resource.
     pub(crate) fn request(self) -> Result<Request, Problem> {
         for (what, name) in self.names().into_iter().flatten() {
             if let Some(why) = problem_of(what, name) {

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use crate::strict::Object;
+use crate::strict_json::Object;
 
 #[derive(Deserialize)]
 pub(crate) struct Resources {
@@ -15,7 +15,7 @@ struct System {
 }
 
 impl Resources {
-    /// The hardware UUID. `None` if it is missing or empty, which means that the firmware has none.
+    /// The hardware UUID. Returns `None` if it is missing or empty, which means that the firmware has none.
     pub(crate) fn uuid(self) -> Option<String> {
         let Object(system) = self.system?;
         system.uuid.filter(|uuid| !uuid.is_empty())

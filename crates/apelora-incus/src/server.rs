@@ -1,18 +1,19 @@
-//! The server that answers, and the member list that it gives.
+//! Information about the Incus server that answers a request, and its view of the cluster's members.
 
 use serde::Deserialize;
 
 use crate::Member;
 use crate::envelope::wrong;
 use crate::error::{Problem, Refusal};
-use crate::strict::{ConfigSubset, Object, list};
+use crate::strict_json::{ConfigSubset, Object, list};
 
-/// The answering server's description of itself.
+/// The answering Incus daemon's description of itself.
 ///
 /// An answer proves that this daemon runs. It says nothing about the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Server {
-    /// Its name. The certificate does not prove it, because all members share one.
+pub struct ServerInfo {
+    /// The member name that the Incus daemon reports for itself. TLS does not verify this name, because all
+    /// members share one certificate.
     pub name: String,
     /// Its version.
     pub version: String,
@@ -24,7 +25,8 @@ pub struct Server {
     pub certificate_fingerprint: String,
     /// Whether Incus' built-in cluster healing is enabled.
     pub healing: HealingSetting,
-    /// `cluster.offline_threshold` in seconds. `None` if it is the default (20) or hidden.
+    /// `cluster.offline_threshold` in seconds. The value is `None` if the default (20) applies or this client
+    /// may not read the setting.
     pub offline_threshold: Option<u64>,
 }
 
@@ -33,19 +35,19 @@ pub struct Server {
 pub enum HealingSetting {
     /// The setting is missing or 0.
     Off,
-    /// Any other value, as reported by Incus. The cluster restarts instances itself, without a proof that
-    /// their member
-    /// is off.
+    /// Healing is enabled: Incus restarts instances on its own, without proof that their member is off. The
+    /// string is the setting's value.
     On(String),
     /// The configuration is hidden from a restricted client certificate.
     Hidden,
 }
 
-/// A member list and the member that answered. Both came over one connection.
+/// A member list and the description of the Incus daemon that reported it. Both were read over the same
+/// connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
     /// The answering member.
-    pub server: Server,
+    pub server: ServerInfo,
     /// The member list.
     pub members: Vec<Member>,
 }
@@ -68,7 +70,7 @@ struct Environment {
     certificate_fingerprint: String,
 }
 
-impl TryFrom<RawServer> for Server {
+impl TryFrom<RawServer> for ServerInfo {
     type Error = Problem;
 
     fn try_from(raw: RawServer) -> Result<Self, Problem> {

@@ -31,7 +31,7 @@ pub enum UrlError {
 /// `APELORA_INCUS_URL` and the `url` of a [`Member`](crate::Member) have this form.
 ///
 /// # Errors
-/// The text has another form, or contains a path, query or user in addition to the host.
+/// Fails if `url` has another form, or contains a path, query or user in addition to the host.
 pub fn endpoint(url: &str) -> Result<Endpoint, UrlError> {
     let shown = || url.chars().take(200).collect::<String>();
     if let Some(path) = url.strip_prefix("unix://") {

@@ -32,7 +32,7 @@ const RUNS: usize = 9;
 /// A client under comparison: how it is run, and what it verifies.
 struct Contender {
     name: &'static str,
-    /// Whether the client finishes by reading the power state Off.
+    /// Whether the client confirms the power-off by reading the power state afterwards.
     verified: bool,
     /// Whether the client reads the server's identity.
     identity: bool,

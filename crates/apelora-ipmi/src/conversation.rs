@@ -4,11 +4,11 @@ use std::fmt;
 
 use tokio::time::Instant;
 
+use crate::cipher_suite::CipherSuite;
 use crate::dialogue::SessionDriver;
 use crate::error::IpmiError;
 use crate::link::{OsEntropy, Udp, UdpLink};
 use crate::report::{Reported, SendReport, SystemGuid, Traffic};
-use crate::suite::CipherSuite;
 use crate::target::{Target, Timers};
 
 /// An open IPMI 2.0 session at operator level, for reading the power state and powering off.
@@ -26,26 +26,26 @@ impl Conversation {
     /// Opens a session with 8 datagrams.
     ///
     /// The exchanges are RMCP+ Open Session, RAKP 1 to 4, and Set Session Privilege Level to operator. If a
-    /// datagram is lost, the handshake restarts with new ids on a new port, as far as `by` and `timers`
-    /// allow. If the BMC refuses cipher suite 17 and the target allows suite 3, a new handshake proposes
-    /// suite 3. Nothing about the server is read or changed.
+    /// datagram is lost, the handshake restarts with new ids on a new port, until the deadline `by` or the
+    /// attempt limit in `timers` is reached. If the BMC refuses cipher suite 17 and the target allows suite
+    /// 3, a new handshake proposes suite 3. Nothing about the server is read or changed.
     ///
     /// # Errors
-    /// The BMC does not answer, refuses, cannot prove that it knows the password, or offers a suite other
-    /// than 17 or 3.
+    /// Fails if the BMC does not answer, refuses the session, or cannot prove that it knows the password.
+    /// Also fails if it offers a suite other than 17 or 3.
     pub async fn open(target: &Target, timers: Timers, by: Instant) -> Result<Self, IpmiError> {
         SessionDriver::open(&Udp, OsEntropy, target, timers, by).await.map(|dialogue| Self { dialogue })
     }
 
     /// Reads the system GUID, checks it with `is_mapped`, then reads the power state (4 datagrams).
     ///
-    /// The first read after a power-off does not read the GUID again (2 datagrams). It uses the one that was
-    /// accepted before.
+    /// As an exception, the first read after a power-off takes only 2 datagrams, because it reuses the GUID
+    /// that was verified before the power-off.
     ///
     /// # Errors
-    /// [`IpmiError::OtherSystem`] if `is_mapped` returns false or the GUID changed within the session; the
-    /// power state is then not read. Other errors mean that the BMC's answer was missing, negative or
-    /// invalid.
+    /// Returns [`IpmiError::OtherSystem`] if `is_mapped` returns false or the GUID changed within the
+    /// session; the power state is then not read. Other errors mean that the BMC's answer was missing,
+    /// negative or invalid.
     pub async fn read(
         &mut self,
         is_mapped: impl Fn(SystemGuid) -> bool + Send,
@@ -54,14 +54,15 @@ impl Conversation {
         self.dialogue.read(is_mapped, by).await
     }
 
-    /// Sends one power-off (2 datagrams), immediately after a reading of On or Off.
+    /// Sends one power-off request (2 datagrams). Call it right after [`Self::read`] has returned On or Off.
     ///
     /// A reading of Off also allows a power-off, because a BMC that has just restarted reports Off although
     /// its server is running. The last read must have accepted the identity and shown no power control fault.
     /// Each power-off needs a new reading and is never retried automatically.
     ///
     /// The datagram is sent before the first await point, unless `not_after` has passed. The function waits
-    /// at most [`Timers::step`] for the answer. Whatever it returns, only the next reading proves the result.
+    /// at most [`Timers::step`] for the answer. The return value never proves that the server is off, so read
+    /// the power state again.
     pub async fn force_off(&mut self, not_after: Instant, by: Instant) -> SendReport {
         self.dialogue.force_off(not_after, by).await
     }
@@ -78,7 +79,7 @@ impl Conversation {
         self.dialogue.suite()
     }
 
-    /// The number of datagrams so far.
+    /// The numbers of datagrams sent, received and dropped so far.
     #[must_use]
     pub const fn traffic(&self) -> Traffic {
         self.dialogue.traffic()

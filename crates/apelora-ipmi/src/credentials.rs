@@ -36,7 +36,7 @@ pub enum CredentialsError {
     #[error("the BMC password is empty: set a random one of 16 to 20 bytes")]
     NoPassword,
     /// The password is longer than 20 bytes.
-    #[error("the BMC password is {0} bytes long: IPMI allows at most 20 and nothing is cut silently")]
+    #[error("the BMC password is {0} bytes long: IPMI allows at most 20, and it is never truncated")]
     PasswordTooLong(usize),
     /// The BMC key is empty.
     #[error("the BMC key (kg_secret) is empty: leave kg_secret out when the BMC has no key")]
@@ -55,7 +55,7 @@ impl Credentials {
     /// literally. The two forms cannot be confused, because a literal key has at most 20 bytes.
     ///
     /// # Errors
-    /// The name or a secret is empty or too long for IPMI.
+    /// Fails if the user name or a secret is empty or too long for IPMI.
     pub fn new(
         user: &str,
         password: &SecretString,

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::cipher_suite::CipherSuite;
 use crate::error::{Diagnostics, IpmiError};
 use crate::frame::MAX_DATAGRAM;
 use crate::lan::{Reply, Request};
-use crate::link::{Entropy, Link, LinkStats, Network, draw};
+use crate::link::{DatagramLink, Entropy, LinkFactory, LinkStats, draw};
 use crate::opening::establish;
 use crate::report::{
-    Completion, IdentitySeen, NotSent, Power, Reported, SendReport, SystemGuid, Traffic, Unanswered,
+    Completion, GuidReadTime, NotSent, Power, Reported, SendReport, SystemGuid, Traffic, Unanswered,
 };
 use crate::session::Session;
-use crate::suite::CipherSuite;
 use crate::target::{Target, Timers, pause};
 
 /// Back-off delays for retrying a request to a busy BMC. The last value applies to all further retries.
@@ -24,13 +24,13 @@ const BUSY_PAUSES: [Duration; 3] =
     [Duration::from_millis(200), Duration::from_millis(500), Duration::from_secs(1)];
 
 /// An open session with its socket.
-pub(crate) struct SessionDriver<L: Link, E: Entropy> {
+pub(crate) struct SessionDriver<L: DatagramLink, E: Entropy> {
     link: L,
     session: Session,
     entropy: E,
     timers: Timers,
     log: LinkStats,
-    /// The system GUID that the caller accepted in this session.
+    /// The system GUID that passed the caller's identity check in this session.
     identity: Option<SystemGuid>,
     /// Whether the last read returned On or Off, and no power-off was sent since.
     fresh: bool,
@@ -41,8 +41,8 @@ pub(crate) struct SessionDriver<L: Link, E: Entropy> {
     closed: bool,
 }
 
-impl<L: Link, E: Entropy> SessionDriver<L, E> {
-    pub(crate) async fn open<N: Network<Link = L>>(
+impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
+    pub(crate) async fn open<N: LinkFactory<Link = L>>(
         network: &N,
         mut entropy: E,
         target: &Target,
@@ -105,8 +105,8 @@ impl<L: Link, E: Entropy> SessionDriver<L, E> {
         }
         let known = if std::mem::take(&mut self.after_power_off) { self.identity } else { None };
         let (guid, identity_seen) = match known {
-            Some(guid) => (guid, IdentitySeen::BeforeThePowerOff),
-            None => (self.ask_guid(by).await?, IdentitySeen::InThisRead),
+            Some(guid) => (guid, GuidReadTime::BeforeThePowerOff),
+            None => (self.ask_guid(by).await?, GuidReadTime::InThisRead),
         };
         let same = self.identity.is_none_or(|accepted| accepted == guid);
         if !same || !is_mapped(guid) {
@@ -178,7 +178,7 @@ impl<L: Link, E: Entropy> SessionDriver<L, E> {
         matches!(reply, Ok(Reply::Closed))
     }
 
-    /// Sends a request and repeats it while the BMC is busy. Never used for a power-off.
+    /// Sends a request and repeats it while the BMC is busy. Power-offs never use this method.
     async fn exchange(&mut self, request: Request, by: Instant) -> Result<Reply, IpmiError> {
         for nth in 0.. {
             let reply = self.ask(request, by).await?;
@@ -192,7 +192,7 @@ impl<L: Link, E: Entropy> SessionDriver<L, E> {
         Err(IpmiError::SessionSpent)
     }
 
-    /// Sends a request and repeats it if there is no answer. Never used for a power-off.
+    /// Sends a request and repeats it if there is no answer. Power-offs never use this method.
     async fn ask(&mut self, request: Request, by: Instant) -> Result<Reply, IpmiError> {
         self.log.noticed = Diagnostics::default();
         let iv = draw(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
@@ -229,10 +229,11 @@ impl<L: Link, E: Entropy> SessionDriver<L, E> {
     }
 }
 
-impl<L: Link, E: Entropy> Drop for SessionDriver<L, E> {
+impl<L: DatagramLink, E: Entropy> Drop for SessionDriver<L, E> {
     /// Closes the session with one datagram, if [`SessionDriver::close`] was not called.
     ///
-    /// This happens after a task was cancelled or panicked. Closing prevents a replay of captured packets.
+    /// This happens if the owning task was cancelled or panicked. Closing prevents a replay of captured
+    /// packets.
     fn drop(&mut self) {
         if self.closed {
             return;
@@ -256,7 +257,8 @@ fn unusable(request: Request, reply: Reply) -> IpmiError {
     }
 }
 
-/// Classifies a failed send. Only these errors prove that the kernel sent nothing.
+/// Converts a socket error to a [`SendReport`]. Returns `NotSent` only for errors that guarantee that the
+/// kernel sent nothing.
 fn refused_send(kind: io::ErrorKind) -> SendReport {
     match kind {
         io::ErrorKind::ConnectionRefused

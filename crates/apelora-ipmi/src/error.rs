@@ -3,10 +3,10 @@
 use std::fmt;
 use std::io;
 
+use crate::cipher_suite::{Algorithms, CipherSuite};
 use crate::frame::Reject;
+use crate::handshake_messages::{SetupMessage, SetupStatus};
 use crate::report::{Completion, SystemGuid};
-use crate::setup::{SetupMessage, SetupStatus};
-use crate::suite::{Algorithms, CipherSuite};
 
 /// The last dropped datagram and the last socket error while waiting for an answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,10 +27,10 @@ impl fmt::Display for Diagnostics {
     }
 }
 
-/// Why a BMC could not be opened or read.
+/// Why opening a session or reading from a BMC failed.
 ///
-/// The power state was not changed. Only [`crate::Conversation::force_off`] can do that, and it has its own
-/// report.
+/// The power state was not changed. Only [`crate::Conversation::force_off`] can change it, and that method
+/// returns a `SendReport` instead of this error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IpmiError {
     /// The socket could not be created.
@@ -57,9 +57,9 @@ pub enum IpmiError {
         /// What was received instead.
         noticed: Diagnostics,
     },
-    /// The BMC refused the last cipher suite that the BMC map allows.
+    /// The BMC refused the proposed cipher suite, and the BMC map allows no other suite to fall back to.
     #[error(
-        "the BMC refuses {suite} ({status}) and the map allows no further one: enable suite 17 or 3 on the BMC, or use \
+        "the BMC refuses {suite} ({status}) and the map allows no other suite: enable suite 17 or 3 on the BMC, or use \
          Redfish"
     )]
     SuiteRefused {
@@ -74,14 +74,15 @@ pub enum IpmiError {
     )]
     OnlySuite3,
     /// The BMC answered with algorithms other than those proposed.
-    #[error("{suite} was proposed and the BMC answered {answered}: refused, it is never continued")]
+    #[error("{suite} was proposed and the BMC answered {answered}: the handshake was aborted")]
     OtherSuite {
         /// The suite that was proposed.
         suite: CipherSuite,
         /// The algorithms in the answer.
         answered: Algorithms,
     },
-    /// A refusal of the cipher suite and a different answer both arrived. One of them may be forged.
+    /// Two conflicting answers to the same request arrived, one of which refuses the cipher suite. Either may
+    /// be forged.
     #[error("conflicting answers to Open Session: somebody may be forging refusals; nothing was sent")]
     ConflictingAnswers,
     /// All session slots of the BMC remained in use.
@@ -125,9 +126,9 @@ pub enum IpmiError {
     #[error("the BMC does not grant the operator level ({0}): make the account an operator on this channel")]
     OperatorRefused(Completion),
     /// The BMC granted a privilege level other than the one requested.
-    #[error("the BMC granted another privilege level than operator: not continued")]
+    #[error("the BMC granted a privilege level other than operator: session aborted")]
     OtherLevel,
-    /// The BMC does not report which server it belongs to.
+    /// The BMC does not support Get System GUID, so the server cannot be identified.
     #[error("the BMC reports no system GUID ({0}): such a server cannot be fenced over IPMI; use Redfish")]
     NoSystemGuid(Completion),
     /// A request failed.
@@ -153,7 +154,7 @@ pub enum IpmiError {
         guid: SystemGuid,
     },
     /// The session has no sequence numbers left, or too many requests were not answered.
-    #[error("the session is spent: open a new one")]
+    #[error("the session is no longer usable: open a new one")]
     SessionSpent,
 }
 

@@ -30,7 +30,8 @@ pub(crate) enum Setup {
 
 /// Why a datagram was dropped.
 ///
-/// Dropping changes no state and sends no answer. The reason is used in the log and in timeout errors.
+/// The client neither answers a dropped datagram nor changes its own state. The reason is used in the log and
+/// in timeout errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Reject {
     #[error("it came from another address or port")]
@@ -41,7 +42,7 @@ pub(crate) enum Reject {
     TooShort,
     #[error("it is not RMCP+")]
     NotRmcpPlus,
-    #[error("it is another message than the one awaited")]
+    #[error("it is not the expected message")]
     OtherMessage,
     #[error("it answers an earlier step")]
     EarlierStep,

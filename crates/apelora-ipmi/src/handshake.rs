@@ -3,12 +3,12 @@
 //! It sends Open Session, RAKP 1 and RAKP 3. No message is sent twice: a lost one ends the attempt. No BMC
 //! accepts a repeated RAKP 3, and some create new ids for a repeated Open Session or RAKP 1.
 
+use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
 use crate::frame::{self, Reject, Setup};
+use crate::handshake_messages::{self, Refusal, SetupMessage};
 use crate::keys::{Exchange, Length, SessionKeys};
 use crate::session::Session;
-use crate::setup::{self, Refusal, SetupMessage};
-use crate::suite::CipherSuite;
 
 /// The random values of a handshake, freshly generated for each attempt.
 #[derive(Clone, Copy, Debug)]
@@ -20,21 +20,21 @@ pub(crate) struct Nonces {
 }
 
 /// The result of processing a received datagram.
-pub(crate) enum Step {
+pub(crate) enum HandshakeStep {
     /// Send the next message of the handshake.
     Send(Vec<u8>),
     /// The BMC proved that it knows the password and the session key.
     Established(Box<Session>),
     /// The answer refuses the handshake or is invalid. The state is unchanged.
     ///
-    /// Errors are not authenticated, so a valid answer that arrives later is still accepted.
+    /// A refusal is unauthenticated and may be forged, so the client still accepts a valid answer afterwards.
     Refused(Refusal),
     /// The datagram is not an answer to our message. The state is unchanged.
     Ignored(Reject),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum HandshakeState {
     Opening,
     Rakp1Sent { sidc: [u8; 4] },
     Rakp3Sent { sidc: [u8; 4], rc: [u8; 16], guid: [u8; 16] },
@@ -48,13 +48,13 @@ pub(crate) struct Handshake {
     role: u8,
     nonces: Nonces,
     credentials: Credentials,
-    state: State,
+    state: HandshakeState,
 }
 
 impl Handshake {
     /// Starts an attempt that proposes only `suite`. Also returns the Open Session Request.
     pub(crate) fn start(suite: CipherSuite, nonces: Nonces, credentials: Credentials) -> (Self, Vec<u8>) {
-        Self::start_as(setup::ROLE, suite, nonces, credentials)
+        Self::start_as(handshake_messages::ROLE, suite, nonces, credentials)
     }
 
     pub(crate) fn start_as(
@@ -63,35 +63,35 @@ impl Handshake {
         nonces: Nonces,
         credentials: Credentials,
     ) -> (Self, Vec<u8>) {
-        let request = setup::open_request(nonces.tag, nonces.sidm, suite);
-        (Self { suite, role, nonces, credentials, state: State::Opening }, request)
+        let request = handshake_messages::open_request(nonces.tag, nonces.sidm, suite);
+        (Self { suite, role, nonces, credentials, state: HandshakeState::Opening }, request)
     }
 
-    /// The expected message.
+    /// The message that the handshake expects next from the BMC.
     pub(crate) const fn awaits(&self) -> SetupMessage {
         match self.state {
-            State::Opening => SetupMessage::OpenSession,
-            State::Rakp1Sent { .. } => SetupMessage::Rakp2,
-            State::Rakp3Sent { .. } | State::Finished => SetupMessage::Rakp4,
+            HandshakeState::Opening => SetupMessage::OpenSession,
+            HandshakeState::Rakp1Sent { .. } => SetupMessage::Rakp2,
+            HandshakeState::Rakp3Sent { .. } | HandshakeState::Finished => SetupMessage::Rakp4,
         }
     }
 
     /// Processes a datagram.
-    pub(crate) fn receive(&mut self, datagram: &[u8]) -> Step {
+    pub(crate) fn receive(&mut self, datagram: &[u8]) -> HandshakeStep {
         match self.advance(datagram) {
             Ok(Ok(step)) => step,
-            Ok(Err(refusal)) => Step::Refused(refusal),
-            Err(reject) => Step::Ignored(reject),
+            Ok(Err(refusal)) => HandshakeStep::Refused(refusal),
+            Err(reject) => HandshakeStep::Ignored(reject),
         }
     }
 
-    fn advance(&mut self, datagram: &[u8]) -> Result<Result<Step, Refusal>, Reject> {
+    fn advance(&mut self, datagram: &[u8]) -> Result<Result<HandshakeStep, Refusal>, Reject> {
         let framed = frame::parse(datagram)?;
         let expected = match self.state {
-            State::Opening => Setup::OpenResponse,
-            State::Rakp1Sent { .. } => Setup::Rakp2,
-            State::Rakp3Sent { .. } => Setup::Rakp4,
-            State::Finished => return Err(Reject::NothingAsked),
+            HandshakeState::Opening => Setup::OpenResponse,
+            HandshakeState::Rakp1Sent { .. } => Setup::Rakp2,
+            HandshakeState::Rakp3Sent { .. } => Setup::Rakp4,
+            HandshakeState::Finished => return Err(Reject::NothingAsked),
         } as u8;
         let kind = framed.payload_type;
         if kind != expected {
@@ -100,10 +100,10 @@ impl Handshake {
         }
         let payload = frame::parse_setup(&framed)?;
         match self.state {
-            State::Opening => self.opened(payload),
-            State::Rakp1Sent { sidc } => self.rakp2(payload, sidc),
-            State::Rakp3Sent { sidc, rc, guid } => self.rakp4(payload, sidc, rc, guid),
-            State::Finished => Err(Reject::NothingAsked),
+            HandshakeState::Opening => self.opened(payload),
+            HandshakeState::Rakp1Sent { sidc } => self.rakp2(payload, sidc),
+            HandshakeState::Rakp3Sent { sidc, rc, guid } => self.rakp4(payload, sidc, rc, guid),
+            HandshakeState::Finished => Err(Reject::NothingAsked),
         }
     }
 
@@ -125,18 +125,25 @@ impl Handshake {
         }
     }
 
-    fn opened(&mut self, payload: &[u8]) -> Result<Result<Step, Refusal>, Reject> {
-        let sidc = match setup::open_response(payload, self.tag(0), self.nonces.sidm, self.suite)? {
-            Ok(sidc) => sidc,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        self.state = State::Rakp1Sent { sidc };
+    fn opened(&mut self, payload: &[u8]) -> Result<Result<HandshakeStep, Refusal>, Reject> {
+        let sidc =
+            match handshake_messages::open_response(payload, self.tag(0), self.nonces.sidm, self.suite)? {
+                Ok(sidc) => sidc,
+                Err(refusal) => return Ok(Err(refusal)),
+            };
+        self.state = HandshakeState::Rakp1Sent { sidc };
         let user = self.credentials.user();
-        Ok(Ok(Step::Send(setup::rakp1(self.tag(1), sidc, self.nonces.rm, self.role, user))))
+        Ok(Ok(HandshakeStep::Send(handshake_messages::rakp1(
+            self.tag(1),
+            sidc,
+            self.nonces.rm,
+            self.role,
+            user,
+        ))))
     }
 
-    fn rakp2(&mut self, payload: &[u8], sidc: [u8; 4]) -> Result<Result<Step, Refusal>, Reject> {
-        let answer = match setup::rakp2(payload, self.tag(1), self.nonces.sidm)? {
+    fn rakp2(&mut self, payload: &[u8], sidc: [u8; 4]) -> Result<Result<HandshakeStep, Refusal>, Reject> {
+        let answer = match handshake_messages::rakp2(payload, self.tag(1), self.nonces.sidm)? {
             Ok(answer) => answer,
             Err(refusal) => return Ok(Err(refusal)),
         };
@@ -149,9 +156,9 @@ impl Handshake {
         if !exchange.rakp2_is(answer.code) {
             return Ok(Err(Refusal::Password));
         }
-        let rakp3 = setup::rakp3(self.tag(2), sidc, exchange.rakp3().as_bytes());
-        self.state = State::Rakp3Sent { sidc, rc: answer.rc, guid: answer.guid };
-        Ok(Ok(Step::Send(rakp3)))
+        let rakp3 = handshake_messages::rakp3(self.tag(2), sidc, exchange.rakp3().as_bytes());
+        self.state = HandshakeState::Rakp3Sent { sidc, rc: answer.rc, guid: answer.guid };
+        Ok(Ok(HandshakeStep::Send(rakp3)))
     }
 
     fn rakp4(
@@ -160,8 +167,8 @@ impl Handshake {
         sidc: [u8; 4],
         rc: [u8; 16],
         guid: [u8; 16],
-    ) -> Result<Result<Step, Refusal>, Reject> {
-        let code = match setup::rakp4(payload, self.tag(2), self.nonces.sidm)? {
+    ) -> Result<Result<HandshakeStep, Refusal>, Reject> {
+        let code = match handshake_messages::rakp4(payload, self.tag(2), self.nonces.sidm)? {
             Ok(code) => code,
             Err(refusal) => return Ok(Err(refusal)),
         };
@@ -174,11 +181,11 @@ impl Handshake {
             return Ok(Err(Refusal::BmcKey));
         }
         let session = Session::new(self.suite, SessionKeys::derive(self.suite, &sik), self.nonces.sidm, sidc);
-        self.state = State::Finished;
-        Ok(Ok(Step::Established(Box::new(session))))
+        self.state = HandshakeState::Finished;
+        Ok(Ok(HandshakeStep::Established(Box::new(session))))
     }
 
-    /// The whole state that an attacker could try to change, for comparisons in tests.
+    /// Serialises the internal state, so that tests can check that a rejected packet left it unchanged.
     #[cfg(test)]
     pub(crate) fn fingerprint(&self) -> String {
         format!("{:?} {:?} {:?} {}", self.suite, self.nonces, self.state, self.role)

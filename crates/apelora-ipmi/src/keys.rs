@@ -10,8 +10,8 @@ use sha1::Sha1;
 use sha2::Sha256;
 use zeroize::{ZeroizeOnDrop, Zeroizing};
 
+use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
-use crate::suite::CipherSuite;
 
 /// The length of an AES block and of the initialisation vector, in bytes.
 pub(crate) const BLOCK: usize = 16;
@@ -86,7 +86,8 @@ pub(crate) fn hmac(suite: CipherSuite, key: &[u8], parts: &[&[u8]]) -> HashValue
     }
 }
 
-/// Whether `code` is the suite's HMAC with exactly this length. Compares in constant time.
+/// Whether `code` equals the HMAC of `parts`, full or truncated as `length` specifies. The comparison takes
+/// constant time.
 pub(crate) fn hmac_is(suite: CipherSuite, key: &[u8], parts: &[&[u8]], length: Length, code: &[u8]) -> bool {
     if code.len() != length.of(suite) {
         return false;

@@ -1,8 +1,8 @@
 //! IPMI LAN messages (IPMI 2.0, section 13.8): all supported requests and their answers.
 
 use crate::frame::{Reject, take};
+use crate::handshake_messages::OPERATOR;
 use crate::report::{ChassisStatus, Completion, SystemGuid};
-use crate::setup::OPERATOR;
 
 /// The addresses of the BMC and of remote console software (IPMI 2.0, table 5-4).
 const BMC: u8 = 0x20;
@@ -38,9 +38,10 @@ pub(crate) enum Reply {
     /// The BMC accepted the power-off. This does not prove that the server is off.
     PowerDownAccepted,
     Closed,
-    /// The request failed. The data of a failed answer are ignored.
+    /// The BMC reported an error. The client ignores any data after the completion code.
     Failed(Completion),
-    /// The request succeeded, but the data have this unexpected length.
+    /// The BMC reported success, but its response data has the wrong length. The variant holds the actual
+    /// length.
     WrongLength(usize),
 }
 
@@ -83,7 +84,7 @@ impl Request {
     /// Decodes the answer to this request.
     ///
     /// # Errors
-    /// The message is malformed or answers another request. Nothing in it may be used.
+    /// Fails if `message` is malformed or answers another request. The caller must then discard it.
     pub(crate) fn decode(self, rq_seq: u8, message: &[u8]) -> Result<Reply, Reject> {
         let (header, body) = message.split_first_chunk::<3>().ok_or(Reject::Message)?;
         let (_checksum, mut body_rest) = body.split_last().ok_or(Reject::Message)?;

@@ -1,12 +1,12 @@
 //! An IPMI 2.0 client over the LAN (RMCP+, UDP) for fencing.
 //!
-//! It reads which server a BMC belongs to and whether it is on, and forces it off. Sessions are always
-//! authenticated, integrity-protected and encrypted.
+//! The client reads a server's identity and power state from its BMC, and can force the server off. Sessions
+//! are always authenticated, integrity-protected and encrypted.
 //!
-//! [`Conversation`] is the public interface. `frame`, `setup`, `lan` and `keys` encode and decode messages.
-//! `handshake` and `session` are state machines without I/O, which decide which messages are valid. `opening`
-//! and `dialogue` handle sending, timeouts and retries. `link` wraps the sockets. The client can send only the
-//! five requests of `lan::Request`.
+//! [`Conversation`] is the public interface. `frame`, `handshake_messages`, `lan` and `keys` encode and
+//! decode messages. `handshake` and `session` are state machines without I/O, which decide which messages are
+//! valid. `opening` and `dialogue` handle sending, timeouts and retries. `link` wraps the sockets. The client
+//! can send only the five requests of `lan::Request`.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -40,31 +40,31 @@
 //! "IPMI 2.0" with the section.
 #![forbid(unsafe_code)]
 
+mod cipher_suite;
 mod conversation;
 mod credentials;
 mod dialogue;
 mod error;
 mod frame;
 mod handshake;
+mod handshake_messages;
 mod keys;
 mod lan;
 mod link;
 mod opening;
 mod report;
 mod session;
-mod setup;
-mod suite;
 mod target;
 #[cfg(test)]
 mod tests;
 
+pub use cipher_suite::{Algorithms, CipherSuite, Suites, SuitesError};
 pub use conversation::{Closed, Conversation};
 pub use credentials::{Credentials, CredentialsError};
 pub use error::{Diagnostics, IpmiError};
+pub use handshake_messages::{SetupMessage, SetupStatus};
 pub use report::{
-    ChassisStatus, Completion, IdentitySeen, NotSent, Power, Reported, SendReport, SystemGuid, Traffic,
+    ChassisStatus, Completion, GuidReadTime, NotSent, Power, Reported, SendReport, SystemGuid, Traffic,
     Unanswered,
 };
-pub use setup::{SetupMessage, SetupStatus};
-pub use suite::{Algorithms, CipherSuite, Suites, SuitesError};
 pub use target::{Target, Timers};

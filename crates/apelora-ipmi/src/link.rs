@@ -1,4 +1,5 @@
-//! UDP sockets and random bytes. Tests replace them through the traits, to simulate a bad network.
+//! Traits and implementations for UDP sockets and random bytes. Tests substitute their own to simulate a bad
+//! network.
 
 use std::future::Future;
 use std::io;
@@ -13,13 +14,13 @@ use crate::frame::{MAX_DATAGRAM, Reject};
 use crate::report::Traffic;
 
 /// Creates links. Each link is a new socket with a new port.
-pub(crate) trait Network: Send + Sync {
-    type Link: Link;
+pub(crate) trait LinkFactory: Send + Sync {
+    type Link: DatagramLink;
     fn connect(&self, to: SocketAddr) -> impl Future<Output = io::Result<Self::Link>> + Send;
 }
 
 /// A datagram socket for one address and port.
-pub(crate) trait Link: Send + Sync {
+pub(crate) trait DatagramLink: Send + Sync {
     /// Sends a datagram. If the future is dropped before it completes, nothing was sent.
     fn send(&self, datagram: &[u8]) -> impl Future<Output = io::Result<()>> + Send;
     /// Sends a datagram immediately, or fails.
@@ -64,7 +65,7 @@ pub(crate) struct UdpLink {
     peer: SocketAddr,
 }
 
-impl Network for Udp {
+impl LinkFactory for Udp {
     type Link = UdpLink;
 
     async fn connect(&self, to: SocketAddr) -> io::Result<UdpLink> {
@@ -78,7 +79,7 @@ impl Network for Udp {
     }
 }
 
-impl Link for UdpLink {
+impl DatagramLink for UdpLink {
     async fn send(&self, datagram: &[u8]) -> io::Result<()> {
         self.socket.send(datagram).await.map(|_len| ())
     }
@@ -112,11 +113,11 @@ impl LinkStats {
         self.noticed.socket = Some(error.kind());
     }
 
-    /// Sends a datagram that may be lost without harm. Makes a second attempt after an error.
+    /// Sends a datagram on a best-effort basis, retrying once after a socket error.
     ///
     /// The kernel may report an error of an earlier datagram instead of sending this one. Such an error comes
     /// from an ICMP message, which can be forged, so it is not treated as an answer.
-    pub(crate) async fn send(&mut self, link: &impl Link, datagram: &[u8], by: Instant) {
+    pub(crate) async fn send(&mut self, link: &impl DatagramLink, datagram: &[u8], by: Instant) {
         for _ in 0..2 {
             match timeout_at(by, link.send(datagram)).await {
                 Ok(Ok(())) => {
@@ -132,7 +133,7 @@ impl LinkStats {
     /// Waits for a datagram until `until`. Invalid datagrams and socket errors do not extend that time.
     pub(crate) async fn receive<'b>(
         &mut self,
-        link: &impl Link,
+        link: &impl DatagramLink,
         buffer: &'b mut [u8; MAX_DATAGRAM + 1],
         until: Instant,
     ) -> Option<&'b [u8]> {

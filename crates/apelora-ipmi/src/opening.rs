@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
+use crate::cipher_suite::CipherSuite;
 use crate::error::{Diagnostics, IpmiError};
 use crate::frame::{MAX_DATAGRAM, Reject};
-use crate::handshake::{Handshake, Nonces, Step};
-use crate::link::{Entropy, LinkStats, Network, NoEntropy, draw};
+use crate::handshake::{Handshake, HandshakeStep, Nonces};
+use crate::handshake_messages::{Refusal, SetupMessage};
+use crate::link::{Entropy, LinkFactory, LinkStats, NoEntropy, draw};
 use crate::session::Session;
-use crate::setup::{Refusal, SetupMessage};
-use crate::suite::CipherSuite;
 use crate::target::{Target, Timers, pause};
 
 /// Back-off delays while the BMC has no free session slot. The last value applies to all further retries.
@@ -18,7 +18,7 @@ const NO_SLOT_PAUSES: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
 
 /// Retries the handshake until it succeeds, the BMC refuses definitively, or the deadline passes.
-pub(crate) async fn establish<N: Network>(
+pub(crate) async fn establish<N: LinkFactory>(
     network: &N,
     entropy: &mut impl Entropy,
     target: &Target,
@@ -34,9 +34,9 @@ pub(crate) async fn establish<N: Network>(
     loop {
         let outcome = attempt(network, entropy, target, suite, timers, log, by).await?;
         let refusal = match outcome {
-            Outcome::Established(session, link) => return Ok((*session, link)),
-            Outcome::Conflict => return Err(IpmiError::ConflictingAnswers),
-            Outcome::Silent(awaited) => {
+            AttemptOutcome::Established(session, link) => return Ok((*session, link)),
+            AttemptOutcome::Conflict => return Err(IpmiError::ConflictingAnswers),
+            AttemptOutcome::Silent(awaited) => {
                 handshakes += 1;
                 if handshakes >= timers.handshakes {
                     let (awaited, noticed) = (awaited.name(), log.noticed);
@@ -44,7 +44,7 @@ pub(crate) async fn establish<N: Network>(
                 }
                 continue;
             }
-            Outcome::Refused { refusal, repeated } => {
+            AttemptOutcome::Refused { refusal, repeated } => {
                 if repeated && refusal.explained_by_repetition() && !excused {
                     excused = true;
                     continue;
@@ -96,16 +96,17 @@ fn refused(refusal: Refusal, suite: CipherSuite, bmc_key: bool) -> IpmiError {
 }
 
 /// The result of an attempt.
-enum Outcome<L> {
+enum AttemptOutcome<L> {
     Established(Box<Session>, L),
     /// No valid answer arrived in time.
     Silent(SetupMessage),
-    /// The BMC refused, or somebody forged a refusal. `repeated` says whether a datagram arrived twice.
+    /// The BMC refused, or somebody forged a refusal. `repeated` is true if an answer to an earlier handshake
+    /// step arrived again.
     Refused {
         refusal: Refusal,
         repeated: bool,
     },
-    /// A refusal of the cipher suite and a different answer both arrived.
+    /// Two conflicting answers arrived, one of which refuses the cipher suite.
     Conflict,
 }
 
@@ -114,9 +115,9 @@ enum Outcome<L> {
 /// Each attempt uses a new socket, port, tag, session id and random number.
 ///
 /// Nothing is authenticated before RAKP 2, so a refusal may be forged. After a refusal, the client therefore
-/// keeps waiting for a valid answer until `timers.step` expires. After a refusal of the cipher suite, it
-/// waits for `timers.linger` instead, and treats any different answer as a conflict.
-async fn attempt<N: Network>(
+/// keeps waiting for a valid answer until `timers.step` expires. If the refusal concerns the cipher suite,
+/// the client waits for `timers.linger` instead, and treats any different answer as a conflict.
+async fn attempt<N: LinkFactory>(
     network: &N,
     entropy: &mut impl Entropy,
     target: &Target,
@@ -124,7 +125,7 @@ async fn attempt<N: Network>(
     timers: Timers,
     log: &mut LinkStats,
     by: Instant,
-) -> Result<Outcome<N::Link>, IpmiError> {
+) -> Result<AttemptOutcome<N::Link>, IpmiError> {
     log.noticed = Diagnostics::default();
     let link = network.connect(target.address).await.map_err(|error| IpmiError::Socket(error.kind()))?;
     let nonces = nonces(entropy).map_err(|_none| IpmiError::NoEntropy)?;
@@ -137,20 +138,20 @@ async fn attempt<N: Network>(
     loop {
         let Some(datagram) = log.receive(&link, &mut buffer, until).await else { break };
         match handshake.receive(datagram) {
-            Step::Ignored(reject) => {
+            HandshakeStep::Ignored(reject) => {
                 repeated |= reject == Reject::EarlierStep;
                 log.dropped(reject);
             }
-            Step::Established(session) => return Ok(Outcome::Established(session, link)),
-            Step::Send(next) => {
+            HandshakeStep::Established(session) => return Ok(AttemptOutcome::Established(session, link)),
+            HandshakeStep::Send(next) => {
                 if refusal.is_some_and(|refusal| refusal.allows_fall_back(suite)) {
-                    return Ok(Outcome::Conflict);
+                    return Ok(AttemptOutcome::Conflict);
                 }
                 refusal = None;
                 log.send(&link, &next, by).await;
                 until = by.min(Instant::now() + timers.step);
             }
-            Step::Refused(heard) => match refusal {
+            HandshakeStep::Refused(heard) => match refusal {
                 None => {
                     refusal = Some(heard);
                     let plausible = repeated && heard.explained_by_repetition();
@@ -159,18 +160,18 @@ async fn attempt<N: Network>(
                     }
                 }
                 Some(first) if first != heard && first.allows_fall_back(suite) => {
-                    return Ok(Outcome::Conflict);
+                    return Ok(AttemptOutcome::Conflict);
                 }
                 Some(_) => {}
             },
         }
     }
     match refusal {
-        Some(refusal) => Ok(Outcome::Refused { refusal, repeated }),
+        Some(refusal) => Ok(AttemptOutcome::Refused { refusal, repeated }),
         None if Instant::now() >= by => {
             Err(IpmiError::Deadline { awaited: handshake.awaits().name(), noticed: log.noticed })
         }
-        None => Ok(Outcome::Silent(handshake.awaits())),
+        None => Ok(AttemptOutcome::Silent(handshake.awaits())),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::suite::CipherSuite;
+use crate::cipher_suite::CipherSuite;
 
 /// The 16 bytes of a Get System GUID answer, unchanged.
 ///
@@ -105,7 +105,8 @@ impl Completion {
 
     pub(crate) const INSUFFICIENT_PRIVILEGE: Self = Self(0xd4);
 
-    /// Whether the request may be repeated: busy, timeout inside the BMC, or unspecified error.
+    /// Whether the failure is temporary and worth a retry: busy, timeout inside the BMC, or unspecified
+    /// error.
     pub(crate) const fn is_transient(self) -> bool {
         matches!(self.0, 0xc0 | 0xc3 | 0xff)
     }
@@ -141,10 +142,10 @@ impl fmt::Display for Completion {
 
 /// When the system GUID of a [`Reported`] was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IdentitySeen {
+pub enum GuidReadTime {
     /// In the same read, before the power state.
     InThisRead,
-    /// Earlier in this session, before the power-off.
+    /// The client read the GUID earlier in this session, before the power-off.
     ///
     /// This happens in the first read after a power-off. The session's keys prove that the same BMC answered.
     BeforeThePowerOff,
@@ -156,7 +157,7 @@ pub struct Reported {
     /// The system GUID as sent by the BMC.
     pub guid: SystemGuid,
     /// When the system GUID was read.
-    pub identity_seen: IdentitySeen,
+    pub identity_seen: GuidReadTime,
     /// The power state in the chassis status.
     pub power: Power,
     /// The chassis status as sent by the BMC.
@@ -168,12 +169,13 @@ pub struct Reported {
 impl fmt::Display for Reported {
     /// Formats the reading for evidence and logs.
     ///
-    /// It contains the suite, the GUID, when that was read, the chassis status and its faults.
+    /// The text gives the cipher suite, the GUID and when it was read, and the chassis status with any
+    /// faults.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { guid, identity_seen, chassis, suite, .. } = self;
         let seen = match identity_seen {
-            IdentitySeen::InThisRead => "",
-            IdentitySeen::BeforeThePowerOff => " (read before the power-off)",
+            GuidReadTime::InThisRead => "",
+            GuidReadTime::BeforeThePowerOff => " (read before the power-off)",
         };
         write!(f, "{suite}, system GUID {guid}{seen}, chassis status {chassis}")?;
         for (nth, fault) in chassis.faults().enumerate() {
@@ -186,7 +188,8 @@ impl fmt::Display for Reported {
 /// Why a power-off was certainly not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotSent {
-    /// Since the last power-off, no reading has both confirmed the identity and shown On or Off.
+    /// There is no fresh reading. Each power-off needs a new reading that confirms the server's identity and
+    /// shows On or Off.
     NoFreshReading,
     /// The time limit for sending had passed.
     TooLate,
@@ -202,9 +205,9 @@ impl fmt::Display for NotSent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoFreshReading => f.write_str("no fresh reading of On or Off with the accepted identity"),
-            Self::TooLate => f.write_str("the time to send had passed"),
+            Self::TooLate => f.write_str("the deadline for sending had passed"),
             Self::NoEntropy => f.write_str("the operating system gave no random bytes"),
-            Self::SessionSpent => f.write_str("the session is spent: open a new one"),
+            Self::SessionSpent => f.write_str("the session is no longer usable: open a new one"),
             Self::Socket(kind) => write!(f, "the operating system did not send it: {kind}"),
         }
     }
@@ -217,7 +220,7 @@ pub enum Unanswered {
     Silence,
     /// The operating system reported an error. The datagram may still have been sent.
     Socket(std::io::ErrorKind),
-    /// The answer is not valid for a power-off.
+    /// An answer arrived, but it is not a valid reply to the power-off request.
     Unusable,
 }
 
@@ -226,14 +229,14 @@ impl fmt::Display for Unanswered {
         match self {
             Self::Silence => f.write_str("no answer came in time"),
             Self::Socket(kind) => write!(f, "the operating system reported: {kind}"),
-            Self::Unusable => f.write_str("the answer cannot be one to a power-off"),
+            Self::Unusable => f.write_str("the answer is not valid for a power-off"),
         }
     }
 }
 
 /// The result of a power-off request.
 ///
-/// It is sent at most once. Only the next reading proves the power state.
+/// The request is sent at most once. Only the next reading proves the power state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum SendReport {
@@ -243,8 +246,8 @@ pub enum SendReport {
     MaybeSent(Unanswered),
     /// The BMC answered.
     ///
-    /// Success only means that it accepted the request. After a failure, the server may still have been
-    /// switched off.
+    /// A success code only means that the BMC accepted the request. An error code does not rule out that the
+    /// server was switched off.
     Answered(Completion),
 }
 
@@ -274,7 +277,7 @@ pub struct Traffic {
     pub sent: u32,
     /// Received datagrams, including dropped ones.
     pub received: u32,
-    /// Dropped datagrams, which were not a valid answer to the current request.
+    /// Received datagrams that were dropped because they were not a valid answer to the current request.
     pub dropped: u32,
 }
 
@@ -312,7 +315,7 @@ mod tests {
     fn a_reading_says_what_it_rests_on() {
         let reported = Reported {
             guid: SystemGuid([0xab; 16]),
-            identity_seen: IdentitySeen::BeforeThePowerOff,
+            identity_seen: GuidReadTime::BeforeThePowerOff,
             power: Power::Off,
             chassis: ChassisStatus::from_bytes(&[0x20, 0x10, 0x40]).unwrap(),
             suite: CipherSuite::Seventeen,
@@ -340,7 +343,7 @@ mod tests {
             (SendReport::Answered(Completion::SUCCESS), "completion 00, done"),
             (SendReport::Answered(Completion(0xd5)), "completion D5, not supported in the present state"),
             (SendReport::MaybeSent(Unanswered::Silence), "no answer came in time"),
-            (SendReport::NotSent(NotSent::TooLate), "the time to send had passed"),
+            (SendReport::NotSent(NotSent::TooLate), "the deadline for sending had passed"),
         ] {
             assert_eq!(report.to_string(), text);
         }

@@ -5,10 +5,10 @@
 
 use zeroize::Zeroizing;
 
+use crate::cipher_suite::CipherSuite;
 use crate::frame::{self, RMCP_LEN, Reject, SECURED_IPMI};
 use crate::keys::{BLOCK, SessionKeys};
 use crate::lan::{Reply, Request};
-use crate::suite::CipherSuite;
 
 /// How far a sequence number may be ahead of the last accepted one.
 ///
@@ -20,8 +20,8 @@ const LAST_SEQUENCE: u32 = 1 << 16;
 
 /// Maximum number of consecutive requests without an answer.
 ///
-/// Request numbers have six bits. Without this limit, a withheld answer could match a request 64 numbers
-/// later.
+/// Request numbers wrap around after 64 requests. Without this limit, an attacker could delay an answer until
+/// a later request reuses its number.
 const MAX_UNANSWERED: u8 = 16;
 
 /// The next header byte of the integrity trailer, always 7 (IPMI 2.0, table 13-8).
@@ -91,7 +91,8 @@ impl Session {
         }
     }
 
-    /// Processes a datagram. Returns the reply to the pending request, or why it was rejected.
+    /// Processes a datagram. Returns the reply to the pending request, or the reason for rejecting the
+    /// datagram.
     ///
     /// A rejected datagram changes nothing.
     pub(crate) fn receive(&mut self, datagram: &[u8]) -> Result<Reply, Reject> {
@@ -245,12 +246,12 @@ mod probe {
             packet
         }
 
-        /// The BMC's side of a new session.
+        /// Creates the BMC's counterpart of this session, so that tests can build authentic answers.
         pub(crate) fn mirrored(&self) -> Self {
             Self::new(self.suite, self.keys.clone(), self.sidc, self.sidm)
         }
 
-        /// The whole state that an attacker could try to change, for comparisons in tests.
+        /// Serialises the internal state, so that tests can check that a rejected packet left it unchanged.
         pub(crate) fn fingerprint(&self) -> String {
             let Self { suite, sidm, sidc, sent, seen, rq_seq, unanswered, pending, keys: _ } = self;
             format!("{suite} {sidm:?} {sidc:?} {sent} {seen} {rq_seq} {unanswered} {pending:?}")

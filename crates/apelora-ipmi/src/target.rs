@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::cipher_suite::Suites;
 use crate::credentials::Credentials;
-use crate::suite::Suites;
 
 /// A BMC and its account.
 #[derive(Clone, Debug)]
@@ -17,7 +17,8 @@ pub struct Target {
     pub suites: Suites,
 }
 
-/// Timeouts and numbers of attempts. The deadline of each call limits them all.
+/// Timeouts and retry limits. A call always ends at its deadline, even if these settings would allow more
+/// time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timers {
     /// Maximum time to wait for the answer to a datagram.

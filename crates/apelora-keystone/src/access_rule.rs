@@ -5,7 +5,7 @@
 
 use serde::Deserialize;
 
-/// A request that the token allows.
+/// A rule that allows a token to make one kind of API request.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct AccessRule {
     /// The type of the service in Keystone's catalog.
@@ -21,8 +21,8 @@ pub struct AccessRule {
 impl AccessRule {
     /// Whether the rule allows a request to `service`.
     ///
-    /// `path` is the request path without the query. It is not percent-decoded, so a differently encoded form
-    /// of an allowed path is refused.
+    /// `path` is the request path without the query. This method does not percent-decode it, so a differently
+    /// encoded form of an allowed path is refused.
     #[must_use]
     pub fn allows(&self, service: &str, method: &str, path: &str) -> bool {
         self.service == service && self.method == method && path_matches(&self.path, path)
@@ -30,7 +30,7 @@ impl AccessRule {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Piece {
+enum PatternPart {
     Literal(char),
     /// One or more characters without a slash.
     WithinSegment,
@@ -39,7 +39,7 @@ enum Piece {
 }
 
 /// Parses a pattern. Returns `None` if a brace is unbalanced; such a pattern matches nothing.
-fn pieces(pattern: &str) -> Option<Vec<Piece>> {
+fn pieces(pattern: &str) -> Option<Vec<PatternPart>> {
     let mut pieces = Vec::new();
     let mut rest = pattern.chars();
     while let Some(c) = rest.next() {
@@ -50,15 +50,15 @@ fn pieces(pattern: &str) -> Option<Vec<Piece>> {
                     return None;
                 }
                 rest = after.chars();
-                Piece::WithinSegment
+                PatternPart::WithinSegment
             }
             '}' => return None,
             '*' if rest.as_str().starts_with('*') => {
                 rest.next();
-                Piece::Anything
+                PatternPart::Anything
             }
-            '*' => Piece::WithinSegment,
-            other => Piece::Literal(other),
+            '*' => PatternPart::WithinSegment,
+            other => PatternPart::Literal(other),
         });
     }
     Some(pieces)
@@ -77,9 +77,9 @@ fn path_matches(pattern: &str, path: &str) -> bool {
         let mut next = vec![false; pieces.len() + 1];
         for (i, piece) in pieces.iter().enumerate() {
             let after = match piece {
-                Piece::Literal(wanted) => at[i] && c == *wanted,
-                Piece::WithinSegment => (at[i] || at[i + 1]) && c != '/',
-                Piece::Anything => at[i] || at[i + 1],
+                PatternPart::Literal(wanted) => at[i] && c == *wanted,
+                PatternPart::WithinSegment => (at[i] || at[i + 1]) && c != '/',
+                PatternPart::Anything => at[i] || at[i + 1],
             };
             next[i + 1] = after;
         }
@@ -89,9 +89,9 @@ fn path_matches(pattern: &str, path: &str) -> bool {
     at[pieces.len()]
 }
 
-fn skip_anything(pieces: &[Piece], at: &mut [bool]) {
+fn skip_anything(pieces: &[PatternPart], at: &mut [bool]) {
     for (i, piece) in pieces.iter().enumerate() {
-        if matches!(piece, Piece::Anything) && at[i] {
+        if matches!(piece, PatternPart::Anything) && at[i] {
             at[i + 1] = true;
         }
     }

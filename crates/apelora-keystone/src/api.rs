@@ -42,12 +42,12 @@ pub(crate) enum ExpiredTokens {
 }
 
 /// Keystone's answer about a token.
-pub(crate) enum Verdict {
+pub(crate) enum TokenVerdict {
     Valid(Box<Identity>),
     Unknown,
     /// Keystone refuses the service's own token.
     OwnTokenRefused,
-    /// The service's own token is valid, but may not validate tokens.
+    /// The service's own token is valid, but lacks the permission to validate other tokens.
     OwnTokenForbidden,
 }
 
@@ -57,18 +57,18 @@ pub(crate) enum Login {
         token: Token,
         life: Duration,
     },
-    /// The login was refused with this HTTP status.
+    /// Keystone refused the login with the given HTTP status.
     Refused(u16),
 }
 
-pub(crate) struct Api {
+pub(crate) struct KeystoneApi {
     pool: ConnectionPool,
     tokens: String,
     credentials: Credentials,
 }
 
-impl Api {
-    /// Creates the API. `base` is the path with the version, such as `/v3`.
+impl KeystoneApi {
+    /// Creates the Keystone API client. `base` is the URL path including the version, such as `/v3`.
     pub(crate) fn new(pool: ConnectionPool, base: &str, credentials: Credentials) -> Self {
         Self { pool, tokens: format!("{base}/auth/tokens?nocatalog"), credentials }
     }
@@ -93,7 +93,7 @@ impl Api {
         subject: &Token,
         expired_tokens: ExpiredTokens,
         by: Instant,
-    ) -> Result<Verdict, KeystoneError> {
+    ) -> Result<TokenVerdict, KeystoneError> {
         let path = match expired_tokens {
             ExpiredTokens::Refused => self.tokens.clone(),
             ExpiredTokens::Accepted => format!("{}&allow_expired=1", self.tokens),
@@ -106,11 +106,11 @@ impl Api {
             .header(USER_AGENT, AGENT);
         let answer = self.send(request, by).await?;
         match answer.status {
-            200 => Ok(Verdict::Valid(Box::new(Identity::read(&answer.body)?))),
+            200 => Ok(TokenVerdict::Valid(Box::new(Identity::read(&answer.body)?))),
             // A 404 that does not come from Keystone says nothing about the token.
-            404 if is_from_keystone(&answer) => Ok(Verdict::Unknown),
-            401 => Ok(Verdict::OwnTokenRefused),
-            403 => Ok(Verdict::OwnTokenForbidden),
+            404 if is_from_keystone(&answer) => Ok(TokenVerdict::Unknown),
+            401 => Ok(TokenVerdict::OwnTokenRefused),
+            403 => Ok(TokenVerdict::OwnTokenForbidden),
             _ => Err(no_decision(&answer)),
         }
     }
@@ -120,7 +120,7 @@ impl Api {
         self.log_in_as(&self.credentials, by).await
     }
 
-    /// Gets a token for any account.
+    /// Logs in with the given account and gets a token for it.
     pub(crate) async fn log_in_as(
         &self,
         credentials: &Credentials,
@@ -142,7 +142,7 @@ impl Api {
         }
     }
 
-    /// Revokes a token. It may already be invalid.
+    /// Revokes a token. Succeeds even if the token is already invalid.
     pub(crate) async fn revoke(&self, token: &Token, by: Instant) -> Result<(), KeystoneError> {
         let request = Request::new(Method::Delete, &self.tokens)
             .header(X_AUTH_TOKEN, token.header())
@@ -175,7 +175,7 @@ fn logged_in(answer: &Answer) -> Result<Login, KeystoneError> {
     Ok(Login::In { token, life: life.min(MAX_LIFETIME) })
 }
 
-/// Converts an answer that neither accepts nor rejects the token into an error.
+/// Builds the error for an answer in which Keystone neither accepts nor rejects the token.
 fn no_decision(answer: &Answer) -> KeystoneError {
     let status = answer.status;
     if matches!(status, 300..=399 | 404 | 405) {
@@ -188,7 +188,7 @@ fn no_decision(answer: &Answer) -> KeystoneError {
     }
 }
 
-/// Whether an error's body comes from Keystone, judging by its code.
+/// Whether an error response comes from Keystone rather than a proxy, judging by the error code in its body.
 ///
 /// The error message is ignored, because it may quote the token.
 fn is_from_keystone(answer: &Answer) -> bool {

@@ -13,19 +13,19 @@ use tokio::time::Instant;
 
 use crate::api::ExpiredTokens;
 use crate::token::TokenDigest;
-use crate::{Identity, Invalid, KeystoneError, Limits, Refusal};
+use crate::{Identity, InvalidToken, KeystoneError, Refusal, ValidatorLimits};
 
 /// The cache key: the token's digest, and whether an expired token is accepted.
 pub(crate) type Key = (TokenDigest, ExpiredTokens);
 
 /// The result of a validation.
-pub(crate) type Outcome = Result<Arc<Identity>, Refusal>;
+pub(crate) type ValidationOutcome = Result<Arc<Identity>, Refusal>;
 
 /// Receives the result of a running validation.
-pub(crate) type OutcomeReceiver = watch::Receiver<Option<Outcome>>;
+pub(crate) type OutcomeReceiver = watch::Receiver<Option<ValidationOutcome>>;
 
 pub(crate) struct TokenCache {
-    limits: Limits,
+    limits: ValidatorLimits,
     valid: LruCache<Key, (Arc<Identity>, Instant)>,
     /// Tokens unknown to Keystone. They have their own cache, so that a flood of them cannot evict valid
     /// tokens.
@@ -34,18 +34,18 @@ pub(crate) struct TokenCache {
 }
 
 /// The result of a cache lookup.
-pub(crate) enum Lookup {
+pub(crate) enum CacheLookup {
     /// The result is available without asking Keystone.
-    Ready(Outcome),
+    Ready(ValidationOutcome),
     /// A validation is running. Wait for its result.
     Wait(OutcomeReceiver),
-    /// The caller must validate the token, then pass the result to [`TokenCache::complete`] and to the
-    /// sender.
-    Validate(watch::Sender<Option<Outcome>>, OutcomeReceiver),
+    /// The caller must validate the token, then call [`TokenCache::complete`] and publish the result on the
+    /// channel.
+    Validate(watch::Sender<Option<ValidationOutcome>>, OutcomeReceiver),
 }
 
 impl TokenCache {
-    pub(crate) fn new(limits: Limits) -> Self {
+    pub(crate) fn new(limits: ValidatorLimits) -> Self {
         let entries = |n: usize| NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN);
         Self {
             limits,
@@ -56,22 +56,22 @@ impl TokenCache {
     }
 
     /// Looks up a token, or registers a new validation. `now` is the wall clock.
-    pub(crate) fn lookup(&mut self, key: Key, now: OffsetDateTime) -> Lookup {
+    pub(crate) fn lookup(&mut self, key: Key, now: OffsetDateTime) -> CacheLookup {
         if let Some(outcome) = self.cached(key, now) {
-            return Lookup::Ready(outcome);
+            return CacheLookup::Ready(outcome);
         }
         if let Some(awaited) = self.in_flight.get(&key) {
-            return Lookup::Wait(awaited.clone());
+            return CacheLookup::Wait(awaited.clone());
         }
         if self.in_flight.len() >= self.limits.waiting {
-            return Lookup::Ready(Err(Refusal::unavailable(KeystoneError::Overloaded)));
+            return CacheLookup::Ready(Err(Refusal::unavailable(KeystoneError::Overloaded)));
         }
         let (sender, awaited) = watch::channel(None);
         self.in_flight.insert(key, awaited.clone());
-        Lookup::Validate(sender, awaited)
+        CacheLookup::Validate(sender, awaited)
     }
 
-    fn cached(&mut self, key: Key, now: OffsetDateTime) -> Option<Outcome> {
+    fn cached(&mut self, key: Key, now: OffsetDateTime) -> Option<ValidationOutcome> {
         let at = Instant::now();
         let (digest, expired_tokens) = key;
         // A lookup that accepts expired tokens can also use the cached result of one that did not.
@@ -83,7 +83,7 @@ impl TokenCache {
                         return Some(Ok(Arc::clone(identity)));
                     }
                     if expired_tokens == ExpiredTokens::Refused {
-                        return Some(Err(Refusal::Invalid(Invalid::Expired)));
+                        return Some(Err(Refusal::Invalid(InvalidToken::Expired)));
                     }
                 }
                 Some(_) => drop(self.valid.pop(&key)),
@@ -91,7 +91,7 @@ impl TokenCache {
             }
         }
         match self.unknown.get(&key) {
-            Some(until) if at < *until => Some(Err(Refusal::Invalid(Invalid::Unknown))),
+            Some(until) if at < *until => Some(Err(Refusal::Invalid(InvalidToken::Unknown))),
             Some(_) => {
                 self.unknown.pop(&key);
                 None
@@ -108,13 +108,13 @@ impl TokenCache {
 
     /// Completes a validation that began at `start`. Caches the result only if Keystone itself gave the
     /// verdict.
-    pub(crate) fn complete(&mut self, key: Key, outcome: &Outcome, start: Instant) {
+    pub(crate) fn complete(&mut self, key: Key, outcome: &ValidationOutcome, start: Instant) {
         self.in_flight.remove(&key);
         match outcome {
             Ok(identity) if !self.limits.cache.is_zero() => {
                 self.valid.put(key, (Arc::clone(identity), start + self.limits.cache));
             }
-            Err(Refusal::Invalid(Invalid::Unknown)) if !self.limits.refusal_cache.is_zero() => {
+            Err(Refusal::Invalid(InvalidToken::Unknown)) if !self.limits.refusal_cache.is_zero() => {
                 self.unknown.put(key, start + self.limits.refusal_cache);
             }
             _ => {}

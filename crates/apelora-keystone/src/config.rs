@@ -10,7 +10,7 @@ use secrecy::{ExposeSecret as _, SecretString};
 pub struct Config {
     /// Keystone's URL: `https://host[:port][/prefix][/v3]`. `/v3` is added if it is missing.
     pub url: String,
-    /// The trusted certificates. Not used for plain HTTP.
+    /// The trusted certificates. They are not used for plain HTTP.
     pub trust: Trust,
     /// Whether `http://` is allowed for a remote Keystone. It is always allowed for the local host.
     pub allow_plain_http: bool,
@@ -21,7 +21,7 @@ pub struct Config {
     /// The accepted roles of service tokens. A service token needs one of them.
     pub service_token_roles: Vec<String>,
     /// Timeouts, cache sizes and other limits.
-    pub limits: Limits,
+    pub limits: ValidatorLimits,
 }
 
 /// An account in Keystone. The debug format hides the password.
@@ -42,32 +42,34 @@ pub struct Credentials {
 
 /// Timeouts, cache sizes and other limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct ValidatorLimits {
     /// Maximum time for validating a token, including all requests, retries and waiting.
     pub decision: Duration,
     /// Maximum time for a connection attempt.
     pub connect: Duration,
-    /// How long a valid token is cached, at most until it expires. Zero disables the cache.
+    /// How long a valid token is cached. A cache entry never outlives the token's expiry. Zero disables the
+    /// cache.
     ///
-    /// A revoked token or a removed role may still work for this time.
+    /// A revoked token or a removed role may still work until the cache entry expires.
     pub cache: Duration,
     /// Maximum number of cached valid tokens.
     pub cache_entries: usize,
-    /// How long a token that Keystone does not know is cached. Zero disables the cache.
+    /// How long to remember that Keystone rejected a token as unknown. Zero disables this negative cache.
     pub refusal_cache: Duration,
     /// Maximum number of cached unknown tokens.
     pub refusal_cache_entries: usize,
     /// Maximum number of concurrent requests to Keystone.
     pub concurrent: usize,
-    /// Maximum number of running or queued validations. Further tokens get the result "unavailable".
+    /// Maximum number of running or queued validations. Beyond this limit, a validation fails as
+    /// "unavailable".
     pub waiting: usize,
-    /// The pause after Keystone refused the service's own login.
+    /// How long to wait before the next login attempt after Keystone refused the service's own credentials.
     ///
     /// The pause keeps a wrong password from locking the account.
     pub login_pause: Duration,
 }
 
-impl Default for Limits {
+impl Default for ValidatorLimits {
     fn default() -> Self {
         Self {
             decision: Duration::from_secs(5),
@@ -83,7 +85,7 @@ impl Default for Limits {
     }
 }
 
-/// Why a [`Config`] is invalid. Names the field and never contains a password.
+/// Why a [`Config`] is invalid. The message names the field and never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The URL is not valid for a Keystone.

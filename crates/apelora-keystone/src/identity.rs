@@ -13,11 +13,11 @@ use crate::{AccessRule, KeystoneError};
 pub struct Identity {
     /// The user's id.
     pub user_id: String,
-    /// The user's name. Empty if Keystone gives none.
+    /// The user's name. The value is empty if Keystone gives none.
     pub user_name: String,
     /// The id of the user's domain.
     pub user_domain_id: Option<String>,
-    /// `all` for a system-scoped token. It never comes from a service token.
+    /// `all` if the user's token is system-scoped. The scope of an accompanying service token is ignored.
     pub system_scope: Option<String>,
     /// The domain's id, for a domain-scoped token.
     pub domain_id: Option<String>,
@@ -29,7 +29,7 @@ pub struct Identity {
     pub project_domain_id: Option<String>,
     /// The names of the roles in the token's scope, in Keystone's order and spelling.
     pub roles: Vec<String>,
-    /// Keystone's `is_admin_project` flag. True unless the token says otherwise.
+    /// Keystone's `is_admin_project` flag. The value is true unless the token says otherwise.
     pub is_admin_project: bool,
     /// The service that forwarded the request, if it sent a token of its own.
     pub service: Option<ServiceIdentity>,
@@ -72,8 +72,8 @@ impl Identity {
     /// A body without a user or with an unclear scope is refused.
     pub(crate) fn read(body: &[u8]) -> Result<Self, KeystoneError> {
         // Discard serde's error message, which may quote the input.
-        let TokenBody { token } =
-            serde_json::from_slice(body).map_err(|_| KeystoneError::Answer("the body is not a token's"))?;
+        let TokenBody { token } = serde_json::from_slice(body)
+            .map_err(|_| KeystoneError::Answer("the body does not describe a token"))?;
         let user_id = named(token.user.id).ok_or(KeystoneError::Answer("the user has no id"))?;
         let expires_at = OffsetDateTime::parse(&token.expires_at, &Rfc3339)
             .map_err(|_| KeystoneError::Answer("expires_at is not a time"))?;

@@ -11,20 +11,21 @@ use crate::Refusal;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(crate) struct Journal(Mutex<LogState>);
+pub(crate) struct FailureLog(Mutex<LogState>);
 
 #[derive(Default)]
 struct LogState {
-    /// Whether the last message was about a failure.
+    /// Whether the last log message reported a Keystone failure.
     trouble: bool,
     last: Option<(&'static str, Instant)>,
 }
 
-impl Journal {
-    /// Records that Keystone accepted or rejected a token. Logs the recovery if it was failing before.
+impl FailureLog {
+    /// Records that Keystone gave a verdict on a token. If Keystone was failing before, logs that it works
+    /// again.
     pub(crate) fn decided(&self) {
         if std::mem::take(&mut self.state().trouble) {
-            tracing::info!("Keystone decides about tokens again");
+            tracing::info!("Keystone is validating tokens again");
         }
     }
 

@@ -5,8 +5,8 @@
 //! (503, and an alarm).
 //!
 //! * **Deadline.** Each validation has an absolute deadline that includes connecting, logging in, waiting and
-//!   retrying. If it passes, the result is "unavailable". The token is then neither rejected nor accepted
-//!   from a stale cache entry.
+//!   retrying. If the deadline expires, the result is "unavailable". The token is then neither rejected nor
+//!   accepted from a stale cache entry.
 //! * **One request per token.** Concurrent requests with the same token share one validation. Results go into
 //!   a bounded cache, keyed by the token's digest. They are kept for a limited time, at most until the token
 //!   expires.
@@ -30,8 +30,8 @@ mod validator;
 
 pub use access_rule::AccessRule;
 pub use apelora_http::Trust;
-pub use config::{Config, ConfigError, Credentials, Limits};
+pub use config::{Config, ConfigError, Credentials, ValidatorLimits};
 pub use identity::{Identity, ServiceIdentity};
-pub use refusal::{AccountError, Invalid, KeystoneError, Refusal};
+pub use refusal::{AccountError, InvalidToken, KeystoneError, Refusal};
 pub use token::{LONGEST_TOKEN, Token};
-pub use validator::{Question, Validator};
+pub use validator::{AuthRequest, Validator};

@@ -9,7 +9,7 @@ use crate::ConfigError;
 /// Keystone's endpoint and the path of its API.
 ///
 /// The path is the configured one, with `/v3` added if it is missing. Version discovery is not used: it often
-/// returns a URL on a different network, and the password would be sent there.
+/// returns a URL on a different network, and Apelora would send its password there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) endpoint: Endpoint,
@@ -40,7 +40,7 @@ impl Location {
         let path = uri.path().trim_end_matches('/');
         let base = match path.rsplit('/').next() {
             Some("v3") => path.to_owned(),
-            Some("v2.0") => return Err(unusable(url, "version 2.0 of the API is not spoken")),
+            Some("v2.0") => return Err(unusable(url, "version 2.0 of the API is not supported")),
             _ => format!("{path}/v3"),
         };
         Ok(Self { endpoint, base })

@@ -1,19 +1,20 @@
 //! The service's own token.
 //!
-//! The service gets it by logging in, renews it before it expires, and replaces it once if Keystone refuses
-//! it.
+//! The service logs in to get this token, and renews it before expiry. If Keystone refuses the token, the
+//! service logs in again and retries once.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{Api, Login};
+use crate::api::{KeystoneApi, Login};
 use crate::refusal::DEFAULT_RETRY_AFTER;
 use crate::{AccountError, KeystoneError, Refusal, Token};
 
-/// Minimum interval between attempts to renew the token early. A failure is harmless while the token is
-/// valid.
+/// Minimum interval between attempts to renew the token before it expires.
+///
+/// A failed attempt is harmless, because the old token is still valid.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 
 /// The service's own token and its generation number, which increases with each login.
@@ -26,7 +27,7 @@ pub(crate) struct IssuedToken {
 }
 
 #[derive(Default)]
-struct State {
+struct OwnTokenState {
     held: Option<IssuedToken>,
     generation: u64,
     next_renewal: Option<Instant>,
@@ -36,7 +37,7 @@ struct State {
 
 pub(crate) struct OwnToken {
     pause: Duration,
-    state: Mutex<State>,
+    state: Mutex<OwnTokenState>,
     /// Locked during a login, so that there is only one at a time.
     login_lock: tokio::sync::Mutex<()>,
 }
@@ -47,20 +48,21 @@ impl OwnToken {
     }
 
     /// Returns a valid token. Logs in if there is none.
-    pub(crate) async fn get(&self, api: &Api, by: Instant) -> Result<IssuedToken, Refusal> {
+    pub(crate) async fn get(&self, api: &KeystoneApi, by: Instant) -> Result<IssuedToken, Refusal> {
         if let Some(held) = self.alive(0) {
             return Ok(held);
         }
         self.newer_than(0, api, by).await
     }
 
-    /// Returns a token that is newer than the given generation.
+    /// Returns a token that is of a later generation than `generation`.
     ///
-    /// Use it if Keystone refused that token, or to renew it. Concurrent callers get the same new token.
+    /// Call this to replace a token that Keystone refused or that is due for renewal. Concurrent callers get
+    /// the same new token.
     pub(crate) async fn newer_than(
         &self,
         generation: u64,
-        api: &Api,
+        api: &KeystoneApi,
         by: Instant,
     ) -> Result<IssuedToken, Refusal> {
         let late = |_| Refusal::unavailable(KeystoneError::Deadline);
@@ -88,7 +90,7 @@ impl OwnToken {
                 };
                 state.held = Some(held.clone());
                 state.refused = None;
-                tracing::debug!(life = ?life, "got a token of our own from Keystone");
+                tracing::debug!(life = ?life, "obtained a Keystone token for this service");
                 Ok(held)
             }
             Login::Refused(status) => {
@@ -119,7 +121,7 @@ impl OwnToken {
         self.state().held.clone().filter(|held| held.generation > newer_than && now < held.valid_until)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, OwnTokenState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

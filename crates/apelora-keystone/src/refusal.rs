@@ -7,15 +7,15 @@ use apelora_http::{HttpError, TlsRefusal};
 /// The default `Retry-After` when Keystone is unavailable.
 pub(crate) const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// Why a request was not authenticated. Never contains a token, a password or text from Keystone.
+/// Why a request was not authenticated. The error never contains a token, a password or text from Keystone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The token is not valid: HTTP 401.
     #[error("{0}")]
-    Invalid(Invalid),
+    Invalid(InvalidToken),
     /// Keystone could not validate the token: HTTP 503 with `Retry-After`.
     ///
-    /// An outage is never reported as a 401, and never bridged with a stale cache entry.
+    /// An outage is never reported as a 401. Expired cache entries are not used during an outage.
     #[error("Keystone gives no decision: {why}")]
     Unavailable {
         /// The reason.
@@ -54,7 +54,7 @@ impl Refusal {
         }
     }
 
-    /// When the client should retry. `None` if the token is not valid.
+    /// When the client should retry. Returns `None` if the token is not valid.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -68,7 +68,7 @@ impl Refusal {
 
 /// Why a token is not valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Invalid {
+pub enum InvalidToken {
     /// The request has no token.
     #[error("there is no token")]
     Missing,
@@ -97,7 +97,7 @@ pub enum Invalid {
     ServiceRole,
 }
 
-impl Invalid {
+impl InvalidToken {
     fn code(self) -> &'static str {
         match self {
             Self::Missing => "token_missing",
@@ -145,10 +145,10 @@ pub enum KeystoneError {
     #[error("its answer cannot be used ({0})")]
     Answer(&'static str),
     /// Too many tokens are already waiting for validation.
-    #[error("too many tokens wait for it already")]
+    #[error("too many tokens are awaiting validation")]
     Overloaded,
     /// The validation ended without a result, because the process is stopping.
-    #[error("the question was given up")]
+    #[error("the request was cancelled")]
     Cancelled,
 }
 
@@ -179,7 +179,7 @@ pub enum AccountError {
          the time"
     )]
     TokenRefused,
-    /// The account may not validate tokens.
+    /// The account lacks the permission to validate tokens.
     #[error("it may not validate tokens: give it the role `service` in its project")]
     Forbidden,
 }

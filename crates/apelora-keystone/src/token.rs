@@ -5,16 +5,17 @@ use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use zeroize::Zeroizing;
 
-use crate::Invalid;
+use crate::InvalidToken;
 
-/// Maximum length of a token in bytes. Fernet tokens have about 200.
+/// Maximum length of a token in bytes. Fernet tokens are about 200 bytes long.
 pub const LONGEST_TOKEN: usize = 8 * 1024;
 
 /// A token from a request. It cannot be printed, and its memory is overwritten when dropped.
 #[derive(Clone)]
 pub struct Token(HeaderValue);
 
-/// The digest of a token, used as the cache key. Never printed, because it would allow tracking a caller.
+/// The digest of a token, used as the cache key. It is never printed, because that would allow tracking a
+/// caller.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct TokenDigest([u8; 32]);
 
@@ -22,22 +23,22 @@ impl Token {
     /// Reads the value of an `X-Auth-Token` or `X-Service-Token` header. Surrounding whitespace is ignored.
     ///
     /// # Errors
-    /// [`Invalid::Missing`] if it is empty, [`Invalid::TooLong`] beyond [`LONGEST_TOKEN`],
-    /// [`Invalid::Malformed`] if it contains anything but visible ASCII. Keystone is not asked about such
-    /// tokens.
-    pub fn read(raw: &[u8]) -> Result<Self, Invalid> {
+    /// Returns [`InvalidToken::Missing`] if the value is empty, [`InvalidToken::TooLong`] if it exceeds
+    /// [`LONGEST_TOKEN`], and [`InvalidToken::Malformed`] if it contains anything but visible ASCII. Keystone
+    /// is not asked about such tokens.
+    pub fn read(raw: &[u8]) -> Result<Self, InvalidToken> {
         let trimmed = raw.trim_ascii();
         if trimmed.is_empty() {
-            return Err(Invalid::Missing);
+            return Err(InvalidToken::Missing);
         }
         if trimmed.len() > LONGEST_TOKEN {
-            return Err(Invalid::TooLong);
+            return Err(InvalidToken::TooLong);
         }
         if !trimmed.iter().all(u8::is_ascii_graphic) {
-            return Err(Invalid::Malformed);
+            return Err(InvalidToken::Malformed);
         }
         let bytes = Bytes::from_owner(Zeroizing::new(trimmed.to_vec()));
-        let mut value = HeaderValue::from_maybe_shared(bytes).map_err(|_| Invalid::Malformed)?;
+        let mut value = HeaderValue::from_maybe_shared(bytes).map_err(|_| InvalidToken::Malformed)?;
         value.set_sensitive(true);
         Ok(Self(value))
     }
@@ -76,14 +77,14 @@ mod tests {
     #[test]
     fn what_can_be_no_token_is_refused_here() {
         for (raw, why) in [
-            (b"".to_vec(), Invalid::Missing),
-            (b" \t ".to_vec(), Invalid::Missing),
-            (vec![b'a'; LONGEST_TOKEN + 1], Invalid::TooLong),
-            (b"two words".to_vec(), Invalid::Malformed),
-            (b"line\r\nX-Roles: admin".to_vec(), Invalid::Malformed),
-            (b"nul\0".to_vec(), Invalid::Malformed),
-            ("tök".as_bytes().to_vec(), Invalid::Malformed),
-            (vec![0xff, 0xfe], Invalid::Malformed),
+            (b"".to_vec(), InvalidToken::Missing),
+            (b" \t ".to_vec(), InvalidToken::Missing),
+            (vec![b'a'; LONGEST_TOKEN + 1], InvalidToken::TooLong),
+            (b"two words".to_vec(), InvalidToken::Malformed),
+            (b"line\r\nX-Roles: admin".to_vec(), InvalidToken::Malformed),
+            (b"nul\0".to_vec(), InvalidToken::Malformed),
+            ("tök".as_bytes().to_vec(), InvalidToken::Malformed),
+            (vec![0xff, 0xfe], InvalidToken::Malformed),
         ] {
             assert_eq!(Token::read(&raw).unwrap_err(), why);
         }

@@ -2,29 +2,30 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use apelora_http::{ConnectionPool, Dial, Limits as HttpLimits, Network, Peer};
+use apelora_http::{ConnectionLimits, ConnectionPool, Dial, Network, Peer};
 use time::OffsetDateTime;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{Api, ExpiredTokens, Login, Verdict};
-use crate::cache::{Key, Lookup, Outcome, TokenCache};
-use crate::journal::Journal;
+use crate::api::{ExpiredTokens, KeystoneApi, Login, TokenVerdict};
+use crate::cache::{CacheLookup, Key, TokenCache, ValidationOutcome};
+use crate::journal::FailureLog;
 use crate::location::Location;
 use crate::own_token::{IssuedToken, OwnToken};
 use crate::{
-    AccountError, Config, ConfigError, Credentials, Identity, Invalid, KeystoneError, Limits, Refusal,
-    ServiceIdentity, Token,
+    AccountError, Config, ConfigError, Credentials, Identity, InvalidToken, KeystoneError, Refusal,
+    ServiceIdentity, Token, ValidatorLimits,
 };
 
-/// Maximum size of an answer's head and body, in bytes. A token without the catalog has about 1 KiB.
+/// Maximum size of an answer's head and body, in bytes. Keystone's description of a token, without the
+/// catalog, is about 1 KiB.
 const ANSWER_HEAD: usize = 32 * 1024;
 const ANSWER_BODY: usize = 256 * 1024;
 
-/// Validates tokens. Clones share connections, cache and the service's own token.
+/// Validates tokens. Clones share the connections, the cache and the service's own token.
 ///
-/// Needs a Tokio runtime. A validation continues even if the caller that started it is cancelled, because
-/// other callers may be waiting for the result.
+/// The validator needs a Tokio runtime. A validation continues even if the caller that started it is
+/// cancelled, because other callers may be waiting for the result.
 #[derive(Clone)]
 pub struct Validator(Arc<Inner>);
 
@@ -32,17 +33,17 @@ struct Inner {
     location: Location,
     service_type: String,
     service_token_roles: Vec<String>,
-    limits: Limits,
-    api: Api,
+    limits: ValidatorLimits,
+    api: KeystoneApi,
     own: OwnToken,
     cache: Mutex<TokenCache>,
     running: Semaphore,
-    journal: Journal,
+    journal: FailureLog,
 }
 
 /// The parts of an HTTP request that are needed to authenticate its caller.
 #[derive(Debug, Clone, Copy)]
-pub struct Question<'a> {
+pub struct AuthRequest<'a> {
     /// The value of `X-Auth-Token`.
     pub token: &'a Token,
     /// The value of `X-Service-Token`, if any.
@@ -54,10 +55,10 @@ pub struct Question<'a> {
 }
 
 impl Validator {
-    /// Creates a validator. Does not contact Keystone yet.
+    /// Creates a validator without contacting Keystone.
     ///
     /// # Errors
-    /// The configuration is invalid. The error names the field and the remedy.
+    /// Fails if the configuration is invalid. The error names the field and the remedy.
     pub fn new(config: Config) -> Result<Self, ConfigError> {
         Self::through(Arc::new(Network), config)
     }
@@ -65,17 +66,17 @@ impl Validator {
     /// Like [`new`](Self::new), but opens its streams through `dial`.
     ///
     /// # Errors
-    /// Like [`new`](Self::new).
+    /// Fails if the configuration is invalid.
     pub fn through(dial: Arc<dyn Dial>, config: Config) -> Result<Self, ConfigError> {
         config.check()?;
         let location = Location::read(&config.url, config.allow_plain_http)?;
         let limits = config.limits;
-        let http = HttpLimits { connect: limits.connect, head: ANSWER_HEAD, body: ANSWER_BODY };
+        let http = ConnectionLimits { connect: limits.connect, head: ANSWER_HEAD, body: ANSWER_BODY };
         let endpoint = location.endpoint.clone();
         let peer = Peer { dial, endpoint, trust: config.trust, identity: None, limits: http };
         let pool = ConnectionPool::new(peer, limits.concurrent);
         Ok(Self(Arc::new(Inner {
-            api: Api::new(pool, &location.base, config.credentials),
+            api: KeystoneApi::new(pool, &location.base, config.credentials),
             location,
             service_type: config.service_type,
             service_token_roles: config.service_token_roles,
@@ -83,7 +84,7 @@ impl Validator {
             own: OwnToken::new(limits.login_pause),
             cache: Mutex::new(TokenCache::new(limits)),
             running: Semaphore::new(limits.concurrent),
-            journal: Journal::default(),
+            journal: FailureLog::default(),
         })))
     }
 
@@ -98,19 +99,20 @@ impl Validator {
     /// A failure is logged. The service should start anyway, because Keystone may become available later.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`] or [`Refusal::OwnCredentials`].
+    /// Returns [`Refusal::Unavailable`] if Keystone gives no usable answer, or [`Refusal::OwnCredentials`] if
+    /// it refuses the service's account.
     pub async fn log_in(&self) -> Result<(), Refusal> {
         let by = Instant::now() + self.0.limits.decision;
         let held = self.0.own.get(&self.0.api, by).await;
         held.map(drop).inspect_err(|why| self.0.journal.undecided(why))
     }
 
-    /// Gets a token for a person's account. `None` if Keystone refuses the login.
+    /// Gets a token for a person's account. Returns `None` if Keystone refuses the login.
     ///
-    /// It does not say whether the user, the password or the role is wrong.
+    /// The result does not reveal whether the user, the password or the role is wrong.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`].
+    /// Returns [`Refusal::Unavailable`] if Keystone gives no usable answer.
     pub async fn log_in_as(&self, account: &Credentials, by: Instant) -> Result<Option<Token>, Refusal> {
         let by = by.min(Instant::now() + self.0.limits.decision);
         let late = |_| Refusal::unavailable(KeystoneError::Deadline);
@@ -125,7 +127,8 @@ impl Validator {
     /// Revokes a token. Other services may still accept it until their cached results expire.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`]. The token then stays valid here for as long as Keystone accepts it.
+    /// Returns [`Refusal::Unavailable`] if Keystone does not confirm the revocation. The token may then still
+    /// be valid, and this service accepts it for as long as Keystone does.
     pub async fn revoke(&self, token: &Token, by: Instant) -> Result<(), Refusal> {
         let by = by.min(Instant::now() + self.0.limits.decision);
         let revoked = self.0.api.revoke(token, by).await.map_err(Refusal::unavailable);
@@ -135,13 +138,14 @@ impl Validator {
 
     /// Identifies the caller of a request.
     ///
-    /// `now` is the wall-clock time. It returns before the deadline `by`, and within [`Limits::decision`].
+    /// `now` is the wall-clock time. The call returns before the deadline `by`, and within
+    /// [`ValidatorLimits::decision`].
     ///
     /// # Errors
-    /// See [`Refusal`].
+    /// Returns a [`Refusal`] if a token is invalid or cannot be validated.
     pub async fn validate(
         &self,
-        question: &Question<'_>,
+        question: &AuthRequest<'_>,
         now: OffsetDateTime,
         by: Instant,
     ) -> Result<Identity, Refusal> {
@@ -154,12 +158,12 @@ impl Validator {
         let user = self.known(question.token, expired_tokens, now, by).await?;
         // Skip the access rules for a forwarded request: they apply to the user's original request.
         if service.is_none() && !user.allows(&self.0.service_type, question.method, question.path) {
-            return Err(Refusal::Invalid(Invalid::AccessRules));
+            return Err(Refusal::Invalid(InvalidToken::AccessRules));
         }
         Ok(Identity { service, ..Identity::clone(&user) })
     }
 
-    /// Validates a service token. The user inherits neither its scope nor its roles.
+    /// Validates a service token. The user inherits neither the scope nor the roles of that token.
     async fn service(
         &self,
         token: &Token,
@@ -167,11 +171,11 @@ impl Validator {
         by: Instant,
     ) -> Result<ServiceIdentity, Refusal> {
         let known = self.known(token, ExpiredTokens::Refused, now, by).await.map_err(|why| match why {
-            Refusal::Invalid(_) => Refusal::Invalid(Invalid::ServiceToken),
+            Refusal::Invalid(_) => Refusal::Invalid(InvalidToken::ServiceToken),
             other => other,
         })?;
         if !known.roles.iter().any(|role| self.0.service_token_roles.contains(role)) {
-            return Err(Refusal::Invalid(Invalid::ServiceRole));
+            return Err(Refusal::Invalid(InvalidToken::ServiceRole));
         }
         Ok(ServiceIdentity::from(&*known))
     }
@@ -182,19 +186,19 @@ impl Validator {
         expired_tokens: ExpiredTokens,
         now: OffsetDateTime,
         by: Instant,
-    ) -> Outcome {
+    ) -> ValidationOutcome {
         let key = (token.digest(), expired_tokens);
         loop {
             let lookup = self.0.cache().lookup(key, now);
             let (mut awaited, joined) = match lookup {
-                Lookup::Ready(outcome) => {
+                CacheLookup::Ready(outcome) => {
                     if let Err(why @ Refusal::Unavailable { .. }) = &outcome {
                         self.0.journal.undecided(why);
                     }
                     return outcome;
                 }
-                Lookup::Wait(awaited) => (awaited, true),
-                Lookup::Validate(sender, awaited) => {
+                CacheLookup::Wait(awaited) => (awaited, true),
+                CacheLookup::Validate(sender, awaited) => {
                     let validation =
                         Validation { inner: Arc::clone(&self.0), key, sender, start: Instant::now() };
                     tokio::spawn(validation.run(token.clone(), now));
@@ -235,7 +239,7 @@ impl Inner {
         let verdict = self.once(&own, token, expired_tokens, by).await?;
         let verdict = match verdict {
             // The token may have been revoked, or Keystone's keys were rotated twice.
-            Verdict::OwnTokenRefused => {
+            TokenVerdict::OwnTokenRefused => {
                 let own = self.own.newer_than(own.generation, &self.api, by).await?;
                 self.once(&own, token, expired_tokens, by).await?
             }
@@ -244,10 +248,10 @@ impl Inner {
         let own_trouble =
             |why| Refusal::OwnCredentials { why, retry_after: crate::refusal::DEFAULT_RETRY_AFTER };
         match verdict {
-            Verdict::Valid(identity) => Ok(*identity),
-            Verdict::Unknown => Err(Refusal::Invalid(Invalid::Unknown)),
-            Verdict::OwnTokenRefused => Err(own_trouble(AccountError::TokenRefused)),
-            Verdict::OwnTokenForbidden => Err(own_trouble(AccountError::Forbidden)),
+            TokenVerdict::Valid(identity) => Ok(*identity),
+            TokenVerdict::Unknown => Err(Refusal::Invalid(InvalidToken::Unknown)),
+            TokenVerdict::OwnTokenRefused => Err(own_trouble(AccountError::TokenRefused)),
+            TokenVerdict::OwnTokenForbidden => Err(own_trouble(AccountError::Forbidden)),
         }
     }
 
@@ -257,7 +261,7 @@ impl Inner {
         token: &Token,
         expired_tokens: ExpiredTokens,
         by: Instant,
-    ) -> Result<Verdict, Refusal> {
+    ) -> Result<TokenVerdict, Refusal> {
         self.api.validate(&own.token, token, expired_tokens, by).await.map_err(Refusal::unavailable)
     }
 
@@ -278,7 +282,7 @@ impl Inner {
 struct Validation {
     inner: Arc<Inner>,
     key: Key,
-    sender: watch::Sender<Option<Outcome>>,
+    sender: watch::Sender<Option<ValidationOutcome>>,
     start: Instant,
 }
 
@@ -296,9 +300,9 @@ impl Validation {
         let outcome = match asked {
             Ok(identity) if expired(&identity) => {
                 tracing::warn!(
-                    "Keystone calls a token valid that expired by this host's clock: compare the clocks"
+                    "Keystone accepts a token that has expired by this host's clock: compare the clocks"
                 );
-                Err(Refusal::Invalid(Invalid::Expired))
+                Err(Refusal::Invalid(InvalidToken::Expired))
             }
             other => other.map(Arc::new),
         };

@@ -1,5 +1,6 @@
-//! Simulated BMCs that really stop externally managed machines, by running a hook. Members alternate between
-//! Redfish and IPMI. `MEMBER=maas` uses a simulated MAAS instead.
+//! Runs simulated BMCs for external machines, such as VMs. A power-off stops the machine by running a hook
+//! program. Redfish and IPMI BMCs are assigned to the members in turn. `MEMBER=maas` uses a simulated MAAS
+//! instead.
 //!
 //! ```text
 //! bmcs FOLDER HOOK MEMBER[=maas]...
@@ -26,13 +27,15 @@ use std::time::Duration;
 use std::{cell::Cell, collections::BTreeMap, env, fs};
 
 use apelora_lab::power::Switch;
-use apelora_lab::site::{BmcKind, Site, SitePlan, Trouble};
+use apelora_lab::site::{BmcFault, BmcKind, Site, SitePlan};
 use tokio::task::{LocalSet, spawn_blocking, spawn_local};
 
 use self::orders::{lines, say};
 use tokio::time::{Instant, sleep};
 
-/// A power-off delay that never elapses. The power is switched off explicitly once the hook has finished.
+/// An effectively infinite power-off delay for the simulated BMCs.
+///
+/// It keeps a BMC from cutting the simulated power itself. This program does that once the hook has finished.
 const NEVER: Duration = Duration::from_secs(86_400 * 365);
 /// The poll interval for power-off requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -167,9 +170,9 @@ fn obey(site: &Site, machines: &BTreeMap<String, Rc<Machine>>, line: &str) -> Re
         }
         ("lose", None) => end(machine),
         ("delay", Some(seconds)) => machine.delay.set(Duration::try_from_secs_f64(seconds.parse()?)?),
-        ("trouble", Some("unreachable")) => bmc.set_trouble(Some(&Trouble::Unreachable)),
-        ("trouble", Some("rejects")) => bmc.set_trouble(Some(&Trouble::Rejects)),
-        ("trouble", Some("ignores")) => bmc.set_trouble(Some(&Trouble::Ignores)),
+        ("trouble", Some("unreachable")) => bmc.set_trouble(Some(&BmcFault::Unreachable)),
+        ("trouble", Some("rejects")) => bmc.set_trouble(Some(&BmcFault::Rejects)),
+        ("trouble", Some("ignores")) => bmc.set_trouble(Some(&BmcFault::Ignores)),
         ("trouble", Some("none")) => bmc.set_trouble(None),
         _ => return Err(format!("unknown: {line}").into()),
     }

@@ -4,8 +4,8 @@
 //! site ADDRESS FOLDER MEMBER...
 //! ```
 //!
-//! Listens on ADDRESS. Writes the worker's files into FOLDER, with its settings in `worker.env`. Each member has one instance
-//! with its name.
+//! Listens on ADDRESS. Writes the worker's files into FOLDER, with its settings in `worker.env`. Each member
+//! has one instance, named after the member.
 //!
 //! Commands on standard input: `lose MEMBER` (mains power is lost, and the BMC reads Off), `cut MEMBER` (the
 //! member loses all networks but keeps running), `heal MEMBER` (everything is repaired), `truth`. Each

@@ -1,19 +1,18 @@
 //! A simulated Keystone for the validation of tokens.
 //!
-//! It lets one service account and the registered people log in, and answers validations with the bodies that the test
-//! provides. It
-//! runs on [`Server`](crate::redfish::Server).
+//! One service account and any registered users can log in. Token validation returns the response body that
+//! the test registered for the token. The simulator runs on [`HttpsServer`](crate::redfish::HttpsServer).
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::{Value, json};
 
-use crate::redfish::{Reply, Seen, Service, Whole};
+use crate::redfish::{FullResponse, Handler, HttpReply, ReceivedRequest};
 
 /// A request to Keystone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Call {
+pub enum KeystoneCall {
     /// `POST /v3/auth/tokens`.
     LogIn,
     /// `GET /v3/auth/tokens`.
@@ -25,30 +24,31 @@ pub enum Call {
 /// A Keystone with one service account and the registered tokens.
 #[derive(Debug)]
 pub struct Keystone {
-    state: Mutex<State>,
+    state: Mutex<KeystoneState>,
 }
 
 #[derive(Debug)]
-struct State {
-    /// The login of the service account.
+struct KeystoneState {
+    /// The `auth` object with which the service account logs in.
     account: Value,
-    /// The logins of people, each with its token.
+    /// The registered users: each user's `auth` object, and the token issued on login.
     people: Vec<(Value, String)>,
     issued_at: String,
     expires_at: String,
     tokens: HashMap<String, (Value, bool)>,
     own: HashSet<String>,
-    instead: HashMap<Call, Reply>,
-    calls: Vec<(Call, Seen)>,
+    instead: HashMap<KeystoneCall, HttpReply>,
+    calls: Vec<(KeystoneCall, ReceivedRequest)>,
     logged_in: usize,
 }
 
 impl Keystone {
-    /// Creates a Keystone that accepts exactly this `auth` object. Its tokens are valid for one hour.
+    /// Creates a Keystone whose service account logs in with exactly `auth`. Issued tokens are valid for one
+    /// hour.
     #[must_use]
     pub fn new(auth: Value) -> Self {
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(KeystoneState {
                 account: auth,
                 people: Vec::new(),
                 issued_at: "2026-11-30T00:00:00.000000Z".to_owned(),
@@ -62,7 +62,8 @@ impl Keystone {
         }
     }
 
-    /// Builds the `auth` object of a service account. Both domains have the name `domain`.
+    /// Builds the `auth` object of a service account. `domain` names both the user's and the project's
+    /// domain.
     #[must_use]
     pub fn account(user: &str, password: &str, project: &str, domain: &str) -> Value {
         json!({
@@ -82,8 +83,7 @@ impl Keystone {
         self.know(token, body);
     }
 
-    /// Like [`know`](Self::know), but for an expired token. It is only found if the request allows expired
-    /// ones.
+    /// Registers an expired token. Validation finds the token only if the request allows expired tokens.
     pub fn know_expired(&self, token: &str, body: Value) {
         self.state().tokens.insert(token.to_owned(), (body, true));
     }
@@ -110,8 +110,8 @@ impl Keystone {
         state.expires_at = expires_at.to_owned();
     }
 
-    /// Replaces the answer to a request. `None` restores the normal one.
-    pub fn set_instead(&self, call: Call, reply: Option<Reply>) {
+    /// Overrides the reply to all requests of the kind `call`. `None` removes the override.
+    pub fn set_instead(&self, call: KeystoneCall, reply: Option<HttpReply>) {
         let instead = &mut self.state().instead;
         match reply {
             Some(reply) => drop(instead.insert(call, reply)),
@@ -119,34 +119,35 @@ impl Keystone {
         }
     }
 
-    /// The number of received requests of this kind.
+    /// The number of received requests of the kind `call`.
     #[must_use]
-    pub fn count(&self, call: Call) -> usize {
+    pub fn count(&self, call: KeystoneCall) -> usize {
         self.state().calls.iter().filter(|(known, _)| *known == call).count()
     }
 
-    /// The last received request of this kind.
+    /// The last received request of the kind `call`.
     #[must_use]
-    pub fn last(&self, call: Call) -> Option<Seen> {
+    pub fn last(&self, call: KeystoneCall) -> Option<ReceivedRequest> {
         self.state().calls.iter().rev().find(|(known, _)| *known == call).map(|(_, seen)| seen.clone())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, KeystoneState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Service for Keystone {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Keystone {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
         let call = match (request.method.as_str(), path) {
-            ("POST", "/v3/auth/tokens") => Call::LogIn,
-            ("GET", "/v3/auth/tokens") => Call::Validate,
-            ("DELETE", "/v3/auth/tokens") => Call::Revoke,
+            ("POST", "/v3/auth/tokens") => KeystoneCall::LogIn,
+            ("GET", "/v3/auth/tokens") => KeystoneCall::Validate,
+            ("DELETE", "/v3/auth/tokens") => KeystoneCall::Revoke,
             _ => {
-                let mut page = Whole::empty(404).with_header("Content-Type", "text/html; charset=utf-8");
+                let mut page =
+                    FullResponse::empty(404).with_header("Content-Type", "text/html; charset=utf-8");
                 page.body = b"<!doctype html>\n<title>404 Not Found</title>\n".to_vec();
-                return Reply::Whole(page);
+                return HttpReply::Whole(page);
             }
         };
         let mut state = self.state();
@@ -154,16 +155,16 @@ impl Service for Keystone {
         if let Some(reply) = state.instead.get(&call) {
             return reply.clone();
         }
-        Reply::Whole(match call {
-            Call::LogIn => state.log_in(&request.body),
-            Call::Validate => state.validate(request, query),
-            Call::Revoke => state.revoke(request),
+        HttpReply::Whole(match call {
+            KeystoneCall::LogIn => state.log_in(&request.body),
+            KeystoneCall::Validate => state.validate(request, query),
+            KeystoneCall::Revoke => state.revoke(request),
         })
     }
 }
 
-impl State {
-    fn log_in(&mut self, body: &[u8]) -> Whole {
+impl KeystoneState {
+    fn log_in(&mut self, body: &[u8]) -> FullResponse {
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         let person = self.people.iter().find(|(auth, _)| body["auth"] == *auth);
         let token = match person {
@@ -178,18 +179,18 @@ impl State {
         };
         let body = json!({"token": {"methods": ["password"], "roles": [{"id": "r", "name": "service"}],
             "issued_at": self.issued_at, "expires_at": self.expires_at}});
-        Whole::json(201, &body).with_header("X-Subject-Token", &token)
+        FullResponse::json(201, &body).with_header("X-Subject-Token", &token)
     }
 
-    fn revoke(&mut self, request: &Seen) -> Whole {
+    fn revoke(&mut self, request: &ReceivedRequest) -> FullResponse {
         let subject = request.header("x-subject-token").unwrap_or_default();
         if request.header("x-auth-token") != Some(subject) || self.tokens.remove(subject).is_none() {
             return error(401, "The request you have made requires authentication.");
         }
-        Whole::empty(204)
+        FullResponse::empty(204)
     }
 
-    fn validate(&self, request: &Seen, query: &str) -> Whole {
+    fn validate(&self, request: &ReceivedRequest, query: &str) -> FullResponse {
         if !request.header("x-auth-token").is_some_and(|own| self.own.contains(own)) {
             return error(401, "The request you have made requires authentication.");
         }
@@ -199,7 +200,7 @@ impl State {
         match self.tokens.get(subject) {
             Some((_, true)) if !expired_too => error(404, "Failed to validate token"),
             Some((body, _)) if has_rules(body) && !rules_too => error(404, "Failed to validate token"),
-            Some((body, _)) => Whole::json(200, body).with_header("X-Subject-Token", subject),
+            Some((body, _)) => FullResponse::json(200, body).with_header("X-Subject-Token", subject),
             // The real Keystone also echoes the token in this error.
             None => error(404, &format!("Could not find token: {subject}.")),
         }
@@ -210,6 +211,6 @@ fn has_rules(body: &Value) -> bool {
     !body["token"]["application_credential"]["access_rules"].is_null()
 }
 
-fn error(code: u16, message: &str) -> Whole {
-    Whole::json(code, &json!({"error": {"code": code, "message": message, "title": "-"}}))
+fn error(code: u16, message: &str) -> FullResponse {
+    FullResponse::json(code, &json!({"error": {"code": code, "message": message, "title": "-"}}))
 }

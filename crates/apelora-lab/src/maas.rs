@@ -1,7 +1,7 @@
-//! A simulated MAAS that switches its machines over IPMI.
+//! A simulated MAAS that controls its machines' power over IPMI.
 //!
 //! It behaves like MAAS 3.5 and later, which respond to a power-off only once the machine is off. It runs on
-//! [`Server`](crate::https::Server).
+//! [`HttpsServer`](crate::https::HttpsServer).
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,13 +12,14 @@ use time::OffsetDateTime;
 use time::macros::{datetime, format_description};
 use tokio::time::Instant;
 
-use crate::https::{Reply, Seen, Service, Whole};
+use crate::https::{FullResponse, Handler, HttpReply, ReceivedRequest};
 use crate::power::Switch;
 
-/// A recorded machine. All machines look like it, except for their identity.
+/// A machine description recorded from a real MAAS, used as the template for all simulated machines.
 const RECORDED: &str = include_str!("../../../tests/data/maas/machine-ipmi-hpe.json");
 
-/// The time at which each simulated MAAS starts. Clients must not rely on their own clock.
+/// The initial time of the simulated MAAS clock. It differs from real time, to catch clients that rely on
+/// their own clock.
 const START: OffsetDateTime = datetime!(2026-02-28 23:59:00 UTC);
 
 /// Maximum age of an OAuth header's timestamp, in seconds.
@@ -27,22 +28,24 @@ const OLDEST: i64 = 300;
 /// The user of the API key, who owns all machines.
 pub const USER: &str = "apelora";
 
-/// A fault of a MAAS. There is at most one at a time.
+/// A fault of a MAAS. Only one fault can be active at a time.
 #[derive(Debug, Clone)]
-pub enum Fault {
+pub enum MaasFault {
     /// Accepts no connections, and closes existing ones without an answer.
     Gone,
-    /// Needs this time to ask a BMC for the power state.
+    /// Takes the given time to query a BMC's power state.
     Slow(Duration),
-    /// Reports this power state, whatever it really is: `on`, `off`, `unknown` or `error`.
+    /// Always reports the given power state (`on`, `off`, `unknown` or `error`), regardless of the actual
+    /// state.
     Says(String),
-    /// Like [`Says`](Self::Says), but only until this time.
+    /// Like [`Says`](Self::Says), but only until the given instant.
     SaysUntil(String, Instant),
-    /// Reports off as soon as it accepts a power-off. The power goes off this much later.
+    /// Reports Off as soon as a power-off is accepted, but actually cuts the power only after the given
+    /// delay.
     Early(Duration),
-    /// Cannot reach the BMCs. Every request that needs a BMC fails with this status and message.
+    /// MAAS cannot reach the BMCs. Every request that needs a BMC fails with the given status and message.
     Cut(u16, String),
-    /// Refuses power-offs with this status and text.
+    /// Refuses power-offs with the given status and text.
     Refuses(u16, String),
     /// Refuses power-offs of machines that are off.
     RefusesWhenOff,
@@ -52,26 +55,26 @@ pub enum Fault {
     LosesAnswer,
     /// Carries out power-offs and never answers them.
     Hangs,
-    /// Reports this hardware UUID for each machine.
+    /// Reports the given hardware UUID for each machine.
     Impostor(String),
     /// Always returns its first machine, regardless of which one was requested.
     Neighbour,
-    /// Sends this reply to every request.
-    Instead(Reply),
+    /// Sends the given reply to every request.
+    Instead(HttpReply),
 }
 
-struct Machine {
-    /// What MAAS has stored, with the power state of the last query.
+struct MaasMachine {
+    /// The machine's description as stored by MAAS, including the most recently queried power state.
     record: Value,
     switch: Arc<Switch>,
 }
 
-struct State {
-    machines: BTreeMap<String, Machine>,
+struct MaasState {
+    machines: BTreeMap<String, MaasMachine>,
     nonces: HashSet<String>,
     delay: Duration,
-    fault: Option<Fault>,
-    /// Whether it has no power.
+    fault: Option<MaasFault>,
+    /// Whether the MAAS server itself has no power.
     dark: bool,
     asked: u32,
     power_offs: u32,
@@ -84,14 +87,14 @@ struct State {
 pub struct Maas {
     key: String,
     started: Instant,
-    state: Mutex<State>,
+    state: Mutex<MaasState>,
 }
 
 impl Maas {
     /// Creates a MAAS without machines. `key` is the user's API key.
     #[must_use]
     pub fn new(key: &str) -> Self {
-        let state = State {
+        let state = MaasState {
             machines: BTreeMap::new(),
             nonces: HashSet::new(),
             delay: Duration::ZERO,
@@ -106,11 +109,11 @@ impl Maas {
         Self { key: key.to_owned(), started: Instant::now(), state: Mutex::new(state) }
     }
 
-    /// Adds a machine with this system id, hardware UUID and power.
+    /// Adds a machine with the system id `system`, the hardware UUID `uuid` and a power switch.
     pub fn add(&self, system: &str, uuid: &str, switch: Arc<Switch>) {
         let mut recorded: Value = serde_json::from_str(RECORDED).unwrap_or_default();
         let record = recorded["body"].take();
-        self.lock().machines.insert(system.to_owned(), Machine { record, switch });
+        self.lock().machines.insert(system.to_owned(), MaasMachine { record, switch });
         for (field, value) in [
             ("system_id", json!(system)),
             ("hardware_uuid", json!(uuid)),
@@ -142,11 +145,11 @@ impl Maas {
     }
 
     /// Sets or clears a fault.
-    pub fn set_fault(&self, fault: Option<Fault>) {
+    pub fn set_fault(&self, fault: Option<MaasFault>) {
         self.lock().fault = fault;
     }
 
-    /// Sets whether it is without power. Then it never answers.
+    /// Cuts or restores the power of the MAAS server itself. An unpowered server never answers.
     pub fn set_dark(&self, dark: bool) {
         self.lock().dark = dark;
     }
@@ -169,7 +172,7 @@ impl Maas {
         self.lock().queries
     }
 
-    /// The comments of power-offs, from the event log.
+    /// The comments that clients attached to their power-off requests.
     #[must_use]
     pub fn comments(&self) -> Vec<String> {
         self.lock().comments.clone()
@@ -181,7 +184,7 @@ impl Maas {
         self.lock().headers.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, MaasState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -189,8 +192,9 @@ impl Maas {
         START + self.started.elapsed()
     }
 
-    /// Checks the OAuth header like MAAS does. Its errors contain secrets, as those of MAAS may.
-    fn authenticate(&self, state: &mut State, request: &Seen) -> Result<(), String> {
+    /// Checks the OAuth header like MAAS does. The error messages deliberately contain secrets, because those
+    /// of a real MAAS may contain secrets too.
+    fn authenticate(&self, state: &mut MaasState, request: &ReceivedRequest) -> Result<(), String> {
         state.headers.extend(request.header("authorization").map(str::to_owned));
         let header = request.header("authorization").and_then(|header| header.strip_prefix("OAuth "));
         let parameters: BTreeMap<&str, &str> = header
@@ -225,30 +229,30 @@ impl Maas {
         Ok(())
     }
 
-    fn query(state: &mut State, system: &str, now: Instant) -> Reply {
+    fn query(state: &mut MaasState, system: &str, now: Instant) -> HttpReply {
         state.queries += 1;
         let fault = state.fault.clone();
         let Some(machine) = state.machines.get_mut(system) else { return text(404, NO_MACHINE) };
         let is_on = match &fault {
-            Some(Fault::Early(_)) => machine.switch.stays_on(now),
+            Some(MaasFault::Early(_)) => machine.switch.stays_on(now),
             _ => machine.switch.is_on(now),
         };
         let mut word = if is_on { "on" } else { "off" };
         match &fault {
-            Some(Fault::Says(says)) => word = says,
-            Some(Fault::SaysUntil(says, until)) if now < *until => word = says,
-            Some(Fault::Cut(status, why)) => return text(*status, why),
+            Some(MaasFault::Says(says)) => word = says,
+            Some(MaasFault::SaysUntil(says, until)) if now < *until => word = says,
+            Some(MaasFault::Cut(status, why)) => return text(*status, why),
             _ => {}
         }
         machine.record["power_state"] = word.into();
-        let answer = Reply::Whole(Whole::json(200, &json!({ "state": word })));
+        let answer = HttpReply::Whole(FullResponse::json(200, &json!({ "state": word })));
         match fault {
-            Some(Fault::Slow(time)) => Reply::Later(time, Box::new(answer)),
+            Some(MaasFault::Slow(time)) => HttpReply::Later(time, Box::new(answer)),
             _ => answer,
         }
     }
 
-    fn power_off(state: &mut State, system: &str, request: &Seen, now: Instant) -> Reply {
+    fn power_off(state: &mut MaasState, system: &str, request: &ReceivedRequest, now: Instant) -> HttpReply {
         state.asked += 1;
         let (fault, delay) = (state.fault.clone(), state.delay);
         let Some(machine) = state.machines.get(system) else { return text(404, NO_MACHINE) };
@@ -258,43 +262,45 @@ impl Maas {
         }
         let is_on = machine.switch.is_on(now);
         match &fault {
-            Some(Fault::Cut(status, why) | Fault::Refuses(status, why)) => return text(*status, why),
-            Some(Fault::RefusesWhenOff) if !is_on => return text(500, "exit status 1"),
+            Some(MaasFault::Cut(status, why) | MaasFault::Refuses(status, why)) => return text(*status, why),
+            Some(MaasFault::RefusesWhenOff) if !is_on => return text(500, "exit status 1"),
             _ => {}
         }
         let form: BTreeMap<_, _> = form_urlencoded::parse(&request.body).into_owned().collect();
-        let answer = Reply::Whole(Whole::json(200, record));
+        let answer = HttpReply::Whole(FullResponse::json(200, record));
         state.comments.extend(form.get("comment").cloned());
         // A soft stop relies on the operating system, which no longer responds.
         let soft = form.get("stop_mode").is_some_and(|mode| mode == "soft");
-        if soft || matches!(fault, Some(Fault::Ignores)) {
+        if soft || matches!(fault, Some(MaasFault::Ignores)) {
             return answer;
         }
-        let late = if let Some(Fault::Early(late)) = fault { late } else { Duration::ZERO };
+        let late = if let Some(MaasFault::Early(late)) = fault { late } else { Duration::ZERO };
         machine.switch.off(now, delay + late);
         state.power_offs += 1;
         match fault {
-            Some(Fault::LosesAnswer) => Reply::Drop,
-            Some(Fault::Hangs) => Reply::Later(Duration::from_secs(900), Box::new(Reply::Drop)),
-            _ if is_on && !delay.is_zero() => Reply::Later(delay, Box::new(answer)),
+            Some(MaasFault::LosesAnswer) => HttpReply::Drop,
+            Some(MaasFault::Hangs) => HttpReply::Later(Duration::from_secs(900), Box::new(HttpReply::Drop)),
+            _ if is_on && !delay.is_zero() => HttpReply::Later(delay, Box::new(answer)),
             _ => answer,
         }
     }
 
-    fn reply(&self, request: &Seen) -> Reply {
+    fn reply(&self, request: &ReceivedRequest) -> HttpReply {
         let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
         let mut state = self.lock();
-        if let Some(Fault::Instead(reply)) = &state.fault {
+        if let Some(MaasFault::Instead(reply)) = &state.fault {
             return reply.clone();
         }
         let Some(resource) = path.strip_prefix("/MAAS/api/2.0/") else { return text(404, "Not Found") };
         if !path.ends_with('/') {
-            return Reply::Whole(Whole::empty(301).with_header("Location", &format!("{path}/?{query}")));
+            return HttpReply::Whole(
+                FullResponse::empty(301).with_header("Location", &format!("{path}/?{query}")),
+            );
         }
         if resource == "version/" {
             let version =
                 json!({ "capabilities": ["authenticate-api"], "version": "3.5.4", "subversion": "" });
-            return Reply::Whole(Whole::json(200, &version));
+            return HttpReply::Whole(FullResponse::json(200, &version));
         }
         if let Err(why) = self.authenticate(&mut state, request) {
             return text(401, &why);
@@ -304,19 +310,19 @@ impl Maas {
         match (request.method.as_str(), machine, query) {
             ("GET", None, "op=whoami") if resource == "users/" => {
                 let user = json!({ "is_superuser": false, "username": USER, "email": "", "is_local": true });
-                Reply::Whole(Whole::json(200, &user))
+                HttpReply::Whole(FullResponse::json(200, &user))
             }
             ("GET", Some(system), "") => {
                 let asked = match state.fault {
-                    Some(Fault::Neighbour) => state.machines.values().next(),
+                    Some(MaasFault::Neighbour) => state.machines.values().next(),
                     _ => state.machines.get(&system),
                 };
                 let Some(machine) = asked else { return text(404, NO_MACHINE) };
                 let mut record = machine.record.clone();
-                if let Some(Fault::Impostor(uuid)) = &state.fault {
+                if let Some(MaasFault::Impostor(uuid)) = &state.fault {
                     record["hardware_uuid"] = uuid.as_str().into();
                 }
-                Reply::Whole(Whole::json(200, &record))
+                HttpReply::Whole(FullResponse::json(200, &record))
             }
             ("GET", Some(system), "op=query_power_state") => Self::query(&mut state, &system, now),
             ("POST", Some(system), "op=power_off") => Self::power_off(&mut state, &system, request, now),
@@ -327,25 +333,25 @@ impl Maas {
 
 const NO_MACHINE: &str = "No Machine matches the given query.";
 
-fn text(status: u16, text: &str) -> Reply {
-    let mut whole = Whole::empty(status).with_header("Content-Type", "text/plain; charset=utf-8");
+fn text(status: u16, text: &str) -> HttpReply {
+    let mut whole = FullResponse::empty(status).with_header("Content-Type", "text/plain; charset=utf-8");
     whole.body = text.as_bytes().to_vec();
-    Reply::Whole(whole)
+    HttpReply::Whole(whole)
 }
 
 /// Adds the header `Date` to an answer.
-fn dated(reply: Reply, date: &str) -> Reply {
+fn dated(reply: HttpReply, date: &str) -> HttpReply {
     match reply {
-        Reply::Whole(whole) => Reply::Whole(whole.with_header("Date", date)),
-        Reply::Later(time, reply) => Reply::Later(time, Box::new(dated(*reply, date))),
+        HttpReply::Whole(whole) => HttpReply::Whole(whole.with_header("Date", date)),
+        HttpReply::Later(time, reply) => HttpReply::Later(time, Box::new(dated(*reply, date))),
         other => other,
     }
 }
 
-impl Service for Maas {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Maas {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         if !self.accepts() {
-            return Reply::Drop;
+            return HttpReply::Drop;
         }
         let form = format_description!(
             "[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT"
@@ -355,6 +361,6 @@ impl Service for Maas {
 
     fn accepts(&self) -> bool {
         let state = self.lock();
-        !state.dark && !matches!(state.fault, Some(Fault::Gone))
+        !state.dark && !matches!(state.fault, Some(MaasFault::Gone))
     }
 }

@@ -1,18 +1,18 @@
-//! The power of a machine, which its BMC switches.
+//! The simulated power switch through which a BMC controls its machine.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The power of a machine. The machine and its BMC share it. The caller provides the time.
+/// A power switch shared by a machine and its BMC. It has no clock: callers pass in the current time.
 #[derive(Debug)]
 pub struct Switch {
-    state: Mutex<State>,
+    state: Mutex<SwitchState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct SwitchState {
     on: bool,
     /// Whether there is mains power.
     fed: bool,
@@ -27,7 +27,7 @@ struct State {
     changes: Vec<(Instant, bool)>,
 }
 
-impl State {
+impl SwitchState {
     fn settle(&mut self, now: Instant) {
         if let Some(at) = self.off_at.filter(|at| *at <= now) {
             self.set(at, false);
@@ -51,7 +51,8 @@ impl Switch {
     /// Creates a switch in the given state, with mains power present.
     #[must_use]
     pub fn new(on: bool) -> Self {
-        let state = State { on, fed: true, off_at: None, on_at: None, restore: None, changes: Vec::new() };
+        let state =
+            SwitchState { on, fed: true, off_at: None, on_at: None, restore: None, changes: Vec::new() };
         Self { state: Mutex::new(state) }
     }
 
@@ -69,7 +70,7 @@ impl Switch {
         state.on && state.off_at.is_none()
     }
 
-    /// Switches the machine off after the delay `after`. Does nothing if it is off.
+    /// Switches the machine off after the delay `after`. Does nothing if the machine is already off.
     pub fn off(&self, now: Instant, after: Duration) {
         let mut state = self.lock();
         state.settle(now);
@@ -124,7 +125,7 @@ impl Switch {
         std::mem::take(&mut state.changes)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, SwitchState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

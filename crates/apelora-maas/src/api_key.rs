@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use crate::MaasError;
 
-/// Longest part of an API key. MAAS makes parts of 18, 18 and 32 characters.
+/// Maximum length of each of the three parts of an API key. MAAS generates parts of 18, 18 and 32 characters.
 const MAX_PART_LEN: usize = 128;
 
 /// Minimum length of a key part that `is_repeated_in` searches for.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::header::{self, HeaderValue};
-use apelora_http::{Endpoint, Limits, Method, Network, Peer, Trust};
+use apelora_http::{ConnectionLimits, Endpoint, Method, Network, Peer, Trust};
 use secrecy::SecretString;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -13,17 +13,18 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::api_key::ApiKey;
-use crate::link::Link;
+use crate::connection::MaasConnection;
 use crate::machine::{Machine, User};
 use crate::{MaasError, NotSent, PowerOffAnswer, SendReport};
 
 /// Connection limits. The description of a machine with hundreds of disks takes several megabytes.
-const LIMITS: Limits = Limits { connect: Duration::from_secs(5), head: 64 << 10, body: 8 << 20 };
+const LIMITS: ConnectionLimits =
+    ConnectionLimits { connect: Duration::from_secs(5), head: 64 << 10, body: 8 << 20 };
 
-/// Maximum size in bytes of the answers that do not describe a machine.
+/// Maximum size of a response body in bytes, except for machine descriptions.
 const SMALL_BODY_LIMIT: usize = 64 << 10;
 
-/// The base path of the API, which has had this one version since MAAS 2.0. Request paths end with a slash.
+/// The base path of the API, unchanged since MAAS 2.0. All request paths end with a slash.
 const API: &str = "/MAAS/api/2.0";
 
 /// A machine in a MAAS.
@@ -56,7 +57,7 @@ struct Version {
 
 /// The answer to `query_power_state`.
 #[derive(Deserialize)]
-struct PowerState {
+struct PowerStateBody {
     state: String,
 }
 
@@ -64,25 +65,26 @@ struct PowerState {
 ///
 /// All deadlines (`by`) are absolute. They cover the whole call, including a new connection.
 pub struct Conversation {
-    link: Link,
+    link: MaasConnection,
     machine: String,
     version: String,
     user: User,
-    /// Whether the identity was read since the last power-off. Each reading allows one power-off.
+    /// Whether the machine's identity was read since the last power-off. Each power-off requires a new read.
     identified: bool,
 }
 
 impl Conversation {
-    /// Connects to a MAAS and finds out who the user of the API key is.
+    /// Connects to a MAAS and looks up the user who owns the API key.
     ///
     /// # Errors
-    /// See [`MaasError`]. Nothing that changes the power state is sent.
+    /// Fails if MAAS cannot be reached or the API key is not valid; see [`MaasError`] for all cases. This
+    /// function never changes the power state.
     pub async fn open(target: &Target, key: &SecretString, by: Instant) -> Result<Self, MaasError> {
         let key = ApiKey::new(key)?;
         let trust = target.ca_file.clone().map_or(Trust::SystemRoots, Trust::OnlyFile);
         let endpoint = target.endpoint.clone();
         let peer = Peer { dial: Arc::new(Network), endpoint, trust, identity: None, limits: LIMITS };
-        let mut link = Link::new(peer, key);
+        let mut link = MaasConnection::new(peer, key);
         // The version endpoint needs no credentials.
         let answer =
             link.get(&format!("{API}/version/"), SMALL_BODY_LIMIT, by).await.map_err(|why| match why {
@@ -111,12 +113,13 @@ impl Conversation {
         self.link.certificate()
     }
 
-    /// Reads the machine's hardware UUID, and checks that MAAS would switch the machine off.
+    /// Reads the machine's hardware UUID, and checks that this API key could switch the machine off through
+    /// MAAS.
     ///
     /// The UUID comes from the machine's last commissioning, not from its BMC.
     ///
     /// # Errors
-    /// See [`MaasError`].
+    /// Returns a [`MaasError`] if the request fails or the client cannot accept the answer.
     pub async fn identity(&mut self, by: Instant) -> Result<Option<String>, MaasError> {
         self.identified = false;
         let answer = self.link.get(&self.machine, LIMITS.body, by).await?;
@@ -129,11 +132,11 @@ impl Conversation {
     /// Makes MAAS query the BMC. Returns the power state, and the raw string that MAAS reported.
     ///
     /// # Errors
-    /// See [`MaasError`].
+    /// Returns a [`MaasError`] if the request fails or the client cannot accept the answer.
     pub async fn power(&mut self, by: Instant) -> Result<(Power, String), MaasError> {
         let answer =
             self.link.get(&format!("{}?op=query_power_state", self.machine), SMALL_BODY_LIMIT, by).await?;
-        let PowerState { state } = json(&answer.body, "the power state")?;
+        let PowerStateBody { state } = json(&answer.body, "the power state")?;
         let power = match state.as_str() {
             "on" => Power::On,
             "off" => Power::Off,
@@ -144,10 +147,10 @@ impl Conversation {
 
     /// Asks MAAS to switch the machine off immediately. Sends at most one POST.
     ///
-    /// [`identity`](Self::identity) must have been read since the last power-off. `record` is written into the event log of
-    /// MAAS. `may_start` is called immediately before the first byte can be sent, after any new connection.
-    /// If it returns false,
-    /// nothing is sent. The answer proves nothing about the power state, so read it again.
+    /// Call [`identity`](Self::identity) before each power-off. `record` is the id of the fence record, which
+    /// MAAS writes to its event log. `may_start` is called immediately before the first byte can be sent,
+    /// after reconnecting if that is necessary. If it returns false, nothing is sent. The answer does not
+    /// prove that the machine is off, so read the power state afterwards.
     pub async fn power_off(
         &mut self,
         record: Uuid,

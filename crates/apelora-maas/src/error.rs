@@ -7,15 +7,16 @@ use crate::Unusable;
 /// Why a machine could not be read through MAAS.
 #[derive(Debug, thiserror::Error)]
 pub enum MaasError {
-    /// There is no complete answer: MAAS was not reached, TLS was refused, or a limit was exceeded.
+    /// There is no complete answer: MAAS was unreachable, the TLS handshake failed, or a limit was exceeded.
     #[error("MAAS: {why}{}", hint(.0), why = .0)]
     Http(#[from] HttpError),
     /// The API key is malformed.
     #[error(
-        "this is no API key of MAAS: copy it whole, three parts of letters and digits with colons between them"
+        "this is not a MAAS API key: copy it whole, three parts of letters and digits with colons between them"
     )]
     Key,
-    /// The server at this address does not respond like MAAS. The API key was not sent.
+    /// The service at the configured address does not respond like MAAS, so the client did not send the API
+    /// key.
     #[error(
         "no MAAS answers at this address: name the host and the port of its HTTPS, usually 5443; the API key was not sent"
     )]
@@ -37,9 +38,7 @@ pub enum MaasError {
     )]
     NotFound,
     /// MAAS answered with a redirect.
-    #[error(
-        "MAAS redirects the request (HTTP {0}), which is never followed: name the address that answers itself"
-    )]
+    #[error("MAAS redirects the request (HTTP {0}), which is never followed: configure the final address")]
     Redirect(u16),
     /// MAAS answered with some other status that is not 200.
     #[error("MAAS answers with HTTP {status}{}: {}", in_brackets(.message), status_remedy(*.status))]
@@ -66,9 +65,10 @@ pub enum MaasError {
 impl MaasError {
     /// Whether a retry may soon succeed.
     ///
-    /// True if the connection failed, the answer was incomplete, or MAAS could not reach the BMC (5xx).
+    /// Returns true if the connection failed, the answer was incomplete, or MAAS could not reach the BMC
+    /// (5xx).
     #[must_use]
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Http(HttpError::NotSent(_) | HttpError::MaybeSent { .. } | HttpError::Deadline { .. }) => {
                 true

@@ -4,10 +4,11 @@
 //! nothing else. The caller compares the identity and decides what proves that a server is off. This crate enforces the
 //! rules of the protocol:
 //!
-//! * MAAS is reached over TLS only, and its certificate is verified before the API key is sent. The key is sent only to
-//!   an address that has answered as a MAAS. Redirects are not followed.
+//! * MAAS is reached over TLS only, and its certificate is verified before the API key is sent. The key is
+//!   sent only to a server that has already identified itself as MAAS. Redirects are not followed.
 //! * The power state always comes from a fresh query of the BMC, never from the value stored in MAAS.
-//! * Only machines with the power type `ipmi` are accepted: with others, MAAS reports running servers as off.
+//! * Only machines with the power type `ipmi` are accepted: with other power types, MAAS can report running
+//!   servers as off.
 //! * Every reading fails if MAAS would refuse to switch the machine off with this key. The problem thus shows
 //!   up before a power-off is needed.
 //! * A power-off is sent at most once per reading. A callback lets the caller veto it at the last moment.
@@ -16,9 +17,9 @@
 //! tested against a real MAAS.
 
 mod api_key;
+mod connection;
 mod conversation;
 mod error;
-mod link;
 mod machine;
 mod power_off;
 

@@ -1,4 +1,4 @@
-//! A machine as MAAS describes it, and what makes it unusable.
+//! MAAS's description of a machine, and the checks that the machine can be fenced through MAAS.
 
 use serde::Deserialize;
 
@@ -6,15 +6,16 @@ use crate::MaasError;
 
 /// The only accepted power type.
 ///
-/// The others can misreport Off. With `redfish`, MAAS reports a starting server as off and skips the
-/// power-off. With `virsh`, it reports a paused virtual machine as off. With a PDU, it reports off even if
-/// only one of two power supplies is cut.
+/// With other power types, MAAS can report a running server as off. With `redfish`, MAAS reports a starting
+/// server as off and skips the power-off. With `virsh`, it reports a paused virtual machine as off. With a
+/// PDU, it reports off even if only one of two power supplies is cut.
 const POWER_TYPE: &str = "ipmi";
 
 /// The value of `NODE_TYPE.MACHINE` in MAAS. The other node types are devices and MAAS's own controllers.
 const MACHINE: u8 = 0;
 
-/// The machine fields that this crate uses. `hardware_uuid` was reported by the OS during commissioning.
+/// The machine fields that this crate uses. MAAS got `hardware_uuid` from the machine's operating system
+/// during commissioning.
 #[derive(Deserialize)]
 pub(crate) struct Machine {
     system_id: String,
@@ -23,7 +24,7 @@ pub(crate) struct Machine {
     node_type: u8,
     locked: bool,
     owner: Option<String>,
-    /// Whether the machine is a DPU, which cannot be switched off. Reported since MAAS 3.7.
+    /// Whether the machine is a DPU, which cannot be switched off. MAAS reports this since version 3.7.
     #[serde(default)]
     is_dpu: bool,
 }
@@ -38,15 +39,15 @@ pub(crate) struct User {
 /// Why MAAS cannot switch a machine off, or cannot say whether it is off.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    /// The machine is not controlled over IPMI. Holds its power type.
+    /// The machine is not controlled over IPMI. The variant holds its power type.
     #[error(
-        "its power type in MAAS is `{0}`: only `ipmi` is accepted, because with others MAAS reports servers as off that \
-         run; change the power type in MAAS, or put the BMC itself into the map"
+        "its power type in MAAS is `{0}`: only `ipmi` is accepted, because with others MAAS can report running servers \
+         as off; change the power type in MAAS, or put the BMC itself into the map"
     )]
     PowerType(String),
     /// The machine is locked in MAAS.
     #[error(
-        "it is locked in MAAS, which then switches it off for nobody: unlock it there, or put the BMC itself into the map"
+        "it is locked in MAAS, which therefore refuses to switch it off: unlock it there, or put the BMC itself into the map"
     )]
     Locked,
     /// The machine belongs to another MAAS user.

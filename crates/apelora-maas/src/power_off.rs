@@ -4,8 +4,8 @@ use std::fmt;
 
 use apelora_http::{Answer, HttpError};
 
+use crate::connection::MaasConnection;
 use crate::error::in_brackets;
-use crate::link::Link;
 
 /// The outcome of a call of [`power_off`](crate::Conversation::power_off).
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub enum NotSent {
     /// The machine's identity was not read since the last power-off.
     #[error("the machine was not read before: read it again")]
     NotRead,
-    /// The caller withdrew the request.
+    /// The caller's `may_start` callback returned false.
     #[error("the power-off was withdrawn before it was sent")]
     Withdrawn,
     /// The request could not be built or sent.
@@ -44,7 +44,7 @@ pub enum PowerOffAnswer {
     Denied(u16),
     /// The status was 3xx. Redirects are not followed.
     Redirected(u16),
-    /// Any other status. The power-off may still have been carried out.
+    /// Any other status. MAAS may still have switched the machine off.
     Failed {
         /// The status.
         status: u16,
@@ -56,7 +56,7 @@ pub enum PowerOffAnswer {
 }
 
 impl PowerOffAnswer {
-    pub(crate) fn of(answer: &Answer, link: &Link) -> Self {
+    pub(crate) fn of(answer: &Answer, link: &MaasConnection) -> Self {
         match answer.status {
             200 if answer.body.trim_ascii() == b"null" => Self::Nothing,
             200 => Self::Accepted,

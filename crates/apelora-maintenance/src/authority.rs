@@ -1,42 +1,44 @@
-//! A caller's authority on a node, and the floor: the minimum authority for a release, whatever the policy.
+//! A caller's authority on a node, and the minimum authority needed to release an entry (the floor).
 
 use crate::{Entry, Scope};
 
 /// The authority of a caller on one node.
 ///
-/// The server computes it from the caller's credentials and from the node row that it read under the lock.
+/// The API server computes the authority from the caller's credentials and the locked node row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Authority {
-    /// The caller's rank on this node. `None` for a caller who is neither an operator nor in the owner's or
-    /// lessee's project. Policy may still admit such a caller.
+    /// The caller's rank on this node. The value is `None` for a caller who is neither an operator nor in the
+    /// owner's or lessee's project. Policy may still admit such a caller.
     pub scope: Option<Scope>,
     /// The user name for `asserted_by`, at most 255 characters.
     pub user: String,
-    /// The caller's project. Empty if there is none.
+    /// The caller's project. The value is empty if there is none.
     pub project: String,
 }
 
 /// Why a caller lacks the minimum authority (the floor) to release an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FloorRefusal {
-    /// The entry's scope outranks the caller's. Holds the caller's scope.
+    /// The entry's scope outranks the caller's. The value is the caller's scope.
     Outranked(Option<Scope>),
-    /// The scopes are equal, but another project asserted the entry.
+    /// The caller has the same scope as the entry, but a different project asserted the entry.
     OtherProject,
 }
 
 impl Authority {
-    /// The authority of the service itself, with this user name.
+    /// Returns the authority with which Apelora itself acts, under the user name `name`.
     pub fn service(name: &str) -> Self {
         Self { scope: Some(Scope::System), user: name.to_owned(), project: String::new() }
     }
 
-    /// Checks the release floor, which limits what a caller may release under any policy.
+    /// Checks that the caller has the minimum authority (the floor) to release `entry`. No policy can
+    /// override this check.
     ///
     /// Source: `docs/maintenance.md`, *Who may release what*.
     ///
     /// # Errors
-    /// Why the caller may not release the entry.
+    /// Fails if the entry's scope outranks the caller's. An owner or lessee is also refused if another
+    /// project asserted the entry with the same scope.
     pub fn floor(&self, entry: &Entry) -> Result<(), FloorRefusal> {
         if entry.is_reserved() {
             return Ok(());

@@ -12,9 +12,9 @@ use crate::{Entry, FloorRefusal, Scope, registry};
 pub enum Denial {
     /// The type is not registered (400).
     UnknownType(String),
-    /// The type is reserved for the service (400).
+    /// The type is reserved for entries that Apelora creates itself (400).
     ReservedType(String),
-    /// Only callers with system scope may assert entries of this type (403).
+    /// Only callers with system scope may assert entries of the given type (403).
     SystemOnly(String),
     /// A text field has a value that cannot be stored (400).
     BadText {
@@ -25,21 +25,22 @@ pub enum Denial {
     },
     /// An entry of the same type, scope and project is already active (409).
     Duplicate {
-        /// The active entry. Its asserter is blanked out if the caller may not see who asserted it.
+        /// The active entry. The fields that name its creator are blank if the caller may not see them.
         existing: Box<Entry>,
     },
     /// The caller is neither an operator nor in the owner's or lessee's project (403).
     NoStanding,
-    /// The caller may not release these entries (403). Ordered like the node's entries, never empty.
+    /// The caller may not release the listed entries (403). The list is never empty and has the same order as
+    /// the node's entries.
     Blocked(Vec<Blocker>),
-    /// The node has no active entry with this id (404).
+    /// The node has no active entry with the given id (404).
     NoSuchEntry(Uuid),
 }
 
 /// What is wrong with the value of a text field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TextProblem {
-    /// The value is longer than this many bytes of UTF-8.
+    /// The value is longer than the given limit, in bytes of UTF-8.
     LongerThan(usize),
     /// The value contains U+0000, which some databases cannot store.
     Nul,
@@ -47,7 +48,7 @@ pub enum TextProblem {
     NoTime,
 }
 
-/// An entry that prevents a release.
+/// An entry that the caller tried to release but is not allowed to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocker {
     /// The entry's id.
@@ -65,12 +66,13 @@ pub struct Blocker {
 pub enum BlockerReason {
     /// Policy forbids it.
     Policy,
-    /// The entry's scope outranks the caller's. Holds the caller's scope.
+    /// The entry's scope outranks the caller's. The value is the caller's scope.
     Outranked(Option<Scope>),
-    /// The scopes are equal, but another project asserted the entry. Holds that project.
+    /// The caller has the same scope as the entry, but a different project asserted the entry. The value is
+    /// that project.
     OtherProject(String),
-    /// The entry is another user's power lock, and the caller gave no note. Holds that user and the lock's
-    /// time.
+    /// The entry is another user's power lock, and the caller gave no note. The values are that user and the
+    /// time when the lock was set.
     ///
     /// The note must say why the release is safe.
     LockedBy(String, PrimitiveDateTime),

@@ -10,7 +10,7 @@ use crate::registry::FAULT;
 pub const REASON_MAX_BYTES: usize = 65_535;
 /// Maximum length of the serialised `extra` in bytes: the capacity of a MariaDB TEXT column.
 pub const EXTRA_MAX_BYTES: usize = 65_535;
-/// Maximum length of a release note in bytes of UTF-8.
+/// Maximum length of the note given when an entry is released, in bytes of UTF-8.
 ///
 /// The note has to fit into one node history record together with the reason.
 pub const NOTE_MAX_BYTES: usize = 4_096;
@@ -24,15 +24,16 @@ pub const LEGACY_REASON_MAX_CHARS: usize = 4_096;
 pub struct Entry {
     /// The entry's id.
     pub uuid: Uuid,
-    /// The type: a name from [`crate::registry`], or one that only a newer version knows.
+    /// The entry's type. This is usually a name from [`crate::registry`], but a newer version of Apelora may
+    /// have stored an unknown name.
     pub entry_type: String,
     /// Free text. It is never interpreted.
     pub reason: Option<String>,
-    /// The scope of the asserter.
+    /// The scope of the caller who asserted the entry.
     pub scope: Scope,
     /// The user who asserted it: a user id, an http_basic user, [`crate::CONDUCTOR`] or [`crate::MIGRATION`].
     pub asserted_by: String,
-    /// The asserter's project. Empty for the service itself and for callers without a project.
+    /// The asserter's project. It is empty for Apelora itself and for callers without a project.
     pub asserted_by_project: String,
     /// When it was asserted, in UTC and whole seconds.
     pub asserted_at: PrimitiveDateTime,
@@ -43,10 +44,10 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Whether the entry's asserter must be hidden from a reader with this scope.
+    /// Whether the entry's asserter must be hidden from a reader whose scope is `reader`.
     ///
-    /// The asserter is hidden if the entry's scope outranks the reader's. `None` is a reader who is neither
-    /// operator nor project member; every scope outranks it.
+    /// The asserter is hidden if the entry's scope outranks the reader's. `reader` is `None` for someone who
+    /// is neither an operator nor a project member. Such a reader never sees the asserter.
     pub fn hides_asserter_from(&self, reader: Option<Scope>) -> bool {
         reader.is_none_or(|rank| self.scope > rank)
     }
@@ -70,7 +71,7 @@ impl Entry {
         extra.is_some_and(|extra| extra["evacuated"] == true)
     }
 
-    /// The `extra` that a reader with this scope sees.
+    /// Returns the part of `extra` that a reader whose scope is `reader` may see.
     ///
     /// Everybody sees the kind of a fault. The rest of a fault's `extra` names cluster members and fence
     /// records, so only operators see it.
@@ -84,23 +85,24 @@ impl Entry {
 
     /// Whether the asserting project is no longer the node's owner or lessee.
     ///
-    /// Never true for entries of system scope.
+    /// This is never true for entries of system scope.
     pub fn is_stale(&self, owner: Option<&str>, lessee: Option<&str>) -> bool {
         let project = Some(self.asserted_by_project.as_str());
         self.scope != Scope::System && project != owner && project != lessee
     }
 
-    /// Whether the entry has this type.
+    /// Whether the entry's type is `entry_type`.
     pub(crate) fn is(&self, entry_type: &str) -> bool {
         self.entry_type == entry_type
     }
 
-    /// Whether the entry's type is reserved (`legacy` or `fault`). Policy alone decides who may release it.
+    /// Whether the entry's type is reserved (`legacy` or `fault`). Policy alone decides who may release such
+    /// entries.
     pub fn is_reserved(&self) -> bool {
         crate::registry::is_reserved(&self.entry_type)
     }
 
-    /// Returns the string at `key` in `extra`. `None` if the value is missing or not a string.
+    /// Returns the string at `key` in `extra`. Returns `None` if the value is missing or not a string.
     pub(crate) fn extra_text(&self, key: &str) -> Option<String> {
         let map: serde_json::Map<String, serde_json::Value> =
             serde_json::from_str(self.extra.as_deref()?).ok()?;

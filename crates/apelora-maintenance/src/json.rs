@@ -2,7 +2,8 @@
 //!
 //! Ironic uses the default format of Python's `json.dumps`: the separators `", "` and `": "`, `\uXXXX` for
 //! everything outside printable ASCII (surrogate pairs above U+FFFF), and floats in their shortest form. The
-//! format matters because clients compare the raw text. Columns use it too, since they are served unchanged.
+//! format matters because clients compare the raw text. JSON in database columns has the same format, because
+//! the API returns it unchanged.
 
 use std::io;
 
@@ -15,7 +16,7 @@ use time::{Date, OffsetDateTime, PrimitiveDateTime, UtcOffset};
 /// Serialises `value` to text. Maps keep their order.
 ///
 /// # Errors
-/// Like [`serde_json::to_string`]: a map has non-string keys, or `Serialize` fails.
+/// Fails if a map has non-string keys or `Serialize` returns an error, as [`serde_json::to_string`] does.
 pub fn to_string<T: Serialize + ?Sized>(value: &T) -> Result<String, serde_json::Error> {
     let mut out = Vec::with_capacity(256);
     value.serialize(&mut Serializer::with_formatter(&mut out, PlainAscii))?;
@@ -26,7 +27,7 @@ pub fn to_string<T: Serialize + ?Sized>(value: &T) -> Result<String, serde_json:
 /// Appends the serialised `value` to `out`.
 ///
 /// # Errors
-/// Like [`to_string`].
+/// Fails in the same cases as [`to_string`].
 pub fn write<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), serde_json::Error> {
     value.serialize(&mut Serializer::with_formatter(out, PlainAscii))
 }
@@ -97,7 +98,8 @@ pub fn iso(at: PrimitiveDateTime) -> String {
     text.unwrap_or_default()
 }
 
-/// Parses an ISO 8601 time or date. A time without an offset is UTC; a date means its midnight.
+/// Parses an ISO 8601 time or date. A time without an offset is taken as UTC, and a date alone as 00:00 on
+/// that day.
 ///
 /// Returns `None` for invalid texts and for years outside 1 to 9999, which databases cannot store.
 pub fn read_iso(text: &str) -> Option<PrimitiveDateTime> {
@@ -118,7 +120,7 @@ mod tests {
     use serde_json::Value;
     use time::macros::datetime;
 
-    /// Parses the text and writes it again.
+    /// Parses `text` as JSON and serialises it again in Ironic's format.
     fn again(text: &str) -> String {
         to_string(&serde_json::from_str::<Value>(text).unwrap()).unwrap()
     }

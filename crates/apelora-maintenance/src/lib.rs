@@ -31,11 +31,12 @@ pub use reason::synthesise;
 pub use record::{AuditAction, AuditEvent, HistoryEvent};
 pub use scope::{Scope, UnknownScope};
 
-/// The asserter of the service's own entries, such as faults. No http_basic user may have this name.
+/// The user name in `asserted_by` for entries that Apelora creates itself, such as faults. No http_basic user
+/// may have this name.
 pub const CONDUCTOR: &str = "conductor";
 
-/// The asserter of entries created because another service set the maintenance flag. No http_basic user may
-/// have this name.
+/// The user name in `asserted_by` for entries that represent a maintenance flag set by another service. No
+/// http_basic user may have this name.
 ///
 /// The backfill and the reconciliation with older services create such entries.
 pub const MIGRATION: &str = "migration";

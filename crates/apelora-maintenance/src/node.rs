@@ -16,7 +16,7 @@ pub struct NodeFacts {
     pub owner: Option<String>,
     /// The project that leases the node (`nodes.lessee`).
     pub lessee: Option<String>,
-    /// `nodes.maintenance`: whether an entry exists. NULL in the database is read as false.
+    /// The maintenance flag (`nodes.maintenance`). NULL in the database is read as false.
     pub maintenance: bool,
     /// `nodes.maintenance_reason`, the reason computed from the entries.
     pub maintenance_reason: Option<String>,
@@ -41,8 +41,9 @@ pub struct LockedNode {
 
 /// The ids and the time of a change.
 ///
-/// They are created once per request, before the lock is taken. So a retried transaction writes the same
-/// rows, and a change can be found again if the answer to its COMMIT was lost.
+/// They are created once per request, before the node is locked, so a retried transaction writes the same
+/// rows. If the answer to a COMMIT is lost, the store looks for the change's id to find out whether it was
+/// committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stamp {
     /// The id of the change. The ids of history and audit rows are derived from it.
@@ -61,7 +62,7 @@ impl Stamp {
         Self { change, entry, at: now.replace_nanosecond(0).unwrap_or(now), host }
     }
 
-    /// Derives the `n`-th id from the id of the change.
+    /// Derives the `n`-th additional UUID from the change's id. The result is the same on every retry.
     pub(crate) fn derived(&self, n: usize) -> Uuid {
         Uuid::new_v5(&self.change, &n.to_be_bytes())
     }

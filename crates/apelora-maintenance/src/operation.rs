@@ -15,7 +15,8 @@ pub enum Operation {
     ///
     /// Creates a legacy entry without a reason, unless a legacy entry already exists.
     SetFlag,
-    /// `DELETE …/maintenance` and `PATCH /maintenance false`: release all entries, or none.
+    /// `DELETE …/maintenance` and `PATCH /maintenance false`: release all entries. If the caller may not
+    /// release one of them, all of them stay.
     ReleaseAll,
     /// `POST …/maintenance`: assert a typed entry.
     ///
@@ -33,7 +34,8 @@ pub enum Operation {
     Release {
         /// The entry's id.
         entry: Uuid,
-        /// Why the release is safe, at most 4,096 bytes. Required for another user's power lock.
+        /// Why the release is safe, at most 4,096 bytes. The note is required to release another user's power
+        /// lock.
         note: Option<String>,
     },
     /// Assert the fault entry, or update the existing one.
@@ -52,7 +54,7 @@ pub enum Operation {
     },
     /// Bring the entries in line with the maintenance flag after an older service has changed the flag.
     Reconcile,
-    /// Release all entries because the node will be deleted. Needs the same rights as releasing them.
+    /// Release all entries because the node is being deleted. The caller must be allowed to release them.
     DeleteNode,
 }
 

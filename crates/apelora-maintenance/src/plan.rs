@@ -12,7 +12,7 @@ use crate::{
 
 /// Everything that an accepted change writes. Only [`plan`] creates one.
 ///
-/// The store writes it without computing anything. Apply the deletions before the insertions, because an
+/// The store writes the plan as it is. The store must apply the deletions before the insertions, because an
 /// entry may be replaced by one with the same type, scope and project.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
@@ -34,11 +34,12 @@ pub struct Amendment {
     pub uuid: uuid::Uuid,
     /// The new reason.
     pub reason: Option<String>,
-    /// The new extra.
+    /// The new value of `extra`.
     pub extra: Option<String>,
 }
 
-/// The result of the requested operation, excluding changes made by the preceding reconciliation.
+/// The result of the requested operation. It does not include changes made beforehand to reconcile flag and
+/// entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// There was nothing to do.
@@ -52,7 +53,7 @@ pub enum Outcome {
 }
 
 impl Plan {
-    /// Rows to insert. Do this after the deletions.
+    /// The entries to insert. The store must apply the deletions first.
     pub fn insert(&self) -> &[Entry] {
         &self.insert
     }
@@ -102,13 +103,13 @@ impl Plan {
         &self.outcome
     }
 
-    /// What the reconciliation repaired, in one sentence. `None` if flag and entries agreed.
+    /// What the reconciliation repaired, in one sentence. Returns `None` if flag and entries agreed.
     pub fn repair(&self) -> Option<&str> {
         self.audit.iter().find(|event| event.action == AuditAction::Reconciled).map(|e| e.summary.as_str())
     }
 
-    /// Removes the history and audit rows. This avoids flooding both when another service keeps undoing a
-    /// repair.
+    /// Removes the history and audit rows from the plan. This avoids flooding those tables when another
+    /// service keeps changing the flag back.
     #[must_use]
     pub fn without_records(mut self) -> Self {
         self.history.clear();
@@ -116,7 +117,7 @@ impl Plan {
         self
     }
 
-    /// Adds the number of earlier, unrecorded repairs of the same kind to the audit row.
+    /// Notes in the plan's audit row how many earlier reconciliations (`repairs`) were not audited.
     #[must_use]
     pub fn after_unrecorded(mut self, repairs: u32) -> Self {
         let event = self.audit.iter_mut().find(|event| event.action == AuditAction::Reconciled);
@@ -141,14 +142,15 @@ impl Plan {
 /// Flag and entries are reconciled first, in case an older service has changed the flag. Then the operation
 /// is planned.
 ///
-/// `may_release` says whether policy allows releasing an entry. It is called for every typed entry that the
-/// operation would release. For `legacy` and `fault` entries, it is called only if they are released by id.
+/// The `may_release` callback says whether policy allows releasing an entry. It is called for each entry that
+/// the operation would release, with one exception: `legacy` and `fault` entries are checked only when
+/// released by id.
 ///
 /// The function is pure: the same arguments give the same plan. So the caller may call it again in another
 /// transaction.
 ///
 /// # Errors
-/// A [`Denial`]. The caller must then write nothing.
+/// Returns a [`Denial`] if the change is not allowed. The caller must then write nothing.
 pub fn plan(
     operation: &Operation,
     on: &LockedNode,
@@ -185,7 +187,7 @@ struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// Starts from the rows that were read, after reconciling flag and entries.
+    /// Creates a draft from the locked node, and reconciles its flag and entries.
     fn reconciled(on: &'a LockedNode, stamp: &'a Stamp) -> Self {
         let records = Recorder::new(&on.node, stamp);
         let mut draft =
@@ -198,8 +200,8 @@ impl<'a> Draft<'a> {
     ///
     /// Older services are unaware of entries and change only `maintenance`, `maintenance_reason` and `fault`:
     ///
-    /// * The flag was cleared: `legacy` and `fault` entries are released. Other entries stay and set it
-    ///   again.
+    /// * The flag was cleared: `legacy` and `fault` entries are released. If other entries remain, the flag
+    ///   is set again.
     /// * The fault was cleared: the fault entry is released.
     /// * A fault was set: the fault entry is created, or updated with the new kind and reason.
     /// * The flag is set without an entry, or the reason differs from the one computed from the entries: the
@@ -252,21 +254,23 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Creates or updates the fault entry for a fault that another service set. Returns what was done.
+    /// Creates or updates the fault entry for a fault that another service set. Returns a description of the
+    /// change.
     fn adopt_fault(&mut self, by: &Authority, kind: &str, reason: Option<String>) -> &'static str {
         if let Some(entry) = self.entries.iter_mut().find(|e| e.is(FAULT)) {
             entry.extra = Some(fault_extra(kind, &extra_map(entry)));
             entry.reason = reason.or_else(|| entry.reason.take());
             let entry = entry.clone();
             self.records.history(by, &entry, "Fault changed by another service", Some(kind));
-            return "kind of the fault taken over";
+            return "fault kind copied from the node";
         }
         let extra = fault_extra(kind, &Map::new());
         self.adopt(by, FAULT, reason, Some(extra));
         "fault entry made for the fault"
     }
 
-    /// Creates or updates the legacy entry after another service set the flag. Returns what was done, if anything.
+    /// Creates or updates the legacy entry after another service set the flag. Returns a description of the
+    /// change, if any.
     fn adopt_boolean(&mut self, by: &Authority, reason: Option<String>) -> Option<&'static str> {
         let Some(entry) = self.entries.iter_mut().find(|e| e.is(LEGACY)) else {
             self.adopt(by, LEGACY, reason, None);
@@ -283,12 +287,12 @@ impl<'a> Draft<'a> {
             "Maintenance reason changed by another service",
             entry.reason.as_deref(),
         );
-        Some("reason of the legacy entry taken over")
+        Some("reason copied to the legacy entry")
     }
 
     /// Creates an entry for a flag or fault that another service set.
     ///
-    /// Does not use `Stamp::entry`: that id is reserved for the requested operation.
+    /// The entry gets a derived id, because `Stamp::entry` is reserved for the requested operation.
     fn adopt(&mut self, by: &Authority, entry_type: &str, reason: Option<String>, extra: Option<String>) {
         let uuid = self.records.next_id();
         let entry = self.entry(uuid, entry_type, reason, Scope::System, by, extra);
@@ -435,7 +439,8 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Fails if any typed entry is a power lock or may not be released by the caller.
+    /// Checks that the caller may release all entries at once. Fails if there is a power lock, or an entry
+    /// that the caller may not release.
     ///
     /// A caller who clears the flag or deletes the node may not know that somebody is working on the server,
     /// so a power lock can only be released by its id. `legacy` and `fault` entries always pass this check.
@@ -530,9 +535,10 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Checks whether the caller may release the entry: policy, minimum authority, then the power lock rule.
+/// Returns why the caller may not release `entry`, or `None` if the release is allowed.
 ///
-/// A power lock means that somebody may be working on the server.
+/// Checks the policy, then the minimum authority. Releasing another user's power lock also requires a note,
+/// because that user may be working on the server.
 fn blocker(
     by: &Authority,
     entry: &Entry,
@@ -561,7 +567,8 @@ fn check_text(field: &'static str, text: Option<&str>, max_bytes: usize) -> Resu
     Err(Denial::BadText { field, problem })
 }
 
-/// Rejects an `extra.until` that is not a valid timestamp. Such an entry would never become overdue.
+/// Rejects an `extra.until` that is not a valid timestamp. Otherwise the entry could never be reported as
+/// overdue.
 fn check_until(extra: Option<&str>) -> Result<(), Denial> {
     let extra: Map<String, Value> =
         extra.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();

@@ -3,7 +3,7 @@
 use crate::entry::{Entry, REASON_MAX_BYTES};
 use crate::registry::LEGACY;
 
-/// Computes the single reason that older clients see, from the ordered active entries.
+/// Combines the active entries, in order, into the single `maintenance_reason` that older clients see.
 ///
 /// If the only entry is a legacy entry, its reason is returned unchanged, even if null, so that a script
 /// reads back what it wrote. Otherwise each entry is formatted as `<type>: <reason>`, or `<type>` if it has

@@ -6,13 +6,13 @@ use uuid::Uuid;
 
 use crate::{Authority, Entry, NodeFacts, Scope, Stamp};
 
-/// Column sizes of `node_history`: characters for the names, bytes for the text.
+/// Column sizes of `node_history`. User and project names are limited in characters, the event text in bytes.
 const USER_MAX_CHARS: usize = 64;
 const PROJECT_MAX_CHARS: usize = 80;
 const EVENT_MAX_BYTES: usize = 65_535;
 const TRUNCATION_MARK: &str = " ... [truncated] ... ";
 
-/// A row of `node_history`, and who may see its author.
+/// A row of `node_history`, together with the scope needed to see who made the change.
 ///
 /// Its event type is `maintenance` and its severity `INFO`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,14 +37,14 @@ pub struct HistoryEvent {
     pub duration_seconds: Option<i64>,
     /// The lowest scope that may see `user` and `project`.
     ///
-    /// It is the higher of the entry's and the user's scope.
+    /// This is the entry's scope or the acting user's scope, whichever is higher.
     pub author_visible_from: Scope,
 }
 
 impl HistoryEvent {
-    /// The event type of all records of this crate.
+    /// The event type of every history row that this crate creates.
     pub const EVENT_TYPE: &'static str = "maintenance";
-    /// The severity of all records of this crate.
+    /// The severity of every history row that this crate creates.
     pub const SEVERITY: &'static str = "INFO";
 }
 
@@ -76,7 +76,7 @@ impl AuditAction {
     }
 }
 
-/// A row of `apelora_audit`. It hides nothing and stays when the node is deleted.
+/// A row of `apelora_audit`. Audit rows are never redacted, and are kept when the node is deleted.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AuditEvent {
     /// The row's id.
@@ -97,7 +97,7 @@ pub struct AuditEvent {
     pub evidence: Value,
 }
 
-/// Collects the records of one change.
+/// Collects the history and audit rows of one change.
 ///
 /// Their ids are derived from the stamp, in the order of the events.
 pub(crate) struct Recorder<'a> {
@@ -139,10 +139,11 @@ impl<'a> Recorder<'a> {
         self.audit(by, AuditAction::Released, summary, evidence);
     }
 
-    /// Adds one audit row for the whole reconciliation. Each of its steps has a history event of its own.
+    /// Adds one audit row for the whole reconciliation. The node history, in contrast, gets one event per
+    /// step.
     pub(crate) fn reconciled(&mut self, by: &Authority, what: &[String], before: &[Entry], after: &[Entry]) {
         let summary = format!(
-            "flag and entries of node {} brought together after another service changed the flag: {}",
+            "flag and entries of node {} reconciled after another service changed the flag: {}",
             self.node_label(),
             what.join(", "),
         );
@@ -204,7 +205,7 @@ impl<'a> Recorder<'a> {
         });
     }
 
-    /// Derives the next id of this change.
+    /// Returns the id for the next row, derived from the id of the change.
     pub(crate) fn next_id(&mut self) -> Uuid {
         self.made += 1;
         self.stamp.derived(self.made)

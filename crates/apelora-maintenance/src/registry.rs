@@ -1,19 +1,23 @@
 //! The entry types. The database stores their names as text.
 //!
-//! To add a type, add a row to [`TYPES`], its behaviour and tests. See `docs/adding-a-type.md`.
+//! To add a type, add a row to [`TYPES`], then implement and test the type's behaviour. See
+//! `docs/adding-a-type.md`.
 
-/// Represents the boolean flag: created by `PUT …/maintenance`, at most one per node.
+/// The entry type that represents Ironic's plain maintenance flag. `PUT …/maintenance` creates such an entry.
+/// A node has at most one.
 ///
 /// Policy alone decides who may release it.
 pub const LEGACY: &str = "legacy";
-/// A fault that the service detected, at most one per node. Policy alone decides who may release it.
+/// The entry type for a fault that Apelora detected. A node has at most one such entry. Policy alone decides
+/// who may release it.
 pub const FAULT: &str = "fault";
 /// A hardware problem that a person asserted.
 pub const HARDWARE_FAILURE: &str = "hardware_failure";
 /// A hold without a more specific type.
 pub const OPERATOR_HOLD: &str = "operator_hold";
 
-/// Apelora never switches the server off while an operator's entry of this type is active.
+/// The entry type for power locks. Apelora never switches the server off while an operator's entry of this
+/// type is active.
 pub const POWER_LOCK: &str = "power_lock";
 
 /// An entry type and its properties.
@@ -21,15 +25,16 @@ pub const POWER_LOCK: &str = "power_lock";
 pub struct EntryType {
     /// The name in the database and in the API, at most 64 characters.
     pub name: &'static str,
-    /// Whether only the service creates such entries.
+    /// Whether only Apelora itself creates entries of this type.
     ///
-    /// The typed API does not accept a reserved type, and a node has at most one entry of each. Releasing
-    /// such an entry needs no minimum authority (floor); policy alone decides.
+    /// Clients cannot assert a reserved type through `POST …/maintenance`, and a node has at most one entry
+    /// of each reserved type. Releasing such an entry needs no minimum authority (floor); policy alone
+    /// decides.
     pub reserved: bool,
     /// Whether an entry of this type prevents power-offs of the server.
     ///
-    /// The entry must be active and have the scope `system`. Only callers with system scope may assert it.
-    /// Anyone other than its asserter must give a note to release it.
+    /// Only active entries with the scope `system` have this effect, and only callers with system scope may
+    /// assert them. Releasing another user's entry requires a note.
     pub locks_power: bool,
     /// A short description for people.
     pub summary: &'static str,
@@ -65,7 +70,7 @@ pub const TYPES: &[EntryType] = &[
         name: POWER_LOCK,
         reserved: false,
         locks_power: true,
-        summary: "somebody works on the server: the machine does not switch it off",
+        summary: "somebody is working on the server: Apelora does not switch it off",
     },
 ];
 
@@ -74,24 +79,25 @@ pub fn find(name: &str) -> Option<&'static EntryType> {
     TYPES.iter().find(|t| t.name == name)
 }
 
-/// Whether the type is reserved, which means that policy alone decides who may release its entries.
+/// Whether the type `name` is reserved, which means that policy alone decides who may release its entries.
 ///
-/// False for unknown types, so that an older version applies the stricter rules to types added later.
+/// Returns false for unknown types, so that an older version of Apelora applies the stricter rules to types
+/// added later.
 pub fn is_reserved(name: &str) -> bool {
     find(name).is_some_and(|t| t.reserved)
 }
 
-/// Whether entries of this type lock power. False for unknown types.
+/// Whether entries of the type `name` prevent power-offs. Returns false for unknown types.
 pub fn locks_power(name: &str) -> bool {
     find(name).is_some_and(|t| t.locks_power)
 }
 
-/// The types that the typed API accepts.
+/// The types that clients can assert through `POST …/maintenance`.
 pub fn assertable() -> impl Iterator<Item = &'static EntryType> {
     TYPES.iter().filter(|t| !t.reserved)
 }
 
-/// The comma-separated names of the types that the typed API accepts, for messages and help texts.
+/// The comma-separated names of the types that clients can assert, for messages and help texts.
 pub fn assertable_names() -> String {
     assertable().map(|t| t.name).collect::<Vec<_>>().join(", ")
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The rank of an entry, or of a caller on a node: `System`, then `Owner`, then `Lessee`.
+/// The rank of an entry, or of a caller on a node. From highest to lowest: `System`, `Owner`, `Lessee`.
 ///
 /// Source: `docs/maintenance.md`, *Who may release what*.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use serde_json::{Map, Value};
 
 use crate::headline::Headline;
-use crate::layout::Reader;
+use crate::layout::Viewer;
 use crate::member_state::Tone;
 use crate::text::prose;
 
@@ -28,8 +28,8 @@ const GROUPS: [(&str, &str, &str); 4] = [
     ("This service", "/", "Health, metrics and this document. They need no authentication."),
 ];
 
-/// Renders the reference. `document` is the OpenAPI document.
-pub fn api_reference(reader: &Reader, document: &Value) -> String {
+/// Renders the API reference page from the OpenAPI `document`.
+pub fn api_reference(reader: &Viewer, document: &Value) -> String {
     let title = Headline::new(Tone::Fine, "The API, for programs").with(
         "Everything on these pages can also be done by programs. `apelora` and the `openstack` command use the same API.",
     );
@@ -123,7 +123,7 @@ fn operation(method: &str, path: &str, described: &Value) -> Markup {
     }
 }
 
-/// Names the type of a body, once for all its media types.
+/// Renders the data types of a request or response body. Media types with the same schema are listed once.
 fn content(body: &Value) -> Markup {
     let mut kinds: Vec<String> = Vec::new();
     for (media_type, content) in entries(&body["content"]) {
@@ -139,7 +139,7 @@ fn content(body: &Value) -> Markup {
     maud::PreEscaped(kinds.join(" or "))
 }
 
-/// Names the type of a value.
+/// Renders the name of the type that a JSON schema describes.
 fn kind(schema: &Value) -> Markup {
     if let Some(name) = schema["$ref"].as_str().and_then(|reference| reference.strip_prefix(SCHEMAS)) {
         return html! { a href={ "#" (name) } { (name) } };

@@ -3,10 +3,10 @@
 use apelora_api::{AuditRow, AuditTrail};
 use maud::{Markup, html};
 
-use crate::clock::Clock;
+use crate::clock::PageTime;
 use crate::event;
 use crate::headline::Headline;
-use crate::layout::{Reader, Section};
+use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
 use crate::text::prose;
 
@@ -14,7 +14,7 @@ use crate::text::prose;
 const ROWS: u32 = 50;
 /// Export formats with their names.
 const FORMATS: [(&str, &str); 2] = [("csv", "CSV"), ("json", "JSON")];
-/// Maximum length of shown evidence in bytes. The export has all of it.
+/// Maximum number of bytes of an audit row's evidence shown on the page. Exports are not truncated.
 const EVIDENCE_MAX: usize = 4_000;
 
 /// The filters in the URL of the Audit page. They have the same names as the API's parameters.
@@ -57,7 +57,7 @@ impl AuditFilter {
 }
 
 /// Renders a page of the audit trail.
-pub fn audit(reader: &Reader, trail: &AuditTrail, filter: &AuditFilter) -> String {
+pub fn audit(reader: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> String {
     let clock = reader.clock();
     let title = match filter.get("member") {
         _ if trail.audit.is_empty() && filter.0.is_empty() => "Nothing has happened yet.".to_owned(),
@@ -109,7 +109,7 @@ fn form(filter: &AuditFilter) -> Markup {
     }
 }
 
-fn entry(clock: Clock, row: &AuditRow) -> Markup {
+fn entry(clock: PageTime, row: &AuditRow) -> Markup {
     let (text, subject) = (event::sentence_of(row), event::subject(row));
     let evidence = row.evidence.as_ref().and_then(|evidence| serde_json::to_string_pretty(evidence).ok());
     html! {

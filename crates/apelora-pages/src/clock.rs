@@ -8,12 +8,12 @@ use maud::{Markup, html};
 use time::PrimitiveDateTime;
 use time::macros::format_description;
 
-/// The time of the response, in UTC. Ages are relative to it.
+/// The current time in UTC, from which a page computes the ages that it shows.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock(pub(crate) PrimitiveDateTime);
+pub(crate) struct PageTime(pub(crate) PrimitiveDateTime);
 
-impl Clock {
-    /// Shows how long ago this ISO 8601 time was, for example `4 min`.
+impl PageTime {
+    /// Shows how long ago the ISO 8601 timestamp `at` was, for example `4 min`.
     pub(crate) fn age(self, at: &str) -> Markup {
         match read_iso(at) {
             Some(at) => element(at, &self.age_words(at)),
@@ -42,14 +42,14 @@ impl Clock {
         html! { time.clock datetime=(machine(at)) title=(full(at)) { (text.unwrap_or_default()) } }
     }
 
-    /// Shows the time of day that was `secs` seconds before this ISO 8601 time.
+    /// Subtracts `secs` seconds from the ISO 8601 timestamp `at`, and renders the result as a time of day.
     pub(crate) fn time_before(self, at: &str, secs: f64) -> Option<Markup> {
         let age = Duration::try_from_secs_f64(secs).ok()?;
         let at = Self(read_iso(at)?).before(age)?;
         Some(self.time_of_day(&machine(at)))
     }
 
-    /// Returns how many whole days ago this ISO 8601 time was.
+    /// Returns how many whole days ago the ISO 8601 timestamp `at` was.
     pub(crate) fn days_since(self, at: &str) -> Option<i64> {
         read_iso(at).map(|at| (self.0 - at).whole_days())
     }
@@ -84,7 +84,7 @@ mod tests {
 
     use super::*;
 
-    const CLOCK: Clock = Clock(datetime!(2026-12-17 06:10:00));
+    const CLOCK: PageTime = PageTime(datetime!(2026-12-17 06:10:00));
 
     #[test]
     fn times_are_relative_in_the_text_and_absolute_in_the_title() {

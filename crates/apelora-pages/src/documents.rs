@@ -101,7 +101,7 @@ fn slug(text: &str) -> String {
     kept.map(|c| if c == ' ' { '-' } else { c }).collect::<String>().to_lowercase()
 }
 
-/// Renders a document. HTML in the Markdown is left out.
+/// Renders a Markdown document as HTML, omitting any raw HTML that the Markdown contains.
 fn render(file: &str, mut events: Vec<Event<'_>>) -> Markup {
     for heading in headings(&events) {
         if let Event::Start(Tag::Heading { id, .. }) = &mut events[heading.at] {
@@ -131,7 +131,8 @@ fn render(file: &str, mut events: Vec<Event<'_>>) -> Markup {
     PreEscaped(html)
 }
 
-/// Returns the address for a link in a document. `None` if this server does not have the file.
+/// Returns the URL for `link` in the document `file`, or `None` if the link's target is not embedded in the
+/// binary.
 fn address(file: &str, link: &str) -> Option<String> {
     if link.starts_with('#') || link.starts_with("https://") || link.starts_with("http://") {
         return Some(link.to_owned());
@@ -143,7 +144,7 @@ fn address(file: &str, link: &str) -> Option<String> {
     is_here.then(|| format!("{START}{}{anchor}", name(&target)))
 }
 
-/// Resolves a relative link of a file to a path from the root of the repository.
+/// Converts `link`, which is relative to `file`, into a path relative to the repository root.
 fn join(file: &str, link: &str) -> String {
     let mut path: Vec<_> = file.split('/').collect();
     path.pop();
@@ -157,7 +158,7 @@ fn join(file: &str, link: &str) -> String {
     path.join("/")
 }
 
-/// Renders the table of contents. The entry of `current` is marked.
+/// Renders the table of contents and highlights the document `current`.
 fn contents(current: &str) -> Markup {
     let summary = DOCUMENTS.iter().find(|(file, _)| *file == SUMMARY).map_or("", |(_, markdown)| markdown);
     let entry = |line: &'static str| {
@@ -213,7 +214,7 @@ mod tests {
         assert!(document("nope").is_none() && document_file("images").is_none());
     }
 
-    /// The Markdown files for readers, as paths from the root of the repository.
+    /// Reads the Markdown documentation. The keys are paths relative to the repository root.
     fn files(root: &Path) -> BTreeMap<String, String> {
         let mut folders: Vec<PathBuf> =
             ["", "docs", "docs/runbooks", "docs/decisions"].map(PathBuf::from).into();

@@ -1,15 +1,15 @@
-//! Rows of the audit trail in plain words.
+//! Describes rows of the audit trail in plain language.
 
 use apelora_api::AuditRow;
 use apelora_maintenance::CONDUCTOR;
 use maud::{Markup, html};
 
-use crate::clock::Clock;
+use crate::clock::PageTime;
 use crate::holds::type_name;
 use crate::member_state::{Tone, state};
 use crate::text::{IN_LIST, node_address, prose, sentence, server_address, short};
 
-/// Maximum number of rows on the Servers page.
+/// Maximum number of recent audit rows shown on the Servers page.
 const ROWS: usize = 8;
 
 /// Says what happened in one sentence.
@@ -43,7 +43,7 @@ pub(crate) fn outcome(row: &AuditRow) -> Markup {
     }
 }
 
-/// The server or node that a row is about, with the address of its page.
+/// Returns the name and the page URL of the cluster member or node that an audit row concerns.
 pub(crate) fn subject(row: &AuditRow) -> Option<(&str, String)> {
     let server = row.member.as_deref().map(|member| (member, server_address(member)));
     server.or_else(|| {
@@ -52,7 +52,7 @@ pub(crate) fn subject(row: &AuditRow) -> Option<(&str, String)> {
     })
 }
 
-/// Shows the sentence of a row with a link to its subject.
+/// Renders the summary of an audit row, with a link to the server or node that it concerns.
 fn linked_sentence(row: &AuditRow) -> Markup {
     let text = sentence_of(row);
     let Some((name, address)) = subject(row) else { return prose(&text) };
@@ -61,7 +61,7 @@ fn linked_sentence(row: &AuditRow) -> Markup {
     html! { (before) a href=(address) { (name) } @if !is_named { ": " } (after) }
 }
 
-/// The name of the service itself.
+/// The name shown as the actor when Apelora itself took an action.
 const APELORA: &str = "Apelora";
 
 /// Returns the display name of the user who acted.
@@ -74,8 +74,8 @@ fn is_routine(row: &AuditRow) -> bool {
     row.action == "cluster.bmc.checked" && row.outcome == "success"
 }
 
-/// Shows the latest rows, newest first, without regular checks.
-pub(crate) fn latest(clock: Clock, rows: &[AuditRow]) -> Markup {
+/// Renders the latest audit rows, newest first. Periodic BMC checks that found no problem are omitted.
+pub(crate) fn latest(clock: PageTime, rows: &[AuditRow]) -> Markup {
     let rows: Vec<_> = rows.iter().filter(|row| !is_routine(row)).take(ROWS).collect();
     html! {
         @if !rows.is_empty() {

@@ -3,24 +3,24 @@
 use apelora_api::{FenceRecord, MemberDetail, StoredProof};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::record::{ProofKind, RecordStatus};
-use apelora_fencing::recovery::Step as Restart;
+use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::time::in_words;
 use maud::{Markup, html};
 use std::time::Duration;
 
-use crate::clock::Clock;
+use crate::clock::PageTime;
 use crate::text::{prose, segment, sentence, server_address};
 
 /// The progress of a timeline step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
+enum StepProgress {
     Done,
     Now,
     Stuck,
     ToCome,
 }
 
-impl Progress {
+impl StepProgress {
     /// Returns the CSS class and the label for screen readers.
     const fn class_and_word(self) -> (&'static str, &'static str) {
         match self {
@@ -35,17 +35,17 @@ impl Progress {
 /// A step in the timeline of a failure.
 #[derive(Debug)]
 struct FailureStep {
-    progress: Progress,
+    progress: StepProgress,
     text: String,
     note: Option<Markup>,
 }
 
-fn step(progress: Progress, text: impl Into<String>, note: Option<Markup>) -> FailureStep {
+fn step(progress: StepProgress, text: impl Into<String>, note: Option<Markup>) -> FailureStep {
     FailureStep { progress, text: text.into(), note }
 }
 
 /// Shows what was done about a failed server.
-pub(crate) fn card(clock: Clock, detail: &MemberDetail, on_own_page: bool) -> Markup {
+pub(crate) fn card(clock: PageTime, detail: &MemberDetail, on_own_page: bool) -> Markup {
     let name = &detail.member.name;
     let id = format!("failure-{}", segment(name));
     html! {
@@ -78,8 +78,8 @@ fn standing_proof(detail: &MemberDetail) -> Option<&StoredProof> {
     detail.proofs.iter().find(is_current).filter(|_| detail.member.fenced)
 }
 
-fn steps(clock: Clock, detail: &MemberDetail) -> Vec<FailureStep> {
-    use Progress::{Done, Now, Stuck, ToCome};
+fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
+    use StepProgress::{Done, Now, Stuck, ToCome};
     let record = current_record(detail);
     let silent_since =
         record.and_then(|record| clock.time_before(&record.intent_at, record.offline_for_secs));
@@ -124,15 +124,15 @@ fn steps(clock: Clock, detail: &MemberDetail) -> Vec<FailureStep> {
 /// Builds the timeline step for restarting the server's instances.
 fn restarts(detail: &MemberDetail) -> FailureStep {
     let current = |recovery: &&apelora_api::Recovery| recovery.incarnation == detail.member.incarnation;
-    let steps: Vec<Option<Restart>> = detail
+    let steps: Vec<Option<RestartStep>> = detail
         .instances
         .iter()
         .filter(|instance| instance.plan.as_deref() != Some("stay"))
         .filter_map(|instance| instance.recovery.as_ref().filter(current))
         .map(|recovery| recovery.step.known())
-        .filter(|step| *step != Some(Restart::Stays))
+        .filter(|step| *step != Some(RestartStep::Stays))
         .collect();
-    let (done, total) = (steps.iter().filter(|step| **step == Some(Restart::Done)).count(), steps.len());
+    let (done, total) = (steps.iter().filter(|step| **step == Some(RestartStep::Done)).count(), steps.len());
     let note = Some(html! { (done) " of " (total) " done" });
     // The first restart is recorded a few seconds after the server is proven off.
     let is_expected = detail.member.condition.state == MemberState::RestartingElsewhere
@@ -142,16 +142,18 @@ fn restarts(detail: &MemberDetail) -> FailureStep {
                 .iter()
                 .any(|instance| matches!(instance.plan.as_deref(), Some("restart" | "move"))));
     match (done, total) {
-        _ if detail.member.condition.needs_person => step(Progress::Stuck, "Restarts elsewhere wait", note),
-        (_, 0) if is_expected => step(Progress::Now, "Instances restart elsewhere", None),
-        (_, 0) => step(Progress::Done, "No instance had to restart", None),
-        _ if done == total => step(Progress::Done, "Instances run elsewhere", note),
-        _ => step(Progress::Now, "Instances restart elsewhere", note),
+        _ if detail.member.condition.needs_person => {
+            step(StepProgress::Stuck, "Restarts elsewhere wait", note)
+        }
+        (_, 0) if is_expected => step(StepProgress::Now, "Instances restart elsewhere", None),
+        (_, 0) => step(StepProgress::Done, "No instance had to restart", None),
+        _ if done == total => step(StepProgress::Done, "Instances run elsewhere", note),
+        _ => step(StepProgress::Now, "Instances restart elsewhere", note),
     }
 }
 
 /// Renders the evidence behind the timeline.
-fn evidence(clock: Clock, detail: &MemberDetail) -> Option<Markup> {
+fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
     let record = current_record(detail)?;
     let protocol = protocol(&record.provider);
     if record.status != RecordStatus::Fenced
@@ -188,7 +190,7 @@ pub(crate) fn protocol(provider: &str) -> &str {
 }
 
 /// Shows the power-offs of a server with all observations.
-pub(crate) fn records(clock: Clock, records: &[FenceRecord]) -> Markup {
+pub(crate) fn records(clock: PageTime, records: &[FenceRecord]) -> Markup {
     html! {
         @for record in records {
             @let id = format!("record-{}", record.id);

@@ -1,9 +1,9 @@
-//! What would happen if a running server failed now.
+//! Renders the forecast: what would happen if a running server failed now.
 
 use apelora_api::{Member, Members};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::MapCondition;
-use apelora_fencing::view::Status;
+use apelora_fencing::view::ListedStatus;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::text::{join, prose, segment, sentence, server_address};
 /// Maximum number of rows shown expanded.
 const OPEN_ROWS: usize = 12;
 
-/// Returns why this running server would not be switched off if it failed now.
+/// Returns the reason, if any, why Apelora would not switch `member` off if the member failed now.
 pub(crate) fn obstacle(members: &Members, member: &Member) -> Option<String> {
     if members.map.as_ref().is_none_or(|map| map.condition == MapCondition::None) {
         return Some("there is no BMC map".to_owned());
@@ -43,13 +43,14 @@ pub(crate) fn obstacle(members: &Members, member: &Member) -> Option<String> {
         return Some(reason.sentence.clone().unwrap_or_else(|| reason.code.to_string()));
     }
     let statuses =
-        || members.members.iter().filter_map(|member| member.status.as_deref()).map(Status::from_word);
-    let (total, silent) = (statuses().count(), statuses().filter(Status::counts_offline).count() + 1);
+        || members.members.iter().filter_map(|member| member.status.as_deref()).map(ListedStatus::from_word);
+    let (total, silent) = (statuses().count(), statuses().filter(ListedStatus::counts_offline).count() + 1);
     // If half or more of the servers are silent, the network may be at fault, so none is switched off.
     (2 * silent >= total).then(|| format!("{silent} of {total} servers would be silent, so a person decides"))
 }
 
-/// Shows what would happen for each running server. Those that would stay on come first.
+/// Renders the failure forecast for each running server. Servers that Apelora would not switch off come
+/// first.
 pub(crate) fn table(members: &Members) -> Markup {
     let mut groups: BTreeMap<Option<String>, Vec<&Member>> = BTreeMap::new();
     for member in members.members.iter().filter(|member| is_alive(member)) {

@@ -1,6 +1,7 @@
 //! Forms that make changes, and the notices shown after submitting them.
 //!
-//! A form posts to the URL of its own page. If it is refused, the page shows it again with the user's input.
+//! A form posts to the URL of its own page. If the submission is refused, the form is shown again with the
+//! user's input.
 
 use maud::{Markup, html};
 
@@ -17,7 +18,7 @@ impl Form {
         Self(form_urlencoded::parse(body).into_owned().collect())
     }
 
-    /// Returns the text of a field without surrounding spaces. Empty if the form does not have it.
+    /// Returns the trimmed value of the field `name`, or an empty string if the form has no such field.
     pub fn get(&self, name: &str) -> &str {
         self.all(name).next().unwrap_or_default()
     }
@@ -27,20 +28,20 @@ impl Form {
         self.0.iter().find(|(name, _)| name == "password").map_or("", |(_, text)| text)
     }
 
-    /// Returns the texts of all fields with this name.
+    /// Returns the values of all fields called `name`.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(known, _)| known == name).map(|(_, text)| text.trim())
     }
 
-    /// Returns what the form asks for. `None` if no page has such a form.
-    pub fn action(&self) -> Option<Action> {
-        Action::parse(self.get("action"))
+    /// Returns the action that the submitted form requests, or `None` if the action is missing or unknown.
+    pub fn action(&self) -> Option<FormAction> {
+        FormAction::parse(self.get("action"))
     }
 }
 
-/// What a form asks for.
+/// The action that a submitted form requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum FormAction {
     /// Add a hold to a node.
     Add,
     /// Release holds.
@@ -53,13 +54,13 @@ pub enum Action {
     EndBoot,
     /// Keep a server from being switched off while somebody works on it.
     StartWork,
-    /// End the work.
+    /// End planned work on a server by releasing its power lock.
     EndWork,
     /// Break or repair a server of the demo.
     Simulate,
 }
 
-impl Action {
+impl FormAction {
     const ALL: [Self; 8] = [
         Self::Add,
         Self::Release,
@@ -108,14 +109,14 @@ impl Action {
 
 /// A message about the result of the user's last action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Notice {
+pub struct FlashMessage {
     tone: Tone,
     text: String,
 }
 
-impl Notice {
+impl FlashMessage {
     /// Creates a success notice.
-    pub fn done(action: Action) -> Self {
+    pub fn done(action: FormAction) -> Self {
         Self { tone: Tone::Fine, text: action.done().to_owned() }
     }
 
@@ -124,7 +125,7 @@ impl Notice {
         Self { tone: Tone::Wrong, text: text.into() }
     }
 
-    /// Renders the notice at the top of the page. With `None`, the area stays empty.
+    /// Renders the notice at the top of the page. If `notice` is `None`, the notice area stays empty.
     pub(crate) fn show(notice: Option<&Self>) -> Markup {
         html! {
             @match notice {
@@ -145,7 +146,7 @@ pub(crate) fn text_field(refused: Option<&Form>, name: &str, label: &str, exampl
 }
 
 /// Shows the button that sends a form.
-pub(crate) fn submit(action: Action, class: &str, text: &str) -> Markup {
+pub(crate) fn submit(action: FormAction, class: &str, text: &str) -> Markup {
     html! { button.(class) name="action" value=(action.word()) { (text) } }
 }
 
@@ -171,12 +172,12 @@ mod tests {
     #[test]
     fn fields_of_a_form() {
         let form = Form::parse(b"action=release&hold=a&hold=+b+&note=it%20is%20safe");
-        assert_eq!(form.action(), Some(Action::Release));
+        assert_eq!(form.action(), Some(FormAction::Release));
         assert_eq!(form.all("hold").collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!((form.get("note"), form.get("other")), ("it is safe", ""));
         assert_eq!(Form::parse(b"action=explode").action(), None);
-        for action in Action::ALL {
-            assert_eq!(Action::parse(action.word()), Some(action));
+        for action in FormAction::ALL {
+            assert_eq!(FormAction::parse(action.word()), Some(action));
         }
     }
 }

@@ -5,7 +5,8 @@ use maud::{Markup, html};
 
 use crate::text::prose;
 
-/// Describes a satisfied guard (a condition for a power-off). `None` if this version does not know the guard.
+/// Describes a satisfied guard (a condition for a power-off). Returns `None` if this version of Apelora does
+/// not know the guard.
 fn meaning(guard: &str) -> Option<&'static str> {
     Some(match guard {
         "configuration" => "The waiting time before a power-off is long enough",
@@ -18,7 +19,7 @@ fn meaning(guard: &str) -> Option<&'static str> {
         "history" => "No earlier power-off can be missing in the database",
         "lease" => "This worker leads for long enough to finish",
         "mapping" => "The BMC map names its controller",
-        "lab" => "It is no lab server, or those are allowed",
+        "lab" => "It is not a lab server, or those are allowed",
         "own_host" => "The worker does not run on it",
         "proof" => "It is not proven off yet",
         "held" => "No power lock keeps it on",

@@ -13,7 +13,9 @@ use crate::text::{count, join, prose, sentence, short};
 
 /// Maximum number of members described below the headline.
 const DESCRIBED_MAX: usize = 3;
-/// Maximum length of a member's condition in characters. It can contain the reason of a power lock.
+/// Maximum length, in characters, of the sentence that explains a member's condition.
+///
+/// The sentence can be long, because it may quote the reason that a user gave for a power lock.
 const CONDITION_MAX: usize = 1_000;
 const NOBODY: &str = "Nothing is needed from you.";
 
@@ -86,7 +88,8 @@ pub fn headline(members: &Members) -> Headline {
     quiet(members, &listed)
 }
 
-/// Summarizes these members' problems and whether the user must act. `None` if there is no problem.
+/// Summarizes the problems of `members` and says whether the user must act. Returns `None` if there is no
+/// problem.
 pub(crate) fn trouble(members: &[&Member]) -> Option<(Tone, String)> {
     if members.iter().any(|member| is_urgent(member)) {
         return Some((Tone::Wrong, format!("{} You are needed.", urgent_title(members))));
@@ -110,7 +113,7 @@ fn names(members: &[&Member]) -> String {
     join(&members.iter().map(|member| member.name.as_str()).collect::<Vec<_>>())
 }
 
-/// The state that all these members have.
+/// Returns the members' state if they all have the same one.
 fn common_state(members: &[&Member]) -> Option<MemberState> {
     let first = members.first()?.condition.state;
     members.iter().all(|member| member.condition.state == first).then_some(first)
@@ -156,7 +159,9 @@ fn failure_title(members: &[&Member]) -> (Tone, String) {
     }
 }
 
-/// Explains the condition of each of these members, and counts the others.
+/// Builds a headline that explains the condition of `members`.
+///
+/// If the remaining servers in `all` are running, the headline says so.
 fn about(tone: Tone, title: &str, members: &[&Member], all: &[&Member]) -> Headline {
     let mut headline = Headline::new(tone, title);
     let is_alone = members.len() == 1;
@@ -175,7 +180,8 @@ fn about(tone: Tone, title: &str, members: &[&Member], all: &[&Member]) -> Headl
     headline
 }
 
-/// Describes the member's condition without naming its state, which pages show separately.
+/// Returns the sentence that explains the member's condition. The state's name is omitted, because pages show
+/// it separately.
 pub(crate) fn explanation(member: &Member) -> String {
     let clause = member.condition.sentence.trim_start_matches("NOT PROVEN OFF, ");
     sentence(&short(clause, CONDITION_MAX))

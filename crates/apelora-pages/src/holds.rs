@@ -5,15 +5,15 @@ use apelora_maintenance::{Scope, registry};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 
-use crate::clock::Clock;
+use crate::clock::PageTime;
 use crate::headline::Headline;
-use crate::layout::{Reader, Section};
+use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
 use crate::text::{IN_LIST, count, node_address, short};
 
 /// Maximum number of rows shown. Users must filter to see the rest.
 const ROWS: usize = 200;
-/// Ages that the filter offers, in days.
+/// The choices for the minimum-age filter, in days.
 const AGES: [i64; 4] = [1, 10, 30, 90];
 
 /// The page that releases the chosen holds.
@@ -24,9 +24,9 @@ const RELEASE: &str = "/ui/holds/release";
 pub struct HoldFilter {
     /// Search text, matched against the node, reason, user, projects and extra data.
     pub text: String,
-    /// The entry type. Empty: all types.
+    /// The type of maintenance entry to show. An empty string shows all types.
     pub entry_type: String,
-    /// Only entries of this user.
+    /// Shows only the holds that the given user created.
     pub user: String,
     /// The minimum age in days.
     pub days: Option<i64>,
@@ -54,7 +54,7 @@ impl HoldFilter {
         *self != Self::default()
     }
 
-    fn admits(&self, clock: Clock, placed: &PlacedMaintenanceEntry) -> bool {
+    fn admits(&self, clock: PageTime, placed: &PlacedMaintenanceEntry) -> bool {
         let PlacedMaintenanceEntry { node, entry, .. } = placed;
         let is_old = |days| clock.days_since(&entry.asserted_at).is_none_or(|age| age >= days);
         (self.entry_type.is_empty() || self.entry_type == entry.entry_type)
@@ -82,8 +82,8 @@ impl HoldFilter {
     }
 }
 
-/// Renders the Holds page. If there are too many entries, `entries` contains only the oldest.
-pub fn holds(reader: &Reader, entries: &PlacedMaintenanceEntries, filter: &HoldFilter) -> String {
+/// Renders the Holds page. `entries` contains only the oldest holds if the API truncated the list.
+pub fn holds(reader: &Viewer, entries: &PlacedMaintenanceEntries, filter: &HoldFilter) -> String {
     let clock = reader.clock();
     // The API returns the oldest first. People look for the newest.
     let found: Vec<_> =
@@ -135,7 +135,7 @@ fn headline(entries: &PlacedMaintenanceEntries) -> Headline {
     }
 }
 
-fn form(reader: &Reader, filter: &HoldFilter) -> Markup {
+fn form(reader: &Viewer, filter: &HoldFilter) -> Markup {
     html! {
         form #filter.card.row role="search" action=(Section::Holds.address()) {
             label.wide { "Search" input type="search" name="text" value=(filter.text) placeholder="node, reason, ticket, person"; }
@@ -177,7 +177,7 @@ pub(crate) fn is_releasable(placed: &PlacedMaintenanceEntry) -> bool {
 }
 
 /// Renders a table of holds in which the user can select the ones they may release.
-fn selection(clock: Clock, rows: &[&PlacedMaintenanceEntry]) -> Markup {
+fn selection(clock: PageTime, rows: &[&PlacedMaintenanceEntry]) -> Markup {
     let releasable = rows.iter().any(|placed| is_releasable(placed));
     html! {
         @if releasable {
@@ -192,7 +192,7 @@ fn selection(clock: Clock, rows: &[&PlacedMaintenanceEntry]) -> Markup {
     }
 }
 
-fn table(clock: Clock, rows: &[&PlacedMaintenanceEntry], has_choice: bool) -> Markup {
+fn table(clock: PageTime, rows: &[&PlacedMaintenanceEntry], has_choice: bool) -> Markup {
     html! {
         table.stacked {
             thead { tr { @if has_choice { th { span.unseen { "Choose" } } } th { "Node" } th { "Type" } th { "Reason" } th { "By" } th { "For" } } }
@@ -239,7 +239,8 @@ pub(crate) fn type_tag(entry_type: &str) -> Markup {
     html! { span.tag.(tone.class()) { (type_name(entry_type)) } }
 }
 
-/// Shows who created an entry. Users with less authority see only the author's scope, not the name.
+/// Shows who created a maintenance entry. A viewer with less authority than the author sees only the author's
+/// scope, such as `system`.
 pub(crate) fn author(entry: &MaintenanceEntry) -> Markup {
     let scope = entry.scope.known();
     html! {

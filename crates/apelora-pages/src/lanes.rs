@@ -12,7 +12,8 @@ use crate::layout::Section;
 use crate::text::{count, segment, server_address};
 
 const DAY_SECS: f64 = 24.0 * 3_600.0;
-/// Maximum number of lanes. Servers that were running the whole time are omitted first.
+/// Maximum number of lanes. If there are more servers, those that were running the whole time are omitted
+/// first.
 const LANES: usize = 12;
 /// Minimum width of a segment in seconds, so that short states stay visible.
 const MIN_WIDTH_SECS: f64 = 240.0;
@@ -85,7 +86,9 @@ pub(crate) fn card(leader: &Leader, states: &[PastState]) -> Markup {
     }
 }
 
-/// Shows a lane. Attributes give the widths, because the content security policy forbids inline styles.
+/// Renders one server's row of the timeline.
+///
+/// Widths are set through attributes, because the Content Security Policy forbids inline styles.
 fn lane(name: &str, pieces: &[Segment]) -> Markup {
     let audit = format!("{}?member={}", Section::Audit.address(), segment(name));
     html! {

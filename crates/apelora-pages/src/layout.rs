@@ -3,8 +3,8 @@
 use maud::{DOCTYPE, Markup, html};
 use time::PrimitiveDateTime;
 
-use crate::clock::Clock;
-use crate::form::{Action, Form, Notice};
+use crate::clock::PageTime;
+use crate::form::{FlashMessage, Form, FormAction};
 
 /// A page in the navigation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,39 +60,41 @@ pub(crate) fn head(title: &str) -> Markup {
 
 /// The user who is viewing a page.
 #[derive(Clone, Debug)]
-pub struct Reader {
-    /// The user's name as recorded in entries and the audit trail. Empty if the request was not
-    /// authenticated.
+pub struct Viewer {
+    /// The user's name as recorded in maintenance entries and the audit trail. It is empty if the request was
+    /// not authenticated.
     pub name: String,
     /// The sections that the reader may open.
     pub sections: Vec<Section>,
-    /// The name entered on the login page. `None` if the browser uses HTTP Basic authentication.
+    /// The name entered on the login page, or `None` if the browser uses HTTP Basic authentication.
     pub logged_in_as: Option<String>,
     /// The time of the response, in UTC.
     pub now: PrimitiveDateTime,
     /// The result of the user's last action.
-    pub notice: Option<Notice>,
+    pub notice: Option<FlashMessage>,
     /// The submitted form, if it was refused. The page shows it again with the user's input.
     pub form: Form,
 }
 
-impl Reader {
+impl Viewer {
     /// Creates a reader who has not sent a form.
     pub fn new(name: &str, sections: Vec<Section>, now: PrimitiveDateTime) -> Self {
         Self { name: name.to_owned(), sections, logged_in_as: None, now, notice: None, form: Form::default() }
     }
 
-    /// Returns the refused form if it was for `action` and, when `hold` is given, for that hold.
-    pub(crate) fn refused(&self, action: Action, hold: Option<&str>) -> Option<&Form> {
+    /// Returns the form that the user submitted for `action`, if the submission was refused.
+    ///
+    /// If `hold` is given, a form that concerns a different hold is ignored.
+    pub(crate) fn refused(&self, action: FormAction, hold: Option<&str>) -> Option<&Form> {
         let is_about = |form: &&Form| hold.is_none_or(|hold| form.get("hold") == hold);
         Some(&self.form).filter(|form| form.action() == Some(action)).filter(is_about)
     }
 
-    pub(crate) fn clock(&self) -> Clock {
-        Clock(self.now)
+    pub(crate) fn clock(&self) -> PageTime {
+        PageTime(self.now)
     }
 
-    /// Renders a page. `section` is marked in the navigation.
+    /// Renders a page and highlights `section` in the navigation.
     pub(crate) fn page(&self, section: Option<Section>, title: &str, content: &Markup) -> String {
         let time = self.clock().time_of_day(&apelora_maintenance::json::iso(self.now));
         let page = html! {
@@ -125,7 +127,7 @@ impl Reader {
                             }
                         }
                     }
-                    main #main { (Notice::show(self.notice.as_ref())) (content) }
+                    main #main { (FlashMessage::show(self.notice.as_ref())) (content) }
                     footer {
                         a href="/ui/docs/" { "Documents" }
                         @if !self.sections.is_empty() { " · " a href="/ui/api" { "API reference" } }

@@ -3,21 +3,21 @@
 use maud::html;
 
 use crate::form::Form;
-use crate::layout::Reader;
+use crate::layout::Viewer;
 
-/// What the page for logging in shows.
+/// The data shown on the login page.
 #[derive(Clone, Copy, Debug)]
 pub struct LoginForm<'a> {
-    /// Why the last attempt failed. Empty if there was none.
+    /// Why the last login attempt failed, or an empty string if no attempt has failed.
     pub problem: &'a str,
     /// The URL to open after a successful login.
     pub next: &'a str,
-    /// The refused form. The page shows it again without the password.
+    /// The form of the failed login. The page shows it again without the password.
     pub typed: &'a Form,
 }
 
 /// Renders the page for logging in.
-pub fn login(reader: &Reader, LoginForm { problem, next, typed }: &LoginForm<'_>) -> String {
+pub fn login(reader: &Viewer, LoginForm { problem, next, typed }: &LoginForm<'_>) -> String {
     let has_project = !typed.get("project").is_empty() || !problem.is_empty();
     let content = html! {
         section #login.card {

@@ -10,7 +10,7 @@ use maud::{Markup, html};
 pub enum Tone {
     /// Something is wrong, or a person is needed.
     Wrong,
-    /// Something is in progress or waits.
+    /// An operation is in progress or pending.
     Wait,
     /// A server is off.
     Off,
@@ -35,7 +35,7 @@ pub(crate) fn state(tone: Tone, word: &str) -> Markup {
     html! { span.state.(tone.class()) { (word) } }
 }
 
-/// Returns the state of a server for cells and tables.
+/// Returns the severity and label of a server's status badge.
 pub(crate) fn of(member: &Member) -> (Tone, &'static str) {
     let condition = &member.condition;
     let off = if was_switched_off(member) { "Switched off" } else { "Proven off" };
@@ -59,14 +59,18 @@ pub(crate) fn of(member: &Member) -> (Tone, &'static str) {
     (if is_urgent { Tone::Wrong } else { tone }, word)
 }
 
-/// Whether the latest proof is a power-off, not a person's confirmation or a storage lease.
+/// Whether the member was last proven off by a power-off, rather than by a person's confirmation or a dead
+/// storage lease.
 pub(crate) fn was_switched_off(member: &Member) -> bool {
     member.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::PowerOff)
 }
 
 /// Whether the cluster receives the member's heartbeats.
 pub(crate) fn is_alive(member: &Member) -> bool {
-    member.status.as_deref().is_some_and(|status| apelora_fencing::view::Status::from_word(status).is_alive())
+    member
+        .status
+        .as_deref()
+        .is_some_and(|status| apelora_fencing::view::ListedStatus::from_word(status).is_alive())
 }
 
 /// Whether the member has failed, or may have.

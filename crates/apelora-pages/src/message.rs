@@ -3,11 +3,11 @@
 use maud::html;
 
 use crate::headline::Headline;
-use crate::layout::Reader;
+use crate::layout::Viewer;
 use crate::member_state::Tone;
 
 /// Renders a page with a title and an explanation.
-pub fn message(reader: &Reader, title: &str, explanation: &str) -> String {
+pub fn message(reader: &Viewer, title: &str, explanation: &str) -> String {
     let headline = Headline::new(Tone::Wrong, title).with(explanation);
     reader.page(None, title, &html! { (headline.show(None)) })
 }

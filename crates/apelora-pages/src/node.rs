@@ -6,11 +6,11 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::clock::Clock;
-use crate::form::{Action, HoldChanges, submit, text_field};
+use crate::clock::PageTime;
+use crate::form::{FormAction, HoldChanges, submit, text_field};
 use crate::headline::Headline;
 use crate::holds::{author, type_name, type_tag};
-use crate::layout::{Reader, Section};
+use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
 use crate::text::{IN_LIST, sentence, short};
 
@@ -38,7 +38,7 @@ pub struct Node {
     pub resource_class: Option<String>,
     /// Whether it is out of service.
     pub maintenance: Option<bool>,
-    /// Why it is out of service, as one text.
+    /// The reasons why the node is out of service, combined into one string.
     pub maintenance_reason: Option<String>,
 }
 
@@ -56,14 +56,17 @@ pub struct HistoryRecord {
     pub created_at: Option<String>,
     /// What happened.
     pub event: Option<String>,
-    /// Who did it. Null for readers with a lower authority.
+    /// The user who caused the event. The field is null if the viewer's authority is too low to see the name.
     #[serde(default)]
     pub user: Option<String>,
 }
 
-/// Renders the page of a node. `changes` are those that the reader may make. `history` is `None` for readers who may not see it.
+/// Renders the page of a node.
+///
+/// `changes` lists what the user is allowed to change. `history` is `None` if the user may not read the
+/// history.
 pub fn node(
-    reader: &Reader,
+    reader: &Viewer,
     node: &Node,
     entries: &MaintenanceEntries,
     changes: &HoldChanges,
@@ -109,8 +112,8 @@ pub fn node(
 }
 
 /// Shows the form for a new hold. `subject` names the nodes to take out of service.
-pub(crate) fn add_form(reader: &Reader, types: &[&str], subject: &str) -> Markup {
-    let refused = reader.refused(Action::Add, None);
+pub(crate) fn add_form(reader: &Viewer, types: &[&str], subject: &str) -> Markup {
+    let refused = reader.refused(FormAction::Add, None);
     let chosen = refused.map_or(registry::OPERATOR_HOLD, |form| form.get("type"));
     html! {
         section #add.card {
@@ -124,7 +127,7 @@ pub(crate) fn add_form(reader: &Reader, types: &[&str], subject: &str) -> Markup
                         }
                     }
                     (text_field(refused, "reason", "Reason", "what is going on, and the ticket"))
-                    (submit(Action::Add, "main", "Add"))
+                    (submit(FormAction::Add, "main", "Add"))
                 }
             }
         }
@@ -157,7 +160,7 @@ fn headline(name: &str, entries: &[MaintenanceEntry], changes: &HoldChanges) -> 
     }
 }
 
-fn holds(reader: &Reader, entries: &[MaintenanceEntry], changes: &HoldChanges) -> Markup {
+fn holds(reader: &Viewer, entries: &[MaintenanceEntry], changes: &HoldChanges) -> Markup {
     let clock = reader.clock();
     html! {
         section #holds.card {
@@ -183,8 +186,9 @@ fn holds(reader: &Reader, entries: &[MaintenanceEntry], changes: &HoldChanges) -
     }
 }
 
-/// Shows how an entry can be released.
-fn end(reader: &Reader, entry: &MaintenanceEntry, changes: &HoldChanges) -> Markup {
+/// Renders the release button of a maintenance entry. A user who cannot release the entry instead sees who or
+/// what can.
+fn end(reader: &Viewer, entry: &MaintenanceEntry, changes: &HoldChanges) -> Markup {
     html! {
         @if entry.entry_type == registry::FAULT {
             span.quiet { "ends when the fault is over" }
@@ -199,12 +203,12 @@ fn end(reader: &Reader, entry: &MaintenanceEntry, changes: &HoldChanges) -> Mark
 }
 
 /// Renders the release button. A power lock needs a second click, because releasing it allows a power-off.
-fn release_form(reader: &Reader, entry: &MaintenanceEntry) -> Markup {
+fn release_form(reader: &Viewer, entry: &MaintenanceEntry) -> Markup {
     let hold = html! { input type="hidden" name="hold" value=(entry.uuid); };
     if !registry::locks_power(&entry.entry_type) {
-        return html! { form method="post" { (hold) (submit(Action::Release, "", "Release")) } };
+        return html! { form method="post" { (hold) (submit(FormAction::Release, "", "Release")) } };
     }
-    let refused = reader.refused(Action::Release, Some(&entry.uuid));
+    let refused = reader.refused(FormAction::Release, Some(&entry.uuid));
     let author = entry.asserted_by.as_ref().filter(|author| **author != reader.name);
     html! {
         details id=(format!("release-{}", entry.uuid)) open[refused.is_some()] data-keep[refused.is_some()] {
@@ -216,7 +220,7 @@ fn release_form(reader: &Reader, entry: &MaintenanceEntry) -> Markup {
                     p { (author) " may be working there." }
                     (text_field(refused, "note", "How do you know that it is safe?", ""))
                 }
-                (submit(Action::Release, "", "Release the power lock"))
+                (submit(FormAction::Release, "", "Release the power lock"))
             }
         }
     }
@@ -227,7 +231,7 @@ fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn event(clock: Clock, record: &HistoryRecord) -> Markup {
+fn event(clock: PageTime, record: &HistoryRecord) -> Markup {
     let text = record.event.as_deref().unwrap_or_default();
     let text = in_plain_words(text).unwrap_or_else(|| sentence(text));
     html! {
@@ -244,7 +248,7 @@ fn event(clock: Clock, record: &HistoryRecord) -> Markup {
 /// Rewrites a history event in plain language. Example input:
 /// `Maintenance asserted: operator_hold (scope system, entry 5d…): new disk`.
 ///
-/// `None` for other events.
+/// Returns `None` if `event` does not have that form.
 fn in_plain_words(event: &str) -> Option<String> {
     let (what, rest) = event.strip_prefix("Maintenance ")?.split_once(": ")?;
     let (entry_type, rest) = rest.split_once(" (scope ")?;

@@ -4,17 +4,17 @@ use apelora_maintenance::registry;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use crate::form::{Action, Form, submit, text_field};
+use crate::form::{Form, FormAction, submit, text_field};
 use crate::headline::Headline;
 use crate::holds::type_name;
-use crate::layout::{Reader, Section};
+use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, state};
 use crate::node::Node;
 use crate::text::{IN_LIST, count, join, node_address, short};
 
 /// Maximum number of nodes per page.
 const ROWS: usize = 100;
-/// Nodes that one API request returns during a search.
+/// The number of nodes fetched per API request during a search.
 const SEARCH_ROWS: usize = 1_000;
 /// The fields that the page shows or searches.
 const FIELDS: &str = "uuid,name,owner,lessee,provision_state,power_state,resource_class,description,maintenance,maintenance_reason";
@@ -36,7 +36,7 @@ pub struct NodeList {
 pub struct NodeFilter {
     /// Search text, matched against the name, UUID, projects, state, resource class, description and reason.
     pub text: String,
-    /// `true`: only nodes that are out of service. `false`: only others. Empty: all.
+    /// `true` selects nodes that are out of service, `false` nodes in service, and an empty string all nodes.
     pub maintenance: String,
     /// The UUID of the last node on the page before.
     pub marker: String,
@@ -91,7 +91,7 @@ impl NodeFilter {
     }
 }
 
-/// Encodes a query without its empty values.
+/// Builds a query string from `pairs`, skipping pairs whose value is empty.
 fn query(pairs: &[(&str, &str)]) -> String {
     let pairs = pairs.iter().filter(|(_, value)| !value.is_empty());
     form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
@@ -102,7 +102,7 @@ fn query(pairs: &[(&str, &str)]) -> String {
 /// `found` holds the matching nodes after the filter's pagination marker; only the first page is shown.
 /// `may_add` says whether the user may add a hold to a node.
 pub fn nodes(
-    reader: &Reader,
+    reader: &Viewer,
     found: &[Node],
     filter: &NodeFilter,
     may_add: impl Fn(&Node) -> bool,
@@ -136,7 +136,7 @@ pub fn nodes(
     reader.page(Some(Section::Nodes), "Nodes", &content)
 }
 
-/// Whether enough nodes were found for a page and its link to the next one.
+/// Whether `found` has enough nodes to fill a page and to show that a next page exists.
 pub fn is_page_full(found: &[Node]) -> bool {
     found.len() > ROWS
 }
@@ -220,11 +220,11 @@ fn table(nodes: &[Node], choice: Option<&[bool]>) -> Markup {
     }
 }
 
-/// Renders the page that adds a hold to several nodes. `types` are those that the reader may add.
-pub fn add_holds(reader: &Reader, nodes: &[Node], types: &[&str]) -> String {
+/// Renders the page that adds a hold to several nodes. `types` lists the hold types that the user may add.
+pub fn add_holds(reader: &Viewer, nodes: &[Node], types: &[&str]) -> String {
     let trail = html! { a href=(Section::Nodes.address()) { "Nodes" } " / Add a hold" };
     let names: Vec<_> = nodes.iter().map(|node| node.name.as_deref().unwrap_or(&node.uuid)).collect();
-    let refused = reader.refused(Action::Add, None);
+    let refused = reader.refused(FormAction::Add, None);
     let chosen = refused.map_or("operator_hold", |form| form.get("type"));
     let headline = match names.len() {
         0 => Headline::new(Tone::Wait, "No node was chosen."),
@@ -246,7 +246,7 @@ pub fn add_holds(reader: &Reader, nodes: &[Node], types: &[&str]) -> String {
                         }
                     }
                     (text_field(refused, "reason", "Reason", "what is going on, and the ticket"))
-                    (submit(Action::Add, "main", "Add the hold"))
+                    (submit(FormAction::Add, "main", "Add the hold"))
                     a.button href=(Section::Nodes.address()) { "Cancel" }
                 }
             }

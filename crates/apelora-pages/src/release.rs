@@ -7,18 +7,18 @@ use apelora_api::{MaintenanceEntry, PlacedMaintenanceEntries, PlacedMaintenanceE
 use apelora_maintenance::registry;
 use maud::{Markup, html};
 
-use crate::clock::Clock;
-use crate::form::{Action, Form, submit};
+use crate::clock::PageTime;
+use crate::form::{Form, FormAction, submit};
 use crate::headline::Headline;
 use crate::holds::{author, is_releasable, type_name, type_tag};
-use crate::layout::{Reader, Section};
+use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, state};
 use crate::text::{IN_LIST, count, node_address, short};
 
 /// Maximum number of holds that are released at once.
 const CHOSEN_MAX: usize = 200;
 
-/// Returns the chosen holds that are still active and that the reader may release.
+/// Returns the chosen holds that are still active and that the user may release.
 ///
 /// `query` is the page's query string, with one `hold=UUID` per hold.
 pub fn chosen<'a>(entries: &'a PlacedMaintenanceEntries, query: &str) -> Vec<&'a PlacedMaintenanceEntry> {
@@ -28,15 +28,16 @@ pub fn chosen<'a>(entries: &'a PlacedMaintenanceEntries, query: &str) -> Vec<&'a
     found.take(CHOSEN_MAX).collect()
 }
 
-/// The holds of a node: those that are released, and those that stay.
+/// A node's holds, split into those selected for release and those that will remain.
 #[derive(Default)]
 struct NodeHolds<'a> {
     released: Vec<&'a MaintenanceEntry>,
     staying: Vec<&'a MaintenanceEntry>,
 }
 
-/// Renders the page. `entries` are all holds that the reader may see, and `query` is the page's query string.
-pub fn release(reader: &Reader, entries: &PlacedMaintenanceEntries, query: &str) -> String {
+/// Renders the page for releasing several holds. `entries` are all holds that the user may see, and `query`
+/// is the page's query string.
+pub fn release(reader: &Viewer, entries: &PlacedMaintenanceEntries, query: &str) -> String {
     let chosen = chosen(entries, query);
     let mut nodes: BTreeMap<(&str, &str), NodeHolds<'_>> = BTreeMap::new();
     for placed in &entries.maintenance {
@@ -83,7 +84,7 @@ fn returns(nodes: usize) -> String {
     format!("{} return{}", count(nodes, "node"), if nodes == 1 { "s" } else { "" })
 }
 
-fn table(clock: Clock, nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Markup {
+fn table(clock: PageTime, nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Markup {
     html! {
         table.stacked {
             thead { tr { th { "Node" } th { "Released" } th { "Then" } } }
@@ -107,7 +108,7 @@ fn table(clock: Clock, nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Markup 
     }
 }
 
-fn line(clock: Clock, entry: &MaintenanceEntry) -> Markup {
+fn line(clock: PageTime, entry: &MaintenanceEntry) -> Markup {
     html! {
         p {
             (type_tag(&entry.entry_type)) " " bdi { (short(entry.reason.as_deref().unwrap_or_default(), IN_LIST)) }
@@ -116,8 +117,8 @@ fn line(clock: Clock, entry: &MaintenanceEntry) -> Markup {
     }
 }
 
-fn form(reader: &Reader, chosen: &[&PlacedMaintenanceEntry]) -> Markup {
-    let refused = reader.refused(Action::Release, None);
+fn form(reader: &Viewer, chosen: &[&PlacedMaintenanceEntry]) -> Markup {
+    let refused = reader.refused(FormAction::Release, None);
     let locks = chosen.iter().filter(|placed| registry::locks_power(&placed.entry.entry_type));
     let foreign = locks.clone().any(|placed| placed.entry.asserted_by.as_ref() != Some(&reader.name));
     let note = refused.map_or("", |form| form.get("note"));
@@ -133,7 +134,7 @@ fn form(reader: &Reader, chosen: &[&PlacedMaintenanceEntry]) -> Markup {
                     @if foreign { "How do you know that nobody works there?" } @else { "Note for the history (optional)" }
                     input name="note" value=(note) autocomplete="off" required[foreign];
                 }
-                (submit(Action::Release, "main", &format!("Release {}", count(chosen.len(), "hold"))))
+                (submit(FormAction::Release, "main", &format!("Release {}", count(chosen.len(), "hold"))))
                 a.button href=(Section::Holds.address()) { "Cancel" }
             }
         }

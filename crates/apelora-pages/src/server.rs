@@ -2,18 +2,18 @@
 
 use apelora_api::{Instance, Member, MemberDetail, PastState, PowerLock};
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::proof::PowerWord;
-use apelora_fencing::recovery::Step;
+use apelora_fencing::proof::PowerState;
+use apelora_fencing::recovery::RestartStep;
 use apelora_maintenance::registry::POWER_LOCK;
 use maud::{Markup, html};
 
-use crate::clock::Clock;
+use crate::clock::PageTime;
 use crate::failure::{self, protocol};
-use crate::form::{Action, HoldChanges, submit, text_field};
+use crate::form::{FormAction, HoldChanges, submit, text_field};
 use crate::guards;
 use crate::headline::{Headline, explanation, trouble};
 use crate::lanes;
-use crate::layout::{Reader, Section};
+use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, has_failed, is_alive, state};
 use crate::text::{IN_LIST, count, node_address, prose, segment, sentence, server_address, short};
 
@@ -27,14 +27,17 @@ pub struct ServerChanges {
     pub confirm_off: bool,
     /// Trust the server's BMC again.
     pub trust: bool,
-    /// Confirm that it hangs and does not boot.
+    /// Confirm that the server is hung rather than booting.
     pub end_boot: bool,
-    /// Changes of its node's holds.
+    /// Add or release holds on the server's node.
     pub holds: HoldChanges,
 }
 
-/// Renders the page of a server. `past` are its states during the last 24 hours. `changes` are those that the reader may make.
-pub fn server(reader: &Reader, detail: &MemberDetail, past: &[PastState], changes: &ServerChanges) -> String {
+/// Renders the page of a server.
+///
+/// `past` is the server's state history for the last 24 hours. `changes` lists what the user is allowed to
+/// change.
+pub fn server(reader: &Viewer, detail: &MemberDetail, past: &[PastState], changes: &ServerChanges) -> String {
     let clock = reader.clock();
     let member = &detail.member;
     let trail = html! { a href=(Section::Servers.address()) { "Servers" } " / " (member.name) };
@@ -62,7 +65,7 @@ pub fn server(reader: &Reader, detail: &MemberDetail, past: &[PastState], change
             ul.links {
                 @if let Some(uuid) = &detail.node_uuid { li { a href=(node_address(uuid)) { "Its node: holds and history" } } }
                 @if reader.sections.contains(&Section::Audit) {
-                    li { a href={ (Section::Audit.address()) "?member=" (segment(&member.name)) } { "All that happened to it" } }
+                    li { a href={ (Section::Audit.address()) "?member=" (segment(&member.name)) } { "Its full history" } }
                 }
             }
         }
@@ -101,7 +104,7 @@ fn headline(detail: &MemberDetail) -> Headline {
 }
 
 /// Shows which conditions prevent a power-off.
-fn decision(clock: Clock, detail: &MemberDetail) -> Markup {
+fn decision(clock: PageTime, detail: &MemberDetail) -> Markup {
     let member = &detail.member;
     // Do not list obvious reasons as problems, such as that the server is healthy or already off.
     let (title, note, obvious): (_, _, &[&str]) = if member.fenced {
@@ -130,19 +133,19 @@ fn decision(clock: Clock, detail: &MemberDetail) -> Markup {
     }
 }
 
-/// Whether an operator must confirm that the server is off for its instances to restart.
+/// Whether the server's instances can restart only after an operator confirms that the server is off.
 fn may_be_confirmed(member: &Member) -> bool {
     let waits_for_nothing = matches!(member.condition.state, MemberState::NotProvenOff | MemberState::Locked)
         || (member.condition.state == MemberState::Silent && !member.condition.will_be_switched_off);
     waits_for_nothing && !member.online && !member.fenced && !is_alive(member)
 }
 
-/// Lets the reader confirm that the server is off.
+/// Renders the form with which the user confirms that the server is off.
 ///
 /// The form opens in a dialog. If a submission was refused, the form is shown inline instead.
-fn confirmation(reader: &Reader, member: &Member) -> Markup {
+fn confirmation(reader: &Viewer, member: &Member) -> Markup {
     let name = &member.name;
-    let refused = reader.refused(Action::ConfirmOff, None);
+    let refused = reader.refused(FormAction::ConfirmOff, None);
     html! {
         section #confirm.card.grave data-keep[refused.is_some()] {
             h2 { "If you know that " (name) " is off" }
@@ -163,10 +166,10 @@ fn confirmation(reader: &Reader, member: &Member) -> Markup {
     }
 }
 
-fn confirmation_form(reader: &Reader, member: &Member) -> Markup {
+fn confirmation_form(reader: &Viewer, member: &Member) -> Markup {
     let name = &member.name;
-    let refused = reader.refused(Action::ConfirmOff, None);
-    let power = member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerWord::is_running));
+    let refused = reader.refused(FormAction::ConfirmOff, None);
+    let power = member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerState::is_running));
     let (restart, danger) = match member.instances.restart {
         1 => ("Its instance restarts elsewhere.".to_owned(), "it runs twice, and its"),
         number => {
@@ -196,7 +199,7 @@ fn confirmation_form(reader: &Reader, member: &Member) -> Markup {
                 }
             }
             div.actions {
-                (submit(Action::ConfirmOff, "grave", &format!("{name} is off")))
+                (submit(FormAction::ConfirmOff, "grave", &format!("{name} is off")))
                 @if refused.is_none() {
                     button type="button" popovertarget="confirm-dialog" popovertargetaction="hide" { "Cancel" }
                 }
@@ -206,16 +209,16 @@ fn confirmation_form(reader: &Reader, member: &Member) -> Markup {
 }
 
 /// Lets the reader confirm that the server hangs.
-fn end_boot(reader: &Reader, member: &Member) -> Markup {
-    let refused = reader.refused(Action::EndBoot, None);
+fn end_boot(reader: &Viewer, member: &Member) -> Markup {
+    let refused = reader.refused(FormAction::EndBoot, None);
     html! {
         section #boot.card {
             details #end-boot open[refused.is_some()] data-keep[refused.is_some()] {
                 summary { "It hangs and does not boot" }
                 p { "Then " (member.name) " can be switched off, and its instances restart elsewhere." }
                 form.row method="post" {
-                    (text_field(refused, "reason", "How do you know?", "its console shows an error of the firmware"))
-                    (submit(Action::EndBoot, "", "It does not boot"))
+                    (text_field(refused, "reason", "How do you know?", "its console shows a firmware error"))
+                    (submit(FormAction::EndBoot, "", "It does not boot"))
                 }
             }
         }
@@ -231,8 +234,8 @@ fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// Shows who works on the server, and lets the reader begin and end work.
-fn planned_work(reader: &Reader, member: &Member, changes: &HoldChanges) -> Markup {
+/// Renders the "Planned work" section: the server's power locks, and forms to add or release one.
+fn planned_work(reader: &Viewer, member: &Member, changes: &HoldChanges) -> Markup {
     let clock = reader.clock();
     let may_begin = member.power_locks.is_empty()
         && changes.add.contains(&POWER_LOCK)
@@ -256,15 +259,15 @@ fn planned_work(reader: &Reader, member: &Member, changes: &HoldChanges) -> Mark
                 @if member.power_locks.is_empty() {
                     (begin_work(reader, member))
                 } @else {
-                    p.quiet { "It is not switched off while the lock stands, even if it fails." }
+                    p.quiet { "It is not switched off while it is locked, even if it fails." }
                 }
             }
         }
     }
 }
 
-fn begin_work(reader: &Reader, member: &Member) -> Markup {
-    let refused = reader.refused(Action::StartWork, None);
+fn begin_work(reader: &Viewer, member: &Member) -> Markup {
+    let refused = reader.refused(FormAction::StartWork, None);
     let hours = refused.map_or("", |form| form.get("hours"));
     html! {
         details #begin-work open[refused.is_some()] data-keep[refused.is_some()] {
@@ -275,7 +278,7 @@ fn begin_work(reader: &Reader, member: &Member) -> Markup {
                 code { "apelora member work start " (quoted(&member.name)) " --reason WHY --evacuate" }
             }
             form.row method="post" {
-                (text_field(refused, "reason", "What do you do there?", "new disk, HW-3801"))
+                (text_field(refused, "reason", "What work are you doing?", "new disk, HW-3801"))
                 label { "Planned for"
                     select name="hours" {
                         option value="" { "no fixed time" }
@@ -284,26 +287,26 @@ fn begin_work(reader: &Reader, member: &Member) -> Markup {
                         }
                     }
                 }
-                (submit(Action::StartWork, "main", "Begin"))
+                (submit(FormAction::StartWork, "main", "Begin"))
             }
         }
     }
 }
 
-/// Whether the server would be switched off as soon as its power lock is released.
+/// Whether Apelora would switch `member` off as soon as its power lock is released.
 pub fn falls_without_lock(member: &Member) -> bool {
     let is_away = member.status.as_deref().map_or(!member.online, |status| status == "Offline");
     is_away && !member.fenced
 }
 
-fn end_work(reader: &Reader, member: &Member, lock: &PowerLock) -> Markup {
+fn end_work(reader: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
     if lock.evacuated {
         return html! {
             p { "Its instances were moved away. This command ends the work and brings them back:" }
             pre { code { "apelora member work stop " (quoted(&member.name)) } }
         };
     }
-    let refused = reader.refused(Action::EndWork, Some(&lock.entry_uuid));
+    let refused = reader.refused(FormAction::EndWork, Some(&lock.entry_uuid));
     let is_foreign = lock.asserted_by != reader.name;
     let falls = falls_without_lock(member);
     let form = html! {
@@ -320,7 +323,7 @@ fn end_work(reader: &Reader, member: &Member, lock: &PowerLock) -> Markup {
                     "It has failed and nobody works on it: switch it off."
                 }
             }
-            div.actions { (submit(Action::EndWork, "", "End the work")) }
+            div.actions { (submit(FormAction::EndWork, "", "End the work")) }
         }
     };
     html! {
@@ -333,10 +336,10 @@ fn end_work(reader: &Reader, member: &Member, lock: &PowerLock) -> Markup {
     }
 }
 
-fn controller(reader: &Reader, detail: &MemberDetail, may_trust: bool) -> Markup {
+fn controller(reader: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
     let clock = reader.clock();
     let member = &detail.member;
-    let refused = reader.refused(Action::Trust, None);
+    let refused = reader.refused(FormAction::Trust, None);
     let Some(entry) = &detail.mapped else {
         return html! {
             section #controller.card {
@@ -380,7 +383,7 @@ fn controller(reader: &Reader, detail: &MemberDetail, may_trust: bool) -> Markup
                         summary { "It is corrected" }
                         form.stack method="post" {
                             (text_field(refused, "reason", "What was wrong?", "two cables were swapped"))
-                            div.actions { (submit(Action::Trust, "", "Trust it again")) }
+                            div.actions { (submit(FormAction::Trust, "", "Trust it again")) }
                         }
                     }
                 }
@@ -389,10 +392,10 @@ fn controller(reader: &Reader, detail: &MemberDetail, may_trust: bool) -> Markup
     }
 }
 
-fn power_state(power: Option<PowerWord>, word: &str) -> Markup {
+fn power_state(power: Option<PowerState>, word: &str) -> Markup {
     let tone = match power {
-        Some(PowerWord::On) => Tone::Fine,
-        Some(PowerWord::Off) => Tone::Off,
+        Some(PowerState::On) => Tone::Fine,
+        Some(PowerState::Off) => Tone::Off,
         _ => Tone::Wait,
     };
     state(tone, word)
@@ -438,10 +441,10 @@ fn fate(instance: &Instance, member: &Member) -> Markup {
     let step = instance.recovery.as_ref().filter(|recovery| recovery.incarnation == member.incarnation);
     html! {
         @match (step.and_then(|recovery| recovery.step.known()), instance.plan.as_deref()) {
-            (Some(Step::Done), _) => { (state(Tone::Fine, "moved")) " to " (target) }
-            (Some(Step::GaveUp | Step::ProofLost), _) => { (state(Tone::Wrong, "given up")) }
-            (Some(Step::Planned), _) if instance.target.is_none() => { (state(Tone::Wrong, "waits")) }
-            (Some(Step::Stays), _) | (_, Some("stay")) => { "stays on " (member.name) }
+            (Some(RestartStep::Done), _) => { (state(Tone::Fine, "moved")) " to " (target) }
+            (Some(RestartStep::GaveUp | RestartStep::ProofLost), _) => { (state(Tone::Wrong, "given up")) }
+            (Some(RestartStep::Planned), _) if instance.target.is_none() => { (state(Tone::Wrong, "waits")) }
+            (Some(RestartStep::Stays), _) | (_, Some("stay")) => { "stays on " (member.name) }
             (Some(_), _) => { (state(Tone::Wait, "restarting")) " on " (target) }
             (None, Some("restart")) => { "restarts on " (target) }
             (None, Some("move")) => { "moves to " (target) ", stays stopped" }

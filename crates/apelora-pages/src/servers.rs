@@ -8,17 +8,17 @@ use crate::failure;
 use crate::forecast;
 use crate::headline::{explanation, headline};
 use crate::lanes;
-use crate::layout::{Reader, Section};
+use crate::layout::{Section, Viewer};
 use crate::member_state::{self, Tone, state};
 use crate::simulation::{self, SimulatedServer};
 use crate::text::{count, server_address};
 
 /// Maximum number of failure timelines shown. Further failures appear only on their server's page.
 const FAILURES: usize = 3;
-/// With this many servers or more, healthy servers are drawn as small squares.
+/// The cluster size from which the page draws healthy servers as small squares.
 const DENSE: usize = 25;
 
-/// Names the failed servers whose details the Servers page shows.
+/// Returns the names of the failed servers that are shown in detail on the Servers page.
 pub fn failures(members: &Members) -> Vec<&str> {
     let mut failed: Vec<&Member> =
         members.members.iter().filter(|member| member_state::has_failed(member)).collect();
@@ -28,11 +28,11 @@ pub fn failures(members: &Members) -> Vec<&str> {
 
 /// Renders the Servers page.
 ///
-/// `failures` are the details of the members that [`failures()`] names. `past` are the states of
-/// the last 24 hours. `latest` are the latest rows of the audit
-/// trail, newest first; empty for readers who may not see it. `simulated` are the servers that the reader can break.
+/// `failures` has the details of each member returned by [`failures()`]. `past` is the state history of the
+/// last 24 hours. `latest` has the latest audit rows, newest first, and is empty if the user may not read the
+/// audit trail. `simulated` lists the demo servers on which the user can simulate a failure.
 pub fn servers(
-    reader: &Reader,
+    reader: &Viewer,
     members: &Members,
     failures: &[MemberDetail],
     past: &[PastState],
@@ -66,7 +66,7 @@ fn watcher(leader: &Leader) -> String {
     }
 }
 
-/// Shows every server as a cell. Servers with problems come first if there are many.
+/// Renders a grid with one cell per server. In a large cluster, servers with problems come first.
 fn fleet(members: &[Member]) -> Markup {
     let is_dense = members.len() >= DENSE;
     let (large, small): (Vec<_>, Vec<_>) =

@@ -6,12 +6,12 @@ use maud::{Markup, html};
 
 use crate::failure::protocol;
 use crate::headline::Headline;
-use crate::layout::{Reader, Section};
+use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
 use crate::text::{count, sentence, server_address};
 
 /// Renders the Settings page.
-pub fn settings(reader: &Reader, settings: &Settings) -> String {
+pub fn settings(reader: &Viewer, settings: &Settings) -> String {
     let content = html! {
         (headline(settings).show(None))
         section #map.card {

@@ -1,11 +1,11 @@
-//! The part of the Servers page that only the demo has: it breaks and repairs simulated servers.
+//! Demo-only controls on the Servers page for breaking and repairing simulated servers.
 
 use maud::{Markup, html};
 
-use crate::form::Action;
-use crate::layout::Reader;
+use crate::form::FormAction;
+use crate::layout::Viewer;
 
-/// The failures that a person can choose, each with its name in the form.
+/// The failures that the user can simulate, each with the value that identifies it in the form.
 pub const FAILURES: [(&str, &str); 4] = [
     ("break", "It crashes"),
     ("lose_power", "It loses its power"),
@@ -22,15 +22,16 @@ pub struct SimulatedServer {
     pub is_broken: bool,
 }
 
-/// Shows a button for each server. Without simulated servers, it shows nothing.
-pub(crate) fn form(reader: &Reader, servers: &[SimulatedServer]) -> Markup {
-    let chosen = reader.refused(Action::Simulate, None).map_or("", |form| form.get("failure"));
+/// Renders the form for simulating failures, with one button per server. Renders nothing if `servers` is
+/// empty.
+pub(crate) fn form(reader: &Viewer, servers: &[SimulatedServer]) -> Markup {
+    let chosen = reader.refused(FormAction::Simulate, None).map_or("", |form| form.get("failure"));
     html! {
         @if !servers.is_empty() {
             section #simulation.card {
                 h2 { "This is a demo: break a server and watch" }
                 form.row method="post" {
-                    input type="hidden" name="action" value=(Action::Simulate.word());
+                    input type="hidden" name="action" value=(FormAction::Simulate.word());
                     label { "What happens to it"
                         select name="failure" {
                             @for (word, text) in FAILURES { option value=(word) selected[word == chosen] { (text) } }

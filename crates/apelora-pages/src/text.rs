@@ -11,7 +11,7 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 /// Maximum length of user-supplied text in a list, in characters.
 pub(crate) const IN_LIST: usize = 300;
 
-/// Shortens a text to this number of characters.
+/// Truncates `text` to `max` characters, and marks the cut with an ellipsis.
 pub(crate) fn short(text: &str, max: usize) -> Cow<'_, str> {
     match text.char_indices().nth(max) {
         Some((end, _)) => format!("{}…", text[..end].trim_end()).into(),
@@ -19,7 +19,7 @@ pub(crate) fn short(text: &str, max: usize) -> Cow<'_, str> {
     }
 }
 
-/// Shows a sentence. Parts in backticks are commands and identifiers.
+/// Renders text as HTML. Parts in backticks are formatted as code.
 pub(crate) fn prose(text: &str) -> Markup {
     // An unpaired final backtick does not start a code span.
     let is_odd = !text.matches('`').count().is_multiple_of(2);

@@ -1,5 +1,7 @@
-//! Every page, rendered from sample data. The files stay in the target directory, so that one can look at them:
-//! `python3 -m http.server -d target/tmp/pages`, then `http://localhost:8000/ui/`.
+//! Renders every page from sample data.
+//!
+//! To view the generated files, run `python3 -m http.server -d target/tmp/pages` and open
+//! `http://localhost:8000/ui/`.
 
 // This file has only tests and their helpers, which may panic.
 #![allow(clippy::unwrap_used)]
@@ -7,13 +9,13 @@
 use std::path::Path;
 
 use apelora_api::{
-    AuditTrail, LeaderState, MaintenanceEntries, Member, MemberDetail, Members, PastState,
-    PlacedMaintenanceEntries, Settings, Word,
+    AuditTrail, LeaderState, MaintenanceEntries, Member, MemberDetail, Members, OpenEnum, PastState,
+    PlacedMaintenanceEntries, Settings,
 };
 use apelora_pages::{
-    AuditFilter, Form, HoldChanges, HoldFilter, ICON, Node, NodeHistory, Notice, Reader, SCRIPT, STYLE,
-    Section, ServerChanges, Tone, audit, failures, headline, holds, message, node, release, server, servers,
-    settings,
+    AuditFilter, FlashMessage, Form, HoldChanges, HoldFilter, ICON, Node, NodeHistory, SCRIPT, STYLE,
+    Section, ServerChanges, Tone, Viewer, audit, failures, headline, holds, message, node, release, server,
+    servers, settings,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -22,8 +24,8 @@ use time::macros::datetime;
 /// Text that would run as a script if a page did not escape it.
 const HOSTILE: &str = "<script>alert(1)</script>\"'&<img src=x onerror=alert(1)>\u{202e}";
 
-fn reader() -> Reader {
-    Reader::new("dc-operator", Section::ALL.to_vec(), datetime!(2026-12-17 06:08:10))
+fn reader() -> Viewer {
+    Viewer::new("dc-operator", Section::ALL.to_vec(), datetime!(2026-12-17 06:08:10))
 }
 
 fn read<T: DeserializeOwned>(value: Value) -> T {
@@ -49,7 +51,7 @@ fn recorded<T: DeserializeOwned>(name: &str) -> T {
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
-/// A member in this state.
+/// Builds a sample member in the given `state`.
 fn member(name: &str, state: &str, sentence: &str) -> Member {
     let (status, off) = match state {
         "healthy" | "unprotected" | "locked" => ("Online", false),
@@ -97,7 +99,7 @@ fn cluster(members: Vec<Member>) -> Members {
     Members { members, ..recorded("members.json") }
 }
 
-/// A server that was switched off, while its instances restart.
+/// Sample data for a server that was switched off and whose instances are restarting elsewhere.
 fn failed() -> MemberDetail {
     let sentence = "proven off 47 s ago, 2 of 3 instances run elsewhere, 1 more cannot";
     let instance = |name: &str, plan: &str, target: Option<&str>, step: &str, sentence: &str| {
@@ -227,9 +229,9 @@ fn the_first_sentence_says_what_is_asked_of_the_reader() {
     let old = headline(&members);
     assert_eq!(old.title, "Nobody watches the servers. They were last checked 5 min ago.");
     assert_eq!(old.tone, Tone::Wrong);
-    members.leader.state = Word::Known(LeaderState::Unknown);
+    members.leader.state = OpenEnum::Known(LeaderState::Unknown);
     assert_eq!(headline(&members).title, "This host is cut off and does not know how the servers are.");
-    members.leader.state = Word::Known(LeaderState::Leading);
+    members.leader.state = OpenEnum::Known(LeaderState::Leading);
     members.leader.current = true;
     members.leader.problem = Some("no endpoint answers".to_owned());
     assert_eq!(
@@ -516,7 +518,7 @@ fn hostile_text_is_escaped_on_every_page() {
         .finish();
     let mut refused = reader.clone();
     refused.form = Form::parse(typed.as_bytes());
-    refused.notice = Some(Notice::warning(HOSTILE));
+    refused.notice = Some(FlashMessage::warning(HOSTILE));
     let silent = MemberDetail { member: member("s4", "not_proven_off", "x"), ..recorded("member.json") };
     let mut poisoned_past = past();
     poisoned_past.iter_mut().for_each(|past| past.member.push_str(HOSTILE));

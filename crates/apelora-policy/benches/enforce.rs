@@ -8,7 +8,7 @@ use std::hint::black_box;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use apelora_policy::{Creds, Identity, Rules, Settings, Source, Target, sample};
+use apelora_policy::{Creds, Identity, PolicyTarget, RuleSettings, Rules, Source, sample};
 
 const ROUNDS: u32 = 100_000;
 
@@ -32,7 +32,7 @@ fn each(rounds: u32, mut work: impl FnMut()) -> Duration {
 }
 
 fn main() -> ExitCode {
-    let rules = Rules::compile(&[], &Settings::default()).expect("the built-in rules can be loaded");
+    let rules = Rules::compile(&[], &RuleSettings::default()).expect("the built-in rules can be loaded");
     let callers = [
         ("operator", caller(true, "", &["admin", "manager", "member", "reader"])),
         ("owner's member", caller(false, "project-of-the-owner", &["member", "reader"])),
@@ -43,7 +43,8 @@ fn main() -> ExitCode {
     let mut slowest = Duration::ZERO;
     for (who, creds) in &callers {
         for name in names {
-            let target = Target::node(creds, Some("project-of-the-owner"), Some("project-of-the-lessee"));
+            let target =
+                PolicyTarget::node(creds, Some("project-of-the-owner"), Some("project-of-the-lessee"));
             let time = each(ROUNDS, || {
                 black_box(rules.enforce(black_box(name), creds, &target).allowed);
             });
@@ -57,7 +58,7 @@ fn main() -> ExitCode {
             let seen = nodes
                 .iter()
                 .filter(|owner| {
-                    rules.enforce(names[0], creds, &Target::node(creds, Some(owner), None)).allowed
+                    rules.enforce(names[0], creds, &PolicyTarget::node(creds, Some(owner), None)).allowed
                 })
                 .count();
             black_box((who, seen));
@@ -67,7 +68,7 @@ fn main() -> ExitCode {
     let file = sample();
     let compile = each(20, || {
         let source = Source { name: "policy.yaml", text: &file };
-        black_box(Rules::compile(&[source], &Settings::default()).is_ok());
+        black_box(Rules::compile(&[source], &RuleSettings::default()).is_ok());
     });
     println!("{:>9} µs  loading a policy file with all rules", compile.as_micros());
 

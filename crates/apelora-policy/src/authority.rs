@@ -1,4 +1,4 @@
-//! A caller's rank on one node, which no policy file can change.
+//! Computes a caller's rank on a node. Policy files cannot change this rank.
 //!
 //! Source: `docs/maintenance.md`, *Who may release what*. The algorithm is in `docs/policy.md`, *Authority*.
 
@@ -6,9 +6,10 @@ use crate::creds::Creds;
 
 /// A caller's rank on one node.
 ///
-/// This mirrors `Scope` in `apelora-maintenance`, to avoid depending on that crate. The server converts it.
+/// This mirrors `Scope` in `apelora-maintenance`, to avoid depending on that crate. The API server converts
+/// between the two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Standing {
+pub enum Rank {
     /// The caller's project is the node's lessee.
     Lessee,
     /// The caller's project is the node's owner.
@@ -25,49 +26,49 @@ pub struct AuthoritySettings {
     pub one_trust_domain: bool,
     /// Project administrators are operators, as in older deployments.
     ///
-    /// True if `APELORA_ENFORCE_NEW_DEFAULTS` or `APELORA_ENFORCE_SCOPE` is 0.
+    /// The value is true if `APELORA_ENFORCE_NEW_DEFAULTS` or `APELORA_ENFORCE_SCOPE` is 0.
     pub project_admin_is_system: bool,
     /// The project whose service accounts count as operators.
     ///
-    /// It is `APELORA_SERVICE_PROJECT` if `APELORA_SERVICE_ROLE_ELEVATED` is on.
+    /// The value comes from `APELORA_SERVICE_PROJECT` if `APELORA_SERVICE_ROLE_ELEVATED` is on.
     pub elevated_service_project: Option<String>,
     /// Accounts used by automation. They may release only `legacy` entries.
     pub machine_accounts: Vec<String>,
 }
 
-/// Returns the caller's highest rank on a node with this owner and lessee, if any.
+/// Returns the caller's highest rank on a node, if any, given the node's `owner` and `lessee`.
 ///
-/// Call it with the node row that was read under the lock. Roles matter only for [`Standing::System`]; policy
-/// rules decide what each role of an owner or lessee may do. An empty owner, lessee or project counts as
-/// absent and never matches.
+/// Take the owner and lessee from the node's row while that row is locked. Roles matter only for
+/// [`Rank::System`]; policy rules decide what each role of an owner or lessee may do. An empty owner,
+/// lessee or project counts as absent and never matches.
 pub fn authority(
     creds: &Creds,
     owner: Option<&str>,
     lessee: Option<&str>,
     settings: &AuthoritySettings,
-) -> Option<Standing> {
+) -> Option<Rank> {
     if settings.one_trust_domain || creds.text("system_scope") == Some("all") {
-        return Some(Standing::System);
+        return Some(Rank::System);
     }
     if creds.text("domain_id").is_some() {
         return None;
     }
     let is_admin = || creds.has_role("admin") || creds.has_role("administrator");
     if settings.project_admin_is_system && is_admin() {
-        return Some(Standing::System);
+        return Some(Rank::System);
     }
     let project_name = creds.text("project_name");
     let is_service = project_name.is_some()
         && project_name == settings.elevated_service_project.as_deref()
         && creds.has_role("service");
     if is_service {
-        return Some(Standing::System);
+        return Some(Rank::System);
     }
     let project = creds.text("project_id")?;
     if owner == Some(project) {
-        Some(Standing::Owner)
+        Some(Rank::Owner)
     } else if lessee == Some(project) {
-        Some(Standing::Lessee)
+        Some(Rank::Lessee)
     } else {
         None
     }

@@ -2,26 +2,26 @@
 
 use std::fmt;
 
-use crate::format::{Format, FormatFault};
+use crate::format::{FormatFault, FormatString};
 use crate::left_side::{self, LeftSide};
-use crate::parse::{Broken, Expr, Parsed, parse};
+use crate::parse::{Expr, Parsed, RuleSyntaxError, parse};
 
 /// A compiled rule.
 #[derive(Debug, Clone)]
-pub(crate) enum Node {
+pub(crate) enum CompiledExpr {
     Always,
     Never,
     /// The rule has a syntax error and always evaluates to false.
-    Broken(Broken),
+    Broken(RuleSyntaxError),
     Not(Box<Self>),
     And(Vec<Self>),
     Or(Vec<Self>),
-    Check(Check),
+    Check(RuleCheck),
 }
 
 /// A check with its original text.
 #[derive(Debug, Clone)]
-pub(crate) struct Check {
+pub(crate) struct RuleCheck {
     pub(crate) text: String,
     pub(crate) what: CheckKind,
 }
@@ -31,15 +31,15 @@ pub(crate) enum CheckKind {
     /// `rule:name`. `rule` is the index of that rule, set after all rules were read.
     Rule { name: String, rule: Option<usize> },
     /// `role:name`. `lowered` caches the lower-case name if the name has no `%(key)s` placeholder.
-    Role { wanted: Format, lowered: Option<String> },
+    Role { wanted: FormatString, lowered: Option<String> },
     /// A comparison with a literal, such as `'text':…` or `None:…`.
-    Literal { value: String, wanted: Format },
+    Literal { value: String, wanted: FormatString },
     /// A comparison with one of the caller's credentials, such as `project_id:…`.
-    Credential { path: Vec<String>, wanted: Format },
+    Credential { path: Vec<String>, wanted: FormatString },
     /// A check that is not `@`, `!` or `kind:match`. It is always false, and using it under `not` is an
     /// error.
     Malformed,
-    /// Cannot be evaluated for any caller. Files with such a check are refused.
+    /// A check that cannot be evaluated for any caller. A policy file that contains one is rejected.
     Unreadable(CheckFault),
 }
 
@@ -65,11 +65,11 @@ pub(crate) enum CheckFault {
     TooDeep,
 }
 
-impl Node {
+impl CompiledExpr {
     /// Compiles the text of a rule. An empty rule is always true.
     ///
     /// # Errors
-    /// The rule nests too deeply.
+    /// Fails if the rule nests too deeply.
     pub(crate) fn of_text(text: &str) -> Result<Self, CheckFault> {
         if text.is_empty() {
             return Ok(Self::Always);
@@ -116,17 +116,18 @@ impl Node {
             "!" => Self::Never,
             _ => {
                 let what = CheckKind::of(text).unwrap_or_else(CheckKind::Unreadable);
-                Self::Check(Check { text: text.to_owned(), what })
+                Self::Check(RuleCheck { text: text.to_owned(), what })
             }
         }
     }
 
-    /// Calls `visit` for every check, passing whether the check is under a `not`, and its nesting depth.
-    pub(crate) fn for_each_check<'a>(&'a self, visit: &mut impl FnMut(&'a Check, bool, usize)) {
+    /// Calls `visit` for every check. The arguments are the check, whether it is under a `not`, and its
+    /// depth.
+    pub(crate) fn for_each_check<'a>(&'a self, visit: &mut impl FnMut(&'a RuleCheck, bool, usize)) {
         self.walk(false, 1, visit);
     }
 
-    fn walk<'a>(&'a self, negated: bool, level: usize, visit: &mut impl FnMut(&'a Check, bool, usize)) {
+    fn walk<'a>(&'a self, negated: bool, level: usize, visit: &mut impl FnMut(&'a RuleCheck, bool, usize)) {
         match self {
             Self::Always | Self::Never | Self::Broken(_) => {}
             Self::Check(check) => visit(check, negated, level),
@@ -138,7 +139,7 @@ impl Node {
     }
 
     /// Calls `visit` with a mutable reference to every check.
-    pub(crate) fn for_each_check_mut(&mut self, visit: &mut impl FnMut(&mut Check)) {
+    pub(crate) fn for_each_check_mut(&mut self, visit: &mut impl FnMut(&mut RuleCheck)) {
         match self {
             Self::Always | Self::Never | Self::Broken(_) => {}
             Self::Check(check) => visit(check),
@@ -167,7 +168,7 @@ impl CheckKind {
             "http" | "https" => return Err(CheckFault::External(text.to_owned())),
             _ => {}
         }
-        let wanted = match Format::parse(wanted) {
+        let wanted = match FormatString::parse(wanted) {
             Ok(format) => format,
             Err(FormatFault::WholeTarget) if kind == "role" || left_side::read(kind).is_ok() => {
                 return Ok(Self::Malformed);
@@ -191,12 +192,12 @@ impl CheckKind {
 /// Formats the rule in its normal form.
 ///
 /// Two texts that differ only in whitespace or parentheses have the same normal form.
-impl fmt::Display for Node {
+impl fmt::Display for CompiledExpr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (items, word) = match self {
             Self::Always => return f.write_str("@"),
             Self::Never | Self::Broken(_) => return f.write_str("!"),
-            Self::Check(Check { what: CheckKind::Malformed, text }) if !text.contains(':') => {
+            Self::Check(RuleCheck { what: CheckKind::Malformed, text }) if !text.contains(':') => {
                 return f.write_str("!");
             }
             Self::Check(check) => return f.write_str(&check.text),

@@ -16,7 +16,7 @@ pub enum TokenScope {
 }
 
 impl TokenScope {
-    /// The name in messages and in the documentation of rule files.
+    /// Returns the scope's name as used in messages and in the comments of policy files.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::System => "system",
@@ -26,22 +26,22 @@ impl TokenScope {
     }
 }
 
-/// An authenticated caller. Never filled from headers that a client sent.
+/// An authenticated caller. The values never come from identity headers sent by the client.
 ///
-/// The fields are those that Ironic gives its rules (`docs/policy.md`).
+/// The fields match the credentials that Ironic passes to its policy rules (see `docs/policy.md`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are the rule language's own names of these credentials")]
 pub struct Identity {
     pub user_id: Option<String>,
     pub user_domain_id: Option<String>,
-    /// `all` for a system-scoped token. Read from the user's token, never from a service token.
+    /// `all` for a system-scoped token. The value comes from the user's token, never from a service token.
     pub system_scope: Option<String>,
     pub domain_id: Option<String>,
     pub project_id: Option<String>,
     pub project_name: Option<String>,
     pub project_domain_id: Option<String>,
     pub roles: Vec<String>,
-    /// Keystone's `is_admin_project` flag. True unless the token says otherwise.
+    /// Keystone's `is_admin_project` flag. The value is true unless the token says otherwise.
     pub is_admin_project: bool,
     /// Whether the request path is public.
     pub is_public_api: bool,
@@ -75,7 +75,8 @@ impl Default for Identity {
     }
 }
 
-/// The credential key for the trusted service project. Set only if `APELORA_SERVICE_ROLE_ELEVATED` is on.
+/// The credential key for the trusted service project. The key is set only if `APELORA_SERVICE_ROLE_ELEVATED`
+/// is on.
 pub(crate) const SERVICE_PROJECT_KEY: &str = "config.service_project_name";
 
 /// The names of all credentials of an [`Identity`] that a rule can use.
@@ -99,7 +100,7 @@ pub(crate) const NAMES: [&str; 17] = [
     SERVICE_PROJECT_KEY,
 ];
 
-/// Credentials in the form that rules need. Create them once per request.
+/// A caller's credentials, prepared for rule evaluation. Create them once per request.
 #[derive(Debug, Clone)]
 pub struct Creds {
     values: Map<String, Value>,
@@ -151,7 +152,8 @@ impl Creds {
         Self::from_map(values)
     }
 
-    /// Creates credentials from any mapping. If `system_scope` is set, it is also added as `system`.
+    /// Creates credentials from an arbitrary JSON object. The value of `system_scope`, if set, is copied to
+    /// the key `system`.
     pub fn from_map(mut values: Map<String, Value>) -> Self {
         if let Some(scope) = values.get("system_scope").filter(|scope| text::is_truthy(scope)).cloned() {
             values.insert("system".to_owned(), scope);

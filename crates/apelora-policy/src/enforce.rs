@@ -5,37 +5,37 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::check::{Check, CheckKind, Node};
+use crate::check::{CheckKind, CompiledExpr, RuleCheck};
 use crate::creds::{Creds, Roles, TokenScope};
 use crate::explain::Trace;
 use crate::limits::{COST_MAX, DEPTH_MAX};
 use crate::registered::ScopeTypes;
 use crate::rules::{Rule, Rules};
-use crate::target::Target;
+use crate::target::PolicyTarget;
 use crate::text;
 
 /// The result of evaluating a rule.
 #[derive(Debug, Clone, Copy)]
-pub struct Decision<'r> {
+pub struct PolicyDecision<'r> {
     /// Whether the rule allows the request.
     pub allowed: bool,
     /// The rule and the check that decided.
     ///
     /// Creating it allocates nothing. The text is built when it is displayed.
-    pub because: Because<'r>,
+    pub because: DecisionReason<'r>,
 }
 
 /// Why a decision was made.
 #[derive(Debug, Clone, Copy)]
-pub struct Because<'r> {
+pub struct DecisionReason<'r> {
     rule: &'r str,
     found: Option<&'r Rule>,
-    reason: Reason<'r>,
+    reason: DecidedBy<'r>,
 }
 
-/// The decisive part of a rule.
+/// The part of a rule that determined the decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason<'r> {
+pub enum DecidedBy<'r> {
     /// The result of this check determined the decision.
     Check {
         /// The check's original text.
@@ -52,8 +52,8 @@ pub enum Reason<'r> {
         /// The token scopes that the rule accepts.
         wanted: ScopeTypes,
     },
-    /// A check cannot be evaluated for these values. The request is refused, even if other checks would allow
-    /// it.
+    /// A check cannot be evaluated for the given credentials and target. The request is refused, even if
+    /// other checks would allow it.
     Undecided {
         /// The check's original text.
         text: &'r str,
@@ -68,7 +68,7 @@ pub enum Reason<'r> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Undecidable {
     /// The caller's roles are not a list of strings.
-    #[error("the roles of the caller are no list of texts")]
+    #[error("the roles of the caller are not a list of strings")]
     Roles,
     /// A dotted path leads into a credential that is not a mapping.
     #[error("the path leads into a credential that has no fields")]
@@ -90,24 +90,30 @@ pub enum Undecidable {
 pub struct NotRegistered(pub String);
 
 impl Rules {
-    /// Evaluates a rule. An unknown name uses the default rule, if there is one.
+    /// Evaluates a rule. If `rule` is not defined, the default rule (if any) is evaluated instead.
     ///
     /// A built-in rule takes well under 5 µs and allocates nothing. The function never panics, whatever the
     /// credentials contain. If a check cannot be evaluated, the request is denied, even under a `not`.
-    pub fn enforce<'r>(&'r self, rule: &'r str, creds: &Creds, target: &Target<'_>) -> Decision<'r> {
+    pub fn enforce<'r>(
+        &'r self,
+        rule: &'r str,
+        creds: &Creds,
+        target: &PolicyTarget<'_>,
+    ) -> PolicyDecision<'r> {
         self.judge(rule, creds, target, None)
     }
 
     /// Like [`Rules::enforce`], but accepts only the names of built-in rules.
     ///
     /// # Errors
-    /// No built-in rule has this name. That is a bug in the calling code, not a mistake in the policy files.
+    /// Fails if `rule` is not the name of a built-in rule. That is a bug in the calling code, not a mistake
+    /// in the policy files.
     pub fn authorize<'r>(
         &'r self,
         rule: &'r str,
         creds: &Creds,
-        target: &Target<'_>,
-    ) -> Result<Decision<'r>, NotRegistered> {
+        target: &PolicyTarget<'_>,
+    ) -> Result<PolicyDecision<'r>, NotRegistered> {
         match self.find(rule) {
             Some(Rule { scopes: Some(_), .. }) => Ok(self.enforce(rule, creds, target)),
             _ => Err(NotRegistered(rule.to_owned())),
@@ -118,44 +124,47 @@ impl Rules {
         &'r self,
         name: &'r str,
         creds: &Creds,
-        target: &Target<'_>,
+        target: &PolicyTarget<'_>,
         trace: Option<&mut Trace>,
-    ) -> Decision<'r> {
+    ) -> PolicyDecision<'r> {
         let found = self.find(name).or_else(|| self.fallback.and_then(|index| self.rules.get(index)));
-        let decide = |allowed, reason| Decision { allowed, because: Because { rule: name, found, reason } };
-        let Some(rule) = found else { return decide(false, Reason::NoSuchRule) };
+        let decide = |allowed, reason| PolicyDecision {
+            allowed,
+            because: DecisionReason { rule: name, found, reason },
+        };
+        let Some(rule) = found else { return decide(false, DecidedBy::NoSuchRule) };
         // Skip the scope check if an unknown name fell back to the default rule.
         if let Some(wanted) = rule.scopes.filter(|_| rule.name == name) {
             let token = creds.token_scope();
             if !wanted.admits(token) {
-                return decide(false, Reason::Scope { token, wanted });
+                return decide(false, DecidedBy::Scope { token, wanted });
             }
         }
         let mut judge = Evaluator { rules: self, creds, target, depth: 0, hops: 0, asked: 0, trace };
         match judge.node(&rule.node) {
-            Ok(Verdict { holds, by: Some(by) }) => {
-                decide(holds, Reason::Check { text: &by.check.text, holds: by.holds })
+            Ok(CheckVerdict { holds, by: Some(by) }) => {
+                decide(holds, DecidedBy::Check { text: &by.check.text, holds: by.holds })
             }
-            Ok(Verdict { holds, by: None }) => decide(holds, Reason::Constant),
-            Err(Undecided { check, why }) => decide(false, Reason::Undecided { text: check, why }),
+            Ok(CheckVerdict { holds, by: None }) => decide(holds, DecidedBy::Constant),
+            Err(UndecidedCheck { check, why }) => decide(false, DecidedBy::Undecided { text: check, why }),
         }
     }
 }
 
-impl<'r> Because<'r> {
+impl<'r> DecisionReason<'r> {
     /// The requested rule.
     pub const fn rule(&self) -> &'r str {
         self.rule
     }
 
     /// The reason for the decision.
-    pub const fn reason(&self) -> Reason<'r> {
+    pub const fn reason(&self) -> DecidedBy<'r> {
         self.reason
     }
 }
 
 /// Formats one sentence for a log or a terminal. It names rules, not the caller.
-impl fmt::Display for Because<'_> {
+impl fmt::Display for DecisionReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.found {
             None => write!(f, "rule '{}'", self.rule)?,
@@ -169,34 +178,34 @@ impl fmt::Display for Because<'_> {
             Some(rule) => write!(f, "rule '{}' ({})", self.rule, rule.origin)?,
         }
         match self.reason {
-            Reason::Check { text, holds: true } => write!(f, ": the check '{text}' holds"),
-            Reason::Check { text, holds: false } => write!(f, ": the check '{text}' does not hold"),
-            Reason::Constant => f.write_str(": it is the same for everybody"),
-            Reason::Scope { token, wanted } => {
+            DecidedBy::Check { text, holds: true } => write!(f, ": the check '{text}' holds"),
+            DecidedBy::Check { text, holds: false } => write!(f, ": the check '{text}' does not hold"),
+            DecidedBy::Constant => f.write_str(": it is the same for everybody"),
+            DecidedBy::Scope { token, wanted } => {
                 let wanted = wanted.names().join(" or ");
                 write!(f, ": it is for {wanted} scope, and the token has {} scope", token.as_str())
             }
-            Reason::Undecided { text, why } => {
+            DecidedBy::Undecided { text, why } => {
                 write!(f, ": the check '{text}' cannot be judged, because {why}")
             }
-            Reason::NoSuchRule => f.write_str(" does not exist"),
+            DecidedBy::NoSuchRule => f.write_str(" does not exist"),
         }
     }
 }
 
-struct Verdict<'r> {
+struct CheckVerdict<'r> {
     holds: bool,
-    /// The check that decided.
-    by: Option<Decisive<'r>>,
+    /// The check that determined the result.
+    by: Option<DecisiveCheck<'r>>,
 }
 
 #[derive(Clone, Copy)]
-struct Decisive<'r> {
-    check: &'r Check,
+struct DecisiveCheck<'r> {
+    check: &'r RuleCheck,
     holds: bool,
 }
 
-struct Undecided<'r> {
+struct UndecidedCheck<'r> {
     check: &'r str,
     why: Undecidable,
 }
@@ -204,7 +213,7 @@ struct Undecided<'r> {
 struct Evaluator<'r, 'c> {
     rules: &'r Rules,
     creds: &'c Creds,
-    target: &'c Target<'c>,
+    target: &'c PolicyTarget<'c>,
     /// The current nesting depth, including that of the rules that led here.
     depth: usize,
     /// The number of references followed to get here.
@@ -216,22 +225,28 @@ struct Evaluator<'r, 'c> {
 
 impl<'r> Evaluator<'r, '_> {
     /// Evaluates a node of the expression tree. `and` and `or` short-circuit.
-    fn node(&mut self, node: &'r Node) -> Result<Verdict<'r>, Undecided<'r>> {
+    fn node(&mut self, node: &'r CompiledExpr) -> Result<CheckVerdict<'r>, UndecidedCheck<'r>> {
         self.depth += 1;
         let verdict = match node {
-            Node::Always => Ok(Verdict { holds: true, by: None }),
-            Node::Never | Node::Broken(_) => Ok(Verdict { holds: false, by: None }),
-            Node::Not(inner) => self.node(inner).map(|verdict| Verdict { holds: !verdict.holds, ..verdict }),
-            Node::And(items) => self.until(items, false),
-            Node::Or(items) => self.until(items, true),
-            Node::Check(check) => self.check(check),
+            CompiledExpr::Always => Ok(CheckVerdict { holds: true, by: None }),
+            CompiledExpr::Never | CompiledExpr::Broken(_) => Ok(CheckVerdict { holds: false, by: None }),
+            CompiledExpr::Not(inner) => {
+                self.node(inner).map(|verdict| CheckVerdict { holds: !verdict.holds, ..verdict })
+            }
+            CompiledExpr::And(items) => self.until(items, false),
+            CompiledExpr::Or(items) => self.until(items, true),
+            CompiledExpr::Check(check) => self.check(check),
         };
         self.depth -= 1;
         verdict
     }
 
-    fn until(&mut self, items: &'r [Node], decisive: bool) -> Result<Verdict<'r>, Undecided<'r>> {
-        let mut last = Verdict { holds: !decisive, by: None };
+    fn until(
+        &mut self,
+        items: &'r [CompiledExpr],
+        decisive: bool,
+    ) -> Result<CheckVerdict<'r>, UndecidedCheck<'r>> {
+        let mut last = CheckVerdict { holds: !decisive, by: None };
         for item in items {
             last = self.node(item)?;
             if last.holds == decisive {
@@ -241,14 +256,14 @@ impl<'r> Evaluator<'r, '_> {
         Ok(last)
     }
 
-    fn check(&mut self, check: &'r Check) -> Result<Verdict<'r>, Undecided<'r>> {
+    fn check(&mut self, check: &'r RuleCheck) -> Result<CheckVerdict<'r>, UndecidedCheck<'r>> {
         self.asked += 1;
         let at = self.trace.as_deref_mut().map(|trace| trace.begin(self.hops, &check.text));
         let verdict = if let CheckKind::Rule { rule, .. } = check.what {
             self.referred(check, rule)?
         } else {
-            let holds = self.holds(&check.what).map_err(|why| Undecided { check: &check.text, why })?;
-            Verdict { holds, by: Some(Decisive { check, holds }) }
+            let holds = self.holds(&check.what).map_err(|why| UndecidedCheck { check: &check.text, why })?;
+            CheckVerdict { holds, by: Some(DecisiveCheck { check, holds }) }
         };
         if let (Some(trace), Some(at)) = (self.trace.as_deref_mut(), at) {
             trace.end(at, verdict.holds, note(check, self.creds, self.target));
@@ -256,25 +271,30 @@ impl<'r> Evaluator<'r, '_> {
         Ok(verdict)
     }
 
-    fn referred(&mut self, check: &'r Check, rule: Option<usize>) -> Result<Verdict<'r>, Undecided<'r>> {
+    fn referred(
+        &mut self,
+        check: &'r RuleCheck,
+        rule: Option<usize>,
+    ) -> Result<CheckVerdict<'r>, UndecidedCheck<'r>> {
         let Some(rule) = rule.and_then(|index| self.rules.rules.get(index)) else {
-            return Ok(Verdict { holds: false, by: Some(Decisive { check, holds: false }) });
+            return Ok(CheckVerdict { holds: false, by: Some(DecisiveCheck { check, holds: false }) });
         };
         // Files that could reach these limits are refused when they are loaded.
         if self.depth > DEPTH_MAX || self.asked > COST_MAX {
-            return Err(Undecided { check: &check.text, why: Undecidable::Endless });
+            return Err(UndecidedCheck { check: &check.text, why: Undecidable::Endless });
         }
         self.hops += 1;
         let verdict = self.node(&rule.node)?;
         self.hops -= 1;
         // If the referenced rule is constant, report the `rule:` reference as the deciding check.
-        let by = verdict.by.or(Some(Decisive { check, holds: verdict.holds }));
-        Ok(Verdict { by, ..verdict })
+        let by = verdict.by.or(Some(DecisiveCheck { check, holds: verdict.holds }));
+        Ok(CheckVerdict { by, ..verdict })
     }
 
     fn holds(&self, what: &'r CheckKind) -> Result<bool, Undecidable> {
-        let fill =
-            |wanted: &'r crate::format::Format| wanted.fill(self.target).map_err(|_| Undecidable::NotANumber);
+        let fill = |wanted: &'r crate::format::FormatString| {
+            wanted.fill(self.target).map_err(|_| Undecidable::NotANumber)
+        };
         match what {
             CheckKind::Malformed | CheckKind::Rule { .. } => Ok(false),
             CheckKind::Unreadable(_) => Err(Undecidable::Unreadable),
@@ -319,9 +339,9 @@ fn matches(value: &Value, path: &[String], wanted: &str) -> Result<bool, Undecid
     fields.get(first).map_or(Ok(false), |inner| any_matches(inner, rest, wanted))
 }
 
-/// Describes both sides of a check.
-fn note(check: &Check, creds: &Creds, target: &Target<'_>) -> String {
-    let filled = |wanted: &crate::format::Format| match wanted.fill(target) {
+/// Describes the values that a check compares, for the explanation of a decision.
+fn note(check: &RuleCheck, creds: &Creds, target: &PolicyTarget<'_>) -> String {
+    let filled = |wanted: &crate::format::FormatString| match wanted.fill(target) {
         Ok(Some(text)) => format!("'{text}'"),
         Ok(None) => {
             let missing: Vec<_> = wanted.keys().filter(|key| target.get(key).is_none()).collect();

@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use crate::check::CheckFault;
 
-/// The policy files cannot be used. None of their rules takes effect.
+/// An error that makes the policy files unusable. None of their rules takes effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyError {
-    problems: Vec<Problem>,
+    problems: Vec<PolicyProblem>,
 }
 
 impl PolicyError {
-    pub(crate) fn new(problems: Vec<Problem>) -> Self {
+    pub(crate) fn new(problems: Vec<PolicyProblem>) -> Self {
         debug_assert!(!problems.is_empty(), "an error without a problem");
         Self { problems }
     }
 
-    /// All problems in the order of the files, at least one.
-    pub fn problems(&self) -> &[Problem] {
+    /// Returns all problems, in file order. The list is never empty.
+    pub fn problems(&self) -> &[PolicyProblem] {
         &self.problems
     }
 }
@@ -41,8 +41,8 @@ impl std::error::Error for PolicyError {}
 
 /// The position of a problem or warning.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Place {
-    /// The file's name. `None` for a built-in rule.
+pub struct FilePosition {
+    /// The file's name. The value is `None` for a built-in rule.
     pub file: Option<Arc<str>>,
     /// The line number, starting at 1.
     pub line: Option<usize>,
@@ -50,7 +50,7 @@ pub struct Place {
     pub rule: Option<String>,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for FilePosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(file) = &self.file {
             write!(f, "{file}:")?;
@@ -68,36 +68,36 @@ impl fmt::Display for Place {
 
 /// A reason why the files cannot be used.
 ///
-/// It includes the position and what to do about it.
+/// It says where the problem is and how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Problem {
+pub struct PolicyProblem {
     /// Where the problem is.
-    pub place: Place,
-    pub(crate) fault: Fault,
+    pub place: FilePosition,
+    pub(crate) fault: ProblemKind,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for PolicyProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.place, self.fault)
     }
 }
 
-/// A rule that is allowed but probably a mistake.
+/// A warning about a rule that is valid but probably a mistake.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Warning {
+pub struct PolicyWarning {
     /// Where the suspicious rule is.
-    pub place: Place,
+    pub place: FilePosition,
     pub(crate) remark: WarningKind,
 }
 
-impl fmt::Display for Warning {
+impl fmt::Display for PolicyWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.place, self.remark)
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum ProblemKind {
     #[error("the file, with its aliases written out, is larger than {} KiB; remove the rules that are the defaults", crate::limits::SIZE_MAX / 1024)]
     FileTooLarge,
     #[error(
@@ -131,11 +131,11 @@ pub(crate) enum Fault {
     #[error("{0}")]
     Check(#[from] CheckFault),
     #[error(
-        "the check '{0}' is malformed and stands below a 'not', where it would let everybody pass; write it as 'kind:match'"
+        "the check '{0}' is malformed and is inside a 'not', where it would let everybody pass; write it as 'kind:match'"
     )]
     MalformedBelowNot(String),
     #[error(
-        "it can never hold, because {0}, and it is named below a 'not', where it would let everybody pass; correct it"
+        "it can never hold, because {0}, and it is used inside a 'not', where it would let everybody pass; correct it"
     )]
     BrokenBelowNot(String),
     #[error("it refers to itself ({0}), so it cannot be decided; remove one of the references")]
@@ -165,7 +165,7 @@ pub(crate) enum WarningKind {
     UnknownKey { check: String, name: String },
     #[error("nothing asks for this rule and no other rule names it; check the spelling of its name")]
     Unused,
-    #[error("the name stands here and on line {0}; the later one counts")]
+    #[error("the name appears here and on line {0}; the later one counts")]
     Repeated(usize),
     #[error("the name is {0} for YAML, so no rule can be found under it; put it in quotes")]
     NotAName(&'static str),

@@ -22,11 +22,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::creds::Creds;
-use crate::enforce::{Reason, Undecidable};
+use crate::enforce::{DecidedBy, Undecidable};
 use crate::file::{Body, Source};
 use crate::registered::{Deprecated, Registered, ScopeTypes};
-use crate::rules::{Rules, Settings};
-use crate::target::Target;
+use crate::rules::{RuleSettings, Rules};
+use crate::target::PolicyTarget;
 
 /// Maximum length of a line in bytes.
 const LINE_MAX: u64 = 8 * 1024 * 1024;
@@ -42,10 +42,12 @@ pub struct EvalSummary {
     pub rejected: usize,
 }
 
-/// Answers every line that is not blank, in order, until the input ends.
+/// Evaluates each non-blank input line and writes one result line for it.
+///
+/// A line that cannot be parsed gets the result `reject`.
 ///
 /// # Errors
-/// Reading or writing failed. A line that cannot be read is answered with `reject`.
+/// Fails if it cannot read `input` or write to `output`.
 pub fn eval(mut input: impl BufRead, mut output: impl Write) -> io::Result<EvalSummary> {
     let mut summary = EvalSummary::default();
     let mut line = Vec::new();
@@ -57,16 +59,16 @@ pub fn eval(mut input: impl BufRead, mut output: impl Write) -> io::Result<EvalS
         }
         let answer = if length as u64 > LINE_MAX && line.last() != Some(&b'\n') {
             skip_line(&mut input)?;
-            Answer::reject(format!("the line is longer than {} MiB; split it", LINE_MAX / (1024 * 1024)))
+            EvalAnswer::reject(format!("the line is longer than {} MiB; split it", LINE_MAX / (1024 * 1024)))
         } else if line.iter().all(u8::is_ascii_whitespace) {
             continue;
         } else {
             judge_line(&line)
         };
         match answer.result {
-            Outcome::Allow => summary.allowed += 1,
-            Outcome::Deny => summary.denied += 1,
-            Outcome::Reject => summary.rejected += 1,
+            EvalOutcome::Allow => summary.allowed += 1,
+            EvalOutcome::Deny => summary.denied += 1,
+            EvalOutcome::Reject => summary.rejected += 1,
         }
         serde_json::to_writer(&mut output, &answer)?;
         output.write_all(b"\n")?;
@@ -92,21 +94,21 @@ fn skip_line(input: &mut impl BufRead) -> io::Result<()> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Outcome {
+enum EvalOutcome {
     Allow,
     Deny,
     Reject,
 }
 
 #[derive(Debug, Serialize)]
-struct Answer {
-    result: Outcome,
+struct EvalAnswer {
+    result: EvalOutcome,
     reason: String,
 }
 
-impl Answer {
+impl EvalAnswer {
     const fn reject(reason: String) -> Self {
-        Self { result: Outcome::Reject, reason }
+        Self { result: EvalOutcome::Reject, reason }
     }
 }
 
@@ -152,37 +154,42 @@ const fn yes() -> bool {
     true
 }
 
-fn judge_line(line: &[u8]) -> Answer {
+fn judge_line(line: &[u8]) -> EvalAnswer {
     let line: Line = match serde_json::from_slice(line) {
         Ok(line) => line,
-        Err(error) => return Answer::reject(format!("the line cannot be read: {error}")),
+        Err(error) => return EvalAnswer::reject(format!("the line cannot be read: {error}")),
     };
     let rules = match rules_of(&line) {
         Ok(rules) => rules,
-        Err(reason) => return Answer::reject(reason),
+        Err(reason) => return EvalAnswer::reject(reason),
     };
     let creds = Creds::from_map(line.creds);
-    let target = Target::values(&line.target);
+    let target = PolicyTarget::values(&line.target);
     let decision = if line.authorize {
         match rules.authorize(&line.rule, &creds, &target) {
             Ok(decision) => decision,
-            Err(error) => return Answer::reject(error.to_string()),
+            Err(error) => return EvalAnswer::reject(error.to_string()),
         }
     } else {
         rules.enforce(&line.rule, &creds, &target)
     };
     let result = match decision.because.reason() {
-        Reason::Undecided { why: Undecidable::Endless | Undecidable::Unreadable, .. } => Outcome::Reject,
-        _ if decision.allowed => Outcome::Allow,
-        _ => Outcome::Deny,
+        DecidedBy::Undecided { why: Undecidable::Endless | Undecidable::Unreadable, .. } => {
+            EvalOutcome::Reject
+        }
+        _ if decision.allowed => EvalOutcome::Allow,
+        _ => EvalOutcome::Deny,
     };
-    Answer { result, reason: decision.because.to_string() }
+    EvalAnswer { result, reason: decision.because.to_string() }
 }
 
 fn rules_of(line: &Line) -> Result<Rules, String> {
-    let settings = Settings {
+    let settings = RuleSettings {
         enforce_new_defaults: line.enforce_new_defaults,
-        default_rule: line.policy_default_rule.clone().unwrap_or_else(|| Settings::default().default_rule),
+        default_rule: line
+            .policy_default_rule
+            .clone()
+            .unwrap_or_else(|| RuleSettings::default().default_rule),
     };
     let compiled = if let Some(rules) = &line.rules {
         if line.registered.is_some() || line.policy_file.is_some() || line.policy_dir_files.is_some() {
@@ -226,7 +233,7 @@ fn loaded(rule: &Value) -> Result<Body, &'static str> {
             })
             .collect::<Option<_>>()
             .map(Body::Lists)
-            .ok_or("the list holds something else than texts and lists of texts"),
+            .ok_or("the list may contain only strings and lists of strings"),
         _ => Err("it is neither a text nor a list"),
     }
 }

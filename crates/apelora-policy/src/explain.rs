@@ -4,11 +4,11 @@ use std::fmt;
 
 use crate::creds::Creds;
 use crate::rules::Rules;
-use crate::target::Target;
+use crate::target::PolicyTarget;
 
 /// A decision with its evaluated checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Explanation {
+pub struct PolicyExplanation {
     /// Whether the rule allows the request.
     pub allowed: bool,
     /// The name of the requested rule.
@@ -20,17 +20,17 @@ pub struct Explanation {
     /// The reason for the decision, in one sentence.
     pub because: String,
     /// The evaluated checks, in order. Checks that could not change the result were skipped.
-    pub steps: Vec<Step>,
+    pub steps: Vec<EvaluatedCheck>,
 }
 
 /// An evaluated check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
+pub struct EvaluatedCheck {
     /// The number of rule references between the requested rule and this check.
     pub level: usize,
     /// The check's original text.
     pub text: String,
-    /// The result of the check. `None` if it cannot be evaluated.
+    /// The result of the check. The value is `None` if it cannot be evaluated.
     pub holds: Option<bool>,
     /// The values that were compared, from the caller's credentials and the target.
     pub note: String,
@@ -39,7 +39,7 @@ pub struct Step {
 /// Collects the checks of a decision.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
-    steps: Vec<Step>,
+    steps: Vec<EvaluatedCheck>,
 }
 
 /// Maximum number of checks in an explanation, to keep it readable.
@@ -48,7 +48,12 @@ const STEPS_MAX: usize = 1_000;
 impl Trace {
     pub(crate) fn begin(&mut self, level: usize, text: &str) -> usize {
         if self.steps.len() < STEPS_MAX {
-            self.steps.push(Step { level, text: text.to_owned(), holds: None, note: String::new() });
+            self.steps.push(EvaluatedCheck {
+                level,
+                text: text.to_owned(),
+                holds: None,
+                note: String::new(),
+            });
             self.steps.len() - 1
         } else {
             STEPS_MAX
@@ -65,11 +70,11 @@ impl Trace {
 
 impl Rules {
     /// Evaluates a rule like [`Rules::enforce`] and explains the decision.
-    pub fn explain(&self, rule: &str, creds: &Creds, target: &Target<'_>) -> Explanation {
+    pub fn explain(&self, rule: &str, creds: &Creds, target: &PolicyTarget<'_>) -> PolicyExplanation {
         let mut trace = Trace::default();
         let decision = self.judge(rule, creds, target, Some(&mut trace));
         let found = self.rule(rule);
-        Explanation {
+        PolicyExplanation {
             allowed: decision.allowed,
             rule: rule.to_owned(),
             origin: found.map(|(_, origin)| origin.to_string()),
@@ -81,7 +86,7 @@ impl Rules {
 }
 
 /// Formats the decision, the rule and each check on a line of its own.
-impl fmt::Display for Explanation {
+impl fmt::Display for PolicyExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}: {}", if self.allowed { "allowed" } else { "refused" }, self.because)?;
         if let Some(text) = &self.text {

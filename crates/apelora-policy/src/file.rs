@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use crate::error::{Fault, Place, Problem, Warning, WarningKind};
+use crate::error::{FilePosition, PolicyProblem, PolicyWarning, ProblemKind, WarningKind};
 use crate::limits::{RULE_MAX, SIZE_MAX, VALUES_MAX};
-use crate::yaml::{self, Value, Yaml};
+use crate::yaml::{self, Yaml, YamlValue};
 
 /// The name and content of a policy file.
 #[derive(Debug, Clone, Copy)]
@@ -35,7 +35,7 @@ impl<'a> Source<'a> {
 #[derive(Debug, Clone)]
 pub(crate) struct FileRule {
     pub(crate) name: String,
-    /// The line number, starting at 1. `None` if the rule was not parsed from a file.
+    /// The line number, starting at 1. The value is `None` if the rule was not parsed from a file.
     pub(crate) line: Option<usize>,
     pub(crate) file: Arc<str>,
     pub(crate) body: Body,
@@ -46,7 +46,8 @@ pub(crate) struct FileRule {
 pub(crate) enum Body {
     Text(String),
     Lists(Vec<Vec<String>>),
-    /// A mapping that only serves as the source of YAML merges (`<<`). As a rule, it is always false.
+    /// A mapping that only serves as the source of YAML merges (`<<`). If it is evaluated as a policy rule,
+    /// the result is always false.
     Template,
 }
 
@@ -67,15 +68,15 @@ fn size_of(checks: &[String]) -> usize {
 
 /// The result of reading a file.
 #[derive(Debug, Default)]
-pub(crate) struct Content {
+pub(crate) struct FileRead {
     pub(crate) rules: Vec<FileRule>,
-    pub(crate) problems: Vec<Problem>,
-    pub(crate) warnings: Vec<Warning>,
+    pub(crate) problems: Vec<PolicyProblem>,
+    pub(crate) warnings: Vec<PolicyWarning>,
 }
 
 /// Parses a policy file. If a name is defined more than once, the last definition wins.
-pub(crate) fn read(source: Source<'_>) -> Content {
-    let mut file = File { name: source.name.into(), size: 0, content: Content::default() };
+pub(crate) fn read(source: Source<'_>) -> FileRead {
+    let mut file = File { name: source.name.into(), size: 0, content: FileRead::default() };
     if let Err((line, fault)) = file.read(source.text) {
         file.problem(line, None, fault);
     }
@@ -84,34 +85,39 @@ pub(crate) fn read(source: Source<'_>) -> Content {
 
 struct File {
     name: Arc<str>,
-    /// The size of the names and rules read so far, in bytes. Each use of an alias counts.
+    /// The size of the names and rules read so far, in bytes. A YAML alias counts each time it is used.
     size: usize,
-    content: Content,
+    content: FileRead,
 }
 
 impl File {
-    fn problem(&mut self, line: Option<usize>, rule: Option<&str>, fault: Fault) {
-        let place = Place { file: Some(Arc::clone(&self.name)), line, rule: rule.map(str::to_owned) };
-        self.content.problems.push(Problem { place, fault });
+    fn problem(&mut self, line: Option<usize>, rule: Option<&str>, fault: ProblemKind) {
+        let place = FilePosition { file: Some(Arc::clone(&self.name)), line, rule: rule.map(str::to_owned) };
+        self.content.problems.push(PolicyProblem { place, fault });
     }
 
     fn warn(&mut self, line: usize, rule: Option<&str>, remark: WarningKind) {
-        let place =
-            Place { file: Some(Arc::clone(&self.name)), line: Some(line), rule: rule.map(str::to_owned) };
-        self.content.warnings.push(Warning { place, remark });
+        let place = FilePosition {
+            file: Some(Arc::clone(&self.name)),
+            line: Some(line),
+            rule: rule.map(str::to_owned),
+        };
+        self.content.warnings.push(PolicyWarning { place, remark });
     }
 
     fn read(&mut self, text: &str) -> Result<(), yaml::LocatedFault> {
         if text.len() > SIZE_MAX {
-            return Err((None, Fault::FileTooLarge));
+            return Err((None, ProblemKind::FileTooLarge));
         }
         let Some(root) = yaml::read(text, VALUES_MAX)? else { return Ok(()) };
         let pairs = match &root.value {
-            Value::Mapping(pairs) => pairs,
+            YamlValue::Mapping(pairs) => pairs,
             // The file is empty: it has only comments, or only `---`.
-            Value::Scalar { text, plain: true } if not_text(text) == Some(NULL) => return Ok(()),
-            Value::Scalar { .. } => return Err((Some(root.line), Fault::NotAMapping("a single value"))),
-            Value::Sequence(_) => return Err((Some(root.line), Fault::NotAMapping("a list"))),
+            YamlValue::Scalar { text, plain: true } if not_text(text) == Some(NULL) => return Ok(()),
+            YamlValue::Scalar { .. } => {
+                return Err((Some(root.line), ProblemKind::NotAMapping("a single value")));
+            }
+            YamlValue::Sequence(_) => return Err((Some(root.line), ProblemKind::NotAMapping("a list"))),
         };
         let mut merged = Vec::new();
         for (key, value) in pairs.iter().filter(|(key, _)| is_merge(key)) {
@@ -137,14 +143,14 @@ impl File {
         out: &mut Vec<Merged>,
     ) -> Result<(), yaml::LocatedFault> {
         let pairs = match &value.value {
-            Value::Mapping(pairs) => pairs,
-            Value::Sequence(items) => {
+            YamlValue::Mapping(pairs) => pairs,
+            YamlValue::Sequence(items) => {
                 return items.iter().rev().try_for_each(|item| match item.value {
-                    Value::Mapping(_) => self.merge(line, item, out),
-                    _ => Err((Some(line), Fault::Merge("a list of other values"))),
+                    YamlValue::Mapping(_) => self.merge(line, item, out),
+                    _ => Err((Some(line), ProblemKind::Merge("a list of other values"))),
                 });
             }
-            Value::Scalar { .. } => return Err((Some(line), Fault::Merge("a single value"))),
+            YamlValue::Scalar { .. } => return Err((Some(line), ProblemKind::Merge("a single value"))),
         };
         for (_, inner) in pairs.iter().filter(|(key, _)| is_merge(key)) {
             self.merge(line, inner, out)?;
@@ -158,7 +164,7 @@ impl File {
 
     fn grow(&mut self, bytes: usize, line: usize) -> Result<(), yaml::LocatedFault> {
         self.size += bytes;
-        if self.size > SIZE_MAX { Err((Some(line), Fault::FileTooLarge)) } else { Ok(()) }
+        if self.size > SIZE_MAX { Err((Some(line), ProblemKind::FileTooLarge)) } else { Ok(()) }
     }
 
     fn rule(
@@ -168,12 +174,12 @@ impl File {
         templates: &[*const Yaml],
     ) -> Result<(), yaml::LocatedFault> {
         let line = key.line;
-        let Value::Scalar { text: name, plain } = &key.value else {
-            return Err((Some(line), Fault::Name("a list or a mapping")));
+        let YamlValue::Scalar { text: name, plain } = &key.value else {
+            return Err((Some(line), ProblemKind::Name("a list or a mapping")));
         };
         if let (true, Some(kind)) = (*plain, not_text(name)) {
             if kind == NULL {
-                return Err((Some(line), Fault::Name("missing")));
+                return Err((Some(line), ProblemKind::Name("missing")));
             }
             match body(value, false) {
                 Ok(_) => self.warn(line, Some(name), WarningKind::NotAName(kind)),
@@ -218,48 +224,52 @@ impl File {
     }
 }
 
-/// A merged key and value, and the mapping that contains them.
+/// One pair from a YAML merge (`<<`): the key, the value, and the mapping that they came from.
 type Merged = (Arc<Yaml>, Arc<Yaml>, Arc<Yaml>);
 
 fn is_merge(key: &Yaml) -> bool {
-    matches!(&key.value, Value::Scalar { text, plain: true } if text == "<<")
+    matches!(&key.value, YamlValue::Scalar { text, plain: true } if text == "<<")
 }
 
-fn body(value: &Yaml, is_template: bool) -> Result<Body, Fault> {
+fn body(value: &Yaml, is_template: bool) -> Result<Body, ProblemKind> {
     match &value.value {
-        Value::Scalar { text, plain } => match not_text(text) {
-            Some(kind) if *plain => Err(Fault::NotText(format!("{kind} for YAML"))),
+        YamlValue::Scalar { text, plain } => match not_text(text) {
+            Some(kind) if *plain => Err(ProblemKind::NotText(format!("{kind} for YAML"))),
             _ => Ok(Body::Text(text.clone())),
         },
-        Value::Sequence(items) if items.is_empty() => Err(Fault::NotText("an empty list".to_owned())),
-        Value::Sequence(items) => {
+        YamlValue::Sequence(items) if items.is_empty() => {
+            Err(ProblemKind::NotText("an empty list".to_owned()))
+        }
+        YamlValue::Sequence(items) => {
             let mut size = 0_usize;
             let mut lists = Vec::new();
             for item in items {
                 let checks = match &item.value {
-                    Value::Sequence(checks) => checks.iter().map(|check| check_text(check)).collect(),
-                    Value::Scalar { .. } => check_text(item).map(|check| vec![check]),
-                    Value::Mapping(_) => Err(Fault::NotText("a list with a mapping in it".to_owned())),
+                    YamlValue::Sequence(checks) => checks.iter().map(|check| check_text(check)).collect(),
+                    YamlValue::Scalar { .. } => check_text(item).map(|check| vec![check]),
+                    YamlValue::Mapping(_) => {
+                        Err(ProblemKind::NotText("a list with a mapping in it".to_owned()))
+                    }
                 };
                 let checks: Vec<String> = checks?;
                 size += size_of(&checks);
                 // Check the size in every iteration, before YAML aliases can multiply it.
                 if size > RULE_MAX {
-                    return Err(Fault::RuleTooLong);
+                    return Err(ProblemKind::RuleTooLong);
                 }
                 lists.push(checks);
             }
             Ok(Body::Lists(lists))
         }
-        Value::Mapping(_) if is_template => Ok(Body::Template),
-        Value::Mapping(_) => Err(Fault::NotText("a mapping".to_owned())),
+        YamlValue::Mapping(_) if is_template => Ok(Body::Template),
+        YamlValue::Mapping(_) => Err(ProblemKind::NotText("a mapping".to_owned())),
     }
 }
 
-fn check_text(value: &Yaml) -> Result<String, Fault> {
+fn check_text(value: &Yaml) -> Result<String, ProblemKind> {
     match &value.value {
-        Value::Scalar { text, plain } if !*plain || not_text(text).is_none() => Ok(text.clone()),
-        _ => Err(Fault::NotText("a list with something else than texts in it".to_owned())),
+        YamlValue::Scalar { text, plain } if !*plain || not_text(text).is_none() => Ok(text.clone()),
+        _ => Err(ProblemKind::NotText("a list with items that are not strings".to_owned())),
     }
 }
 
@@ -268,8 +278,8 @@ const NULL: &str = "null";
 
 /// Returns the YAML type of an unquoted scalar, or `None` if it is a string.
 ///
-/// Follows YAML 1.1, like Ironic's parser. Anything that resembles a number or date is treated as one,
-/// because no rule looks like that.
+/// This function follows YAML 1.1, like Ironic's parser. Anything that resembles a number or date is treated
+/// as one, because no rule looks like that.
 fn not_text(plain: &str) -> Option<&'static str> {
     let word = plain.to_ascii_lowercase();
     match word.as_str() {
@@ -303,7 +313,7 @@ fn not_text(plain: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn one(text: &str) -> Content {
+    fn one(text: &str) -> FileRead {
         read(Source { name: "p.yaml", text })
     }
 
@@ -422,14 +432,14 @@ mod tests {
         for i in 0..100 {
             file.push_str(&format!("r{i}: *x\n"));
         }
-        assert!(matches!(one(&file).problems[0].fault, Fault::FileTooLarge));
+        assert!(matches!(one(&file).problems[0].fault, ProblemKind::FileTooLarge));
         let mut file = "a0: &a0 [x]\n".to_owned();
         for i in 0..2_000 {
             file.push_str(&format!("a{}: &a{} [*a{i}]\n", i + 1, i + 1));
         }
-        assert!(matches!(one(&file).problems[0].fault, Fault::TooNested));
+        assert!(matches!(one(&file).problems[0].fault, ProblemKind::TooNested));
         let wide = format!("a: &x [{}]\nb: [{}]\n", "role:x,".repeat(1_000), "*x,".repeat(1_000));
-        assert!(matches!(one(&wide).problems[0].fault, Fault::RuleTooLong));
+        assert!(matches!(one(&wide).problems[0].fault, ProblemKind::RuleTooLong));
         let mut merges = "b0: &b0 {k: role:x}\n".to_owned();
         for i in 1..7 {
             merges

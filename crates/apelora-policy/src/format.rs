@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
-use crate::target::{Target, TargetValue};
+use crate::target::{PolicyTarget, TargetValue};
 use crate::text;
 
 /// Maximum width and precision. Without a limit, `%(key)999999999s` would build a text of that size.
@@ -15,18 +15,18 @@ const WIDTH_MAX: usize = 1_000;
 
 /// A parsed right-hand side.
 #[derive(Debug, Clone)]
-pub(crate) struct Format {
-    pieces: Vec<Piece>,
+pub(crate) struct FormatString {
+    pieces: Vec<FormatPart>,
 }
 
 #[derive(Debug, Clone)]
-enum Piece {
+enum FormatPart {
     Text(String),
-    Field(Field),
+    Field(Placeholder),
 }
 
 #[derive(Debug, Clone, Default)]
-struct Field {
+struct Placeholder {
     key: String,
     conversion: Conversion,
     left: bool,
@@ -60,7 +60,7 @@ pub(crate) enum FormatFault {
     Conversion(char),
     /// The width or precision is `*` or above the limit.
     Width,
-    /// A conversion has no key, and is not a lone `%s`.
+    /// A conversion has no `(key)`. A format string that is just `%s` gives `WholeTarget` instead.
     MissingKey,
     /// The text is only `%s` without a key.
     ///
@@ -84,7 +84,7 @@ impl FormatFault {
     }
 }
 
-impl Format {
+impl FormatString {
     pub(crate) fn parse(source: &str) -> Result<Self, FormatFault> {
         let mut pieces = Vec::new();
         let mut text = String::new();
@@ -98,12 +98,12 @@ impl Format {
                 continue;
             }
             if !text.is_empty() {
-                pieces.push(Piece::Text(std::mem::take(&mut text)));
+                pieces.push(FormatPart::Text(std::mem::take(&mut text)));
             }
             fields += 1;
             keyless += usize::from(!after.starts_with('('));
-            let (field, after) = Field::parse(after)?;
-            pieces.push(Piece::Field(field));
+            let (field, after) = Placeholder::parse(after)?;
+            pieces.push(FormatPart::Field(field));
             rest = after;
         }
         if keyless > 0 {
@@ -111,7 +111,7 @@ impl Format {
         }
         text.push_str(rest);
         if !text.is_empty() {
-            pieces.push(Piece::Text(text));
+            pieces.push(FormatPart::Text(text));
         }
         Ok(Self { pieces })
     }
@@ -120,7 +120,7 @@ impl Format {
     pub(crate) fn constant(&self) -> Option<&str> {
         match self.pieces.as_slice() {
             [] => Some(""),
-            [Piece::Text(text)] => Some(text),
+            [FormatPart::Text(text)] => Some(text),
             _ => None,
         }
     }
@@ -128,8 +128,8 @@ impl Format {
     /// The keys of all placeholders.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
         self.pieces.iter().filter_map(|piece| match piece {
-            Piece::Text(_) => None,
-            Piece::Field(field) => Some(field.key.as_str()),
+            FormatPart::Text(_) => None,
+            FormatPart::Field(field) => Some(field.key.as_str()),
         })
     }
 
@@ -138,8 +138,8 @@ impl Format {
     /// Inserted text is not parsed again.
     ///
     /// # Errors
-    /// A value is not a number, but its conversion needs one.
-    pub(crate) fn fill<'t>(&'t self, target: &Target<'t>) -> Result<Option<Cow<'t, str>>, NotANumber> {
+    /// Fails if a numeric conversion such as `%(key)d` gets a value that is not a number.
+    pub(crate) fn fill<'t>(&'t self, target: &PolicyTarget<'t>) -> Result<Option<Cow<'t, str>>, NotANumber> {
         if let [piece] = self.pieces.as_slice() {
             return piece.fill(target);
         }
@@ -154,8 +154,8 @@ impl Format {
     }
 }
 
-impl Piece {
-    fn fill<'t>(&'t self, target: &Target<'t>) -> Result<Option<Cow<'t, str>>, NotANumber> {
+impl FormatPart {
+    fn fill<'t>(&'t self, target: &PolicyTarget<'t>) -> Result<Option<Cow<'t, str>>, NotANumber> {
         match self {
             Self::Text(text) => Ok(Some(Cow::Borrowed(text))),
             Self::Field(field) => target.get(&field.key).map(|found| field.convert(found)).transpose(),
@@ -163,7 +163,7 @@ impl Piece {
     }
 }
 
-impl Field {
+impl Placeholder {
     /// Parses the conversion after a `%`. Also returns the remaining text.
     fn parse(source: &str) -> Result<(Self, &str), FormatFault> {
         let mut field = Self::default();
@@ -253,7 +253,8 @@ impl Field {
     }
 }
 
-/// Finds the closing parenthesis of `inner`. Parentheses may nest.
+/// Returns the index of the matching `)`. `inner` is the text after the opening `(` and may contain nested
+/// pairs.
 fn closing(inner: &str) -> Option<usize> {
     let mut depth = 1_usize;
     for (at, c) in inner.char_indices() {
@@ -334,8 +335,8 @@ mod tests {
     use super::*;
 
     fn filled(format: &str, values: &Value) -> Option<String> {
-        let format = Format::parse(format).unwrap();
-        format.fill(&Target::values(values.as_object().unwrap())).unwrap().map(Cow::into_owned)
+        let format = FormatString::parse(format).unwrap();
+        format.fill(&PolicyTarget::values(values.as_object().unwrap())).unwrap().map(Cow::into_owned)
     }
 
     #[test]
@@ -356,7 +357,7 @@ mod tests {
             ("%(huge)d", "10000000000000000000000"),
         ] {
             if format.contains("% (") {
-                assert_eq!(Format::parse(format).unwrap_err(), FormatFault::Conversion('('));
+                assert_eq!(FormatString::parse(format).unwrap_err(), FormatFault::Conversion('('));
                 continue;
             }
             assert_eq!(filled(format, &values).as_deref(), Some(text), "{format}");
@@ -369,8 +370,8 @@ mod tests {
     fn what_is_no_number_is_not_converted() {
         let values = json!({"a": "1", "nil": null, "f": 1.5, "big": 1e300, "text": "1e3"});
         for format in ["%(a)d", "%(nil)d", "%(f)x", "%(big)d", "%(text)d"] {
-            let format = Format::parse(format).unwrap();
-            assert_eq!(format.fill(&Target::values(values.as_object().unwrap())), Err(NotANumber));
+            let format = FormatString::parse(format).unwrap();
+            assert_eq!(format.fill(&PolicyTarget::values(values.as_object().unwrap())), Err(NotANumber));
         }
     }
 
@@ -393,7 +394,7 @@ mod tests {
             ("%s%s", FormatFault::MissingKey),
             ("%(a)s%s", FormatFault::MissingKey),
         ] {
-            assert_eq!(Format::parse(format).err(), Some(fault), "{format}");
+            assert_eq!(FormatString::parse(format).err(), Some(fault), "{format}");
         }
     }
 }

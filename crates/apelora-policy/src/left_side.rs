@@ -24,7 +24,7 @@ pub(crate) enum LeftSide {
 /// Parses a left-hand side.
 ///
 /// # Errors
-/// A description of the syntax error.
+/// Fails if `source` has a syntax error. The returned text describes the error.
 pub(crate) fn read(source: &str) -> Result<LeftSide, &'static str> {
     let mut reader = PythonParser { rest: source, depth: 0 };
     let value = reader.list("")?;
@@ -51,16 +51,16 @@ struct PythonParser<'a> {
     depth: usize,
 }
 
-/// Python's reserved words, without the three that are literals.
+/// Python's reserved words, except for `True`, `False` and `None`.
 ///
-/// In an expression they would need surrounding spaces, which a check cannot contain.
+/// A check cannot use them, because they need surrounding spaces and a check contains no spaces.
 const KEYWORDS: [&str; 32] = [
     "and", "as", "assert", "async", "await", "break", "class", "continue", "def", "del", "elif", "else",
     "except", "finally", "for", "from", "global", "if", "import", "in", "is", "lambda", "nonlocal", "not",
     "or", "pass", "raise", "return", "try", "while", "with", "yield",
 ];
 
-/// `**` must come before `*`, and `//` before `/`.
+/// Python's binary operators, in matching order: `**` must come before `*`, and `//` before `/`.
 const OPERATORS: [&str; 19] =
     ["**", "//", "<<", ">>", "==", "!=", "<=", ">=", "+", "-", "*", "/", "%", "@", "&", "|", "^", "<", ">"];
 
@@ -390,7 +390,7 @@ fn is_name(c: char) -> bool {
     c == '_' || c.is_alphanumeric()
 }
 
-/// Removes the underscores that group digits. They must be single and between digits.
+/// Removes digit separators, as in `1_000`. Each underscore must be between two digits.
 fn ungrouped(digits: &str) -> Result<String, &'static str> {
     if digits.is_empty() || digits.starts_with('_') || digits.ends_with('_') || digits.contains("__") {
         return Err("a number is malformed");

@@ -6,7 +6,7 @@ pub(crate) const SIZE_MAX: usize = 1024 * 1024;
 pub(crate) const RULE_MAX: usize = 64 * 1024;
 /// Maximum number of names, rules and collections in a file.
 pub(crate) const VALUES_MAX: usize = 100_000;
-/// Maximum nesting of collections in a file. A merged mapping of lists of lists needs four.
+/// Maximum nesting depth of YAML collections in a file. List-form rules inside a YAML merge need four levels.
 pub(crate) const NESTING_MAX: usize = 8;
 /// Maximum number of levels of a rule, including the rules that it refers to.
 pub(crate) const DEPTH_MAX: usize = 600;

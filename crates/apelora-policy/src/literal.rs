@@ -1,4 +1,4 @@
-//! Literals of the rule language: their values, and their text in comparisons.
+//! Literal values in rules, and their conversion to strings for comparison.
 
 use crate::text;
 

@@ -1,4 +1,4 @@
-//! Parses the text of a rule into operators and checks. Does not interpret the checks.
+//! Parses the text of a rule into operators and checks, without interpreting the checks.
 
 /// Maximum nesting of `not` and parentheses. Redundant parentheses do not count.
 pub(crate) const DEPTH_MAX: usize = 400;
@@ -14,16 +14,16 @@ pub(crate) enum Expr<'a> {
 
 /// A syntax error in a rule. Such a rule is always false.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Broken {
+pub(crate) enum RuleSyntaxError {
     #[error("it consists of blanks")]
     Blank,
-    #[error("two checks stand side by side without 'and' or 'or'")]
+    #[error("two checks follow each other without 'and' or 'or'")]
     MissingOperator,
     #[error("an operator or a parenthesis lacks its check")]
     MissingCheck,
     #[error("its parentheses are not balanced")]
     Unbalanced,
-    #[error("a text in quotes stands where a check belongs")]
+    #[error("a quoted string appears where a check is expected")]
     Quoted,
 }
 
@@ -31,13 +31,13 @@ pub(crate) enum Broken {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Parsed<'a> {
     Rule(Expr<'a>),
-    Broken(Broken),
+    Broken(RuleSyntaxError),
     /// The rule nests deeper than [`DEPTH_MAX`].
     TooDeep,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Token<'a> {
+enum RuleToken<'a> {
     Open,
     Close,
     And,
@@ -57,7 +57,7 @@ fn is_separator(c: char) -> bool {
 /// Splits a text into tokens.
 ///
 /// Parentheses count only at the ends of a word, so `not(a:b)` is a single invalid check.
-fn tokens(text: &str) -> impl Iterator<Item = Token<'_>> {
+fn tokens(text: &str) -> impl Iterator<Item = RuleToken<'_>> {
     text.split(is_separator).filter(|word| !word.is_empty()).flat_map(|word| {
         let opened = word.trim_start_matches('(');
         let opening = word.len() - opened.len();
@@ -65,16 +65,16 @@ fn tokens(text: &str) -> impl Iterator<Item = Token<'_>> {
         let closing = opened.len() - core.len();
         let token = match core {
             "" => None,
-            _ if core.eq_ignore_ascii_case("and") => Some(Token::And),
-            _ if core.eq_ignore_ascii_case("or") => Some(Token::Or),
-            _ if core.eq_ignore_ascii_case("not") => Some(Token::Not),
+            _ if core.eq_ignore_ascii_case("and") => Some(RuleToken::And),
+            _ if core.eq_ignore_ascii_case("or") => Some(RuleToken::Or),
+            _ if core.eq_ignore_ascii_case("not") => Some(RuleToken::Not),
             // A word is a quoted string only if it ends with the quote, so `('x')` parses as a check.
-            _ if closing == 0 && is_quoted(core) => Some(Token::Quoted),
-            _ => Some(Token::Check(core)),
+            _ if closing == 0 && is_quoted(core) => Some(RuleToken::Quoted),
+            _ => Some(RuleToken::Check(core)),
         };
-        std::iter::repeat_n(Token::Open, opening)
+        std::iter::repeat_n(RuleToken::Open, opening)
             .chain(token)
-            .chain(std::iter::repeat_n(Token::Close, closing))
+            .chain(std::iter::repeat_n(RuleToken::Close, closing))
     })
 }
 
@@ -92,27 +92,27 @@ pub(crate) fn parse(text: &str) -> Parsed<'_> {
         any = true;
         match parser.take(token) {
             Ok(()) => {}
-            Err(Stop::Broken(broken)) => return Parsed::Broken(broken),
-            Err(Stop::TooDeep) => return Parsed::TooDeep,
+            Err(ParseFailure::Broken(broken)) => return Parsed::Broken(broken),
+            Err(ParseFailure::TooDeep) => return Parsed::TooDeep,
         }
     }
     if !any {
-        return Parsed::Broken(Broken::Blank);
+        return Parsed::Broken(RuleSyntaxError::Blank);
     }
     match parser.finish() {
         Ok(rule) => Parsed::Rule(rule),
-        Err(Stop::Broken(broken)) => Parsed::Broken(broken),
-        Err(Stop::TooDeep) => Parsed::TooDeep,
+        Err(ParseFailure::Broken(broken)) => Parsed::Broken(broken),
+        Err(ParseFailure::TooDeep) => Parsed::TooDeep,
     }
 }
 
-enum Stop {
-    Broken(Broken),
+enum ParseFailure {
+    Broken(RuleSyntaxError),
     TooDeep,
 }
 
-impl From<Broken> for Stop {
-    fn from(broken: Broken) -> Self {
+impl From<RuleSyntaxError> for ParseFailure {
+    fn from(broken: RuleSyntaxError) -> Self {
         Self::Broken(broken)
     }
 }
@@ -135,7 +135,7 @@ struct Operand<'a> {
 
 /// A parser with two stacks instead of recursion.
 ///
-/// A rule of 64 KiB may have thousands of redundant parentheses.
+/// Recursion could overflow the call stack, because a rule of 64 KiB may have thousands of parentheses.
 struct Parser<'a> {
     values: Vec<Operand<'a>>,
     operators: Vec<Operator>,
@@ -143,27 +143,27 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn take(&mut self, token: Token<'a>) -> Result<(), Stop> {
+    fn take(&mut self, token: RuleToken<'a>) -> Result<(), ParseFailure> {
         match token {
-            Token::Quoted => return Err(Broken::Quoted.into()),
-            Token::Open | Token::Not | Token::Check(_) if !self.wants_check => {
-                return Err(Broken::MissingOperator.into());
+            RuleToken::Quoted => return Err(RuleSyntaxError::Quoted.into()),
+            RuleToken::Open | RuleToken::Not | RuleToken::Check(_) if !self.wants_check => {
+                return Err(RuleSyntaxError::MissingOperator.into());
             }
-            Token::And | Token::Or | Token::Close if self.wants_check => {
-                return Err(Broken::MissingCheck.into());
+            RuleToken::And | RuleToken::Or | RuleToken::Close if self.wants_check => {
+                return Err(RuleSyntaxError::MissingCheck.into());
             }
-            Token::Open => self.operators.push(Operator::Open),
-            Token::Not => self.operators.push(Operator::Not),
-            Token::Check(text) => {
+            RuleToken::Open => self.operators.push(Operator::Open),
+            RuleToken::Not => self.operators.push(Operator::Not),
+            RuleToken::Check(text) => {
                 self.values.push(Operand { expr: Expr::Check(text), depth: 1, closed: true });
                 self.wants_check = false;
             }
-            Token::And => self.operator(Operator::And)?,
-            Token::Or => self.operator(Operator::Or)?,
-            Token::Close => {
+            RuleToken::And => self.operator(Operator::And)?,
+            RuleToken::Or => self.operator(Operator::Or)?,
+            RuleToken::Close => {
                 self.reduce_down_to(Operator::Or)?;
                 if self.operators.pop() != Some(Operator::Open) {
-                    return Err(Broken::Unbalanced.into());
+                    return Err(RuleSyntaxError::Unbalanced.into());
                 }
                 if let Some(value) = self.values.last_mut() {
                     value.closed = true;
@@ -173,33 +173,33 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Expr<'a>, Stop> {
+    fn finish(mut self) -> Result<Expr<'a>, ParseFailure> {
         if self.wants_check {
-            return Err(Broken::MissingCheck.into());
+            return Err(RuleSyntaxError::MissingCheck.into());
         }
         self.reduce_down_to(Operator::Or)?;
         if !self.operators.is_empty() {
-            return Err(Broken::Unbalanced.into());
+            return Err(RuleSyntaxError::Unbalanced.into());
         }
-        self.values.pop().map(|value| value.expr).ok_or_else(|| Broken::MissingCheck.into())
+        self.values.pop().map(|value| value.expr).ok_or_else(|| RuleSyntaxError::MissingCheck.into())
     }
 
-    fn operator(&mut self, operator: Operator) -> Result<(), Stop> {
+    fn operator(&mut self, operator: Operator) -> Result<(), ParseFailure> {
         self.reduce_down_to(operator)?;
         self.operators.push(operator);
         self.wants_check = true;
         Ok(())
     }
 
-    /// Applies the operators on top that bind at least as tightly as `weakest`.
-    fn reduce_down_to(&mut self, weakest: Operator) -> Result<(), Stop> {
+    /// Pops and applies operators from the stack while they bind at least as tightly as `weakest`.
+    fn reduce_down_to(&mut self, weakest: Operator) -> Result<(), ParseFailure> {
         while let Some(operator) = self.operators.pop_if(|top| *top >= weakest) {
-            let Some(right) = self.values.pop() else { return Err(Broken::MissingCheck.into()) };
+            let Some(right) = self.values.pop() else { return Err(RuleSyntaxError::MissingCheck.into()) };
             let value = if operator == Operator::Not {
                 let depth = right.depth + 1;
                 Operand { expr: Expr::Not(Box::new(right.expr)), depth, closed: true }
             } else {
-                let Some(left) = self.values.pop() else { return Err(Broken::MissingCheck.into()) };
+                let Some(left) = self.values.pop() else { return Err(RuleSyntaxError::MissingCheck.into()) };
                 // After an `or`, `(a and b) and c` is flattened despite the parentheses. The meaning is the
                 // same.
                 let reaches_in = !left.closed
@@ -207,7 +207,7 @@ impl<'a> Parser<'a> {
                 join(operator, left, right, reaches_in)
             };
             if value.depth > DEPTH_MAX {
-                return Err(Stop::TooDeep);
+                return Err(ParseFailure::TooDeep);
             }
             self.values.push(value);
         }
@@ -267,19 +267,19 @@ mod tests {
     #[test]
     fn anything_else_is_broken_as_a_whole() {
         for (text, broken) in [
-            (" \u{1f}", Broken::Blank),
-            ("a b", Broken::MissingOperator),
-            ("a (b)", Broken::MissingOperator),
-            ("a not b", Broken::MissingOperator),
-            ("a and", Broken::MissingCheck),
-            ("or a", Broken::MissingCheck),
-            ("()", Broken::MissingCheck),
-            ("a or and b", Broken::MissingCheck),
-            ("not", Broken::MissingCheck),
-            ("(a", Broken::Unbalanced),
-            ("a)", Broken::Unbalanced),
-            ("(a))", Broken::Unbalanced),
-            ("a or 'b'", Broken::Quoted),
+            (" \u{1f}", RuleSyntaxError::Blank),
+            ("a b", RuleSyntaxError::MissingOperator),
+            ("a (b)", RuleSyntaxError::MissingOperator),
+            ("a not b", RuleSyntaxError::MissingOperator),
+            ("a and", RuleSyntaxError::MissingCheck),
+            ("or a", RuleSyntaxError::MissingCheck),
+            ("()", RuleSyntaxError::MissingCheck),
+            ("a or and b", RuleSyntaxError::MissingCheck),
+            ("not", RuleSyntaxError::MissingCheck),
+            ("(a", RuleSyntaxError::Unbalanced),
+            ("a)", RuleSyntaxError::Unbalanced),
+            ("(a))", RuleSyntaxError::Unbalanced),
+            ("a or 'b'", RuleSyntaxError::Quoted),
         ] {
             assert_eq!(parse(text), Parsed::Broken(broken), "{text}");
         }

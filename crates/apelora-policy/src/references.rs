@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::check::{Check, CheckKind, Node};
-use crate::error::{Fault, Problem, Warning, WarningKind};
+use crate::check::{CheckKind, CompiledExpr, RuleCheck};
+use crate::error::{PolicyProblem, PolicyWarning, ProblemKind, WarningKind};
 use crate::limits::{COST_MAX, DEPTH_MAX};
 use crate::rules::Rule;
 use crate::{creds, target};
@@ -13,11 +13,12 @@ use crate::{creds, target};
 pub(crate) enum Strictness {
     /// The files are refused.
     Refuse,
-    /// The rules are loaded. A decision fails only if its evaluation reaches the faulty check or cycle.
+    /// Faulty rules are loaded anyway. A decision fails only if its evaluation reaches the faulty check or
+    /// cycle.
     DeferToEvaluation,
 }
 
-/// Links every reference to its rule, or to the default rule for unknown names.
+/// Resolves each `rule:name` check to the index of that rule. Unknown names resolve to the default rule.
 pub(crate) fn resolve(rules: &mut [Rule], by_name: &HashMap<String, usize>, fallback: Option<usize>) {
     for rule in rules {
         rule.node.for_each_check_mut(&mut |check| {
@@ -29,7 +30,7 @@ pub(crate) fn resolve(rules: &mut [Rule], by_name: &HashMap<String, usize>, fall
 }
 
 /// Finds rules that can never be evaluated.
-pub(crate) fn inspect(rules: &[Rule], strictness: Strictness, problems: &mut Vec<Problem>) {
+pub(crate) fn inspect(rules: &[Rule], strictness: Strictness, problems: &mut Vec<PolicyProblem>) {
     if strictness == Strictness::Refuse {
         rules.iter().for_each(|rule| refuse_unreadable(rule, problems));
     }
@@ -38,7 +39,7 @@ pub(crate) fn inspect(rules: &[Rule], strictness: Strictness, problems: &mut Vec
         rules,
         graph: &graph,
         strictness,
-        states: vec![State::Unseen; rules.len()],
+        states: vec![VisitState::Unseen; rules.len()],
         path: Vec::new(),
         problems,
     };
@@ -48,13 +49,13 @@ pub(crate) fn inspect(rules: &[Rule], strictness: Strictness, problems: &mut Vec
     refuse_inverted_failures(rules, &graph, problems);
 }
 
-fn refuse_unreadable(rule: &Rule, problems: &mut Vec<Problem>) {
+fn refuse_unreadable(rule: &Rule, problems: &mut Vec<PolicyProblem>) {
     if rule.is_from_older_name() {
         return;
     }
     rule.node.for_each_check(&mut |check, _, _| {
         if let CheckKind::Unreadable(fault) = &check.what {
-            problems.push(Problem { place: rule.place(), fault: fault.clone().into() });
+            problems.push(PolicyProblem { place: rule.place(), fault: fault.clone().into() });
         }
     });
 }
@@ -72,7 +73,7 @@ struct References {
     depth: usize,
 }
 
-fn references(node: &Node) -> References {
+fn references(node: &CompiledExpr) -> References {
     let mut found = References { to: Vec::new(), checks: 1, depth: node.depth() };
     node.for_each_check(&mut |check, negated, level| {
         found.checks += 1;
@@ -84,7 +85,7 @@ fn references(node: &Node) -> References {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum VisitState {
     Unseen,
     OnPath,
     Done { depth: usize, cost: usize },
@@ -94,26 +95,28 @@ struct CostAnalysis<'a> {
     rules: &'a [Rule],
     graph: &'a [References],
     strictness: Strictness,
-    states: Vec<State>,
+    states: Vec<VisitState>,
     path: Vec<usize>,
-    problems: &'a mut Vec<Problem>,
+    problems: &'a mut Vec<PolicyProblem>,
 }
 
 impl CostAnalysis<'_> {
-    /// Returns the depth and cost of a rule, including its references. `above` limits the recursion.
+    /// Returns a rule's nesting depth and number of checks, including the rules that it refers to.
+    ///
+    /// `above` is the depth already reached by the referring rules.
     fn rule(&mut self, index: usize, above: usize) -> (usize, usize) {
         match self.states[index] {
-            State::Done { depth, cost } => return (depth, cost),
-            State::OnPath => {
+            VisitState::Done { depth, cost } => return (depth, cost),
+            VisitState::OnPath => {
                 self.cycle(index);
                 return (0, 0);
             }
-            State::Unseen => {}
+            VisitState::Unseen => {}
         }
         let own = &self.graph[index];
         let (mut depth, mut cost) = (own.depth, own.checks);
         if above + depth <= DEPTH_MAX {
-            self.states[index] = State::OnPath;
+            self.states[index] = VisitState::OnPath;
             self.path.push(index);
             for reference in &own.to {
                 let (below, more) = self.rule(reference.to, above + reference.level);
@@ -123,18 +126,18 @@ impl CostAnalysis<'_> {
             self.path.pop();
         }
         let fault = if above + depth > DEPTH_MAX {
-            Some(Fault::ReferencesTooDeep)
+            Some(ProblemKind::ReferencesTooDeep)
         } else if cost > COST_MAX {
-            Some(Fault::TooCostly)
+            Some(ProblemKind::TooCostly)
         } else {
             None
         };
         if let Some(fault) = fault {
-            self.problems.push(Problem { place: self.rules[index].place(), fault });
+            self.problems.push(PolicyProblem { place: self.rules[index].place(), fault });
             // The problem is reported once, not again for every rule that refers to this one.
             (depth, cost) = (0, 0);
         }
-        self.states[index] = State::Done { depth, cost };
+        self.states[index] = VisitState::Done { depth, cost };
         (depth, cost)
     }
 
@@ -148,8 +151,8 @@ impl CostAnalysis<'_> {
             .chain(std::iter::once(&index))
             .map(|at| format!("'{}'", self.rules[*at].name))
             .collect();
-        let fault = Fault::Cycle(names.join(" refers to "));
-        self.problems.push(Problem { place: self.rules[index].place(), fault });
+        let fault = ProblemKind::Cycle(names.join(" refers to "));
+        self.problems.push(PolicyProblem { place: self.rules[index].place(), fault });
     }
 }
 
@@ -157,7 +160,7 @@ impl CostAnalysis<'_> {
 ///
 /// The `not` may be in the same rule or in one that refers to it. An invalid rule is always false, so
 /// negating it would allow everybody.
-fn refuse_inverted_failures(rules: &[Rule], graph: &[References], problems: &mut Vec<Problem>) {
+fn refuse_inverted_failures(rules: &[Rule], graph: &[References], problems: &mut Vec<PolicyProblem>) {
     let mut inverted = vec![false; rules.len()];
     let mut open: Vec<usize> =
         graph.iter().flat_map(|own| &own.to).filter(|reference| reference.negated).map(|r| r.to).collect();
@@ -167,24 +170,27 @@ fn refuse_inverted_failures(rules: &[Rule], graph: &[References], problems: &mut
         }
     }
     for (rule, inverted) in rules.iter().zip(inverted) {
-        if let (Node::Broken(why), true) = (&rule.node, inverted) {
-            problems.push(Problem { place: rule.place(), fault: Fault::BrokenBelowNot(why.to_string()) });
+        if let (CompiledExpr::Broken(why), true) = (&rule.node, inverted) {
+            problems.push(PolicyProblem {
+                place: rule.place(),
+                fault: ProblemKind::BrokenBelowNot(why.to_string()),
+            });
         }
         rule.node.for_each_check(&mut |check, negated, _| {
             if (negated || inverted) && matches!(check.what, CheckKind::Malformed) {
-                problems.push(Problem {
+                problems.push(PolicyProblem {
                     place: rule.place(),
-                    fault: Fault::MalformedBelowNot(check.text.clone()),
+                    fault: ProblemKind::MalformedBelowNot(check.text.clone()),
                 });
             }
         });
     }
 }
 
-/// Collects warnings about rules that are allowed but probably a mistake.
+/// Collects warnings about rules that are valid but probably a mistake.
 ///
 /// Built-in rules, and unchanged copies of them in files, get no warnings.
-pub(crate) fn remark(rules: &[Rule], fallback: Option<usize>, warnings: &mut Vec<Warning>) {
+pub(crate) fn remark(rules: &[Rule], fallback: Option<usize>, warnings: &mut Vec<PolicyWarning>) {
     // The default rule is always in use.
     let mut used: Vec<_> = (0..rules.len()).map(|index| Some(index) == fallback).collect();
     for rule in rules {
@@ -199,10 +205,10 @@ pub(crate) fn remark(rules: &[Rule], fallback: Option<usize>, warnings: &mut Vec
             continue;
         }
         let place = rule.place();
-        let mut warn = |remark| warnings.push(Warning { place: place.clone(), remark });
+        let mut warn = |remark| warnings.push(PolicyWarning { place: place.clone(), remark });
         match &rule.node {
-            Node::Always if rule.text.is_empty() => warn(WarningKind::Empty),
-            Node::Broken(why) => warn(WarningKind::Broken(why.to_string())),
+            CompiledExpr::Always if rule.text.is_empty() => warn(WarningKind::Empty),
+            CompiledExpr::Broken(why) => warn(WarningKind::Broken(why.to_string())),
             _ => {}
         }
         if rule.scopes.is_none() && !used {
@@ -212,7 +218,7 @@ pub(crate) fn remark(rules: &[Rule], fallback: Option<usize>, warnings: &mut Vec
     }
 }
 
-fn remark_on(check: &Check, warn: &mut impl FnMut(WarningKind)) {
+fn remark_on(check: &RuleCheck, warn: &mut impl FnMut(WarningKind)) {
     let text = check.text.clone();
     let wanted = match &check.what {
         CheckKind::Unreadable(_) => return,

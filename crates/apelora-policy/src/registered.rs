@@ -22,7 +22,8 @@ pub struct Registered<'a> {
 /// An older rule that was replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deprecated<'a> {
-    /// The old name, often the same as the new one. Overriding it in a file also overrides the new rule.
+    /// The old name, often the same as the new one. If a policy file defines a rule with the old name, that
+    /// definition also applies to the new rule.
     pub name: &'a str,
     /// The older text. It still applies if `enforce_new_defaults` is off.
     pub check: &'a str,
@@ -43,7 +44,7 @@ impl ScopeTypes {
     /// Tokens with system or project scope. All node rules accept these.
     pub const SYSTEM_OR_PROJECT: Self = Self { system: true, domain: false, project: true };
 
-    /// Whether the rule accepts a token with this scope.
+    /// Whether the rule accepts a token whose scope is `token`.
     pub const fn admits(self, token: TokenScope) -> bool {
         match token {
             _ if !self.system && !self.domain && !self.project => true,

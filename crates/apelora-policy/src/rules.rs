@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::check::Node;
-use crate::error::{Fault, Place, PolicyError, Problem, Warning, WarningKind};
+use crate::check::CompiledExpr;
+use crate::error::{FilePosition, PolicyError, PolicyProblem, PolicyWarning, ProblemKind, WarningKind};
 use crate::file::{self, Body, FileRule, Source};
 use crate::limits::RULE_MAX;
 use crate::references::{self, Strictness};
@@ -13,14 +13,15 @@ use crate::registered::{Deprecated, Registered, ScopeTypes};
 
 /// How files and built-in rules are combined.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settings {
-    /// Whether deprecated rule texts no longer apply (`APELORA_ENFORCE_NEW_DEFAULTS`).
+pub struct RuleSettings {
+    /// If true, the deprecated defaults of built-in rules are ignored (`APELORA_ENFORCE_NEW_DEFAULTS`).
     pub enforce_new_defaults: bool,
-    /// The name of the default rule, which is used for unknown names if it exists.
+    /// The name of the fallback rule. If such a rule is defined, it is evaluated in place of any unknown
+    /// rule.
     pub default_rule: String,
 }
 
-impl Default for Settings {
+impl Default for RuleSettings {
     fn default() -> Self {
         Self { enforce_new_defaults: true, default_rule: "default".to_owned() }
     }
@@ -38,16 +39,16 @@ pub enum Origin {
     File {
         /// The file's name.
         file: Arc<str>,
-        /// The line number, starting at 1. `None` if the rule was not parsed from a file.
+        /// The line number, starting at 1. The value is `None` if the rule was not parsed from a file.
         line: Option<usize>,
     },
-    /// A policy file, under the rule's older name.
+    /// A policy file that overrides the rule under its deprecated name.
     OlderName {
         /// The older name.
         name: String,
         /// The file's name.
         file: Arc<str>,
-        /// The line number, starting at 1. `None` if the rule was not parsed from a file.
+        /// The line number, starting at 1. The value is `None` if the rule was not parsed from a file.
         line: Option<usize>,
     },
 }
@@ -77,25 +78,27 @@ pub(crate) struct Rule {
     pub(crate) name: String,
     pub(crate) text: String,
     pub(crate) origin: Origin,
-    pub(crate) node: Node,
-    /// The accepted token scopes. `None` if the rule exists only in a file.
+    pub(crate) node: CompiledExpr,
+    /// The accepted token scopes. The value is `None` if the rule exists only in a file.
     pub(crate) scopes: Option<ScopeTypes>,
     /// Whether the rule is equivalent to the built-in one. Such a rule gets no warnings.
     pub(crate) as_default: bool,
 }
 
 impl Rule {
-    /// Whether the rule copies an override of its deprecated name. That override is also a rule of the set.
+    /// Whether this rule was copied from a policy file's rule with the deprecated name.
+    ///
+    /// The rule set then contains the same definition under both names.
     pub(crate) const fn is_from_older_name(&self) -> bool {
         matches!(self.origin, Origin::OlderName { .. })
     }
 
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> FilePosition {
         let rule = Some(self.name.clone());
         match &self.origin {
-            Origin::Default | Origin::DefaultOrDeprecated => Place { rule, ..Place::default() },
+            Origin::Default | Origin::DefaultOrDeprecated => FilePosition { rule, ..FilePosition::default() },
             Origin::File { file, line } | Origin::OlderName { file, line, .. } => {
-                Place { file: Some(Arc::clone(file)), line: *line, rule }
+                FilePosition { file: Some(Arc::clone(file)), line: *line, rule }
             }
         }
     }
@@ -110,7 +113,7 @@ pub struct Rules {
     pub(crate) by_name: HashMap<String, usize>,
     /// The index of the default rule.
     pub(crate) fallback: Option<usize>,
-    warnings: Vec<Warning>,
+    warnings: Vec<PolicyWarning>,
 }
 
 impl Rules {
@@ -119,19 +122,20 @@ impl Rules {
     /// The files must be in the order of [`Source::in_order`]. Without files, the built-in rules apply.
     ///
     /// # Errors
-    /// All problems of the files. Rules that were compiled before stay in use.
-    pub fn compile(sources: &[Source<'_>], settings: &Settings) -> Result<Self, PolicyError> {
+    /// Fails if a file is invalid. The error lists every problem found in the files. Previously compiled rule
+    /// sets are not affected.
+    pub fn compile(sources: &[Source<'_>], settings: &RuleSettings) -> Result<Self, PolicyError> {
         Self::compile_with(&crate::defaults::all().collect::<Vec<_>>(), sources, settings)
     }
 
-    /// Like [`Rules::compile`], but with other built-in rules.
+    /// Like [`Rules::compile`], but uses `registered` as the built-in rules.
     ///
     /// # Errors
-    /// Like [`Rules::compile`], and if a built-in rule is invalid.
+    /// Fails in the same cases as [`Rules::compile`], and also if a built-in rule is invalid.
     pub fn compile_with(
         registered: &[Registered<'_>],
         sources: &[Source<'_>],
-        settings: &Settings,
+        settings: &RuleSettings,
     ) -> Result<Self, PolicyError> {
         let mut builder = Builder::default();
         for source in sources {
@@ -141,14 +145,14 @@ impl Rules {
         builder.finish(settings, Strictness::Refuse)
     }
 
-    /// Compiles preloaded rules on their own, without built-in rules or policy files.
+    /// Compiles rules that are given directly, without built-in rules or policy files.
     ///
-    /// An invalid rule affects only the decisions that use it. In a policy file, it would invalidate the
-    /// file.
+    /// Unlike in a policy file, an invalid rule is accepted here. Only the decisions that use it are
+    /// affected.
     pub(crate) fn bare(
         rules: Vec<(String, Body)>,
         file: &str,
-        settings: &Settings,
+        settings: &RuleSettings,
     ) -> Result<Self, PolicyError> {
         let file: Arc<str> = file.into();
         let mut builder = Builder::default();
@@ -159,8 +163,9 @@ impl Rules {
         builder.finish(settings, Strictness::DeferToEvaluation)
     }
 
-    /// Rules that are allowed but probably a mistake, for the log and `policy check`.
-    pub fn warnings(&self) -> &[Warning] {
+    /// Returns warnings about rules that are valid but probably a mistake. The log and `policy check` show
+    /// them.
+    pub fn warnings(&self) -> &[PolicyWarning] {
         &self.warnings
     }
 
@@ -191,12 +196,12 @@ impl Rules {
 
 #[derive(Default)]
 struct Builder {
-    overrides: HashMap<String, (FileRule, Node)>,
-    /// The names in the order of the files.
+    overrides: HashMap<String, (FileRule, CompiledExpr)>,
+    /// The rule names, in the order in which the files define them.
     names: Vec<String>,
     rules: Vec<Rule>,
-    problems: Vec<Problem>,
-    warnings: Vec<Warning>,
+    problems: Vec<PolicyProblem>,
+    warnings: Vec<PolicyWarning>,
 }
 
 impl Builder {
@@ -209,10 +214,10 @@ impl Builder {
 
     fn override_with(&mut self, rule: FileRule) {
         let compiled = match &rule.body {
-            body if body.size() > RULE_MAX => Err(Fault::RuleTooLong),
-            Body::Text(text) => Node::of_text(text).map_err(Fault::from),
-            Body::Lists(lists) => Ok(Node::of_lists(lists)),
-            Body::Template => Ok(Node::Never),
+            body if body.size() > RULE_MAX => Err(ProblemKind::RuleTooLong),
+            Body::Text(text) => CompiledExpr::of_text(text).map_err(ProblemKind::from),
+            Body::Lists(lists) => Ok(CompiledExpr::of_lists(lists)),
+            Body::Template => Ok(CompiledExpr::Never),
         };
         match compiled {
             Ok(node) => {
@@ -221,14 +226,14 @@ impl Builder {
                 }
             }
             Err(fault) => {
-                let place = Place { file: Some(rule.file), line: rule.line, rule: Some(rule.name) };
-                self.problems.push(Problem { place, fault });
+                let place = FilePosition { file: Some(rule.file), line: rule.line, rule: Some(rule.name) };
+                self.problems.push(PolicyProblem { place, fault });
             }
         }
     }
 
     /// Combines the built-in rules with the rules of the files.
-    fn defaults(&mut self, registered: &[Registered<'_>], settings: &Settings) {
+    fn defaults(&mut self, registered: &[Registered<'_>], settings: &RuleSettings) {
         let mut replaced: HashMap<&str, Vec<&str>> = HashMap::new();
         for default in registered {
             let scopes = Some(default.scopes);
@@ -253,17 +258,20 @@ impl Builder {
                     self.rules.push(Rule { name, text, origin, node, scopes, as_default: true });
                 }
                 Err(fault) => {
-                    let place = Place { rule: Some(name), ..Place::default() };
-                    self.problems.push(Problem { place, fault });
+                    let place = FilePosition { rule: Some(name), ..FilePosition::default() };
+                    self.problems.push(PolicyProblem { place, fault });
                 }
             }
         }
         for name in std::mem::take(&mut self.names) {
             let Some((rule, node)) = self.overrides.get(&name) else { continue };
             if let Some(newer) = replaced.get(name.as_str()) {
-                let place =
-                    Place { file: Some(Arc::clone(&rule.file)), line: rule.line, rule: Some(name.clone()) };
-                self.warnings.push(Warning { place, remark: WarningKind::OlderName(newer.join(", ")) });
+                let place = FilePosition {
+                    file: Some(Arc::clone(&rule.file)),
+                    line: rule.line,
+                    rule: Some(name.clone()),
+                };
+                self.warnings.push(PolicyWarning { place, remark: WarningKind::OlderName(newer.join(", ")) });
             }
             if !registered.iter().any(|default| default.name == name) {
                 let scopes = None;
@@ -275,7 +283,10 @@ impl Builder {
     /// Returns the override that a file defines under the rule's deprecated name, if any.
     ///
     /// An override is ignored if it equals the deprecated default, or merely refers to the new rule.
-    fn older_override<'d>(&self, default: &Registered<'d>) -> Option<(Deprecated<'d>, &(FileRule, Node))> {
+    fn older_override<'d>(
+        &self,
+        default: &Registered<'d>,
+    ) -> Option<(Deprecated<'d>, &(FileRule, CompiledExpr))> {
         let older = default.deprecated.filter(|older| older.name != default.name)?;
         let override_ = self.overrides.get(older.name)?;
         let unchanged = is_equivalent(&override_.1, older.check);
@@ -283,7 +294,7 @@ impl Builder {
         (!unchanged && !points_back).then_some((older, override_))
     }
 
-    fn finish(mut self, settings: &Settings, strictness: Strictness) -> Result<Rules, PolicyError> {
+    fn finish(mut self, settings: &RuleSettings, strictness: Strictness) -> Result<Rules, PolicyError> {
         let by_name: HashMap<_, _> =
             self.rules.iter().enumerate().map(|(index, rule)| (rule.name.clone(), index)).collect();
         let fallback = by_name.get(&settings.default_rule).copied();
@@ -297,11 +308,11 @@ impl Builder {
     }
 }
 
-fn is_equivalent(node: &Node, text: &str) -> bool {
-    Node::of_text(text).is_ok_and(|other| other.to_string() == node.to_string())
+fn is_equivalent(node: &CompiledExpr, text: &str) -> bool {
+    CompiledExpr::of_text(text).is_ok_and(|other| other.to_string() == node.to_string())
 }
 
-fn of_file(rule: &FileRule, node: &Node) -> Rule {
+fn of_file(rule: &FileRule, node: &CompiledExpr) -> Rule {
     let text = match &rule.body {
         Body::Text(text) => text.trim().to_owned(),
         Body::Lists(_) | Body::Template => node.to_string(),
@@ -310,13 +321,16 @@ fn of_file(rule: &FileRule, node: &Node) -> Rule {
     Rule { name: rule.name.clone(), text, origin, node: node.clone(), scopes: None, as_default: false }
 }
 
-fn of_default(default: &Registered<'_>, settings: &Settings) -> Result<(String, Node, Origin), Fault> {
-    let node = Node::of_text(default.check)?;
+fn of_default(
+    default: &Registered<'_>,
+    settings: &RuleSettings,
+) -> Result<(String, CompiledExpr, Origin), ProblemKind> {
+    let node = CompiledExpr::of_text(default.check)?;
     let older =
         default.deprecated.filter(|older| !settings.enforce_new_defaults && older.check != default.check);
     let Some(older) = older else { return Ok((default.check.to_owned(), node, Origin::Default)) };
     let text = format!("{} or {}", enclosed(default.check), enclosed(older.check));
-    let either = Node::Or(vec![node, Node::of_text(older.check)?]);
+    let either = CompiledExpr::Or(vec![node, CompiledExpr::of_text(older.check)?]);
     Ok((text, either, Origin::DefaultOrDeprecated))
 }
 

@@ -5,13 +5,14 @@ use std::fmt::Write as _;
 use crate::defaults;
 use crate::registered::Registered;
 
-/// Returns a policy file with all built-in rules, their purpose and their requests.
+/// Returns a sample policy file. It lists each built-in rule with its purpose and the API requests that use
+/// it.
 ///
 /// Loading the file unedited has no effect. Operators keep only the rules that they want to change.
 pub fn sample() -> String {
     let mut out = String::from(
         "# Every rule with its built-in text. As it stands, this file changes nothing.\n\
-         # Keep the rules you change and remove the others: a rule that stands in a file no longer follows the defaults,\n\
+         # Keep the rules you change and remove the others: a rule that is set in a file no longer follows the defaults,\n\
          # and APELORA_ENFORCE_NEW_DEFAULTS=0 has no effect on it.\n\
          #\n\
          # A text in quotes is a rule. \"@\" lets everybody pass, \"!\" nobody.\n",

@@ -8,7 +8,7 @@ use crate::creds::Creds;
 ///
 /// A target only borrows its values, so checking a list of a thousand nodes allocates nothing for targets.
 #[derive(Debug, Clone, Copy)]
-pub struct Target<'a> {
+pub struct PolicyTarget<'a> {
     base: Base<'a>,
     node: Option<NodeTarget<'a>>,
     entry: Option<EntryTarget<'a>>,
@@ -35,9 +35,12 @@ pub struct EntryTarget<'a> {
     pub kind: &'a str,
     /// The entry's scope, available to rules as `maintenance.scope`.
     pub scope: &'a str,
-    /// The asserter (`maintenance.asserted_by`). Empty if unknown, as a null would match the string `None`.
+    /// The user who created the entry, available to rules as `maintenance.asserted_by`.
+    ///
+    /// An unknown user is an empty string rather than null, because null would compare equal to `None`.
     pub asserted_by: &'a str,
-    /// The asserter's project (`maintenance.asserted_by_project`). Empty if there is none.
+    /// The project of the entry's creator (`maintenance.asserted_by_project`). The value is empty if there is
+    /// none.
     pub asserted_by_project: &'a str,
 }
 
@@ -60,13 +63,15 @@ pub(crate) enum TargetValue<'a> {
     Value(&'a Value),
 }
 
-impl<'a> Target<'a> {
-    /// A target with only the caller's credentials, for requests without an object, such as creating a node.
+impl<'a> PolicyTarget<'a> {
+    /// Creates a target that contains only the caller's credentials.
+    ///
+    /// Use it when a request does not refer to an existing object, for example when it creates a node.
     pub const fn caller(creds: &'a Creds) -> Self {
         Self { base: Base::Creds(creds), node: None, entry: None }
     }
 
-    /// A node as a target. `node.owner` always exists and is null without an owner.
+    /// A node as a target. `node.owner` always exists and is null if the node has no owner.
     ///
     /// `node.lessee` exists only if there is a lessee. An empty owner or lessee counts as absent.
     pub fn node(creds: &'a Creds, owner: Option<&'a str>, lessee: Option<&'a str>) -> Self {
@@ -81,7 +86,7 @@ impl<'a> Target<'a> {
         Self { base: self.base, node: self.node, entry: Some(entry) }
     }
 
-    /// Creates a target from any mapping. Nothing is added to it.
+    /// Creates a target that contains only `values`. The caller's credentials are not added.
     pub const fn values(values: &'a Map<String, Value>) -> Self {
         Self { base: Base::Values(values), node: None, entry: None }
     }
@@ -126,13 +131,13 @@ mod tests {
         let creds = Creds::of(&Identity::default(), None);
         let entry =
             EntryTarget { uuid: "u", kind: "t", scope: "s", asserted_by: "", asserted_by_project: "" };
-        let target = Target::node(&creds, None, Some("L")).with_entry(entry);
+        let target = PolicyTarget::node(&creds, None, Some("L")).with_entry(entry);
         for name in NAMES {
             assert!(target.get(name).is_some(), "{name}");
         }
         assert!(matches!(target.get("node.owner"), Some(TargetValue::Null)));
         assert!(matches!(target.get("maintenance.asserted_by"), Some(TargetValue::Text(""))));
-        assert!(Target::node(&creds, Some(""), Some("")).get("node.lessee").is_none());
+        assert!(PolicyTarget::node(&creds, Some(""), Some("")).get("node.lessee").is_none());
         assert!(target.get("user_id").is_some(), "a target has the caller's credentials, too");
     }
 }

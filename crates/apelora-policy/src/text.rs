@@ -22,7 +22,7 @@ pub(crate) fn of_value(value: &Value) -> Cow<'_, str> {
 
 /// Formats a value like Python's `repr`.
 ///
-/// Used for values in a list or mapping, and for the conversion `%(key)r`.
+/// This form is used for values in a list or mapping, and for the conversion `%(key)r`.
 pub fn quoted(value: &Value) -> String {
     let mut out = String::new();
     quote_into(&mut out, value);
@@ -112,8 +112,8 @@ fn of_number(number: &Number) -> String {
 
 /// Formats a number like Python's `repr`.
 ///
-/// It uses the shortest digits that parse to the same number, and at least one decimal. It has an exponent
-/// only below 1e-4 and from 1e16 on.
+/// It uses the shortest digits that parse to the same number, and at least one decimal. It uses an exponent
+/// only for magnitudes below 1e-4 or of at least 1e16.
 pub(crate) fn of_float(number: f64) -> String {
     if number.is_nan() {
         return "nan".to_owned();

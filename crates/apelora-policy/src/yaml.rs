@@ -1,21 +1,21 @@
 //! Parses YAML into a small tree with line numbers.
 //!
-//! Supports only what policy files need: mappings, sequences and scalars. An alias shares its anchor's
-//! subtree instead of copying it, which bounds memory use. Code that walks the tree must limit the expanded
-//! size itself.
+//! The parser supports only what policy files need: mappings, sequences and scalars. An alias shares its
+//! anchor's subtree instead of copying it, which bounds memory use. Code that walks the tree must limit the
+//! expanded size itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use granit_parser::{Event, Parser, ScalarStyle, Span, Tag};
 
-use crate::error::Fault;
+use crate::error::ProblemKind;
 use crate::limits::NESTING_MAX;
 
 #[derive(Debug)]
 pub(crate) struct Yaml {
     pub(crate) line: usize,
-    pub(crate) value: Value,
+    pub(crate) value: YamlValue,
     /// Whether the value has a YAML anchor (`&name`).
     pub(crate) anchored: bool,
     /// The nesting depth with aliases expanded. A scalar has depth 1.
@@ -23,7 +23,7 @@ pub(crate) struct Yaml {
 }
 
 #[derive(Debug)]
-pub(crate) enum Value {
+pub(crate) enum YamlValue {
     /// A single value. `plain` means that it is not quoted.
     Scalar {
         text: String,
@@ -34,7 +34,7 @@ pub(crate) enum Value {
 }
 
 /// A problem and its line, if known.
-pub(crate) type LocatedFault = (Option<usize>, Fault);
+pub(crate) type LocatedFault = (Option<usize>, ProblemKind);
 
 /// Parses a file with at most one document. Returns `None` if there is none.
 pub(crate) fn read(text: &str, values_max: usize) -> Result<Option<Arc<Yaml>>, LocatedFault> {
@@ -43,18 +43,18 @@ pub(crate) fn read(text: &str, values_max: usize) -> Result<Option<Arc<Yaml>>, L
     let tabs = tab_indents(text);
     let mut documents = 0_usize;
     for event in Parser::new_from_str(text) {
-        let (event, span) =
-            event.map_err(|error| (Some(error.marker().line()), Fault::Yaml(error.kind().to_string())))?;
+        let (event, span) = event
+            .map_err(|error| (Some(error.marker().line()), ProblemKind::Yaml(error.kind().to_string())))?;
         if matches!(event, Event::DocumentStart(..)) {
             documents += 1;
             if documents > 1 {
-                return Err((Some(line_of(&span)), Fault::SeveralDocuments));
+                return Err((Some(line_of(&span)), ProblemKind::SeveralDocuments));
             }
         }
         if event.is_node() && tabs.get(&span.start.line()) == Some(&span.start.col()) {
             return Err((
                 Some(line_of(&span)),
-                Fault::Yaml("a tab stands where only blanks may indent".to_owned()),
+                ProblemKind::Yaml("a tab is used for indentation instead of spaces".to_owned()),
             ));
         }
         reader.take(event, &span)?;
@@ -62,10 +62,10 @@ pub(crate) fn read(text: &str, values_max: usize) -> Result<Option<Arc<Yaml>>, L
     Ok(reader.root)
 }
 
-/// Returns the lines that are indented with a tab, and the length of the indentation.
+/// Maps the number of each tab-indented line to the length of its indentation.
 ///
-/// Tabs are allowed inside a multi-line string. Ironic rejects them before a key or value, but the YAML
-/// library used here does not always.
+/// Such tabs are valid inside a multi-line string, but not before a key or value. Ironic rejects the invalid
+/// ones, whereas our YAML library misses some.
 fn tab_indents(text: &str) -> HashMap<usize, usize> {
     let blanks = |line: &str| line.len() - line.trim_start_matches([' ', '\t']).len();
     text.lines()
@@ -80,14 +80,14 @@ fn line_of(span: &Span) -> usize {
 }
 
 struct TreeBuilder {
-    open: Vec<Collection>,
+    open: Vec<OpenCollection>,
     anchors: HashMap<usize, Arc<Yaml>>,
     root: Option<Arc<Yaml>>,
     left: usize,
 }
 
 /// A collection that is still being read.
-struct Collection {
+struct OpenCollection {
     line: usize,
     anchor: usize,
     content: Children,
@@ -106,26 +106,29 @@ impl TreeBuilder {
                 accept_tag(tag.as_deref(), "str", line)?;
                 // A scalar tagged `!!str` is a string, even if it is unquoted.
                 let plain = style == ScalarStyle::Plain && tag.is_none();
-                let value = Value::Scalar { text: text.into_owned(), plain };
+                let value = YamlValue::Scalar { text: text.into_owned(), plain };
                 self.add(Yaml { line, value, anchored: anchor != 0, levels: 1 }, anchor)?;
             }
             Event::SequenceStart(_, anchor, tag) => {
                 accept_tag(tag.as_deref(), "seq", line)?;
-                self.begin(Collection { line, anchor, content: Children::Sequence(Vec::new()) })?;
+                self.begin(OpenCollection { line, anchor, content: Children::Sequence(Vec::new()) })?;
             }
             Event::MappingStart(_, anchor, tag) => {
                 accept_tag(tag.as_deref(), "map", line)?;
                 let content = Children::Mapping { pairs: Vec::new(), key: None };
-                self.begin(Collection { line, anchor, content })?;
+                self.begin(OpenCollection { line, anchor, content })?;
             }
             Event::SequenceEnd | Event::MappingEnd => self.end()?,
             Event::Alias(id) => {
                 let Some(shared) = self.anchors.get(&id).cloned() else {
-                    return Err((Some(line), Fault::Yaml("an alias names a value it is part of".to_owned())));
+                    return Err((
+                        Some(line),
+                        ProblemKind::Yaml("an alias names a value it is part of".to_owned()),
+                    ));
                 };
                 // Nested aliases could otherwise build a tree so deep that dropping it overflows the stack.
                 if self.open.len() + shared.levels > NESTING_MAX + 1 {
-                    return Err((Some(line), Fault::TooNested));
+                    return Err((Some(line), ProblemKind::TooNested));
                 }
                 self.put(shared, line)?;
             }
@@ -134,21 +137,24 @@ impl TreeBuilder {
         Ok(())
     }
 
-    fn begin(&mut self, collection: Collection) -> Result<(), LocatedFault> {
+    fn begin(&mut self, collection: OpenCollection) -> Result<(), LocatedFault> {
         if self.open.len() >= NESTING_MAX {
-            return Err((Some(collection.line), Fault::TooNested));
+            return Err((Some(collection.line), ProblemKind::TooNested));
         }
         self.open.push(collection);
         Ok(())
     }
 
     fn end(&mut self) -> Result<(), LocatedFault> {
-        let Some(Collection { line, anchor, content }) = self.open.pop() else { return Ok(()) };
+        let Some(OpenCollection { line, anchor, content }) = self.open.pop() else { return Ok(()) };
         let (levels, value) = match content {
-            Children::Sequence(items) => (items.iter().map(|item| item.levels).max(), Value::Sequence(items)),
-            Children::Mapping { pairs, .. } => {
-                (pairs.iter().map(|(key, value)| key.levels.max(value.levels)).max(), Value::Mapping(pairs))
+            Children::Sequence(items) => {
+                (items.iter().map(|item| item.levels).max(), YamlValue::Sequence(items))
             }
+            Children::Mapping { pairs, .. } => (
+                pairs.iter().map(|(key, value)| key.levels.max(value.levels)).max(),
+                YamlValue::Mapping(pairs),
+            ),
         };
         let levels = levels.unwrap_or(0) + 1;
         self.add(Yaml { line, value, anchored: anchor != 0, levels }, anchor)
@@ -164,7 +170,7 @@ impl TreeBuilder {
     }
 
     fn put(&mut self, yaml: Arc<Yaml>, line: usize) -> Result<(), LocatedFault> {
-        self.left = self.left.checked_sub(1).ok_or((Some(line), Fault::TooManyValues))?;
+        self.left = self.left.checked_sub(1).ok_or((Some(line), ProblemKind::TooManyValues))?;
         match self.open.last_mut().map(|collection| &mut collection.content) {
             None => self.root = Some(yaml),
             Some(Children::Sequence(items)) => items.push(yaml),
@@ -177,11 +183,11 @@ impl TreeBuilder {
     }
 }
 
-/// Accepts only tags that agree with the kind of the value.
+/// Rejects a YAML tag (such as `!!str`) that does not match the type of its value.
 fn accept_tag(tag: Option<&Tag>, core: &str, line: usize) -> Result<(), LocatedFault> {
     match tag {
         None => Ok(()),
         Some(tag) if tag.is_yaml_core_schema_tag(core) => Ok(()),
-        Some(tag) => Err((Some(line), Fault::Tag(tag.to_string()))),
+        Some(tag) => Err((Some(line), ProblemKind::Tag(tag.to_string()))),
     }
 }

@@ -1,4 +1,4 @@
-//! Times one operation of the Redfish client and prints a line of JSON. Used by `benches/redfish`.
+//! Times one operation of the Redfish client and prints a line of JSON. `benches/redfish` runs this program.
 //!
 //! Do not use it for fencing: it powers off without safety checks, and a single reading of Off proves
 //! nothing.
@@ -13,7 +13,9 @@ use std::error::Error;
 use std::io::stdin;
 use std::time::Duration;
 
-use apelora_redfish::{Conversation, Endpoint, PowerWord, Reported, SystemChoice, SystemPath, Target, Trust};
+use apelora_redfish::{
+    Conversation, Endpoint, PowerState, Reported, SystemChoice, SystemPath, Target, Trust,
+};
 use secrecy::SecretString;
 use tokio::time::{Instant, sleep};
 
@@ -49,7 +51,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
         loop {
             seen = read(&mut conversation, uuid, by).await?;
-            if seen.power == PowerWord::Off {
+            if seen.power == PowerState::Off {
                 break;
             }
             sleep(Duration::from_millis(250)).await;
@@ -60,7 +62,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if action == "off-confirmed" {
         sleep(Duration::from_secs(1)).await;
         seen = read(&mut conversation, uuid, by).await?;
-        confirmed = (seen.power == PowerWord::Off).then(|| began.elapsed());
+        confirmed = (seen.power == PowerState::Off).then(|| began.elapsed());
     }
     let traffic = conversation.traffic();
     let millis = |time: Option<Duration>| {

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use apelora_http::{CertificateSummary, Dial, Endpoint, HttpError, Network, Peer, TlsRefusal, Trust};
 use tokio::time::Instant;
 
+use crate::connection::has_own_key;
 use crate::conversation::LIMITS;
-use crate::link::has_own_key;
 
-/// Returns the certificate that a BMC presents. Sends no request and no credentials.
+/// Returns the certificate that a BMC presents, without sending a request or credentials.
 ///
 /// The BMC has to prove that it has the certificate's key.
 ///
 /// # Errors
-/// The BMC cannot be reached, its TLS is too old, or the certificate has a factory key that many devices share.
+/// Fails if the BMC cannot be reached, its TLS version is too old, or the certificate has a factory key that
+/// many devices share.
 pub async fn shown_certificate(to: &Endpoint, by: Instant) -> Result<CertificateSummary, HttpError> {
     shown_through(Arc::new(Network), to, by).await
 }
@@ -21,7 +22,7 @@ pub async fn shown_certificate(to: &Endpoint, by: Instant) -> Result<Certificate
 /// Like [`shown_certificate`], but opens its streams through `dial`.
 ///
 /// # Errors
-/// See [`shown_certificate`].
+/// Fails in the same cases as [`shown_certificate`].
 pub async fn shown_through(
     dial: Arc<dyn Dial>,
     to: &Endpoint,

@@ -5,38 +5,39 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_http::header::{self, HeaderValue};
-use apelora_http::{Answer, Dial, HttpError, Limits, Method, Network, Peer};
+use apelora_http::{Answer, ConnectionLimits, Dial, HttpError, Method, Network, Peer};
 use secrecy::SecretString;
 use tokio::time::Instant;
 
-use crate::link::{Link, Traffic};
-use crate::resource::{Reading, computer_system};
+use crate::connection::{BmcConnection, Traffic};
+use crate::resource::{ReadingId, computer_system};
 use crate::{
-    NotSent, PowerWord, RedfishError, Reported, ResetAnswer, SendReport, SystemChoice, SystemPath, Target,
+    NotSent, PowerState, RedfishError, Reported, ResetAnswer, SendReport, SystemChoice, SystemPath, Target,
     credentials, discovery, vendor,
 };
 
 /// Connection limits. The largest recorded system resource is 39 kB, and headers stay far below 8 kB.
-pub(crate) const LIMITS: Limits = Limits { connect: Duration::from_secs(5), head: 64 << 10, body: 1 << 20 };
+pub(crate) const LIMITS: ConnectionLimits =
+    ConnectionLimits { connect: Duration::from_secs(5), head: 64 << 10, body: 1 << 20 };
 
-/// Maximum size of the answer to a reset, in bytes. It is empty or has one error object.
+/// Maximum size of the answer to a reset, in bytes. That answer is empty or contains one error object.
 const RESET_ANSWER: usize = 64 << 10;
 
 /// The body of the only command that is ever sent.
 ///
-/// `ResetType` of the ComputerSystem schema; `ForceOff` means "turn the unit off immediately".
+/// In the ComputerSystem schema, the `ResetType` value `ForceOff` means "turn the unit off immediately".
 const FORCE_OFF: &str = r#"{"ResetType":"ForceOff"}"#;
 
 /// A conversation with a BMC about one system.
 ///
 /// All deadlines (`by`) are absolute. They cover the whole call, including a new connection.
 pub struct Conversation {
-    link: Link,
+    link: BmcConnection,
     system: SystemPath,
     number: u64,
     readings: u64,
-    /// The latest reading, which allows one power-off. `None` after it was used.
-    fresh: Option<Reading>,
+    /// The latest reading. A power-off requires a reading and consumes it, leaving `None`.
+    fresh: Option<ReadingId>,
     may_have_sent: bool,
     vendor: Option<&'static str>,
 }
@@ -48,7 +49,8 @@ impl Conversation {
     /// header that is zeroed on drop.
     ///
     /// # Errors
-    /// See [`RedfishError`]. This function never sends a command that changes the power state.
+    /// Returns a [`RedfishError`] if any of those steps fails. This function never sends a command that
+    /// changes the power state.
     pub async fn open(target: &Target, password: &SecretString, by: Instant) -> Result<Self, RedfishError> {
         Self::open_through(Arc::new(Network), target, password, by).await
     }
@@ -56,7 +58,7 @@ impl Conversation {
     /// Like [`open`](Self::open), but opens its streams through `dial`. TLS verification still applies.
     ///
     /// # Errors
-    /// See [`RedfishError`].
+    /// Fails in the same cases as [`open`](Self::open).
     pub async fn open_through(
         dial: Arc<dyn Dial>,
         target: &Target,
@@ -67,7 +69,7 @@ impl Conversation {
         let authorization = credentials::basic(&target.user, password)?;
         let (endpoint, trust) = (target.endpoint.clone(), target.trust.clone());
         let mut link =
-            Link::new(Peer { dial, endpoint, trust, identity: None, limits: LIMITS }, authorization);
+            BmcConnection::new(Peer { dial, endpoint, trust, identity: None, limits: LIMITS }, authorization);
         link.ready(by).await?;
         let system = match &target.system {
             SystemChoice::Path(path) => path.clone(),
@@ -113,7 +115,8 @@ impl Conversation {
     /// Reads identity and power state with one request.
     ///
     /// # Errors
-    /// See [`RedfishError`]. [`is_passing`](RedfishError::is_passing) says whether a retry makes sense.
+    /// Fails if the BMC cannot be reached, refuses the request or sends an invalid answer.
+    /// [`is_transient`](RedfishError::is_transient) says whether a retry makes sense.
     pub async fn read(&mut self, by: Instant) -> Result<Reported, RedfishError> {
         self.fresh = None;
         let body = self.link.read(self.system.as_str(), by).await?;
@@ -122,7 +125,7 @@ impl Conversation {
         if self.readings == 1 {
             self.vendor = vendor::of(&body);
         }
-        let reading = Reading { conversation: self.number, count: self.readings };
+        let reading = ReadingId { conversation: self.number, count: self.readings };
         self.fresh = Some(reading);
         Ok(Reported { reading, power_state: self.link.quote(&system.power_state), ..system })
     }
@@ -130,11 +133,12 @@ impl Conversation {
     /// Asks the BMC to switch the system off immediately. Sends at most one POST.
     ///
     /// `latest` must be this conversation's latest reading, must show a known power state, and can be used
-    /// only once. Off is accepted too: a BMC that has just restarted reports Off although its server is
-    /// running.
+    /// only once. Even a reading of Off allows the power-off, because a BMC that has just restarted reports
+    /// Off although its server is running.
     ///
-    /// `may_start` is called immediately before the first byte can be sent, after any new connection. If it
-    /// returns false, nothing is sent. The answer proves nothing about the power state, so read it again.
+    /// `may_start` is called immediately before the first byte can be sent, after reconnecting if that is
+    /// necessary. If it returns false, nothing is sent. The answer does not prove that the server is off, so
+    /// read the power state afterwards.
     pub async fn force_off(
         &mut self,
         latest: &Reported,
@@ -183,7 +187,7 @@ impl Conversation {
         if self.fresh.take() != Some(latest.reading) {
             return Err(NotSent::NotFresh);
         }
-        if latest.power == PowerWord::Unknown {
+        if latest.power == PowerState::Unknown {
             return Err(NotSent::UnknownPower(latest.power_state.clone()));
         }
         latest.reset.clone().map_err(NotSent::NoReset)

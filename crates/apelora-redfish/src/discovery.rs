@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::link::Link;
+use crate::connection::BmcConnection;
 use crate::resource::{computer_system, systems};
 use crate::system_path::SYSTEMS;
 use crate::{RedfishError, SystemPath};
@@ -11,11 +11,15 @@ use crate::{RedfishError, SystemPath};
 /// Maximum number of systems that are searched.
 const MAX_SYSTEMS: usize = 16;
 
-/// Reads all systems of the BMC and returns the one with the UUID.
+/// Reads all systems of the BMC and returns the path of the system whose UUID is `wanted`.
 ///
 /// Every system must be readable, and exactly one must have the UUID. Otherwise the result would not be
 /// certain.
-pub(crate) async fn find(link: &mut Link, wanted: Uuid, by: Instant) -> Result<SystemPath, RedfishError> {
+pub(crate) async fn find(
+    link: &mut BmcConnection,
+    wanted: Uuid,
+    by: Instant,
+) -> Result<SystemPath, RedfishError> {
     let collection = link.read(SYSTEMS, by).await?;
     let mut seen = Vec::new();
     for path in systems(&collection, SYSTEMS, MAX_SYSTEMS)? {

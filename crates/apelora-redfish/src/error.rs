@@ -5,14 +5,15 @@ use uuid::Uuid;
 
 use crate::SystemPath;
 
-/// Why a BMC could not be opened or read.
+/// Why connecting to a BMC or reading from it failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RedfishError {
-    /// There is no complete answer: the BMC was not reached, TLS was refused, or a limit was exceeded.
+    /// There is no complete answer: the BMC was unreachable, the TLS handshake failed, or a limit was
+    /// exceeded.
     #[error("{0}")]
     Http(#[from] HttpError),
-    /// The BMC answered 401 or 403. Retries can lock the account or block this host.
+    /// The BMC answered 401 or 403. After repeated attempts, the BMC may lock the account or block this host.
     #[error(
         "the BMC refuses the account with HTTP {status}{}: check user, password and that HTTP basic authentication is \
          enabled; the account needs the Operator role; repeated attempts may lock it, so wait before the next",
@@ -34,7 +35,7 @@ pub enum RedfishError {
         /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
     },
-    /// The BMC answered with a redirect that was not followed.
+    /// The BMC answered with a redirect that the client did not follow.
     ///
     /// Only redirects that add or remove a trailing slash are followed.
     #[error(
@@ -55,7 +56,7 @@ pub enum RedfishError {
     BadJson {
         /// The requested path.
         path: String,
-        /// The line of the error, starting at 1. 0 for an empty body.
+        /// The line of the error, starting at 1. The value is 0 for an empty body.
         line: usize,
         /// The column of the error, starting at 1.
         column: usize,
@@ -75,7 +76,7 @@ pub enum RedfishError {
     /// A listed system has a path outside the Systems collection.
     #[error("the BMC lists a system which is not at /redfish/v1/Systems: configure the path of the system")]
     ForeignMember,
-    /// No system has the UUID.
+    /// None of the BMC's systems has the expected UUID.
     #[error("none of the BMC's systems has the UUID {wanted}, it has {}: check address and UUID of the mapping", list(.seen))]
     NoneCarries {
         /// The expected UUID.
@@ -83,7 +84,7 @@ pub enum RedfishError {
         /// The path and UUID of each system.
         seen: Vec<(SystemPath, Option<String>)>,
     },
-    /// Several systems have the UUID.
+    /// Several of the BMC's systems have the expected UUID.
     #[error(
         "several of the BMC's systems have the UUID {0}: it is unclear which one is the server; report it to the vendor"
     )]
@@ -119,10 +120,10 @@ impl RedfishError {
 
     /// Whether a retry may soon succeed.
     ///
-    /// True if the connection failed, the answer was incomplete, or the BMC is starting (5xx). Other errors
-    /// need an operator. Do not retry immediately after the account was refused.
+    /// Returns true if the connection failed, the answer was incomplete, or the BMC is starting (5xx). Other
+    /// errors need an operator. Do not retry immediately after the BMC has refused the account.
     #[must_use]
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Http(why) if http_reason(why) == "bmc_protocol" => false,
             Self::Http(HttpError::NotSent(_) | HttpError::MaybeSent { .. } | HttpError::Deadline { .. }) => {
@@ -196,17 +197,17 @@ mod tests {
             [(404, false), (405, false), (429, true), (499, false), (500, true), (503, true), (599, true)]
         {
             let why = RedfishError::Status { status, path: String::new(), message: None };
-            assert_eq!(why.is_passing(), passing, "{status}");
+            assert_eq!(why.is_transient(), passing, "{status}");
         }
         let closed = || HttpError::NotSent(Cause::Closed);
         let garbled = HttpError::MaybeSent { cause: Cause::Protocol(String::new()), status: None };
-        assert!(RedfishError::Http(closed()).is_passing());
-        assert!(!RedfishError::Http(garbled).is_passing());
-        assert!(!RedfishError::Http(HttpError::Tls(TlsRefusal::NotTls)).is_passing());
+        assert!(RedfishError::Http(closed()).is_transient());
+        assert!(!RedfishError::Http(garbled).is_transient());
+        assert!(!RedfishError::Http(HttpError::Tls(TlsRefusal::NotTls)).is_transient());
         let empty = crate::resource::systems(b"", "/redfish/v1/Systems", 1).unwrap_err();
-        assert!(empty.is_passing(), "{empty:?}");
+        assert!(empty.is_transient(), "{empty:?}");
         let portal = crate::resource::systems(b"<html>", "/redfish/v1/Systems", 1).unwrap_err();
-        assert!(!portal.is_passing(), "{portal:?}");
-        assert!(!RedfishError::Auth { status: 401, message: None }.is_passing());
+        assert!(!portal.is_transient(), "{portal:?}");
+        assert!(!RedfishError::Auth { status: 401, message: None }.is_transient());
     }
 }

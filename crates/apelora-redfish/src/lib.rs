@@ -4,8 +4,9 @@
 //! ([`SendReport`]). The caller decides whether the identity is correct, whether the power may be switched,
 //! and what proves that a server is off. This crate enforces the rules of the protocol:
 //!
-//! * The certificate is verified before credentials are sent, against the system's roots, one CA file, or pins.
-//!   This cannot be turned off. A certificate with a factory key that many devices share is always refused.
+//! * The certificate is verified before credentials are sent, against the operating system's root
+//!   certificates, one CA file, or pinned fingerprints. This cannot be turned off. A certificate with a
+//!   factory key that many devices share is always refused.
 //! * Credentials are sent only to the configured origin. A GET follows one redirect if that only adds or
 //!   removes a trailing slash.
 //! * All connections of a [`Conversation`] go to the same peer: address and certificate must not change.
@@ -19,25 +20,25 @@
 //! BMCs (`tests/data/redfish`).
 
 mod certificate;
+mod connection;
 mod conversation;
 mod credentials;
 mod discovery;
 mod error;
 mod factory_key;
-mod link;
+mod power_off;
 mod resource;
 mod sanitise;
-mod send;
 mod system_path;
 mod target;
 mod vendor;
 
 pub use apelora_http::{Dial, Dialed, Dialing, Endpoint, EndpointError, Network, Trust};
 pub use certificate::{shown_certificate, shown_through};
+pub use connection::Traffic;
 pub use conversation::Conversation;
 pub use error::{RedfishError, http_reason};
-pub use link::Traffic;
-pub use resource::{NoReset, PowerWord, Reported, ReportedUuid};
-pub use send::{NotSent, ResetAnswer, SendReport};
+pub use power_off::{NotSent, ResetAnswer, SendReport};
+pub use resource::{NoReset, PowerState, Reported, ReportedUuid};
 pub use system_path::{SystemPath, SystemPathError};
 pub use target::{SystemChoice, Target};

@@ -1,4 +1,5 @@
-//! Parses Redfish resources strictly. Important properties must have the right type and occur only once.
+//! Parses Redfish resources strictly. The properties that fencing relies on must have the right type and
+//! occur only once.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -16,29 +17,30 @@ pub struct Reported {
     /// The reported UUID.
     pub uuid: ReportedUuid,
     /// The reported power state.
-    pub power: PowerWord,
+    pub power: PowerState,
     /// The power state as text truncated to one line.
     ///
     /// The text is `null` or `missing` if the BMC reports no power state.
     pub power_state: String,
-    /// The reset target, or why there is none.
+    /// The URI of the system's reset action, or the reason why the system cannot be reset.
     pub(crate) reset: Result<String, NoReset>,
     /// The id of the reading.
-    pub(crate) reading: Reading,
+    pub(crate) reading: ReadingId,
 }
 
-/// Identifies a reading by its conversation and its number, starting at 1.
+/// Identifies a reading by the id of its conversation and a sequence number that starts at 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Reading {
+pub(crate) struct ReadingId {
     pub(crate) conversation: u64,
     pub(crate) count: u64,
 }
 
 impl Reported {
-    /// Checks that this system can be switched off. The reading is valid either way.
+    /// Checks that the BMC offers a `ForceOff` for this system. An error does not invalidate the reported
+    /// identity and power state.
     ///
     /// # Errors
-    /// The BMC offers no reset, no `ForceOff`, or only a reset of another resource.
+    /// Fails if the reset action is missing, does not allow `ForceOff`, or targets another resource.
     pub fn reset_offered(&self) -> Result<(), NoReset> {
         self.reset.as_ref().map(|_| ()).map_err(|&why| why)
     }
@@ -85,7 +87,7 @@ fn is_uuid(text: &str) -> bool {
 
 /// The `PowerState` property (ComputerSystem schema, `Resource.PowerState`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum PowerWord {
+pub enum PowerState {
     /// The system is powered on.
     On,
     /// The system is powered off. No other value counts as off.
@@ -100,14 +102,14 @@ pub enum PowerWord {
     Unknown,
 }
 
-impl PowerWord {
+impl PowerState {
     const KNOWN: [Self; 5] = [Self::On, Self::Off, Self::PoweringOn, Self::PoweringOff, Self::Paused];
 
     fn of(word: Option<&str>) -> Self {
         Self::KNOWN.into_iter().find(|known| word.is_some() && known.word() == word).unwrap_or(Self::Unknown)
     }
 
-    /// The value of the property. `None` for an unknown one.
+    /// The `PowerState` string as Redfish spells it. Returns `None` for [`Self::Unknown`].
     #[must_use]
     pub fn word(self) -> Option<&'static str> {
         match self {
@@ -129,7 +131,8 @@ pub enum NoReset {
         "the BMC offers no reset for this system: give the path of the server itself, not of a part of it"
     )]
     NotOffered,
-    /// `ForceOff` is not an allowed value. No other value is ever used instead.
+    /// The BMC does not list `ForceOff` among the allowed reset types. The client never substitutes another
+    /// type.
     #[error("the BMC does not allow ForceOff for this system: check the account's role and the firmware")]
     NotAllowed,
     /// The action's target URI belongs to another resource.
@@ -145,7 +148,7 @@ struct ComputerSystem {
     id: Option<String>,
     #[serde(rename = "UUID")]
     uuid: Option<String>,
-    /// `None` if it is missing, `Some(None)` if it is null.
+    /// The `PowerState` property: `None` if it is missing, `Some(None)` if it is null.
     #[serde(rename = "PowerState", default, deserialize_with = "present")]
     power: Option<Option<String>>,
     #[serde(rename = "Actions")]
@@ -178,7 +181,7 @@ pub(crate) fn computer_system(body: &[u8], system: &SystemPath) -> Result<Report
     if !found.id.as_deref().is_some_and(|id| system.is(id)) {
         return Err(RedfishError::SystemPath { asked: system.clone() });
     }
-    let power = PowerWord::of(found.power.as_ref().and_then(Option::as_deref));
+    let power = PowerState::of(found.power.as_ref().and_then(Option::as_deref));
     let power_state = match found.power {
         None => "missing".to_owned(),
         Some(word) => word.unwrap_or_else(|| "null".to_owned()),
@@ -189,11 +192,11 @@ pub(crate) fn computer_system(body: &[u8], system: &SystemPath) -> Result<Report
         power,
         power_state,
         reset: reset_target(found.actions, system, power),
-        reading: Reading::default(),
+        reading: ReadingId::default(),
     })
 }
 
-fn reset_target(actions: Option<Actions>, system: &SystemPath, power: PowerWord) -> Result<String, NoReset> {
+fn reset_target(actions: Option<Actions>, system: &SystemPath, power: PowerState) -> Result<String, NoReset> {
     let reset = actions.and_then(|actions| actions.reset).ok_or(NoReset::NotOffered)?;
     let target = reset.target.ok_or(NoReset::NotOffered)?;
     // Many BMCs list the allowed values elsewhere (`@Redfish.ActionInfo`) or nowhere, so a missing list
@@ -201,7 +204,7 @@ fn reset_target(actions: Option<Actions>, system: &SystemPath, power: PowerWord)
     // while on). The list is therefore ignored if the state is Off, because `ForceOff` must still be sent
     // then.
     let lacks_it = |values: Vec<String>| !values.iter().any(|value| value == "ForceOff");
-    if power != PowerWord::Off && reset.allowable.is_some_and(lacks_it) {
+    if power != PowerState::Off && reset.allowable.is_some_and(lacks_it) {
         return Err(NoReset::NotAllowed);
     }
     if system.owns_reset(&target) { Ok(target) } else { Err(NoReset::Foreign) }
@@ -221,7 +224,7 @@ struct ResourceRef {
     id: String,
 }
 
-/// Parses the collection of systems. It must be complete, with 1 to `most` systems.
+/// Parses the Systems collection. Fails if it is incomplete, empty, or has more than `most` members.
 pub(crate) fn systems(body: &[u8], path: &str, most: usize) -> Result<Vec<SystemPath>, RedfishError> {
     let collection: Collection = strict(body, path)?;
     let members = collection.members.unwrap_or_default();
@@ -234,7 +237,7 @@ pub(crate) fn systems(body: &[u8], path: &str, most: usize) -> Result<Vec<System
     members.iter().map(|link| SystemPath::parse(&link.id).map_err(|_| RedfishError::ForeignMember)).collect()
 }
 
-/// Parses a body. The parser's message is dropped, because it can quote the body.
+/// Parses a JSON body. On failure, the parser's error message is discarded, because it can quote the body.
 fn strict<T: DeserializeOwned>(body: &[u8], path: &str) -> Result<T, RedfishError> {
     let wrong = |line, column| RedfishError::BadJson { path: path.to_owned(), line, column };
     // A derived `Deserialize` would also accept an array of field values.
@@ -289,16 +292,16 @@ mod tests {
     #[test]
     fn what_is_missing_is_unknown() {
         let bare = reported(r#"{"@odata.id":"/redfish/v1/Systems/1/"}"#).unwrap();
-        assert_eq!((&bare.uuid, bare.power), (&ReportedUuid::Missing, PowerWord::Unknown));
+        assert_eq!((&bare.uuid, bare.power), (&ReportedUuid::Missing, PowerState::Unknown));
         assert_eq!(bare.reset_offered(), Err(NoReset::NotOffered));
         assert_eq!(bare.power_state, "missing");
         for word in ["off", "OFF", "Off ", " Off", "Of", "", "Reset", "Poweroff", "Error", "Unknown"] {
             let body = format!(r#"{{"@odata.id":"/redfish/v1/Systems/1","PowerState":"{word}"}}"#);
             let system = reported(&body).unwrap();
-            assert_eq!((system.power, system.power_state.as_str()), (PowerWord::Unknown, word));
+            assert_eq!((system.power, system.power_state.as_str()), (PowerState::Unknown, word));
         }
         let null = reported(r#"{"@odata.id":"/redfish/v1/Systems/1","PowerState":null}"#).unwrap();
-        assert_eq!((null.power, null.power_state.as_str()), (PowerWord::Unknown, "null"));
+        assert_eq!((null.power, null.power_state.as_str()), (PowerState::Unknown, "null"));
         for uuid in ["x", "5d1c0f6e3b7a4c029a410c4de99a1b27", "{5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27}"] {
             let body = format!(r#"{{"@odata.id":"/redfish/v1/Systems/1","UUID":"{uuid}"}}"#);
             assert_eq!(reported(&body).unwrap().uuid, ReportedUuid::Malformed, "{uuid}");

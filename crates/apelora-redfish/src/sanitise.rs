@@ -54,7 +54,8 @@ struct Message {
 
 /// The message of an error answer (DSP0266, "Error responses").
 ///
-/// It is the id and text of the first extended message, or else the text of the error.
+/// Returns the id and text of the first `@Message.ExtendedInfo` entry or, if there is none, the error's
+/// top-level message.
 pub(crate) fn message(body: &[u8], authorization: &HeaderValue) -> Option<String> {
     let ErrorObject { message, info } = serde_json::from_slice::<ErrorBody>(body).ok()?.error;
     let first = info.into_iter().find(|message| message.id.is_some() || message.text.is_some());

@@ -16,11 +16,11 @@ pub struct SystemPath(String);
 pub struct SystemPathError;
 
 impl SystemPath {
-    /// Parses a path. Removes one trailing slash.
+    /// Parses a path, removing one trailing slash if present.
     ///
     /// # Errors
-    /// The text is not exactly one plain segment below the collection. Other paths, absolute URIs, queries,
-    /// escapes and dot segments are refused.
+    /// Fails if `text` does not have the form `/redfish/v1/Systems/<id>`. Other paths, absolute URIs,
+    /// queries, escapes and dot segments are refused.
     pub fn parse(text: &str) -> Result<Self, SystemPathError> {
         let path = text.strip_suffix('/').unwrap_or(text);
         let id = path.strip_prefix(SYSTEMS).and_then(|rest| rest.strip_prefix('/')).ok_or(SystemPathError)?;
@@ -44,9 +44,9 @@ impl SystemPath {
         link.strip_suffix('/').unwrap_or(link) == self.0
     }
 
-    /// Whether an action's target is this system's reset. A trailing slash makes no difference.
+    /// Whether `target` is the standard path of this system's reset action, ignoring a trailing slash.
     ///
-    /// All recorded BMCs use this path. Any other target could be another server, origin or action.
+    /// All recorded BMCs use this path. Any other target could refer to a different system, origin or action.
     pub(crate) fn owns_reset(&self, target: &str) -> bool {
         let target = target.strip_suffix('/').unwrap_or(target);
         target.strip_prefix(self.0.as_str()) == Some(RESET)

@@ -21,8 +21,9 @@ pub struct Target {
 /// How the system of a BMC is found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SystemChoice {
-    /// By its path. This saves two requests and never reads other systems.
+    /// Selects the system by its path. This saves two requests and never reads other systems.
     Path(SystemPath),
-    /// By its UUID, case-insensitively. The BMC may have at most 16 systems.
+    /// Searches for the system by its UUID, compared case-insensitively. The search fails if the BMC has more
+    /// than 16 systems.
     Carrying(Uuid),
 }

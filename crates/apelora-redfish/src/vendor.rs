@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-/// Prefixes of `Manufacturer` in lower case, with the name to show.
+/// Known vendors: a lower-case prefix of the `Manufacturer` property, and the vendor's display name.
 ///
 /// Other values are never shown, because a BMC can write any text there.
 const KNOWN: [(&str, &str); 24] = [
@@ -38,7 +38,8 @@ struct VendorFields {
     by: Option<String>,
 }
 
-/// Finds the vendor in the body of a computer system. Anything unexpected gives `None`.
+/// Returns the vendor named in a ComputerSystem resource. Returns `None` if the vendor is unknown or `body`
+/// is invalid.
 pub(crate) fn of(body: &[u8]) -> Option<&'static str> {
     let by = serde_json::from_slice::<VendorFields>(body).ok()?.by?.trim_start().to_ascii_lowercase();
     KNOWN.into_iter().find(|(begin, _)| by.starts_with(begin)).map(|(_, name)| name)

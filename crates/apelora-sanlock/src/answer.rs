@@ -1,22 +1,23 @@
-//! Decodes the daemon's answers. An unknown value in a relevant field invalidates the whole answer.
+//! Decodes the daemon's answers. If a field that this crate uses has an unknown value, the whole answer is
+//! rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::Command;
 use crate::decode_error::DecodeError;
 use crate::error::SanlockError;
-use crate::reading::{DaemonStatus, Host, HostState, Lockspace, Membership};
+use crate::reading::{DaemonStatus, HostState, Lockspace, LockspaceHost, Membership};
 use crate::text::{Pairs, readable};
 use crate::wire::{
-    Cursor, HEADER_BYTES, HOST_BYTES, Header, LOCKSPACE_BYTES, MAX_HOSTS, NAME_BYTES, State, StateKind,
+    Cursor, HEADER_BYTES, HOST_BYTES, Header, LOCKSPACE_BYTES, MAX_HOSTS, NAME_BYTES, StateKind, StateRecord,
     until_nul,
 };
 
-/// The lockspace is not joined (no such file or directory).
+/// The daemon's error code for a lockspace that it has not joined.
 const ENOENT: i32 = -2;
-/// The daemon has not checked the hosts yet.
+/// The daemon's error code for a lockspace whose host leases it has not checked yet.
 const EAGAIN: i32 = -11;
-/// `host_status` does not know the lockspace, or the daemon truncated a list of records.
+/// The daemon's error code for an unknown lockspace (from `host_status`) or for a truncated list of records.
 const ENOSPC: i32 = -28;
 
 /// An entry of the daemon's list of lockspaces.
@@ -127,19 +128,22 @@ pub(crate) fn hosts(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64, HostE
     Ok(hosts)
 }
 
-/// Decodes the answer to `host_status`. It lacks the hosts' states, which only `get_hosts` reports.
-pub(crate) fn host_status(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64, Host>, DecodeError> {
+/// Decodes the answer to `host_status`. That answer lacks the hosts' states, which only `get_hosts` reports.
+pub(crate) fn host_status(
+    header: &Header,
+    bytes: &[u8],
+) -> Result<BTreeMap<u64, LockspaceHost>, DecodeError> {
     let mut cursor = streamed(header, bytes)?;
     let mut hosts = BTreeMap::new();
     while !cursor.is_empty() {
-        let record = State::take(&mut cursor)?;
+        let record = StateRecord::take(&mut cursor)?;
         if record.kind != StateKind::Host {
             return Err(DecodeError::Contradiction("the answer and the kind of its records"));
         }
         let host_id = u64::from(record.data32);
         // The last value, `owner_name`, is free text from the lease.
         let pairs = Pairs::parse(record.text, Some("owner_name"))?;
-        let host = Host {
+        let host = LockspaceHost {
             host_id,
             state: None,
             owner_id: pairs.unsigned("owner_id")?,
@@ -160,7 +164,8 @@ pub(crate) fn host_status(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64,
     Ok(hosts)
 }
 
-/// Decodes the answer to `status`: the daemon's state and its lockspaces. Their host lists stay empty.
+/// Decodes the answer to `status`: the daemon's state and its lockspaces. The `hosts` of each returned
+/// lockspace are left empty.
 pub(crate) fn status(
     header: &Header,
     bytes: &[u8],
@@ -170,7 +175,7 @@ pub(crate) fn status(
     let mut daemon = None;
     let mut lockspaces = Vec::new();
     while !cursor.is_empty() {
-        let record = State::take(&mut cursor)?;
+        let record = StateRecord::take(&mut cursor)?;
         match record.kind {
             StateKind::Daemon if daemon.is_some() => return Err(DecodeError::Contradiction("two daemons")),
             StateKind::Daemon => daemon = Some(daemon_status(&record, pid)?),
@@ -185,7 +190,7 @@ pub(crate) fn status(
     Ok((daemon.ok_or(DecodeError::Short("the daemon's own record"))?, lockspaces))
 }
 
-fn daemon_status(record: &State<'_>, pid: Option<i32>) -> Result<DaemonStatus, DecodeError> {
+fn daemon_status(record: &StateRecord<'_>, pid: Option<i32>) -> Result<DaemonStatus, DecodeError> {
     let pairs = Pairs::parse(record.text, None)?;
     Ok(DaemonStatus {
         name: readable(pairs.bytes("our_host_name")?),
@@ -196,7 +201,7 @@ fn daemon_status(record: &State<'_>, pid: Option<i32>) -> Result<DaemonStatus, D
     })
 }
 
-fn lockspace(record: &State<'_>) -> Result<Lockspace, DecodeError> {
+fn lockspace(record: &StateRecord<'_>) -> Result<Lockspace, DecodeError> {
     let pairs = Pairs::parse(record.text, None)?;
     Ok(Lockspace {
         name: readable(record.name),
@@ -221,8 +226,12 @@ fn lockspace(record: &State<'_>) -> Result<Lockspace, DecodeError> {
 
 /// Merges the states from `get_hosts` into the hosts from `host_status`.
 ///
-/// Returns `None` if the two answers disagree, which happens if a lease was renewed between them.
-pub(crate) fn joined(seen: &BTreeMap<u64, HostEntry>, rows: BTreeMap<u64, Host>) -> Option<Vec<Host>> {
+/// Returns `None` if the two answers disagree, which happens if a host renewed its storage lease between
+/// them.
+pub(crate) fn joined(
+    seen: &BTreeMap<u64, HostEntry>,
+    rows: BTreeMap<u64, LockspaceHost>,
+) -> Option<Vec<LockspaceHost>> {
     let with_lease: BTreeSet<_> = rows.values().filter(|h| h.timestamp != 0).map(|h| h.host_id).collect();
     if !with_lease.iter().eq(seen.keys()) {
         return None;

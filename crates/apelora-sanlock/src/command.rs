@@ -1,4 +1,4 @@
-//! The four supported commands. All of them only read.
+//! The four supported sanlock commands, all of which are read-only.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use crate::wire::{HEADER_BYTES, LOCKSPACE_BYTES, MAGIC, NAME_BYTES, PROTOCOL, St
 pub struct LockspaceName(String);
 
 impl LockspaceName {
-    /// Returns the name if it is valid.
+    /// Validates `name` as a lockspace name. Returns `None` if it is invalid.
     pub fn new(name: &str) -> Option<Self> {
         let fits = (1..=NAME_BYTES).contains(&name.len()) && !name.contains('\0');
         fits.then(|| Self(name.to_owned()))
@@ -34,7 +34,8 @@ pub enum Command {
     Lockspaces,
     /// The states of a lockspace's hosts (`SM_CMD_GET_HOSTS`).
     Hosts(LockspaceName),
-    /// When each lease of a lockspace was checked, and its content (`SM_CMD_HOST_STATUS`).
+    /// The content of each host's storage lease in a lockspace, and when the daemon last checked it
+    /// (`SM_CMD_HOST_STATUS`).
     HostStatus(LockspaceName),
     /// The status of the daemon and its own leases (`SM_CMD_STATUS`, without resources).
     Status,
@@ -61,7 +62,8 @@ impl Command {
         }
     }
 
-    /// Builds the request: a header and, if needed, a lockspace description with only the name.
+    /// Encodes the request. A command about one lockspace appends a lockspace description to the header, with
+    /// only the name filled in.
     pub(crate) fn request(&self) -> Vec<u8> {
         let (data, name) = match self {
             // Ask the daemon to omit the resource records, which may be numerous and are not needed.

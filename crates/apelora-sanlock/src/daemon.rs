@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::answer::{self, LockspaceEntry};
 use crate::command::{Command, LockspaceName};
 use crate::error::SanlockError;
-use crate::reading::{Host, Lockspace, Membership, Reading, Unreadable};
+use crate::reading::{DaemonSnapshot, Lockspace, LockspaceHost, Membership, Unreadable};
 use crate::text::readable;
 use crate::wire::{HEADER_BYTES, Header};
 
@@ -21,15 +21,16 @@ pub const DEFAULT_SOCKET: &str = "/run/sanlock/sanlock.sock";
 
 /// Maximum time for a command. The caller's deadline may be shorter.
 ///
-/// A suspended daemon answers late or never.
+/// The limit is needed because a suspended daemon answers late or never.
 pub const CALL_LIMIT: Duration = Duration::from_secs(2);
 
 /// Maximum number of attempts to get consistent answers from `get_hosts` and `host_status`.
 ///
-/// Lease renewals are seconds apart and the two answers only milliseconds, so a retry nearly always succeeds.
+/// The two answers disagree if a host renews its storage lease in the few milliseconds between them. Renewals
+/// are seconds apart, so a retry nearly always succeeds.
 const HOST_TRIES: usize = 3;
 
-/// A sanlock daemon on this host, identified by its socket. Keeps no connection.
+/// A sanlock daemon on this host, identified by its socket. This handle keeps no connection open.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Daemon {
     socket: PathBuf,
@@ -73,14 +74,14 @@ impl Daemon {
     /// read.
     ///
     /// # Errors
-    /// The daemon does not answer, or its own state cannot be read. Errors of a single lockspace are in
-    /// [`Reading::unreadable`].
-    pub async fn read(&self, by: Instant) -> Result<Reading, SanlockError> {
+    /// Fails if the daemon does not answer or its own state cannot be read. An error that affects only one
+    /// lockspace is instead reported in [`DaemonSnapshot::unreadable`].
+    pub async fn read(&self, by: Instant) -> Result<DaemonSnapshot, SanlockError> {
         let mut same = SameDaemon::default();
         let list = same.check(self.ask(&Command::Lockspaces, by).await?)?;
         let list = answer::lockspaces(&list.header, &list.bytes).map_err(garbage(&Command::Lockspaces))?;
 
-        let mut read: BTreeMap<String, Result<Vec<Host>, SanlockError>> = BTreeMap::new();
+        let mut read: BTreeMap<String, Result<Vec<LockspaceHost>, SanlockError>> = BTreeMap::new();
         for listed in &list {
             let name = readable(&listed.name);
             let twice = list.iter().filter(|l| l.name == listed.name).count() > 1;
@@ -96,19 +97,20 @@ impl Daemon {
         let (daemon, now) =
             answer::status(&status.header, &status.bytes, status.pid).map_err(garbage(&Command::Status))?;
         let (lockspaces, unreadable) = assemble(&list, read, now);
-        Ok(Reading { daemon, lockspaces, unreadable })
+        Ok(DaemonSnapshot { daemon, lockspaces, unreadable })
     }
 
     /// Reads the hosts of a lockspace.
     ///
-    /// The outer error concerns the daemon, the inner one the lockspace.
+    /// `Err(_)` means that the daemon could not be queried. `Ok(Err(_))` means that only this lockspace is
+    /// unreadable.
     async fn hosts(
         &self,
         listed: &LockspaceEntry,
         readable_name: &str,
         same: &mut SameDaemon,
         by: Instant,
-    ) -> Result<Result<Vec<Host>, SanlockError>, SanlockError> {
+    ) -> Result<Result<Vec<LockspaceHost>, SanlockError>, SanlockError> {
         let name = readable_name.to_owned();
         if listed.membership != Membership::Joined {
             return Ok(Err(SanlockError::NotJoined { name, membership: listed.membership }));
@@ -134,13 +136,14 @@ impl Daemon {
         Ok(Err(SanlockError::Unsteady { name }))
     }
 
-    /// Runs `get_hosts` and `host_status` once. Returns `None` if the leases changed between the two answers.
+    /// Runs `get_hosts` and `host_status` once. Returns `None` if the storage leases changed between the two
+    /// answers.
     async fn hosts_once(
         &self,
         name: &LockspaceName,
         same: &mut SameDaemon,
         by: Instant,
-    ) -> Result<Option<Vec<Host>>, SanlockError> {
+    ) -> Result<Option<Vec<LockspaceHost>>, SanlockError> {
         let command = Command::Hosts(name.clone());
         let states = same.check(self.ask(&command, by).await?)?;
         let states = answer::hosts(&states.header, &states.bytes).map_err(garbage(&command))?;
@@ -198,13 +201,13 @@ fn garbage(command: &Command) -> impl FnOnce(crate::decode_error::DecodeError) -
     move |problem| SanlockError::Garbage { command, problem }
 }
 
-/// Combines the hosts with the daemon's latest list of lockspaces.
+/// Attaches the host lists that were read earlier to the lockspaces in the daemon's final status.
 ///
 /// A lockspace that was added, removed or changed during the reading is reported as unreadable, because the
 /// answers about it disagree.
 fn assemble(
     list: &[LockspaceEntry],
-    mut read: BTreeMap<String, Result<Vec<Host>, SanlockError>>,
+    mut read: BTreeMap<String, Result<Vec<LockspaceHost>, SanlockError>>,
     now: Vec<Lockspace>,
 ) -> (Vec<Lockspace>, Vec<Unreadable>) {
     let mut unreadable = Vec::new();

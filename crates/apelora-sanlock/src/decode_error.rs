@@ -37,13 +37,13 @@ pub enum DecodeError {
     #[error("`{0}` is missing")]
     Missing(&'static str),
     /// The value is not valid for the key.
-    #[error("`{0}` has a value that it cannot have")]
+    #[error("`{0}` has an invalid value")]
     Value(&'static str),
     /// A host occurs twice, or its id is not between 1 and 2000.
     #[error("host id {0} is there twice or outside 1 to 2000")]
     HostId(u64),
     /// The state of a host is unknown.
-    #[error("host {host_id} has state {state}, which is none")]
+    #[error("host {host_id} has state {state}, which is unknown")]
     State {
         /// The host id.
         host_id: u64,

@@ -1,4 +1,4 @@
-//! Reads the states of storage leases from a sanlock daemon. Never changes them.
+//! Reads the states of storage leases from a sanlock daemon, without changing them.
 //!
 //! With sanlock, each host holds a lease on the shared storage and renews it every few seconds. The daemon on
 //! each host watches the leases of all hosts. [`Daemon::read`] queries the local daemon over its Unix socket
@@ -36,4 +36,6 @@ pub use command::{Command, LockspaceName};
 pub use daemon::{CALL_LIMIT, DEFAULT_SOCKET, Daemon};
 pub use decode_error::DecodeError;
 pub use error::SanlockError;
-pub use reading::{DaemonStatus, Host, HostState, Lockspace, Membership, Reading, Unreadable};
+pub use reading::{
+    DaemonSnapshot, DaemonStatus, HostState, Lockspace, LockspaceHost, Membership, Unreadable,
+};

@@ -21,7 +21,7 @@ pub enum HostState {
     Dead,
 }
 
-/// Whether this host belongs to a lockspace.
+/// Whether the local host belongs to a lockspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Membership {
     /// This host has joined the lockspace (sanlock's list `spaces`).
@@ -45,13 +45,14 @@ impl fmt::Display for Membership {
 /// The status of the daemon.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DaemonStatus {
-    /// The daemon's host name (`our_host_name`). Unless configured, it is regenerated at each start.
+    /// The daemon's host name (`our_host_name`). Unless one is configured, sanlock generates a new name at
+    /// each start.
     pub name: String,
     /// The daemon's process id, if the operating system reports it.
     pub pid: Option<i32>,
     /// The daemon's monotonic clock at its last answer, in seconds.
     pub monotime: u64,
-    /// Whether *this* host's daemon uses a watchdog. The setting of other hosts is not visible.
+    /// Whether the local daemon uses a watchdog. The setting of other hosts is not visible.
     pub use_watchdog: bool,
     /// Its version, such as `3.8.5`.
     pub version: String,
@@ -61,16 +62,17 @@ pub struct DaemonStatus {
 ///
 /// All times except `timestamp` are seconds of the daemon's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Host {
+pub struct LockspaceHost {
     /// The host id, from 1 to 2000. It selects the host's lease slot in the lockspace.
     pub host_id: u64,
-    /// The state that the daemon reports. `None` if the lease is released.
+    /// The state that the daemon reports. The value is `None` if the host has released its storage lease.
     pub state: Option<HostState>,
     /// The host id in the lease.
     pub owner_id: u64,
     /// How many times this host id has joined the lockspace.
     pub generation: u64,
-    /// The time of the last renewal, in seconds on the lease holder's clock. 0 if the lease is released.
+    /// The time of the storage lease's last renewal, in seconds on its holder's clock. The value is 0 if the
+    /// holder has released the lease.
     pub timestamp: u64,
     /// When the daemon last read the lease.
     pub last_check: u64,
@@ -78,37 +80,37 @@ pub struct Host {
     pub last_live: u64,
     /// The I/O timeout in the lease, in seconds.
     pub io_timeout: u64,
-    /// The name in the lease. Bytes that are not valid text are escaped.
+    /// The host name stored in the storage lease. Bytes that are not valid text are escaped.
     pub owner_name: String,
 }
 
-/// A lockspace that this host has joined.
+/// A lockspace that the local host has joined.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lockspace {
     /// Its name.
     pub name: String,
     /// This host's id in the lockspace.
     pub host_id: u64,
-    /// This host's generation.
+    /// This host's generation: how many times its host id has joined the lockspace.
     pub host_generation: u64,
     /// This host's I/O timeout in seconds.
     pub io_timeout: u64,
-    /// Whether this host has joined, is joining or is leaving.
+    /// Whether the local host has joined, is joining or is leaving.
     pub membership: Membership,
-    /// `space_dead`: this host has lost its lease.
+    /// `space_dead`: the local host has lost its storage lease.
     pub space_dead: bool,
     /// `killing_pids`: the daemon is killing the processes that use the lease.
     pub killing_pids: bool,
-    /// `renew_fail`: this host has failed to renew its lease.
+    /// `renew_fail`: the local host has failed to renew its storage lease.
     pub renew_fail: bool,
     /// `corrupt_result`: the error code for a corrupt lease, or 0 if there is none.
     pub corrupt_result: i64,
-    /// `renewal_last_result`: the result of this host's last renewal. 1 means success.
+    /// `renewal_last_result`: the result of the local host's last lease renewal. 1 means success.
     pub renewal_last_result: i64,
-    /// When this host last renewed its lease.
+    /// When the local host last renewed its storage lease.
     pub renewal_last_success: u64,
-    /// All hosts that ever had a lease there, ordered by id.
-    pub hosts: Vec<Host>,
+    /// All hosts that have ever held a storage lease in this lockspace, ordered by host id.
+    pub hosts: Vec<LockspaceHost>,
 }
 
 /// A lockspace that could not be read.
@@ -122,9 +124,9 @@ pub struct Unreadable {
 
 /// A snapshot of a daemon and its lockspaces.
 ///
-/// The hosts are read before the daemon's own status, so a host never seems fresher than it is.
+/// The daemon's clock is read after the hosts, so the age of the host data is never underestimated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reading {
+pub struct DaemonSnapshot {
     /// The daemon.
     pub daemon: DaemonStatus,
     /// The lockspaces that were read completely.

@@ -2,8 +2,8 @@
 
 use crate::decode_error::DecodeError;
 
-/// A record's key-value pairs, in order. Unknown keys are ignored, because keys vary between sanlock
-/// versions.
+/// A sanlock state record's key-value pairs, in order. Unknown keys are ignored, because keys vary between
+/// sanlock versions.
 #[derive(Debug)]
 pub(crate) struct Pairs<'a>(Vec<(&'a [u8], &'a [u8])>);
 
@@ -46,8 +46,8 @@ impl<'a> Pairs<'a> {
 
     /// Parses an I/O timeout in seconds.
     ///
-    /// The field is 16 bits wide in a lease. A larger value is rejected, as it would make every lease seem
-    /// fresh.
+    /// The field is 16 bits wide in a storage lease. A larger value is rejected, as it would make every lease
+    /// seem fresh.
     pub(crate) fn io_timeout(&self) -> Result<u64, DecodeError> {
         const KEY: &str = "io_timeout";
         self.unsigned(KEY)
@@ -68,7 +68,7 @@ impl<'a> Pairs<'a> {
     }
 }
 
-/// Parses digits only. The standard library would also accept a plus sign.
+/// Parses a number that consists only of digits. `str::parse` alone would also accept a plus sign.
 fn number(digits: &[u8]) -> Option<u64> {
     let digits = std::str::from_utf8(digits).ok()?;
     digits.bytes().all(|b| b.is_ascii_digit()).then(|| digits.parse().ok())?

@@ -19,7 +19,7 @@ pub(crate) const NAME_BYTES: usize = 48;
 pub(crate) const LOCKSPACE_BYTES: usize = 1104;
 /// The size of a host record in the answer to `get_hosts`, in bytes.
 pub(crate) const HOST_BYTES: usize = 32;
-/// The length of a state record before its text, in bytes.
+/// The size of a state record's fixed part, which precedes its text, in bytes.
 pub(crate) const STATE_BYTES: usize = 80;
 /// Maximum length of a state record's text in bytes (`SANLK_STATE_MAXSTR`).
 const MAX_TEXT_BYTES: usize = 4096;
@@ -68,7 +68,7 @@ pub(crate) struct Header {
     pub(crate) length: u32,
     /// The result of most commands: 0, or a negative error number.
     pub(crate) result: i32,
-    /// The number of records, in answers that count them.
+    /// The number of records that follow. Only some commands fill in this field.
     pub(crate) count: u32,
 }
 
@@ -100,25 +100,28 @@ pub(crate) enum StateKind {
 }
 
 impl StateKind {
-    /// The last kind of record that `status` should send: lockspaces.
+    /// The highest record type to request from `status`. Type 3 is the lockspace record, so resource records
+    /// are omitted.
     pub(crate) const LAST_WANTED: u32 = 3;
 }
 
 /// A state record in the answer to `status` or `host_status`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct State<'a> {
+pub(crate) struct StateRecord<'a> {
     pub(crate) kind: StateKind,
     /// In a host record, the host id.
     pub(crate) data32: u32,
-    /// In a lockspace record, this host's id. In a host record, the lease timestamp.
+    /// In a lockspace record, this is the local host's id. In a host record, it is the storage lease's
+    /// timestamp.
     pub(crate) data64: u64,
     pub(crate) name: &'a [u8],
     /// The `key=value` pairs without the final NUL.
     pub(crate) text: &'a [u8],
 }
 
-impl<'a> State<'a> {
-    /// Reads a record. For a lockspace, also checks the description after the text.
+impl<'a> StateRecord<'a> {
+    /// Reads one state record. A lockspace record is followed by a lockspace description, which is read and
+    /// checked too.
     pub(crate) fn take(cursor: &mut Cursor<'a>) -> Result<Self, DecodeError> {
         let mut head = Cursor::new(cursor.take(STATE_BYTES, "a state record")?);
         let kind = match head.u32("a state record")? {
@@ -152,7 +155,7 @@ impl<'a> State<'a> {
     }
 }
 
-/// Returns a name up to its first NUL. The bytes after it may be left from an earlier name.
+/// Returns the part of `name` before its first NUL. The rest of the field may hold stale bytes.
 pub(crate) fn until_nul(name: &[u8]) -> &[u8] {
     name.split(|b| *b == 0).next().unwrap_or(name)
 }

@@ -1,8 +1,8 @@
 //! Parses the `Accept` header.
 //!
-//! Bodies are always JSON, except for pages of the audit trail. A client that accepts no JSON gets a 406
-//! response. The header also decides whether a router error's text, inside the JSON, is HTML or plain text.
-//! Source: tests/data/ironic/README.md section 1.3.
+//! Responses are JSON, and a client that does not accept JSON gets a 406. Only the audit trail offers other
+//! formats. For routing errors, the header also selects whether the message inside the JSON body is HTML or
+//! plain text. Source: tests/data/ironic/README.md section 1.3.
 
 use http::{HeaderMap, header::ACCEPT};
 
@@ -21,7 +21,7 @@ pub(crate) enum ErrorText {
     Plain,
 }
 
-/// A media range and its weight in thousandths.
+/// A media range, such as `text/*`, and its `q` value multiplied by 1,000.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Range {
     main: String,
@@ -43,7 +43,7 @@ impl Accept {
         self.weight("application", "json") > 0
     }
 
-    /// The client's weight for this type in thousandths. 0 means that it is not accepted.
+    /// Returns the `q` value for the media type `main/sub`, multiplied by 1,000. 0 means not accepted.
     pub(crate) fn weight(&self, main: &str, sub: &str) -> u16 {
         self.ranges.as_ref().map_or(1_000, |ranges| weight(ranges, main, sub))
     }

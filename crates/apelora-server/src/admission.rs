@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::config::Limits;
+use crate::config::ServerLimits;
 
 /// `Retry-After` for rejected requests, in seconds.
 pub(crate) const RETRY_AFTER: u16 = 1;
 
-/// Limits the running requests, the queue and the time in the queue.
+/// Limits the number of concurrent requests, the length of the wait queue and the time spent waiting.
 #[derive(Debug)]
 pub(crate) struct Admission {
     slots: Arc<Semaphore>,
@@ -40,7 +40,7 @@ impl Rejection {
 }
 
 impl Admission {
-    pub(crate) fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(limits: &ServerLimits) -> Self {
         let slot_count = u32::try_from(limits.in_flight.clamp(1, 65_536)).unwrap_or(1);
         Self {
             slots: Arc::new(Semaphore::new(slot_count as usize)),
@@ -96,7 +96,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn some_work_some_wait_the_rest_is_turned_away() {
-        let limits = Limits { in_flight: 1, queued: 1, ..Limits::default() };
+        let limits = ServerLimits { in_flight: 1, queued: 1, ..ServerLimits::default() };
         let admission = Admission::new(&limits);
         let at_work = admission.acquire().await.unwrap();
         let (waited, refused) = tokio::join!(admission.acquire(), admission.acquire());

@@ -1,7 +1,8 @@
-//! Request handling shared by both APIs: credentials, body, admission, version, response, log and metrics.
+//! Request handling shared by the Bare Metal API and the cluster API, from authentication to logging and
+//! metrics.
 //!
-//! Clients rely on the order of the checks: credentials, body, version, route, ident, then the checks of the resource.
-//! Source: tests/data/ironic/README.md section 1.4.
+//! Clients rely on the order of the checks: credentials, body, version, route, node identifier, and finally
+//! the resource's own checks. Source: tests/data/ironic/README.md section 1.4.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,14 +25,14 @@ use crate::app::App;
 use crate::auth::{AuthFailure, Authenticator, Caller, LoginLimit, check_origin};
 use crate::baremetal::RouteTemplate;
 use crate::error::ApiError;
-use crate::listener::Connection;
+use crate::listener::ConnectionInfo;
 use crate::machine_accounts::RefusalLog;
 use crate::maintenance_api::Versions;
 use crate::metrics::Metrics;
 use crate::policy::Policy;
 use crate::public_address::PublicAddress;
 use crate::request::{AuthenticatedRequest, BodyError, Request};
-use crate::response::{Outcome, ResponseContext, Success};
+use crate::response::{HandlerOutcome, ResponseContext, Success};
 use crate::simulation::Simulation;
 use crate::ui::OpenPages;
 use crate::{Microversion, microversion};
@@ -70,18 +71,19 @@ struct RequestMetadata {
     caller: Option<String>,
 }
 
-/// Maximum number of attempts while another service reserves the node, and the pause between them. Source:
+/// Maximum number of attempts to change a node that another service has reserved. Source:
 /// tests/data/ironic/README.md section 3.8.
 pub(crate) const RESERVATION_TRIES: u32 = 3;
 pub(crate) const RESERVATION_PAUSE: Duration = Duration::from_secs(1);
 
-/// Timeout of a change. It is longer than a database cluster stalls while it evicts a failed host.
+/// Timeout for a write request. It is long enough to outlast the stall while a database cluster evicts a
+/// failed host.
 const CHANGE_LIMIT: Duration = Duration::from_millis(4_800);
 
 /// The route label of requests that match no route.
 const NO_ROUTE: &str = "none";
 
-/// Middleware around the routes of both APIs.
+/// The middleware that wraps all routes of the Bare Metal API and the cluster API.
 pub(crate) async fn serve(State(api): State<Arc<Api>>, request: AxumRequest, next: Next) -> Response<Body> {
     api.serve(request, next).await.map(Body::new)
 }
@@ -90,7 +92,7 @@ impl Api {
     async fn serve(self: Arc<Self>, request: AxumRequest, next: Next) -> Response<Full<Bytes>> {
         let (mut parts, body) = request.into_parts();
         let extensions = std::mem::take(&mut parts.extensions);
-        if let Some(connection) = extensions.get::<Connection>() {
+        if let Some(connection) = extensions.get::<ConnectionInfo>() {
             parts.extensions.insert(connection.clone());
         }
         let matched =
@@ -140,7 +142,7 @@ impl Api {
                 error!(
                     id = metadata.id,
                     panicked = failure.is_panic(),
-                    "a request was ended by a fault of the service"
+                    "a request failed with an internal error"
                 );
                 self.metrics.panicked();
                 self.finish(&metadata, &Err(ApiError::internal()))
@@ -192,7 +194,8 @@ impl Api {
 
     /// Handles the request, and retries it while another service holds the node's reservation.
     ///
-    /// A failed attempt changed nothing. While the request waits, another one may use its slot.
+    /// Retrying is safe, because a failed attempt changes nothing. Between attempts, the request gives up its
+    /// concurrency slot.
     async fn run_with_retries(
         &self,
         slot: OwnedSemaphorePermit,
@@ -218,13 +221,11 @@ impl Api {
 
     fn busy(&self, why: Rejection) -> ApiError {
         self.metrics.rejected(why.as_str());
-        ApiError::unavailable(
-            "The service has too much to do at the moment. Please retry",
-            admission::RETRY_AFTER,
-        )
+        ApiError::unavailable("The service is overloaded at the moment. Please retry", admission::RETRY_AFTER)
     }
 
-    /// Counts a refused request of a machine account. Refusals are logged and audited at most once an hour.
+    /// Counts a refused request of a machine account. The server logs and audits these refusals at most once
+    /// an hour.
     fn note_refused_machine(&self, user: &str, refusal: &ApiError) {
         if !self.policy.authority().machine_accounts.iter().any(|account| account == user) {
             return;
@@ -296,11 +297,11 @@ async fn run(
     outcome(response)
 }
 
-/// Returns the outcome of a handler.
+/// Extracts the handler's result from the extensions of its response.
 pub(crate) fn outcome(mut response: Response<Body>) -> Result<Success, ApiError> {
     match response.extensions_mut().remove() {
-        Some(Outcome(outcome)) => outcome,
-        // A response without an `Outcome` comes from Axum itself: a wrong method, or a name that is not
+        Some(HandlerOutcome(outcome)) => outcome,
+        // A response without an `HandlerOutcome` comes from Axum itself: a wrong method, or a name that is not
         // UTF-8.
         None if response.status() == StatusCode::METHOD_NOT_ALLOWED => {
             Err(ApiError::method_not_allowed("GET, HEAD"))

@@ -42,7 +42,7 @@ impl Args {
         };
     }
 
-    /// Returns an error if there are other arguments than these.
+    /// Returns an error if the request has an argument that is not in `known`.
     pub(crate) fn only(&self, known: &[&str]) -> Result<(), ApiError> {
         let unknown: Vec<_> = self.0.keys().map(String::as_str).filter(|k| !known.contains(k)).collect();
         if unknown.is_empty() {
@@ -103,7 +103,7 @@ impl Args {
         Ok(digits.parse().unwrap_or(max).min(max))
     }
 
-    /// Returns a position in a list that is sorted by `seq`.
+    /// Parses the argument `name` as a sequence number, the pagination marker of lists sorted by `seq`.
     pub(crate) fn seq(&self, name: &str) -> Result<Option<i64>, ApiError> {
         let Some(text) = self.text(name)? else { return Ok(None) };
         let seq = text.parse().map_err(|_| expected("the seq of a row", name, &text.into()))?;
@@ -142,7 +142,7 @@ impl Args {
 const FALSE: [&str; 6] = ["0", "f", "false", "n", "no", "off"];
 const TRUE: [&str; 6] = ["1", "on", "t", "true", "y", "yes"];
 
-/// Converts a boolean, or one of its spellings in any case.
+/// Parses a JSON boolean, or a string such as `yes` or `off` (case-insensitive).
 pub(crate) fn boolean(name: &str, value: &Value) -> Result<bool, ApiError> {
     if let Value::Bool(value) = value {
         return Ok(*value);

@@ -4,58 +4,58 @@
 //! The second one runs under the lock. Source: tests/data/policy/README.md sections 2 to 4.
 
 use apelora_maintenance::{Authority, Entry, NodeFacts, Scope};
-use apelora_policy::{EntryTarget, Standing, Target};
+use apelora_policy::{EntryTarget, PolicyTarget, Rank};
 use tracing::debug;
 
 use crate::auth::{Caller, CallerKind};
 use crate::error::ApiError;
 
 /// The name of a policy rule.
-pub(crate) type Rule = &'static str;
+pub(crate) type RuleName = &'static str;
 
-pub(crate) const NODE_CREATE: Rule = "baremetal:node:create";
-pub(crate) const NODE_CREATE_OWN: Rule = "baremetal:node:create:self_owned_node";
-pub(crate) const NODE_DELETE: Rule = "baremetal:node:delete";
-pub(crate) const NODE_DELETE_OWN: Rule = "baremetal:node:delete:self_owned_node";
-pub(crate) const NODE_GET: Rule = "baremetal:node:get";
-pub(crate) const NODE_GET_WHOLE: Rule = "baremetal:node:get:filter_threshold";
-pub(crate) const NODE_LIST: Rule = "baremetal:node:list";
-pub(crate) const NODE_LIST_ALL: Rule = "baremetal:node:list_all";
-pub(crate) const NODE_UPDATE: Rule = "baremetal:node:update";
-pub(crate) const NODE_UPDATE_OWNER_IN_USE: Rule = "baremetal:node:update_owner_provisioned";
-pub(crate) const NODE_STATES_GET: Rule = "baremetal:node:get_states";
-pub(crate) const NODE_SET_POWER: Rule = "baremetal:node:set_power_state";
-pub(crate) const HISTORY_GET: Rule = "baremetal:node:history:get";
-pub(crate) const MAINTENANCE_SET: Rule = "baremetal:node:set_maintenance";
-pub(crate) const MAINTENANCE_CLEAR: Rule = "baremetal:node:clear_maintenance";
-pub(crate) const ENTRY_GET: Rule = "baremetal:node:maintenance:get";
-pub(crate) const ENTRY_ADD: Rule = "baremetal:node:maintenance:add";
-pub(crate) const ENTRY_REMOVE: Rule = "baremetal:node:maintenance:remove";
-pub(crate) const ENTRIES_LIST: Rule = "apelora:maintenance:list";
-pub(crate) const ENTRIES_LIST_ALL: Rule = "apelora:maintenance:list_all";
-pub(crate) const MEMBER_GET: Rule = "apelora:member:get";
-pub(crate) const MEMBER_CONFIRM_OFF: Rule = "apelora:member:confirm_off";
-pub(crate) const MEMBER_TRUST: Rule = "apelora:member:trust";
-pub(crate) const MEMBER_END_BOOT: Rule = "apelora:member:end_boot";
-pub(crate) const AUDIT_GET: Rule = "apelora:audit:get";
-pub(crate) const SETTINGS_GET: Rule = "apelora:settings:get";
-pub(crate) const DRIVER_GET: Rule = "baremetal:driver:get";
-pub(crate) const SHOW_PASSWORD: Rule = "show_password";
-pub(crate) const SHOW_INSTANCE_SECRETS: Rule = "show_instance_secrets";
+pub(crate) const NODE_CREATE: RuleName = "baremetal:node:create";
+pub(crate) const NODE_CREATE_OWN: RuleName = "baremetal:node:create:self_owned_node";
+pub(crate) const NODE_DELETE: RuleName = "baremetal:node:delete";
+pub(crate) const NODE_DELETE_OWN: RuleName = "baremetal:node:delete:self_owned_node";
+pub(crate) const NODE_GET: RuleName = "baremetal:node:get";
+pub(crate) const NODE_GET_WHOLE: RuleName = "baremetal:node:get:filter_threshold";
+pub(crate) const NODE_LIST: RuleName = "baremetal:node:list";
+pub(crate) const NODE_LIST_ALL: RuleName = "baremetal:node:list_all";
+pub(crate) const NODE_UPDATE: RuleName = "baremetal:node:update";
+pub(crate) const NODE_UPDATE_OWNER_IN_USE: RuleName = "baremetal:node:update_owner_provisioned";
+pub(crate) const NODE_STATES_GET: RuleName = "baremetal:node:get_states";
+pub(crate) const NODE_SET_POWER: RuleName = "baremetal:node:set_power_state";
+pub(crate) const HISTORY_GET: RuleName = "baremetal:node:history:get";
+pub(crate) const MAINTENANCE_SET: RuleName = "baremetal:node:set_maintenance";
+pub(crate) const MAINTENANCE_CLEAR: RuleName = "baremetal:node:clear_maintenance";
+pub(crate) const ENTRY_GET: RuleName = "baremetal:node:maintenance:get";
+pub(crate) const ENTRY_ADD: RuleName = "baremetal:node:maintenance:add";
+pub(crate) const ENTRY_REMOVE: RuleName = "baremetal:node:maintenance:remove";
+pub(crate) const ENTRIES_LIST: RuleName = "apelora:maintenance:list";
+pub(crate) const ENTRIES_LIST_ALL: RuleName = "apelora:maintenance:list_all";
+pub(crate) const MEMBER_GET: RuleName = "apelora:member:get";
+pub(crate) const MEMBER_CONFIRM_OFF: RuleName = "apelora:member:confirm_off";
+pub(crate) const MEMBER_TRUST: RuleName = "apelora:member:trust";
+pub(crate) const MEMBER_END_BOOT: RuleName = "apelora:member:end_boot";
+pub(crate) const AUDIT_GET: RuleName = "apelora:audit:get";
+pub(crate) const SETTINGS_GET: RuleName = "apelora:settings:get";
+pub(crate) const DRIVER_GET: RuleName = "baremetal:driver:get";
+pub(crate) const SHOW_PASSWORD: RuleName = "show_password";
+pub(crate) const SHOW_INSTANCE_SECRETS: RuleName = "show_instance_secrets";
 
 /// The policy rules that a request about a node needs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RequiredRules<'a> {
-    /// This rule.
-    One(Rule),
-    /// All of these rules. The error names the first one that denies.
-    All(&'a [Rule]),
-    /// One of these two rules. The error names the second one.
-    Either(Rule, Rule),
+    /// A single rule that must allow the request.
+    One(RuleName),
+    /// Every listed rule must allow the request. The error names the first rule that denies it.
+    All(&'a [RuleName]),
+    /// At least one of the two rules must allow the request. If both deny it, the error names the second.
+    Either(RuleName, RuleName),
 }
 
-impl From<Rule> for RequiredRules<'_> {
-    fn from(rule: Rule) -> Self {
+impl From<RuleName> for RequiredRules<'_> {
+    fn from(rule: RuleName) -> Self {
         Self::One(rule)
     }
 }
@@ -64,7 +64,7 @@ impl RequiredRules<'_> {
     /// Checks the rules.
     ///
     /// # Errors
-    /// 403 that names a rule.
+    /// Returns 403 if policy denies the request. The message names the denying rule.
     pub(crate) fn check(self, caller: &Caller, node: &NodeFacts) -> Result<(), ApiError> {
         match self {
             Self::One(rule) => authorise(caller, rule, Some(node)),
@@ -76,18 +76,18 @@ impl RequiredRules<'_> {
     }
 }
 
-/// Checks a policy rule, for a node if the request is about one.
+/// Checks that `rule` allows the request. `node` is the node that the request concerns, if any.
 ///
 /// # Errors
-/// 403 that names the rule.
-pub(crate) fn authorise(caller: &Caller, rule: Rule, node: Option<&NodeFacts>) -> Result<(), ApiError> {
+/// Returns 403 if `rule` denies the request. The message names the rule.
+pub(crate) fn authorise(caller: &Caller, rule: RuleName, node: Option<&NodeFacts>) -> Result<(), ApiError> {
     if is_allowed(caller, rule, node, None) {
         return Ok(());
     }
     Err(ApiError::forbidden(format!("Access was denied to the following resource: {rule}")))
 }
 
-fn is_allowed(caller: &Caller, rule: Rule, node: Option<&NodeFacts>, entry: Option<&Entry>) -> bool {
+fn is_allowed(caller: &Caller, rule: RuleName, node: Option<&NodeFacts>, entry: Option<&Entry>) -> bool {
     match caller.kind {
         // As in Ironic, policy does not apply with `noauth` and `http_basic`.
         CallerKind::NoAuth | CallerKind::HttpBasic => true,
@@ -99,17 +99,17 @@ fn is_allowed(caller: &Caller, rule: Rule, node: Option<&NodeFacts>, entry: Opti
     }
 }
 
-/// Evaluates the rule, whatever the kind of caller. `place` is the node's owner and lessee.
+/// Evaluates the rule regardless of how the caller was authenticated. `place` is the node's owner and lessee.
 fn evaluate(
     caller: &Caller,
-    rule: Rule,
+    rule: RuleName,
     place: Option<(Option<&str>, Option<&str>)>,
     entry: Option<&Entry>,
 ) -> bool {
     let creds = &caller.creds;
     let target = match place {
-        Some((owner, lessee)) => Target::node(creds, owner, lessee),
-        None => Target::caller(creds),
+        Some((owner, lessee)) => PolicyTarget::node(creds, owner, lessee),
+        None => PolicyTarget::caller(creds),
     };
     let uuid = entry.map(|entry| entry.uuid.to_string()).unwrap_or_default();
     let target = match entry {
@@ -130,22 +130,22 @@ fn evaluate(
             decision.allowed
         }
         Err(unknown) => {
-            tracing::error!(%unknown, "a rule is asked for that is not registered");
+            tracing::error!(%unknown, "the requested policy rule is not registered");
             false
         }
     }
 }
 
-/// Whether policy lets the caller release this entry.
+/// Whether policy lets the caller release `entry`.
 ///
-/// `governed_by` is the rule of the request itself. It is enough for legacy and fault entries. Typed entries need their
-/// own rule, which is evaluated for the stored entry.
-pub(crate) fn may_release(caller: &Caller, node: &NodeFacts, entry: &Entry, governed_by: Rule) -> bool {
+/// For `legacy` and `fault` entries, the caller needs only `governed_by`, the policy rule of the current
+/// request. Other entry types have a separate release rule, which is evaluated against the stored entry.
+pub(crate) fn may_release(caller: &Caller, node: &NodeFacts, entry: &Entry, governed_by: RuleName) -> bool {
     is_allowed(caller, ENTRY_REMOVE, Some(node), Some(entry))
         || (entry.is_reserved() && is_allowed(caller, governed_by, Some(node), None))
 }
 
-/// Returns the caller's authority over this node.
+/// Returns the caller's authority over `node`.
 pub(crate) fn authority(caller: &Caller, node: &NodeFacts) -> Authority {
     let scope = match caller.kind {
         CallerKind::Public => None,
@@ -157,11 +157,11 @@ pub(crate) fn authority(caller: &Caller, node: &NodeFacts) -> Authority {
     Authority { scope, user: caller.user.clone(), project: caller.project.clone() }
 }
 
-fn scope(standing: Standing) -> Scope {
+fn scope(standing: Rank) -> Scope {
     match standing {
-        Standing::System => Scope::System,
-        Standing::Owner => Scope::Owner,
-        Standing::Lessee => Scope::Lessee,
+        Rank::System => Scope::System,
+        Rank::Owner => Scope::Owner,
+        Rank::Lessee => Scope::Lessee,
     }
 }
 
@@ -170,21 +170,21 @@ fn scope(standing: Standing) -> Scope {
 pub(crate) enum VisibleNodes {
     /// All nodes.
     All,
-    /// The nodes that this project owns or leases.
+    /// The nodes that the given project owns or leases.
     Project(String),
 }
 
-/// Decides which nodes a list contains for this caller.
+/// Decides which nodes `caller` may see in a list.
 ///
-/// The rule `all` grants all nodes, and `own` those of the caller's project. `asked` is the project that the caller
-/// filters by.
+/// A caller who passes the rule `all` sees every node. A caller who passes only `own` sees their project's
+/// nodes. `asked` is the project that the caller filters by.
 ///
 /// # Errors
-/// 403 if the caller may not list these nodes.
+/// Returns 403 if the caller may not list the requested nodes.
 pub(crate) fn visible_nodes(
     caller: &Caller,
-    all: Rule,
-    own: Rule,
+    all: RuleName,
+    own: RuleName,
     asked: Option<&str>,
 ) -> Result<VisibleNodes, ApiError> {
     let refused = match authorise(caller, all, None) {
@@ -199,17 +199,18 @@ pub(crate) fn visible_nodes(
     Ok(VisibleNodes::Project(project.to_owned()))
 }
 
-/// Decides the owner of a new node. `rule` allows any owner.
+/// Decides the owner of a new node. `asked` is the owner in the request.
 ///
-/// A caller without system scope who passes the rule for self-owned nodes must use their own project as the
-/// owner. Ironic applies this even to callers without a project, although they may set the owner afterwards.
-/// Source: tests/data/ironic/README.md section 3.1; tests/data/policy/README.md, rows of `POST /v1/nodes`.
+/// If the caller has no system scope and passes the rule for self-owned nodes, the owner is the caller's
+/// project. If that caller has no project, the node gets no owner, as in Ironic. Any other caller must pass
+/// `rule`, and may then choose any owner. Source: tests/data/ironic/README.md section 3.1;
+/// tests/data/policy/README.md, rows of `POST /v1/nodes`.
 ///
 /// # Errors
-/// 403 if policy denies the request, 400 if the requested owner is not the caller's project.
+/// Returns 403 if policy denies the request, and 400 if the requested owner is not the caller's project.
 pub(crate) fn owner_at_creation(
     caller: &Caller,
-    rule: Rule,
+    rule: RuleName,
     asked: Option<String>,
 ) -> Result<Option<String>, ApiError> {
     if caller.creds.text("system_scope") == Some("all") || !is_allowed(caller, NODE_CREATE_OWN, None, None) {
@@ -225,7 +226,7 @@ pub(crate) fn owner_at_creation(
     Ok(own)
 }
 
-/// Decides which parts of a node its reader may see.
+/// Decides which fields of a node the caller may see.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FieldVisibility<'a> {
     caller: &'a Caller,
@@ -235,20 +236,21 @@ pub(crate) struct FieldVisibility<'a> {
 }
 
 impl<'a> FieldVisibility<'a> {
-    /// Creates the filter for a node with this owner and lessee.
+    /// Creates the filter for a node with the given `owner` and `lessee`.
     pub(crate) fn new(caller: &'a Caller, owner: Option<&'a str>, lessee: Option<&'a str>) -> Self {
         let whole = caller.kind != CallerKind::Keystone
             || evaluate(caller, NODE_GET_WHOLE, Some((owner, lessee)), None);
         Self { caller, owner, lessee, whole }
     }
 
-    /// Whether the field that this rule guards is shown.
-    pub(crate) fn shows(&self, rule: Rule) -> bool {
+    /// Whether the caller may see the field protected by `rule`.
+    pub(crate) fn shows(&self, rule: RuleName) -> bool {
         self.whole || evaluate(self.caller, rule, Some((self.owner, self.lessee)), None)
     }
 
-    /// Whether the secrets that this rule guards are shown. Applies to all kinds of callers.
-    pub(crate) fn reveals(&self, rule: Rule) -> bool {
+    /// Whether the caller may see the secrets protected by `rule`. The rule is evaluated in every
+    /// authentication mode.
+    pub(crate) fn reveals(&self, rule: RuleName) -> bool {
         evaluate(self.caller, rule, Some((self.owner, self.lessee)), None)
     }
 }

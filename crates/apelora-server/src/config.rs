@@ -33,7 +33,7 @@ pub enum AuthStrategy {
 pub struct KeystoneAuth {
     /// The connection to Keystone for validating tokens.
     pub validation: apelora_keystone::Config,
-    /// The Keystone address for clients without a token. `None`: the address that this service uses.
+    /// The Keystone URL advertised to clients without a token. Defaults to the URL that this service uses.
     pub public_url: Option<String>,
 }
 
@@ -48,7 +48,7 @@ pub struct TlsFiles {
 
 /// Resource limits, timeouts and the reload interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Limits {
+pub struct ServerLimits {
     /// Maximum number of open connections. When all are in use, the oldest idle one is closed.
     pub connections: usize,
     /// Maximum number of API requests that run at the same time.
@@ -57,11 +57,11 @@ pub struct Limits {
     pub queued: usize,
     /// Maximum time in the queue. After it, a request gets a 503.
     pub queue_wait: Duration,
-    /// Timeout for the head of a request. It also limits the idle time between two requests.
+    /// Timeout for receiving the request line and headers. It also limits the idle time between two requests.
     pub head_timeout: Duration,
     /// Timeout for the body of a request.
     pub body_timeout: Duration,
-    /// How long a client may stop reading a response.
+    /// How long the server waits for a client that has stopped reading a response.
     pub write_timeout: Duration,
     /// How long running requests may take to finish when the server stops.
     pub stop_timeout: Duration,
@@ -69,7 +69,7 @@ pub struct Limits {
     pub reload_interval: Duration,
 }
 
-impl Default for Limits {
+impl Default for ServerLimits {
     fn default() -> Self {
         Self {
             connections: 512,
@@ -94,29 +94,31 @@ pub struct ServerConfig {
     pub auth: AuthStrategy,
     /// What authenticated callers may do.
     pub policy: PolicyFiles,
-    /// Certificate and key for HTTPS. `None`: HTTP.
+    /// Certificate and key for HTTPS. If `None`, the server uses plain HTTP.
     pub tls: Option<TlsFiles>,
-    /// This service's name. It is the `conductor` of its nodes and history records.
+    /// This service's name, reported in the `conductor` field of nodes and history records.
     pub host: String,
-    /// The highest version of the Bare Metal API to support. It is lower than [`Microversion::MAX`] if an Ironic or an
-    /// older service uses the same database.
+    /// The highest version of the Bare Metal API to offer.
+    ///
+    /// It is lower than [`Microversion::MAX`] if the database is shared with Ironic or an older service.
     pub max_microversion: Microversion,
     /// Whether to offer the typed maintenance API. It is versioned independently of `max_microversion`.
     pub typed_maintenance: bool,
-    /// The URL for links in responses, without a trailing slash. `None`: the address that the client used.
+    /// The URL for links in responses, without a trailing slash. If `None`, links contain the address that
+    /// the client used.
     pub public_endpoint: Option<String>,
-    /// Whether links follow the headers of a proxy, instead of `public_endpoint`.
+    /// Whether links in responses are built from a proxy's forwarding headers instead of `public_endpoint`.
     pub proxy_headers: bool,
     /// Resource limits and timeouts.
-    pub limits: Limits,
-    /// The simulated cluster of the demo. `None`: the servers are real.
+    pub limits: ServerLimits,
+    /// The simulated cluster of the demo, or `None` if the cluster is real.
     pub simulation: Option<Arc<dyn Simulation>>,
     /// The effective settings for `/apelora/v1/settings`. They do not contain the values of secrets.
     pub settings: Vec<SettingStatus>,
 }
 
 impl ServerConfig {
-    /// Creates the default configuration for this address and service name.
+    /// Creates the default configuration for the address `listen` and the service name `host`.
     pub fn new(listen: SocketAddr, host: impl Into<String>) -> Self {
         Self {
             listen,
@@ -128,7 +130,7 @@ impl ServerConfig {
             typed_maintenance: true,
             public_endpoint: None,
             proxy_headers: false,
-            limits: Limits::default(),
+            limits: ServerLimits::default(),
             simulation: None,
             settings: Vec::new(),
         }
@@ -145,10 +147,10 @@ impl ServerConfig {
     }
 }
 
-/// Why a server cannot start. The message names the setting and says what to do.
+/// Why the HTTP server cannot start. The message names the setting and says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// `noauth` on an address that others can reach.
+    /// `noauth` is configured, but the listen address is not a loopback address.
     #[error(
         "listen: {0} is not a loopback address, and auth_strategy noauth lets everybody in; listen on 127.0.0.1 or ::1, or set auth_strategy to http_basic or keystone"
     )]
@@ -183,13 +185,13 @@ pub enum StartError {
 
 /// The clock and the id generator. Tests supply their own.
 #[derive(Clone)]
-pub struct Sources {
+pub struct ClockAndIds {
     now: Arc<dyn Fn() -> PrimitiveDateTime + Send + Sync>,
     new_id: Arc<dyn Fn() -> Uuid + Send + Sync>,
 }
 
-impl Sources {
-    /// Creates the sources. `now` returns the time in UTC, `new_id` a new id that nobody can guess.
+impl ClockAndIds {
+    /// Wraps two functions: `now` must return the time in UTC, and `new_id` a new unguessable id.
     pub fn new(
         now: impl Fn() -> PrimitiveDateTime + Send + Sync + 'static,
         new_id: impl Fn() -> Uuid + Send + Sync + 'static,
@@ -208,7 +210,7 @@ impl Sources {
     }
 }
 
-impl fmt::Debug for Sources {
+impl fmt::Debug for ClockAndIds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Sources")
     }

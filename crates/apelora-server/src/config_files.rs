@@ -1,4 +1,4 @@
-//! Reads small files that the configuration names.
+//! Reads the small files that settings refer to, such as certificates.
 
 use std::fs::File;
 use std::io::Read;
@@ -7,10 +7,10 @@ use std::path::Path;
 /// Maximum size of a file in bytes. It exceeds that of any real user or certificate file.
 const SIZE_MAX: u64 = 4 << 20;
 
-/// Reads a regular file of limited size. Reading a device or a pipe might never end.
+/// Reads a file up to the size limit. Devices and pipes are rejected, because reading them might never end.
 ///
 /// # Errors
-/// The problem with the file, and its name.
+/// Fails if the file is rejected or unreadable. The message names the file and the problem.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
     let cannot = |why: &dyn std::fmt::Display| format!("cannot read {}: {why}", path.display());
     let metadata = std::fs::metadata(path).map_err(|e| cannot(&e))?;

@@ -32,7 +32,7 @@ pub(crate) struct ConnectionSlot {
 }
 
 impl ConnectionSlots {
-    /// Creates this many slots.
+    /// Creates `count` slots.
     pub(crate) fn new(count: usize) -> Arc<Self> {
         Arc::new(Self { free: Arc::new(Semaphore::new(count)), taken: Mutex::default() })
     }
@@ -65,8 +65,10 @@ impl ConnectionSlots {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// If no slot is free, closes the oldest idle connection of the client address that has the most
-    /// connections.
+    /// Closes an idle connection if no slot is free.
+    ///
+    /// It picks the client address with the most connections, and closes that client's oldest idle
+    /// connection.
     fn make_room(&self, taken: &mut BTreeMap<u64, OpenConnection>) {
         if self.free.available_permits() > 0 {
             return;

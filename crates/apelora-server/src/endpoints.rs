@@ -1,19 +1,19 @@
 //! The table of the Bare Metal API's endpoints: method, path, first version and policy rule.
 //!
-//! Every request is looked up in this table. The document at `/openapi.json` and the test of all endpoints are
-//! generated from it too.
+//! Every request is looked up in this table. The table is also the source for `/openapi.json` and for the
+//! test that covers every endpoint.
 
 use http::Method;
 
 use crate::Microversion;
-use crate::authorise::{self, Rule};
+use crate::authorise::{self, RuleName};
 use crate::error::ApiError;
 use crate::response;
 use crate::route::Route;
 
 /// What an endpoint does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Operation {
+pub(crate) enum ApiOperation {
     ShowRoot,
     ShowVersion,
     ListNodes,
@@ -36,17 +36,17 @@ pub(crate) enum Operation {
     ShowDriver,
 }
 
-/// A row of the table.
+/// An endpoint of the Bare Metal API: one row of the endpoint table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Endpoint {
-    pub(crate) operation: Operation,
+pub(crate) struct ApiEndpoint {
+    pub(crate) operation: ApiOperation,
     pub(crate) method: &'static str,
-    /// The path, with names for its variable parts.
+    /// The path template, with placeholders in braces.
     pub(crate) template: &'static str,
     /// The first version that has the endpoint.
     pub(crate) since: Microversion,
-    /// The policy rule that it needs. `None`: open to everybody.
-    pub(crate) rule: Option<Rule>,
+    /// The policy rule that callers must pass. `None` for a public endpoint.
+    pub(crate) rule: Option<RuleName>,
     /// A one-line summary for the OpenAPI document.
     pub(crate) summary: &'static str,
 }
@@ -69,21 +69,21 @@ const fn endpoint(
     method: &'static str,
     template: &'static str,
     since: Microversion,
-    operation: Operation,
-    rule: Option<Rule>,
+    operation: ApiOperation,
+    rule: Option<RuleName>,
     summary: &'static str,
-) -> Endpoint {
-    Endpoint { operation, method, template, since, rule, summary }
+) -> ApiEndpoint {
+    ApiEndpoint { operation, method, template, since, rule, summary }
 }
 
 const MIN: Microversion = Microversion::MIN;
 const HISTORY_SINCE: Microversion = Microversion::new(78);
 const TYPED: Microversion = Microversion::TYPED_MAINTENANCE;
 
-use Operation as Op;
+use ApiOperation as Op;
 
 /// All endpoints.
-pub(crate) static ENDPOINTS: &[Endpoint] = &[
+pub(crate) static ENDPOINTS: &[ApiEndpoint] = &[
     endpoint("GET", ROOT, MIN, Op::ShowRoot, None, "The versions of the API"),
     endpoint("GET", V1, MIN, Op::ShowVersion, None, "The resources of version 1"),
     endpoint("GET", NODES, MIN, Op::ListNodes, Some(authorise::NODE_LIST_ALL), "List nodes"),
@@ -214,12 +214,12 @@ pub(crate) fn template(route: &Route) -> &'static str {
 /// Finds the endpoint of a request. `None` for routes that are always refused.
 ///
 /// # Errors
-/// 404 and 405 in Ironic's formats.
+/// Returns 404 for an unknown path and 405 for an unsupported method, in Ironic's formats.
 pub(crate) fn find(
     route: &Route,
     method: &Method,
     version: Microversion,
-) -> Result<Option<&'static Endpoint>, ApiError> {
+) -> Result<Option<&'static ApiEndpoint>, ApiError> {
     let typed = version >= TYPED;
     let template = template(route);
     let wanted = match route {
@@ -273,7 +273,7 @@ mod tests {
     use super::*;
     use crate::route;
 
-    fn outcome(method: &str, path: &str, minor: u16) -> Result<Option<Operation>, u16> {
+    fn outcome(method: &str, path: &str, minor: u16) -> Result<Option<ApiOperation>, u16> {
         let route = route::parse(path, false).unwrap();
         let method = Method::from_bytes(method.as_bytes()).unwrap();
         find(&route, &method, Microversion::new(minor))

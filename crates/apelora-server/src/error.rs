@@ -13,7 +13,7 @@ use crate::BadVersion;
 pub(crate) enum ApiError {
     /// An error from a resource handler, with all version headers (Ironic's error format 1).
     Resource(Refusal),
-    /// 409, formatted like `Resource`: another service still reserves the node after all retries.
+    /// 409, formatted like `Resource`: the node is still reserved by another service after all retries.
     Reserved { uuid: String, by: String },
     /// An error from the router, without version headers (Ironic's error format 2). The `Accept` header
     /// selects the format of its text.
@@ -37,7 +37,7 @@ pub(crate) enum ApiError {
     Body { status: StatusCode, message: &'static str },
 }
 
-/// Status and text of an error from a resource.
+/// The HTTP status and message of an error returned by a handler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) status: StatusCode,
@@ -75,7 +75,7 @@ impl ApiError {
         Self::resource(StatusCode::CONFLICT, text)
     }
 
-    /// 404 for a node, with the ident that the client wrote.
+    /// Creates the 404 for an unknown node. The message quotes the name or UUID that the client sent.
     pub(crate) fn no_node(ident: &str) -> Self {
         Self::not_found(format!("Node {ident} could not be found."))
     }
@@ -90,7 +90,7 @@ impl ApiError {
         Self::resource(StatusCode::NOT_ACCEPTABLE, NOT_IN_VERSION)
     }
 
-    /// 406 that names the first version with the feature.
+    /// Creates a 406 whose message states the minimum API version for the requested feature.
     pub(crate) fn needs_version(since: crate::Microversion) -> Self {
         let text = format!("{NOT_IN_VERSION} The minimal required API version should be {since}");
         Self::resource(StatusCode::NOT_ACCEPTABLE, text)
@@ -119,7 +119,7 @@ impl ApiError {
         })
     }
 
-    /// 429: the client may retry after this number of seconds.
+    /// Creates a 429 that tells the client to retry after `retry_after` seconds.
     pub(crate) fn too_many_requests(text: impl Into<String>, retry_after: u16) -> Self {
         Self::Resource(Refusal {
             status: StatusCode::TOO_MANY_REQUESTS,
@@ -128,11 +128,11 @@ impl ApiError {
         })
     }
 
-    /// 500 for an internal fault. Only the log has the details.
+    /// Creates the 500 for an internal fault. Only the log has the details.
     pub(crate) fn internal() -> Self {
         Self::resource(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "The service failed to answer this request. Its log tells more under the request id.",
+            "The service failed to answer this request. Search its log for the request id.",
         )
     }
 

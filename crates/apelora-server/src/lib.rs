@@ -1,10 +1,10 @@
 //! The HTTP server for the OpenStack Bare Metal API and the cluster API.
 //!
-//! [`Server`] accepts a request, authenticates its caller, negotiates the version and finds the route. A handler then
-//! reads the request, calls one service and renders the response.
+//! [`Server`] accepts a request, authenticates its caller, negotiates the version and finds the route. A
+//! handler then reads the request, calls one service and renders the response.
 //!
-//! What is specific to the Bare Metal API (paths, versions, four error formats, exact JSON) has its own modules, which
-//! do no I/O. One table lists all endpoints, another all fields of a node.
+//! Separate modules without I/O implement the conventions of the Bare Metal API: paths, versions, error
+//! formats and exact JSON output. One table lists all endpoints, another all fields of a node.
 
 mod accept_header;
 mod admission;
@@ -41,7 +41,7 @@ mod simulation;
 mod tls;
 mod ui;
 
-pub use config::{AuthStrategy, KeystoneAuth, Limits, ServerConfig, Sources, StartError, TlsFiles};
+pub use config::{AuthStrategy, ClockAndIds, KeystoneAuth, ServerConfig, ServerLimits, StartError, TlsFiles};
 pub use gateway::{Gateway, GatewayConfig, ServiceAddress};
 pub use microversion::{BadVersion, Microversion};
 pub use policy::PolicyFiles;

@@ -20,15 +20,15 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::{debug, warn};
 
-use crate::config::Limits;
+use crate::config::ServerLimits;
 use crate::connection_slots::{ConnectionSlot, ConnectionSlots};
 use crate::tls::Tls;
 
-/// Maximum size of a request's head in bytes.
+/// Maximum size of the request line and headers, in bytes.
 const HEAD_MAX: usize = 128 << 10;
 /// The pause after a failed accept, for example when all file descriptors are in use.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Time limit for the first request of a connection. Between two requests, `head_timeout` applies.
+/// How long a new connection may take to send its first request. For later requests, `head_timeout` applies.
 const FIRST_REQUEST_LIMIT: Duration = Duration::from_secs(10);
 /// How long the shutdown waits for a connection that has not sent a request yet.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ pub(crate) async fn serve(
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
     router: Router,
-    limits: &Limits,
+    limits: &ServerLimits,
     shutdown: impl Future<Output = ()>,
 ) {
     let slots = ConnectionSlots::new(limits.connections.clamp(1, 65_536));
@@ -67,19 +67,19 @@ pub(crate) async fn serve(
     stop.send_replace(true);
     let finish = async { while connections.join_next().await.is_some() {} };
     if timeout(limits.stop_timeout, finish).await.is_err() {
-        warn!("some connections did not finish in time and are cut");
+        warn!("some connections did not finish in time and were closed");
     }
 }
 
 /// Information about a request's connection, for handlers.
 #[derive(Debug, Clone)]
-pub(crate) struct Connection {
+pub(crate) struct ConnectionInfo {
     /// The client's address, or that of a proxy.
     pub(crate) peer: IpAddr,
     closing: watch::Receiver<bool>,
 }
 
-impl Connection {
+impl ConnectionInfo {
     /// Completes when the connection is about to close. Endless responses, such as event streams, must then
     /// stop.
     pub(crate) async fn is_closing(&mut self) {
@@ -94,7 +94,7 @@ async fn connection(
     slot: ConnectionSlot,
     tls: Option<Arc<Tls>>,
     router: Router,
-    limits: Limits,
+    limits: ServerLimits,
     stopping: watch::Receiver<bool>,
 ) {
     // Sends small responses immediately.
@@ -127,7 +127,7 @@ async fn connection(
     }
 }
 
-fn first_request_limit(limits: &Limits) -> Duration {
+fn first_request_limit(limits: &ServerLimits) -> Duration {
     limits.head_timeout.min(FIRST_REQUEST_LIMIT)
 }
 
@@ -136,7 +136,7 @@ async fn requests<S>(
     peer: IpAddr,
     slot: &ConnectionSlot,
     router: Router,
-    limits: &Limits,
+    limits: &ServerLimits,
     mut stopping: watch::Receiver<bool>,
 ) -> hyper::Result<()>
 where
@@ -147,7 +147,7 @@ where
     let (close, closing) = watch::channel(false);
     let answer = service_fn(|mut request: http::Request<_>| {
         has_request.store(true, Ordering::Relaxed);
-        request.extensions_mut().insert(Connection { peer, closing: closing.clone() });
+        request.extensions_mut().insert(ConnectionInfo { peer, closing: closing.clone() });
         slot.request_began();
         let response = router.call(request);
         async {
@@ -209,7 +209,8 @@ impl<S> WriteDeadline<S> {
         Self { stream, limit, stuck: None }
     }
 
-    /// Returns the result of a write, or a timeout after being blocked too long.
+    /// Passes on the result of polling a write. Returns a timeout error if the write has been pending for too
+    /// long.
     fn watch<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if polled.is_ready() {
             self.stuck = None;

@@ -1,5 +1,6 @@
-//! The users in the setting `machine_accounts`. These programs may release only `legacy` entries, not the holds of
-//! people.
+//! Restricts the automation users listed in the setting `machine_accounts`.
+//!
+//! They may release only `legacy` entries, not holds created by people.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -10,13 +11,13 @@ use time::{Duration, PrimitiveDateTime};
 use crate::auth::Caller;
 use crate::error::ApiError;
 
-/// How often the refusals of one account are logged.
+/// The minimum interval between log messages about refused requests from one account.
 const LOG_EVERY: Duration = Duration::HOUR;
 
-/// Refuses a plan if a machine account would release an entry of another type than `legacy`.
+/// Refuses a plan if a machine account would release an entry whose type is not `legacy`.
 ///
 /// # Errors
-/// 403 that names the entry.
+/// Returns 403 if the plan is refused. The message names the entry.
 pub(crate) fn check(caller: &Caller, on: &LockedNode, plan: &Plan) -> Result<(), ApiError> {
     let Outcome::Released(entries) = plan.outcome() else { return Ok(()) };
     if !caller.operators.machine_accounts.contains(&caller.user) {
@@ -36,12 +37,13 @@ pub(crate) fn check(caller: &Caller, on: &LockedNode, plan: &Plan) -> Result<(),
     }
 }
 
-/// The refused requests of each account since its last log line.
+/// For each account, the number of requests refused since a refusal was last logged.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalLog(Mutex<HashMap<String, (PrimitiveDateTime, u64)>>);
 
 impl RefusalLog {
-    /// Counts a refusal. Returns the number of refusals to log, at most once an hour for each account.
+    /// Counts a refused request of `user`. Returns the count if it is time to log it, which is at most once
+    /// an hour per account.
     pub(crate) fn count(&self, user: &str, at: PrimitiveDateTime) -> Option<u64> {
         let mut users = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some((logged, since)) = users.get_mut(user) else {

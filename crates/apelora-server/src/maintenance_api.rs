@@ -1,9 +1,9 @@
-//! The typed maintenance API's own version, and the page that tells clients about it.
+//! Versioning and discovery of the typed maintenance API.
 //!
-//! The API belongs to microversion 1.116 of the Bare Metal API. A later Ironic may use that number for something else.
-//! Clients can therefore also request the API by its own service type, in the version header that all OpenStack
-//! services share. If an Ironic serves the other routes, that is the only way. Source: OpenStack API-WG, *Microversion
-//! Specification*.
+//! Apelora offers this API as Bare Metal microversion 1.116, but a future Ironic may use that number for
+//! something else. So the API also has its own service type, which clients can request in the
+//! `OpenStack-API-Version` header. When Apelora runs alongside Ironic, clients must use the service type.
+//! Source: OpenStack API-WG, *Microversion Specification*.
 
 use apelora_api::{MaintenanceApi, Service};
 use http::{HeaderMap, Method, StatusCode};
@@ -13,9 +13,9 @@ use crate::request::Request;
 use crate::route::{self, Route};
 use crate::{BadVersion, Microversion, microversion};
 
-/// The API's own service type in the shared version header.
+/// The service type of the typed maintenance API in the `OpenStack-API-Version` header.
 const SERVICE_TYPE: &str = "baremetal-maintenance";
-/// The API's only version for this service type.
+/// The only version defined for the `baremetal-maintenance` service type.
 const VERSION: &str = "1.0";
 
 /// The versions that this service supports.
@@ -28,7 +28,8 @@ pub(crate) struct Versions {
 }
 
 impl Versions {
-    /// Whether the typed API exists, but not as a microversion. An Ironic then serves the other routes.
+    /// Whether Apelora runs alongside Ironic: typed maintenance is enabled, but its microversion is not
+    /// offered.
     const fn beside_ironic(self) -> bool {
         self.typed_maintenance && self.max.minor() < Microversion::TYPED_MAINTENANCE.minor()
     }
@@ -44,10 +45,11 @@ impl Versions {
         Service { name: "Apelora".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned(), maintenance }
     }
 
-    /// Picks a fallback if a request asks for the microversion of a newer Ironic. `None` refuses the request.
+    /// Picks a fallback for a requested microversion that is too high. `None` means that the request is
+    /// refused.
     ///
-    /// If an Ironic serves the other routes, clients send its microversions on maintenance routes too. This
-    /// service treats unknown microversions as its own highest one.
+    /// When Apelora runs alongside a newer Ironic, clients send that Ironic's microversions on maintenance
+    /// routes too. Such requests are served at Apelora's highest microversion.
     pub(crate) fn for_later_ironic(self, request: &Request, refused: &BadVersion) -> Option<Microversion> {
         let BadVersion::Minor { asked, .. } = refused else { return None };
         let minor: u64 = asked.strip_prefix("1.")?.parse().ok()?;
@@ -69,7 +71,7 @@ impl Versions {
     /// microversion with typed entries. It has no effect if the typed API is disabled.
     ///
     /// # Errors
-    /// 406 for an unknown version of the API.
+    /// Returns 406 for an unknown version of the API.
     pub(crate) fn version_for(
         self,
         route: &Route,

@@ -40,7 +40,7 @@ struct RouteLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct WhyLabels {
+struct ReasonLabels {
     why: &'static str,
 }
 
@@ -60,7 +60,7 @@ struct ServiceLabels {
     service: &'static str,
 }
 
-/// The metrics of answered requests, for every process that serves HTTP.
+/// HTTP request metrics, common to all processes that serve HTTP.
 #[derive(Debug)]
 pub(crate) struct HttpMetrics {
     requests: Family<RequestLabels, Counter>,
@@ -78,7 +78,7 @@ impl HttpMetrics {
         registry.register("http_requests", "Answered requests of the API", new.requests.clone());
         registry.register(
             "http_request_duration_seconds",
-            "Time from the head of a request to its answer",
+            "Time from receiving the request headers to the response",
             new.durations.clone(),
         );
         registry.register("http_requests_in_flight", "Requests in progress", new.in_flight.clone());
@@ -123,7 +123,7 @@ impl GatewayMetrics {
         let unanswered = Family::default();
         registry.register(
             "gateway_unanswered",
-            "Requests of the gateway that a service behind it did not answer",
+            "Gateway requests that an upstream service did not answer",
             unanswered.clone(),
         );
         let new = Self { registry, http, unanswered };
@@ -151,9 +151,9 @@ impl GatewayMetrics {
 pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) http: HttpMetrics,
-    turned_away: Family<WhyLabels, Counter>,
-    auth_failures: Family<WhyLabels, Counter>,
-    undecided: Family<WhyLabels, Counter>,
+    turned_away: Family<ReasonLabels, Counter>,
+    auth_failures: Family<ReasonLabels, Counter>,
+    undecided: Family<ReasonLabels, Counter>,
     policy_reads: Family<OutcomeLabels, Counter>,
     policy_in_force: Gauge,
     denials: Family<RouteLabels, Counter>,
@@ -162,7 +162,7 @@ pub(crate) struct Metrics {
     holds_without_flag: Gauge,
     entries: Family<EntryLabels, Gauge>,
     cluster: ClusterGauges,
-    /// Held while the gauges are updated and written, so that parallel scrapes do not mix.
+    /// Serializes scrapes, so that one does not update the gauges while another is encoding them.
     scrape: Mutex<()>,
 }
 
@@ -187,7 +187,7 @@ impl Metrics {
         };
         registry.register(
             "http_turned_away",
-            "Requests that were not worked on because the server was busy",
+            "Requests rejected because the server was busy",
             new.turned_away.clone(),
         );
         registry.register("auth_failures", "Requests without valid credentials", new.auth_failures.clone());
@@ -196,19 +196,19 @@ impl Metrics {
             "Requests whose sender Keystone could not identify",
             new.undecided.clone(),
         );
-        registry.register(
-            "policy_reads",
-            "Changed policy files, read again while serving",
-            new.policy_reads.clone(),
-        );
+        registry.register("policy_reads", "Reloads of changed policy files", new.policy_reads.clone());
         registry.register(
             "policy_in_force",
             "1 while the rules in force are those of the policy files, 0 after the files could not be used",
             new.policy_in_force.clone(),
         );
         new.policy_in_force.set(1);
-        registry.register("denials", "Requests that policy or an entry's floor refused", new.denials.clone());
-        registry.register("http_panics", "Requests that a fault of the service ended", new.panics.clone());
+        registry.register(
+            "denials",
+            "Requests refused by policy or for lack of authority over an entry",
+            new.denials.clone(),
+        );
+        registry.register("http_panics", "Requests that failed with an internal error", new.panics.clone());
         registry.register(
             "machine_accounts_refused",
             "Refused requests of the accounts in machine_accounts",
@@ -227,16 +227,16 @@ impl Metrics {
         new.cluster.register(&mut registry);
         registry.register_collector(Box::new(StoreMetrics(store)));
         for why in ["queue_full", "queue_wait"] {
-            drop(new.turned_away.get_or_create(&WhyLabels { why }));
+            drop(new.turned_away.get_or_create(&ReasonLabels { why }));
         }
         for why in ["keystone_unavailable", "keystone_own_credentials"] {
-            drop(new.undecided.get_or_create(&WhyLabels { why }));
+            drop(new.undecided.get_or_create(&ReasonLabels { why }));
         }
         for outcome in ["swapped", "refused"] {
             drop(new.policy_reads.get_or_create(&OutcomeLabels { outcome }));
         }
         for why in ["unauthorized", "malformed"] {
-            drop(new.auth_failures.get_or_create(&WhyLabels { why }));
+            drop(new.auth_failures.get_or_create(&ReasonLabels { why }));
         }
         Self { registry, ..new }
     }
@@ -254,19 +254,19 @@ impl Metrics {
                 self.denials.get_or_create(&RouteLabels { route }).inc();
             }
             StatusCode::UNAUTHORIZED => {
-                self.auth_failures.get_or_create(&WhyLabels { why: "unauthorized" }).inc();
+                self.auth_failures.get_or_create(&ReasonLabels { why: "unauthorized" }).inc();
             }
             _ => {}
         }
     }
 
     pub(crate) fn malformed_credentials(&self) {
-        self.auth_failures.get_or_create(&WhyLabels { why: "malformed" }).inc();
+        self.auth_failures.get_or_create(&ReasonLabels { why: "malformed" }).inc();
     }
 
     /// Counts a request whose credentials could not be validated.
     pub(crate) fn undecided(&self, why: &'static str) {
-        self.undecided.get_or_create(&WhyLabels { why }).inc();
+        self.undecided.get_or_create(&ReasonLabels { why }).inc();
     }
 
     /// Counts a reload of changed policy files. `in_force` says whether the new rules were accepted.
@@ -277,7 +277,7 @@ impl Metrics {
     }
 
     pub(crate) fn rejected(&self, why: &'static str) {
-        self.turned_away.get_or_create(&WhyLabels { why }).inc();
+        self.turned_away.get_or_create(&ReasonLabels { why }).inc();
     }
 
     /// Counts a refused request of a machine account.
@@ -333,7 +333,7 @@ impl fmt::Debug for Metrics {
     }
 }
 
-/// Counts a running request until it is dropped.
+/// A guard that counts one request as in flight for as long as the guard lives.
 #[derive(Debug)]
 pub(crate) struct InFlightGuard(Gauge);
 
@@ -351,7 +351,7 @@ impl Collector for StoreMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let health = self.0.health();
         let Retries { deadlock, serialization, lock_wait, duplicate, connection } = health.retries;
-        let retries = Family::<WhyLabels, Counter>::default();
+        let retries = Family::<ReasonLabels, Counter>::default();
         for (why, count) in [
             ("deadlock", deadlock),
             ("serialization", serialization),
@@ -359,11 +359,11 @@ impl Collector for StoreMetrics {
             ("duplicate", duplicate),
             ("connection", connection),
         ] {
-            retries.get_or_create(&WhyLabels { why }).inc_by(count);
+            retries.get_or_create(&ReasonLabels { why }).inc_by(count);
         }
         let mut family =
             |name: &str, help: &str, metric: &dyn DynMetric| metric.write(&mut encoder, name, help);
-        family("store_retries", "Transactions that were run again", &retries)?;
+        family("store_retries", "Transactions that were retried", &retries)?;
         family(
             "store_unanswered_commits",
             "Commits that the database did not answer and that were read back",
@@ -394,7 +394,7 @@ impl<M: EncodeMetric> DynMetric for M {
     }
 }
 
-/// Returns the label of an HTTP method. Uncommon methods share one, so that clients cannot create labels.
+/// Returns the metric label for an HTTP method. Uncommon methods share one label, to bound cardinality.
 fn method_label(method: &Method) -> &'static str {
     match method.as_str() {
         "GET" => "GET",

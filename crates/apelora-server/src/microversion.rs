@@ -16,7 +16,7 @@ pub const STANDARD_HEADER: &str = "openstack-api-version";
 pub const MINIMUM_HEADER: &str = "x-openstack-ironic-api-minimum-version";
 /// The response header with the highest supported version.
 pub const MAXIMUM_HEADER: &str = "x-openstack-ironic-api-maximum-version";
-/// The service type of the Bare Metal API in the shared header.
+/// The service type of the Bare Metal API in the `OpenStack-API-Version` header.
 const SERVICE: &str = "baremetal";
 
 /// A version `1.N` of the Bare Metal API.
@@ -26,7 +26,7 @@ pub struct Microversion(u16);
 impl Microversion {
     /// The lowest supported version, and the default for requests without a version.
     pub const MIN: Self = Self(1);
-    /// The first version with typed maintenance entries. No other constant contains this number.
+    /// The first version with typed maintenance entries. This is the only definition of that number.
     pub const TYPED_MAINTENANCE: Self = Self(116);
     /// The highest version that this code implements.
     pub const MAX: Self = Self::TYPED_MAINTENANCE;
@@ -79,7 +79,7 @@ pub enum BadVersion {
 }
 
 impl BadVersion {
-    /// Whether the response contains the supported range, which clients need to negotiate.
+    /// Whether the error response includes the supported version range. Clients use that range to negotiate.
     pub fn includes_range(&self) -> bool {
         !matches!(self, Self::Malformed)
     }
@@ -91,7 +91,7 @@ impl BadVersion {
 /// counts.
 ///
 /// # Errors
-/// The response is a 406.
+/// Fails if the requested version is malformed or unsupported. The client then gets a 406.
 pub fn negotiate(headers: &HeaderMap, max: Microversion) -> Result<Microversion, BadVersion> {
     let asked = match in_shared_header(headers, SERVICE) {
         Some(version) => version,
@@ -100,10 +100,10 @@ pub fn negotiate(headers: &HeaderMap, max: Microversion) -> Result<Microversion,
     parse(&asked, max)
 }
 
-/// Whether the request's version ignores a trailing `.json` in the path.
+/// Whether a trailing `.json` must be stripped from the request's path.
 ///
-/// This applies if Ironic's own header names a version below 1.91. `OpenStack-API-Version` and `latest` do
-/// not count. Source: tests/data/ironic/README.md section 1.5.
+/// True if `X-OpenStack-Ironic-API-Version` names a version below 1.91. The value `latest` and the header
+/// `OpenStack-API-Version` never cause stripping. Source: tests/data/ironic/README.md section 1.5.
 pub fn strips_json_suffix(headers: &HeaderMap) -> bool {
     legacy(headers)
         .filter(|v| !v.trim().is_empty())
@@ -127,7 +127,9 @@ fn parse(asked: &str, max: Microversion) -> Result<Microversion, BadVersion> {
     }
 }
 
-/// Returns a version `major.minor` without spaces and leading zeros. `None` if it has another form.
+/// Normalizes the version string `asked` by removing spaces and leading zeros.
+///
+/// Returns `None` if `asked` is not of the form `major.minor`.
 pub(crate) fn normalized(asked: &str) -> Option<String> {
     let mut parts = asked.split('.').map(python_format::integer);
     match (parts.next(), parts.next(), parts.next()) {
@@ -144,7 +146,9 @@ fn legacy(headers: &HeaderMap) -> Option<String> {
         .map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned())
 }
 
-/// Returns the version for a service type in `OpenStack-API-Version`. If it is repeated, the last one wins.
+/// Returns the version that the `OpenStack-API-Version` header requests for `service_type`.
+///
+/// If the service type is listed more than once, the last version wins.
 pub(crate) fn in_shared_header(headers: &HeaderMap, service_type: &str) -> Option<String> {
     let values = headers.get_all(STANDARD_HEADER);
     values.iter().rev().find_map(|value| {

@@ -10,14 +10,15 @@ pub(crate) const RESERVED: [&str; 6] =
 
 /// The first version with node names.
 const NAMES_SINCE: Microversion = Microversion::new(5);
-/// The first version in which names can contain any unreserved characters. Earlier ones must be host names.
+/// The first version in which node names may use any URL-unreserved characters. Older versions require a
+/// valid host name.
 const FREE_NAMES_SINCE: Microversion = Microversion::new(10);
 const NAME_MAX: usize = 255;
 
 /// Converts a UUID to the format of the database: lower case with dashes.
 ///
-/// `None` for any other text. Ironic also accepts UUIDs without dashes, in braces or as a URN, but they never match a
-/// node.
+/// Returns `None` unless `text` is a UUID with dashes. Ironic recognizes other spellings as UUIDs (no dashes,
+/// braces, URN), but its lookup never finds a node by them.
 pub(crate) fn canonical_uuid(text: &str) -> Option<String> {
     let ok = text.len() == 36
         && text.bytes().enumerate().all(|(i, b)| match i {
@@ -36,12 +37,12 @@ pub(crate) fn is_uuid_like(text: &str) -> bool {
     bare.len() == 32 && bare.bytes().all(|b| b.is_ascii_hexdigit())
 }
 
-/// Whether a name is valid in this version.
+/// Whether `name` is a valid node name in `version`.
 pub(crate) fn is_valid_name(name: &str, version: Microversion) -> bool {
     !is_uuid_like(name) && if version < FREE_NAMES_SINCE { is_host_name(name) } else { is_unreserved(name) }
 }
 
-/// Whether nodes have names in this version.
+/// Whether nodes have names in `version`.
 pub(crate) fn names_exist(version: Microversion) -> bool {
     version >= NAMES_SINCE
 }

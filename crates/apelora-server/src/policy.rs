@@ -1,8 +1,8 @@
 //! The current policy rules, and the files that they come from.
 //!
-//! The files are checked about once a second, independently of requests. New rules replace the old ones as a
-//! whole, so each request uses one set of rules. An invalid file is fatal at startup. On a reload, the
-//! current rules stay in force.
+//! The server checks the files about once a second, independently of requests. New rules replace the old ones
+//! as a whole, so each request uses one set of rules. An invalid file is fatal at startup. If a reload finds
+//! an invalid file, the current rules stay in force.
 
 use std::fmt;
 use std::fs::File;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::SystemTime;
 
-use apelora_policy::{AuthoritySettings, Rules, Settings, Source};
+use apelora_policy::{AuthoritySettings, RuleSettings, Rules, Source};
 
 /// The directory next to the policy file. Its files are applied after the policy file.
 const FOLDER: &str = "policy.d";
@@ -24,10 +24,10 @@ const READ_MAX: u64 = 2 << 20;
 pub struct PolicyFiles {
     /// The policy file. Without it, the built-in rules apply.
     ///
-    /// The files in the directory `policy.d` next to it are applied after it.
+    /// The server applies this file first, then the files in the neighbouring directory `policy.d`.
     pub file: Option<PathBuf>,
     /// How to combine the files with the built-in rules.
-    pub settings: Settings,
+    pub settings: RuleSettings,
     /// The settings that define who counts as an operator.
     pub authority: AuthoritySettings,
 }
@@ -36,7 +36,7 @@ impl PolicyFiles {
     /// Reads the files and compiles the rules.
     ///
     /// # Errors
-    /// All problems in the files, one per line.
+    /// Fails if a file is unreadable or invalid. The message lists all problems, one per line.
     pub fn compile(&self) -> Result<Rules, String> {
         let files = self.read()?;
         let names: Vec<_> = files.iter().map(|(path, _)| path.to_string_lossy()).collect();
@@ -113,7 +113,7 @@ impl Policy {
     /// Reads the files.
     ///
     /// # Errors
-    /// All problems in the files.
+    /// Fails if a file is unreadable or invalid. The message lists all problems.
     pub(crate) fn load(files: PolicyFiles, one_trust_domain: bool) -> Result<Self, String> {
         // Taken before reading the files, so that the next check notices a change in between.
         let versions = file_versions(&files);
@@ -132,7 +132,7 @@ impl Policy {
         Arc::clone(&self.rules.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns who counts as an operator.
+    /// Returns the settings that define who counts as an operator.
     pub(crate) fn authority(&self) -> Arc<AuthoritySettings> {
         Arc::clone(&self.authority)
     }

@@ -9,15 +9,15 @@ use http::header::{FORWARDED, HOST};
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, Uri};
 
-/// The settings from which the address is computed, together with the request.
+/// The settings used to compute the public base URL for a request.
 #[derive(Debug, Clone)]
 pub(crate) struct PublicAddress {
-    /// `http` or `https`, as this service is reached without a proxy.
+    /// The scheme of this server's own listener, `http` or `https`.
     pub(crate) scheme: &'static str,
     pub(crate) local: SocketAddr,
     /// The configured address, without a trailing slash.
     pub(crate) fixed: Option<String>,
-    /// Whether the headers of a proxy are used. They override the configured address.
+    /// Whether to use a proxy's forwarding headers. If so, they override the configured address.
     pub(crate) proxy_headers: bool,
 }
 
@@ -42,7 +42,7 @@ impl PublicAddress {
     }
 }
 
-/// What the first proxy says about the client's request. Invalid values are ignored.
+/// Details of the client's original request, as forwarded by the first proxy. Invalid values are ignored.
 #[derive(Debug, Default)]
 struct Forwarded {
     scheme: Option<&'static str>,

@@ -1,6 +1,7 @@
-//! Reads files again when they change.
+//! Reloads files when they change.
 //!
-//! The files are polled. File system notifications are unreliable where secrets are mounted by switching links.
+//! The files are polled, because file system notifications are unreliable for mounted secrets that are
+//! updated by swapping symlinks.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use tracing::{error, info, warn};
 use crate::api::Api;
 use crate::policy::PolicyReload;
 
-/// Checks files for changes, forever. `setting` names them in the log, and `reload` reads them again.
+/// Polls files and calls `reload` when they change. Never returns. `setting` identifies the files in the log.
 pub(crate) async fn watch(
     setting: &'static str,
     files: Vec<PathBuf>,
@@ -58,9 +59,9 @@ pub(crate) async fn watch_policy(api: Arc<Api>, interval: Duration) {
             }
             Ok(PolicyReload::Invalid(error)) => {
                 api.metrics.policy_reloaded(false);
-                error!(setting = "policy_file", error, "cannot be used, the rules of before stay in force");
+                error!(setting = "policy_file", error, "cannot be used, the previous rules stay in force");
             }
-            Err(failure) => error!(%failure, "the policy could not be looked at"),
+            Err(failure) => error!(%failure, "the policy files could not be checked"),
         }
     }
 }
@@ -68,7 +69,7 @@ pub(crate) async fn watch_policy(api: Arc<Api>, interval: Duration) {
 fn report(setting: &'static str, outcome: Result<(), String>) {
     match outcome {
         Ok(()) => info!(setting, "read again"),
-        Err(error) => warn!(setting, error, "cannot be read again, what was read before stays in use"),
+        Err(error) => warn!(setting, error, "cannot be reloaded, the previous contents stay in use"),
     }
 }
 

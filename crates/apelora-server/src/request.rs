@@ -21,9 +21,9 @@ use crate::maintenance_api::Versions;
 pub(crate) const BODY_MAX: usize = 1 << 20;
 /// Maximum nesting depth of a JSON body.
 const DEPTH_MAX: usize = 25;
-/// Maximum number of bytes read from a body that is too large.
+/// Maximum number of bytes to read and discard from an oversized request body.
 ///
-/// Some clients read the response only after they sent the whole body.
+/// Draining is needed because some clients read the error response only after sending the whole body.
 const DRAIN_MAX: usize = 8 << 20;
 
 /// A request with its complete body.
@@ -49,10 +49,10 @@ pub(crate) struct AuthenticatedRequest {
 }
 
 impl AuthenticatedRequest {
-    /// Returns another request of the same caller, with this JSON body and the highest version.
+    /// Builds an internal API request on behalf of the same caller, at the highest microversion.
     ///
     /// # Errors
-    /// 400 if `path` is invalid.
+    /// Returns 400 if `path` is invalid.
     pub(crate) fn derive(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Self, ApiError> {
         let uri = path.parse().map_err(|_| ApiError::bad_request("The address is not valid."))?;
         let json = (CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -72,7 +72,7 @@ impl AuthenticatedRequest {
 /// Why a body was not read.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BodyError {
-    /// The request is refused with this error.
+    /// The request is refused with the given error.
     Refused(ApiError),
     /// The client disconnected, or sent an invalid body.
     Disconnected,
@@ -82,7 +82,7 @@ impl Request {
     /// Reads the body. `by` is the deadline.
     ///
     /// # Errors
-    /// The body is too large, nested too deeply or too slow.
+    /// Fails if the body is too large, is nested too deeply or arrives too slowly.
     pub(crate) async fn read<B>(parts: request::Parts, mut body: B, by: Instant) -> Result<Self, BodyError>
     where
         B: hyper::body::Body<Data = Bytes> + Unpin,
@@ -129,13 +129,12 @@ impl Request {
         Args::parse(self.uri.query().unwrap_or_default())
     }
 
-    /// Returns the arguments of the query, the form and the JSON body together.
+    /// Returns the merged arguments from the query string, form data and JSON body.
     ///
-    /// A body that is not a JSON object has no arguments and is not an error. Ironic reads the bodies of small requests
-    /// in the same way.
+    /// As in Ironic, a JSON body that is not an object is ignored.
     ///
     /// # Errors
-    /// 400 for text that is not valid Unicode. Ignoring it would silently lose what the client sent.
+    /// Returns 400 for text that is not valid Unicode. Ignoring it would silently lose what the client sent.
     pub(crate) fn arguments(&self) -> Result<Args, ApiError> {
         let mut args = self.form_arguments();
         if !self.content_type_is_json() {
@@ -151,7 +150,7 @@ impl Request {
         Ok(args)
     }
 
-    /// Returns the arguments of the query and the form. A POST without a content type is a form.
+    /// Returns the query and form arguments. A POST body without a content type is parsed as form data.
     pub(crate) fn form_arguments(&self) -> Args {
         let mut args = self.query();
         let content_type = self.content_type();
@@ -169,7 +168,7 @@ impl Request {
     /// Parses the body as JSON, whatever its content type. An empty body is an empty object.
     ///
     /// # Errors
-    /// 400 if the body is not valid JSON.
+    /// Returns 400 if the body is not valid JSON.
     pub(crate) fn json(&self) -> Result<Value, ApiError> {
         if self.body.is_empty() {
             return Ok(Value::Object(Map::new()));
@@ -178,13 +177,14 @@ impl Request {
             .map_err(|e| ApiError::bad_request(format!("The request body is not valid JSON: {e}")))
     }
 
-    /// Parses the body as an `application/json` object without duplicate names. An empty body is an empty object.
+    /// Parses the body as an `application/json` object without duplicate names. An empty body is an empty
+    /// object.
     ///
     /// Use this for requests with serious effects. Requiring JSON forces a CORS preflight for cross-site
     /// requests. Duplicate names are rejected because parsers disagree on which value wins.
     ///
     /// # Errors
-    /// 415 for another content type, 400 for any other body.
+    /// Returns 415 for another content type, and 400 if the body is not such an object.
     pub(crate) fn strict_object(&self) -> Result<Map<String, Value>, ApiError> {
         if self.body.is_empty() {
             return Ok(Map::new());

@@ -23,7 +23,8 @@ use crate::microversion::{LEGACY_HEADER, MAXIMUM_HEADER, MINIMUM_HEADER};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const REALM: HeaderValue = HeaderValue::from_static("Basic realm=\"Baremetal API\"");
-/// The body that determines `Content-Length` in errors for HEAD. Ironic's router does the same.
+/// A placeholder body for errors in response to HEAD. It is never sent; it only makes `Content-Length` match
+/// Ironic's.
 const HEAD_ERROR_BODY: &[u8] = b"{\"error_message\": \"\"}";
 const MALFORMED: &str =
     "The server could not comply with the request since it is either malformed or otherwise incorrect.";
@@ -36,19 +37,19 @@ pub(crate) struct Success {
     body: Option<Bytes>,
     content_type: HeaderValue,
     location: Option<String>,
-    /// The URL of the next page, for bodies that have no place for it.
+    /// The URL of the next page, sent in a `Link` header for formats such as CSV that cannot include it.
     next: Option<String>,
     /// Whether to omit the version headers and request ids, as for OPTIONS.
     bare: bool,
 }
 
 impl Success {
-    /// 200 with this JSON text.
+    /// Creates a 200 response with the JSON text `body`.
     pub(crate) fn json(body: impl Into<Bytes>) -> Self {
         Self::content(JSON, body)
     }
 
-    /// 200 with a body of another type.
+    /// Creates a 200 response with the given content type and body.
     pub(crate) fn content(content_type: HeaderValue, body: impl Into<Bytes>) -> Self {
         Self { body: Some(body.into()), content_type, ..Self::empty(StatusCode::OK) }
     }
@@ -58,7 +59,7 @@ impl Success {
         Self::content(HeaderValue::from_static("text/html; charset=utf-8"), page)
     }
 
-    /// 303 redirect to this address.
+    /// Creates a 303 redirect to `location`.
     pub(crate) fn see_other(location: &str) -> Self {
         Self { location: Some(location.to_owned()), ..Self::empty(StatusCode::SEE_OTHER) }
     }
@@ -68,7 +69,7 @@ impl Success {
         Self { status, ..self }
     }
 
-    /// Returns the body. It is empty if there is none.
+    /// Returns the body, or empty bytes if the response has none.
     pub(crate) fn into_body(self) -> Bytes {
         self.body.unwrap_or_default()
     }
@@ -78,7 +79,7 @@ impl Success {
         Self { next, ..self }
     }
 
-    /// 201 with this JSON text.
+    /// Creates a 201 response with the JSON text `body`.
     pub(crate) fn created(location: String, body: impl Into<Bytes>) -> Self {
         Self { status: StatusCode::CREATED, location: Some(location), ..Self::json(body) }
     }
@@ -97,7 +98,7 @@ impl Success {
 /// Writes a response body as JSON text.
 ///
 /// # Errors
-/// 500 if the value cannot be written. Only the log has the details.
+/// Returns 500 if the value cannot be written. Only the log has the details.
 pub(crate) fn json_text(value: &impl Serialize) -> Result<String, ApiError> {
     json::to_string(value).map_err(|why| {
         error!(?why, "a response could not be written as JSON");
@@ -105,13 +106,13 @@ pub(crate) fn json_text(value: &impl Serialize) -> Result<String, ApiError> {
     })
 }
 
-/// The outcome of a handler, as an extension of its response.
+/// A handler's result, carried in the response's `http::Extensions`.
 ///
-/// The body and headers depend on the request, so [`ResponseContext::response`] renders them.
+/// [`ResponseContext::response`] renders it later, because the body and headers depend on the request.
 #[derive(Debug, Clone)]
-pub(crate) struct Outcome(pub(crate) Result<Success, ApiError>);
+pub(crate) struct HandlerOutcome(pub(crate) Result<Success, ApiError>);
 
-impl IntoResponse for Outcome {
+impl IntoResponse for HandlerOutcome {
     fn into_response(self) -> axum::response::Response {
         Extension(self).into_response()
     }
@@ -119,13 +120,13 @@ impl IntoResponse for Outcome {
 
 impl IntoResponse for Success {
     fn into_response(self) -> axum::response::Response {
-        Outcome(Ok(self)).into_response()
+        HandlerOutcome(Ok(self)).into_response()
     }
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> axum::response::Response {
-        Outcome(Err(self)).into_response()
+        HandlerOutcome(Err(self)).into_response()
     }
 }
 
@@ -277,7 +278,8 @@ impl ResponseContext<'_> {
         }
     }
 
-    /// Renders a router error: a status page inside `error_message`, in the format that `Accept` asks for.
+    /// Renders a routing error. `error_message` contains an error page, as HTML or plain text depending on
+    /// `Accept`.
     fn router_body(&self, status: StatusCode, description: &str) -> String {
         let title = reason(status);
         let code = status.as_u16();
@@ -298,7 +300,7 @@ impl ResponseContext<'_> {
         text(&ErrorMessage { error_message: &page })
     }
 
-    /// The text before and after the description on a status page.
+    /// Returns the fixed text that a routing error page has before and after the error's description.
     fn explanation(&self, status: StatusCode, line_break: &str) -> (String, &'static str) {
         match status {
             StatusCode::NOT_FOUND => ("The resource could not be found.".to_owned(), "\n\n"),
@@ -331,11 +333,13 @@ pub(crate) fn resource_body(status: StatusCode, faultstring: &str) -> String {
 
 /// Keystone's error format. Clients of all OpenStack services expect it for errors about tokens.
 fn keystone_body(status: StatusCode, message: &str) -> String {
-    text(&KeystoneError { error: KeystoneFault { code: status.as_u16(), title: reason(status), message } })
+    text(&KeystoneErrorBody {
+        error: KeystoneFault { code: status.as_u16(), title: reason(status), message },
+    })
 }
 
 #[derive(Serialize)]
-struct KeystoneError<'a> {
+struct KeystoneErrorBody<'a> {
     error: KeystoneFault<'a>,
 }
 
@@ -384,7 +388,7 @@ fn escape(text: &str) -> String {
         .replace('\'', "&#x27;")
 }
 
-/// Ironic's reason phrase. For 413 it differs from the current IANA registry.
+/// Returns the HTTP reason phrase that Ironic sends. For 413, it differs from the current IANA name.
 fn reason(status: StatusCode) -> &'static str {
     match status {
         StatusCode::PAYLOAD_TOO_LARGE => "Request Entity Too Large",

@@ -35,11 +35,11 @@ pub(crate) enum Route {
     States(Ident),
     /// `/v1/nodes/{ident}/states/{what}`: changes of power, provision state and so on
     StateChange(Ident, String),
-    /// A part of a node that only Ironic has: ports, traits and so on.
+    /// A node sub-resource that only Ironic serves, such as ports or traits.
     NodePart(Ident, String),
     /// Extra segments after a route that has no sub-resources. Ironic crashes on these paths.
     TooDeep(Ident),
-    /// `/v1/nodes/{ident}/{anything else}`. Ironic looks it up as the node itself.
+    /// `/v1/nodes/{ident}/{anything else}`. Ironic treats this path as a request for the node itself.
     NodeRest(Ident),
     /// `/v1/drivers`
     Drivers,
@@ -65,7 +65,7 @@ pub(crate) enum NoRoute {
     Unknown,
     /// 400: the ident is invalid.
     BadIdent(String),
-    /// 404 from a resource: `/v1/nodes/detail/`.
+    /// 404 in the error format of handlers rather than that of the router. Used for `/v1/nodes/detail/`.
     NoResource,
 }
 
@@ -89,7 +89,7 @@ const ELSEWHERE: [&str; 16] = [
     "volumes",
 ];
 
-/// The parts of a node that Ironic has and this service does not.
+/// The node sub-resources that Ironic serves and this service does not.
 const NODE_PARTS: [&str; 14] = [
     "allocation",
     "bios",
@@ -112,7 +112,7 @@ pub(crate) fn decoded(path: &str) -> Cow<'_, str> {
     percent_decode_str(path).decode_utf8_lossy()
 }
 
-/// Parses a path. `strip_json`: the request's version is so old that a `.json` suffix is ignored.
+/// Parses a path. If `strip_json` is true, a `.json` suffix is ignored, as in old API versions.
 pub(crate) fn parse(path: &str, strip_json: bool) -> Result<Route, NoRoute> {
     let decoded = decoded(path);
     let stripped = if strip_json { decoded.strip_suffix(".json") } else { None };
@@ -173,13 +173,13 @@ fn nodes(segments: &[&str], json_suffix: bool) -> Result<Route, NoRoute> {
     })
 }
 
-/// Ironic's state changes below `states`.
+/// The path segments that Ironic accepts after `/v1/nodes/{ident}/states/`.
 const STATE_CHANGES: [&str; 8] =
     ["boot_mode", "console", "indicators", "power", "provision", "raid", "secure_boot", "service"];
 
 /// Whether Ironic reads `/v1/nodes/{word}` as a sub-resource rather than a node name.
 ///
-/// A name that is reserved but is not a sub-resource gives `false`.
+/// Not every reserved node name is a sub-resource.
 fn is_part(word: &str) -> bool {
     matches!(word, "history" | "maintenance" | "states" | "volume") || NODE_PARTS.contains(&word)
 }

@@ -22,7 +22,7 @@ use crate::admission::Admission;
 use crate::api::{self, Api};
 use crate::app::App;
 use crate::auth::{Authenticator, LoginLimit};
-use crate::config::{ServerConfig, Sources, StartError};
+use crate::config::{ClockAndIds, ServerConfig, StartError};
 use crate::machine_accounts::RefusalLog;
 use crate::maintenance_api::Versions;
 use crate::metrics::{self, Metrics};
@@ -52,8 +52,9 @@ impl Server {
     /// Binds the address and reads the configured files. `sources` provides the time and new ids.
     ///
     /// # Errors
-    /// Names the setting that is wrong and says what to do.
-    pub async fn bind(config: ServerConfig, store: Store, sources: Sources) -> Result<Self, StartError> {
+    /// Fails if the server cannot start with `config`. The message names the wrong setting and says what to
+    /// do.
+    pub async fn bind(config: ServerConfig, store: Store, sources: ClockAndIds) -> Result<Self, StartError> {
         config.check()?;
         let authenticator = Authenticator::new(&config.auth, &sources)?;
         let policy = Policy::load(config.policy.clone(), authenticator.is_one_trust_domain())
@@ -127,8 +128,9 @@ async fn prepare(api: &Api) {
     std::future::pending::<()>().await;
 }
 
-/// Routes the service's own documents, the cluster API and the web UI. All other paths go to the Bare Metal
-/// API, which parses them itself.
+/// Builds the router for operational endpoints such as `/healthz`, the cluster API and the web UI.
+///
+/// All other paths go to the Bare Metal API, which has its own path parser.
 fn router(api: Arc<Api>) -> Router {
     let (cluster, document) = cluster::routes().split_for_parts();
     let document = openapi::document(document);
@@ -163,7 +165,7 @@ async fn add_headers(request: Request, next: Next) -> Response {
     response
 }
 
-/// Whether the service can handle requests now.
+/// Handles `/readyz`, which reports whether the service can handle requests now.
 async fn ready(State(api): State<Arc<Api>>) -> Response {
     let asked = async {
         // This page needs no authentication, so it is limited to one query at a time.
@@ -192,10 +194,10 @@ async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
                 api.metrics.set_holds_without_flag(nodes);
             }
             if let Err(failure) = &counts {
-                error!(?failure, "the entries could not be counted for the figures");
+                error!(?failure, "the entries could not be counted for the metrics");
             }
             if let Err(failure) = &cluster {
-                error!(?failure, "the cluster could not be looked at for the figures");
+                error!(?failure, "the cluster status could not be read for the metrics");
             }
             (counts.ok(), cluster.ok())
         }

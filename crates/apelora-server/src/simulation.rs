@@ -9,9 +9,9 @@ pub trait Simulation: Debug + Send + Sync {
     /// Returns the simulated servers and whether each is currently broken.
     fn servers(&self) -> Vec<SimulatedServer>;
 
-    /// Breaks or repairs a server. `event` is one of [`FAILURES`] or `heal`.
+    /// Breaks or repairs the simulated machine `server`. `event` is one of [`FAILURES`] or `heal`.
     ///
     /// # Errors
-    /// Says why it cannot be done.
+    /// Fails if the event cannot be simulated. The message explains why.
     fn play(&self, event: &str, server: &str) -> Result<(), String>;
 }

@@ -26,19 +26,19 @@ impl Tls {
     /// Reads the certificate and the key.
     ///
     /// # Errors
-    /// The problem, and the name of the setting.
+    /// Fails if either file is unusable. The message names the problem and the setting.
     pub(crate) fn open(files: &TlsFiles) -> Result<Self, String> {
         Ok(Self { acceptor: RwLock::new(acceptor(files)?), files: files.clone() })
     }
 
-    /// Reads the files again whenever they change, forever.
+    /// Reloads the certificate and key whenever their files change. Never returns.
     pub(crate) async fn watch(tls: Option<Arc<Self>>, interval: Duration) {
         let Some(tls) = tls else { return std::future::pending().await };
         let files = vec![tls.files.cert.clone(), tls.files.key.clone()];
         reload::watch("tls_cert", files, interval, || tls.reload()).await;
     }
 
-    /// Reads the files again. After an error, the previous ones stay in use.
+    /// Reads the files again. After an error, the previous certificate and key stay in use.
     fn reload(&self) -> Result<(), String> {
         let new = acceptor(&self.files)?;
         *self.acceptor.write().unwrap_or_else(PoisonError::into_inner) = new;

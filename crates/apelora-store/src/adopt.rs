@@ -13,18 +13,18 @@ use crate::{Cell, CellKind, ConnectError, Engine, Store, StoreConfig};
 const RIGHTS: [&str; 9] =
     ["SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "INDEX", "REFERENCES", "DROP"];
 
-/// The database of an Ironic, as `apelora adopt` finds it.
+/// What `apelora adopt` found when it inspected Ironic's database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IronicDatabase {
     /// The revision of Ironic's schema.
     pub revision: String,
-    /// Whether this program was tested with that revision.
+    /// Whether Apelora was tested with the database's revision of Ironic's schema.
     pub is_known_revision: bool,
     /// The number of nodes.
     pub nodes: u64,
     /// The number of nodes in maintenance.
     pub in_maintenance: u64,
-    /// Drivers that no conductor offers, and the number of nodes that use them.
+    /// Drivers that nodes use but no conductor offers, each with its number of nodes.
     pub missing_drivers: Vec<(String, u64)>,
     /// Whether Ironic's tables can store all Unicode characters. Tables with `utf8mb3` cannot store emoji, for example.
     pub stores_all_characters: bool,
@@ -34,15 +34,15 @@ pub struct IronicDatabase {
     pub now: PrimitiveDateTime,
     /// Whether the flag guard is installed; see [`Store::install_guard`].
     pub has_guard: bool,
-    /// The URL of the Ironic, if the database was adopted before.
+    /// Ironic's URL, if the database has already been adopted.
     pub ironic_url: Option<String>,
 }
 
 impl Store {
-    /// Examines the database of an Ironic. Changes nothing.
+    /// Examines Ironic's database without changing it.
     ///
     /// # Errors
-    /// If the database is not Ironic's, or if its tables lack a column that this program uses.
+    /// Fails if the database is not Ironic's, or if its tables lack a column that this program uses.
     pub async fn inspect_ironic(config: &StoreConfig) -> Result<IronicDatabase, ConnectError> {
         let database = config.url.to_string();
         if config.url.file().is_some_and(|file| !file.exists()) {
@@ -54,10 +54,10 @@ impl Store {
         found
     }
 
-    /// Records that this Ironic manages the nodes. Apelora then refuses to create nodes.
+    /// Records that the Ironic at `url` manages the nodes. Apelora then refuses to create nodes.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn note_ironic(&self, url: &str) -> Result<(), crate::StoreError> {
         let update = Query::update()
             .table("apelora_pin")
@@ -70,10 +70,10 @@ impl Store {
 
     /// Installs the flag guard: triggers that keep `nodes.maintenance` set while a node has a typed entry.
     ///
-    /// Returns the database's message if the account may not create triggers.
+    /// If the account lacks the privilege to create triggers, the inner `Err` holds the database's message.
     ///
     /// # Errors
-    /// All other errors.
+    /// Returns the outer `Err` if the installation fails for any other reason.
     pub async fn install_guard(config: &StoreConfig) -> Result<Result<(), String>, ConnectError> {
         let pools = open_for_upgrade(config).await?;
         let installed = async {
@@ -92,14 +92,16 @@ impl Store {
         }
     }
 
-    /// Removes everything that Apelora added to the database of an Ironic. Can be interrupted and run again.
+    /// Removes everything that Apelora added to Ironic's database. The removal can be interrupted and run
+    /// again.
     ///
-    /// The nodes keep their maintenance flags and reasons. `fault` is cleared on nodes with typed entries;
-    /// otherwise Ironic's conductor would end their maintenance as soon as it can read their power state.
-    /// Returns the number of nodes whose `fault` was cleared.
+    /// The nodes keep their maintenance flags and reasons. The removal clears the `fault` column of nodes
+    /// with typed entries; otherwise Ironic's conductor would end their maintenance as soon as it can read
+    /// their power state. Returns the number of nodes whose `fault` was cleared.
     ///
     /// # Errors
-    /// If Ironic did not create this database, a worker still holds the leader lease, or the database fails.
+    /// Fails if Ironic did not create this database, a worker still holds the leader lease, or a database
+    /// error occurs.
     pub async fn remove_from_ironic(config: &StoreConfig) -> Result<u64, ConnectError> {
         let database = config.url.to_string();
         let pools = open_for_upgrade(config).await?;
@@ -245,8 +247,8 @@ async fn has_guard(conn: &mut Conn) -> Result<bool, DbError> {
 /// reason. It also sets `flag_cleared` on the entries, so that the next repair ends the `legacy` and `fault`
 /// entries. If the service sets the flag with a new reason before that repair, `flag_cleared` is reset.
 ///
-/// The triggers run in Ironic's transactions. So they contain nothing that can fail, and nothing that an old SQLite
-/// library cannot read. Ironic does not run on PostgreSQL.
+/// The triggers run in Ironic's transactions. So they contain nothing that can fail, and nothing that an old
+/// SQLite library cannot read. PostgreSQL gets no triggers, because Ironic does not run on it.
 fn guard(engine: Engine) -> Vec<String> {
     let is_held = |node: &str| {
         format!(
@@ -322,7 +324,7 @@ async fn remove_triggers(conn: &mut Conn) -> Result<(), DbError> {
     Ok(())
 }
 
-/// Removes triggers, index and tables. Returns the number of nodes whose fault was cleared.
+/// Drops Apelora's triggers, index and tables. Returns the number of nodes whose `fault` column was cleared.
 async fn remove(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbError> {
     let engine = conn.engine();
     if engine == Engine::Sqlite {

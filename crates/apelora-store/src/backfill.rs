@@ -25,16 +25,16 @@ pub struct BackfillProgress {
     pub total: u64,
 }
 
-/// The number of changes that a backfill made.
+/// Counts of the changes that a backfill made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct BackfillReport {
     /// Checked nodes: those with the flag set or with an entry.
     pub examined: u64,
     /// Nodes whose flag and entries did not match and were reconciled.
     pub reconciled: u64,
-    /// Legacy entries created for a flag without an entry.
+    /// Legacy entries created for nodes that had the maintenance flag set but no entry.
     pub legacy_made: u64,
-    /// Fault entries created for a fault without an entry.
+    /// Fault entries created for nodes that had `fault` set but no fault entry.
     pub fault_made: u64,
     /// Legacy entries ended because the flag was cleared.
     pub legacy_ended: u64,
@@ -56,7 +56,8 @@ pub(crate) enum UpdatePin {
     Start { pinned: bool },
     /// Only reads the row.
     Read,
-    /// A backfill finished. `wanted` is the number of requested backfills, as read when this one began.
+    /// A backfill finished. `wanted` is the value that the counter of backfill requests had when the backfill
+    /// began.
     Backfilled { wanted: i64 },
 }
 
@@ -166,8 +167,10 @@ pub(crate) async fn next(conn: &mut Conn, after: i64, batch: u32) -> Result<Vec<
 /// A batch of nodes to reconcile, each with the stamp (ids and time) of its change.
 pub(crate) struct Batch<'a> {
     pub(crate) nodes: Vec<(i64, Stamp)>,
-    /// Limits the history and audit rows of repeated repairs; `None` for a backfill. If set, locked nodes are
-    /// skipped and left to the next repair run.
+    /// Counts of recent repairs, used to limit the history and audit rows written for repeated repairs.
+    ///
+    /// `None` in a backfill. With `Some`, the batch also skips locked nodes and leaves them to the next
+    /// repair run.
     pub(crate) repeats: Option<&'a RepairCounts>,
 }
 

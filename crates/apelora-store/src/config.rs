@@ -15,7 +15,7 @@ pub enum Engine {
     Sqlite,
     /// PostgreSQL.
     Postgres,
-    /// MariaDB, alone or as a Galera cluster.
+    /// MariaDB, as a single server or a Galera cluster.
     MariaDb,
 }
 
@@ -44,7 +44,7 @@ impl DatabaseUrl {
     /// `mariadb://`.
     ///
     /// # Errors
-    /// [`ConnectError::Url`] with the problem, without the URL.
+    /// Returns [`ConnectError::Url`] if the URL is invalid. The message does not repeat the URL.
     pub fn parse(url: &str) -> Result<Self, ConnectError> {
         let (scheme, rest) = url
             .split_once("://")
@@ -61,7 +61,7 @@ impl DatabaseUrl {
             return Err(bad("nothing follows the scheme"));
         }
         if engine == Engine::Sqlite && (rest.contains('?') || rest == ":memory:") {
-            return Err(bad("after sqlite:// stands the path of a file, and nothing else"));
+            return Err(bad("sqlite:// must be followed by a file path only"));
         }
         let shown = match engine {
             Engine::Sqlite => format!("sqlite://{rest}"),
@@ -137,7 +137,8 @@ pub struct StoreConfig {
 impl StoreConfig {
     /// Creates settings with the default limits.
     ///
-    /// These are 10 connections, 5 s to get one, 10 s for a statement, and 15 s for an unanswered commit.
+    /// The pool has 10 connections. The timeouts are 5 s to acquire a connection, 10 s to run a statement,
+    /// and 15 s to determine the outcome of an unanswered COMMIT.
     pub fn new(url: DatabaseUrl) -> Self {
         Self {
             url,

@@ -8,27 +8,27 @@ use crate::NodeColumn;
 /// The database's own error message, for the log only.
 ///
 /// It may contain statements and values. It is the `source` of the errors here and never part of their text.
-pub struct Cause(Box<dyn Error + Send + Sync>);
+pub struct DatabaseMessage(Box<dyn Error + Send + Sync>);
 
-impl Cause {
+impl DatabaseMessage {
     pub(crate) fn new(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self(error.into())
     }
 }
 
-impl fmt::Debug for Cause {
+impl fmt::Debug for DatabaseMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.0, f)
     }
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for DatabaseMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.0, f)
     }
 }
 
-impl Error for Cause {
+impl Error for DatabaseMessage {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         self.0.source()
     }
@@ -37,12 +37,12 @@ impl Error for Cause {
 /// A read or a housekeeping task failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The database cannot be reached or is overloaded. Retrying later helps.
+    /// The database cannot be reached or is overloaded. Retrying later may succeed.
     #[error("The database is not available at the moment. Please retry")]
-    Unavailable(#[source] Cause),
+    Unavailable(#[source] DatabaseMessage),
     /// The database refused a statement or contains invalid data. Retrying does not help.
     #[error("The database could not answer. The service's log has the cause")]
-    Failed(#[source] Cause),
+    Failed(#[source] DatabaseMessage),
     /// The pagination marker matches no row.
     #[error("Marker {0} could not be found")]
     UnknownMarker(String),
@@ -63,23 +63,23 @@ pub enum ChangeError<E> {
         /// The service that holds the reservation.
         by: String,
     },
-    /// The caller's function refused the change.
+    /// The callback that plans the change refused it.
     #[error("refused")]
     Refused(E),
     /// A value does not fit its column.
     #[error(transparent)]
     Unstorable(Unstorable),
-    /// Nothing was changed. Retrying later helps.
+    /// The database is unavailable, and nothing was changed. Retrying later may succeed.
     #[error("The database is not available at the moment. Please retry")]
-    Unavailable(#[source] Cause),
-    /// Nothing was changed. Retrying does not help.
+    Unavailable(#[source] DatabaseMessage),
+    /// The change failed, and nothing was stored. Retrying does not help.
     #[error("The database could not make the change. The service's log has the cause")]
-    Failed(#[source] Cause),
+    Failed(#[source] DatabaseMessage),
     /// The response to the COMMIT was lost, so the change may have been made. Read the node before retrying.
     #[error(
         "The database did not confirm the change. It was made completely or not at all: read the node before you retry"
     )]
-    Unknown(#[source] Cause),
+    Unknown(#[source] DatabaseMessage),
 }
 
 /// A unique value already belongs to another node.
@@ -92,7 +92,7 @@ pub struct Conflict {
     pub value: String,
 }
 
-/// A value cannot be stored in its column, on any engine.
+/// Why a value cannot be stored in its column. The limits are the same on every engine.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unstorable {
     /// The text has too many characters.
@@ -129,7 +129,7 @@ pub enum Unstorable {
         /// The column.
         column: NodeColumn,
     },
-    /// Only the store sets this column.
+    /// The caller tried to set a column that only the store may set.
     #[error("{column} cannot be set")]
     NotSettable {
         /// The column.
@@ -154,16 +154,16 @@ pub enum ConnectError {
     Unreachable {
         /// The database URL, without credentials.
         database: String,
-        /// What to check.
+        /// Advice for the operator on what to check.
         hint: String,
         /// The driver's error.
         #[source]
-        cause: Cause,
+        cause: DatabaseMessage,
     },
     /// The schema has the wrong version for this program.
     #[error("{0}")]
     Schema(String),
     /// The database refused a statement.
-    #[error("the database refused to be prepared; the log has the cause")]
-    Failed(#[source] Cause),
+    #[error("the database could not be prepared; the log has the cause")]
+    Failed(#[source] DatabaseMessage),
 }

@@ -2,7 +2,7 @@
 //!
 //! * [`Store::change_node`] changes a node. It locks the node, passes the row and its entries to a pure function, and
 //!   writes the result in the same transaction.
-//! * [`Leader`] makes the worker's writes. Each of its transactions first checks the leader lease.
+//! * [`LeaderHandle`] makes the worker's writes. Each of its transactions first checks the leader lease.
 //! * [`Store::confirm_off`] stores an operator's confirmation that a member is off.
 //!
 //! No type of a database library is part of the interface. No error text contains an SQL statement.
@@ -33,11 +33,11 @@ pub use adopt::IronicDatabase;
 pub use backfill::{BackfillProgress, BackfillReport};
 pub use config::{DatabaseUrl, Engine, StoreConfig};
 pub use deadline::with_deadline;
-pub use error::{Cause, ChangeError, Conflict, ConnectError, StoreError, Unstorable};
+pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, StoreError, Unstorable};
 pub use leader::{
-    ConfirmError, ConfirmedOff, EvidenceRow, FenceRecord, Leader, LeaderConfig, LeaseState, MemberDetails,
-    MemberNode, OffConfirmation, PastState, ProofDetails, ProofQuery, RecordQuery, StatusRow, StoredCheck,
-    StoredInstance, StoredRecovery, VoidReason, Warning, WriteResult,
+    ConfirmError, ConfirmedOff, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle, LeaseState,
+    MemberDetails, MemberNode, OffConfirmation, PastState, ProofDetails, ProofQuery, RecordQuery, StatusRow,
+    StoredCheck, StoredInstance, StoredRecovery, VoidReason, Warning, WriteResult,
 };
 pub use node_change::{ChangedNode, LockedRow, NodeChange};
 pub use node_column::{CellKind, NodeColumn, TextLimit, UnknownColumn};
@@ -45,5 +45,5 @@ pub use node_row::{Cell, NodeKey, NodePatch, NodeRow};
 pub use query::{AuditQuery, Direction, EntryQuery, HistoryColumn, HistoryQuery, NodeFilter, NodeQuery};
 pub use query_result::{AuditRecord, EntryCount, EntryNode, HistoryRecord, PlacedEntry};
 pub use retention::Retention;
-pub use status::{Contradictions, Health, NodeSample, Retries, SchemaStatus};
+pub use status::{Contradictions, NodeSample, Retries, SchemaStatus, StoreHealth};
 pub use store::Store;

@@ -10,7 +10,7 @@ use crate::{NodePatch, NodeRow};
 pub struct LockedRow {
     /// The row with every column.
     pub row: NodeRow,
-    /// The same node as the maintenance planner needs it, with its active entries.
+    /// The node and its active entries, in the form that the maintenance planner takes.
     pub node: LockedNode,
 }
 
@@ -21,7 +21,8 @@ pub struct NodeChange {
     pub fields: NodePatch,
     /// A change of the entries. The maintenance flag, reason and fault follow from it.
     pub plan: Option<Plan>,
-    /// Whether to delete the node with its entries and history. Needs the plan of `Operation::DeleteNode`.
+    /// Whether to delete the node with its entries and history. If true, `plan` must be the plan of
+    /// `Operation::DeleteNode`.
     pub remove_node: bool,
 }
 
@@ -34,13 +35,13 @@ impl From<Plan> for NodeChange {
 /// The result of a committed node change.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChangedNode {
-    /// The new row with every column; the last row if the node was deleted.
+    /// The updated row, with every column. For a deleted node, the row as it was before the deletion.
     pub row: NodeRow,
     /// The entry that was created or changed, if any.
     pub entry: Option<Entry>,
     /// Whether `entry` was created by this change.
     pub is_new: bool,
-    /// The active entries after the change, in their order; empty if the node was deleted.
+    /// The active entries after the change, oldest first; empty if the node was deleted.
     pub entries: Vec<Entry>,
 }
 

@@ -131,7 +131,7 @@ pub struct NodeRow {
 }
 
 impl NodeRow {
-    /// Creates a row from cells. If a column is repeated, the last value counts.
+    /// Creates a row from cells. If a column is repeated, the last value wins.
     pub fn from_cells(cells: impl IntoIterator<Item = (NodeColumn, Cell)>) -> Self {
         let mut row =
             Self { layout: Layout::new(NodeColumn::ALL), cells: vec![Cell::Null; NodeColumn::ALL.len()] };
@@ -248,7 +248,7 @@ impl NodePatch {
         Self::default()
     }
 
-    /// Sets a column. The last value counts.
+    /// Sets a column, replacing any value that the patch already has for it.
     pub fn set(&mut self, column: NodeColumn, cell: impl Into<Cell>) {
         let cell = match cell.into() {
             // MariaDB stores no fractions of a second.
@@ -286,7 +286,7 @@ impl NodePatch {
     /// Checks that every value fits its column, with the same rules on every engine.
     ///
     /// # Errors
-    /// The first value that does not fit.
+    /// Fails at the first value that does not fit.
     pub fn check(&self) -> Result<(), Unstorable> {
         for (column, cell) in &self.cells {
             let column = *column;

@@ -40,7 +40,7 @@ impl<E> From<WriteError<NodeRefusal<E>>> for ChangeError<E> {
     }
 }
 
-/// Changes a node under its lock.
+/// The transaction that locks and changes a node.
 pub(crate) struct ChangeNode<'a, F> {
     pub(crate) key: &'a NodeKey,
     pub(crate) stamp: &'a Stamp,
@@ -141,8 +141,8 @@ pub(crate) async fn write_plan<E>(
 
 /// Deletes a node and everything that belongs to it.
 ///
-/// Entries are deleted explicitly, because a service that shares an SQLite file may have created it without foreign
-/// keys.
+/// Entries are deleted explicitly, because a service that shares an SQLite file may have created that file
+/// without foreign keys.
 async fn remove(tx: &mut Conn, id: i64, adopted: &AdoptedTables) -> Result<(), DbError> {
     for table in ["apelora_history_author", "node_history", "node_maintenance"] {
         node::delete_where(tx, table, "node_id", id).await?;

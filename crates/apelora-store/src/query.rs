@@ -17,19 +17,19 @@ pub enum Direction {
 /// A condition on nodes. All conditions of a query must hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeFilter {
-    /// The column equals this value. A null cell matches null.
+    /// The column equals the given value. Unlike in SQL, a null value matches a null column.
     Equals(NodeColumn, Cell),
-    /// The boolean column equals this value; null counts as false.
+    /// The boolean column equals the given value; null counts as false.
     Flag(NodeColumn, bool),
     /// The column is null.
     IsNull(NodeColumn),
     /// The column is not null.
     IsNotNull(NodeColumn),
-    /// The column equals one of these values. An empty list matches no node.
+    /// The column equals one of the given values. An empty list matches no node.
     OneOf(NodeColumn, Vec<Cell>),
-    /// The column contains this text. ASCII letters match in either case.
+    /// The column contains the given text. ASCII letters match in either case.
     Contains(NodeColumn, String),
-    /// At least one of these conditions holds. An empty list matches no node.
+    /// At least one of the given conditions holds. An empty list matches no node.
     Any(Vec<NodeFilter>),
 }
 
@@ -155,7 +155,7 @@ pub struct HistoryQuery {
 /// Selects a page of the active entries of all nodes, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntryQuery {
-    /// Only entries on nodes that this project owns or leases.
+    /// Only entries on nodes that the given project owns or leases.
     pub project: Option<String>,
     /// Only entries whose scope is below `system`.
     pub below_system: bool,
@@ -180,9 +180,9 @@ pub struct AuditQuery {
     pub outcome: Option<String>,
     /// The acting user.
     pub user: Option<String>,
-    /// At or after this time.
+    /// The earliest time to include.
     pub from: Option<PrimitiveDateTime>,
-    /// Before this time.
+    /// The end of the time range (exclusive).
     pub until: Option<PrimitiveDateTime>,
     /// The order of the sequence numbers; oldest first by default.
     pub direction: Direction,

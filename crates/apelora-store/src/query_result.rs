@@ -78,9 +78,9 @@ pub struct EntryNode {
     pub uuid: String,
     /// The node's name, if it has one.
     pub name: Option<String>,
-    /// The project that owns it.
+    /// The project that owns the node.
     pub owner: Option<String>,
-    /// The project that leases it.
+    /// The project that leases the node.
     pub lessee: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Finds and repairs nodes whose flag, reason or fault was changed by another service, while both services run.
+//! Finds and repairs nodes whose flag, reason or fault was changed by another service running alongside
+//! Apelora.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,7 +14,9 @@ use crate::{CellKind, Engine};
 /// Maximum number of nodes that are repaired in one transaction.
 pub(crate) const BATCH: usize = 100;
 
-/// Returns the query for the next nodes that contradict their entries, ordered by row number.
+/// Builds the query for the next batch of nodes whose flag, reason or fault does not match their entries.
+///
+/// The results are ordered by row number.
 ///
 /// It finds the nodes that reconciling would change. The first half of the query scans the few active entries
 /// and looks up their nodes by key. The second half uses the index on `nodes.maintenance`. Long reasons are
@@ -57,7 +60,8 @@ fn contradictions(engine: Engine, after: i64) -> Sql {
     ))
 }
 
-/// Returns the row numbers of the next nodes that contradict their entries.
+/// Returns the row numbers of the next batch of nodes whose flag, reason or fault does not match their
+/// entries.
 pub(crate) async fn next(conn: &mut Conn, after: i64) -> Result<Vec<i64>, DbError> {
     let rows = conn.fetch(contradictions(conn.engine(), after), &[CellKind::Int]).await?;
     rows.into_iter().map(|row| RowReader::new("nodes", row).int()).collect()
@@ -75,7 +79,7 @@ const PERIOD: Duration = Duration::DAY;
 
 /// Counts identical repairs of a node. This keeps history and audit trail short if another service undoes each repair.
 ///
-/// The key is the sentence that describes the repair. It names the node.
+/// The map key is the repair's one-sentence description, which identifies the node.
 #[derive(Debug, Default)]
 pub(crate) struct RepairCounts(Mutex<HashMap<String, RepairCount>>);
 
@@ -89,7 +93,7 @@ struct RepairCount {
 }
 
 impl RepairCounts {
-    /// Returns the counts after one more repair.
+    /// Returns what the counts for `repair` would be if it happened once more, at the time `at`.
     fn after(repeats: &HashMap<String, RepairCount>, repair: &str, at: PrimitiveDateTime) -> RepairCount {
         match repeats.get(repair) {
             Some(repeat) if at < repeat.since + PERIOD => {

@@ -13,7 +13,8 @@
 //! A client's request has a deadline ([`crate::with_deadline`]). An attempt must reach its COMMIT one second
 //! before the deadline, so that the outcome is rarely unknown to the client.
 //!
-//! The leader's transactions ([`RetryableWrite::HAS_LEASE`]) differ in two ways, because a lease leaves little time:
+//! The leader's transactions ([`RetryableWrite::HAS_LEASE`]) differ in two ways, because the leader lease
+//! leaves little time:
 //!
 //! * [`RetryLimits::total`] also cuts off a running attempt, but never its COMMIT.
 //! * After an unanswered commit, the caller gets [`WriteError::Unknown`] at once.
@@ -26,16 +27,16 @@ use uuid::Uuid;
 
 use crate::engine::{Conn, DbError, ErrorClass, Pools};
 use crate::table::change_feed;
-use crate::{Cause, Retries, StoreError, deadline, random};
+use crate::{DatabaseMessage, Retries, StoreError, deadline, random};
 
-/// Maximum number of attempts; [`RetryLimits::total`] may end them earlier.
+/// Maximum number of attempts; [`RetryLimits::total`] may stop the retries earlier.
 const MAX_ATTEMPTS: u32 = 6;
 /// Time reserved for the COMMIT before the deadline of a request.
 const COMMIT_TIME: Duration = Duration::from_secs(1);
 
 /// A write transaction that is safe to retry.
 pub(crate) trait RetryableWrite: Send {
-    /// Whether [`Self::lock`] waits for a previous attempt.
+    /// Whether [`Self::lock`] takes a lock, and thus blocks until any previous attempt has ended.
     const LOCKS: bool = true;
     /// Whether the transaction runs under the leader's lease, which leaves little time.
     const HAS_LEASE: bool = false;
@@ -46,7 +47,8 @@ pub(crate) trait RetryableWrite: Send {
     /// The reason why the transaction decides to write nothing.
     type Refusal: Send;
 
-    /// The change id that the transaction writes into `apelora_change`. Not needed if running twice does no harm.
+    /// The change id that the transaction writes into `apelora_change`. Idempotent transactions need not
+    /// override this.
     fn change(&self) -> Uuid {
         Uuid::nil()
     }
@@ -56,7 +58,7 @@ pub(crate) trait RetryableWrite: Send {
     /// Once it is granted, a previous attempt of this transaction has ended. If there is nothing to lock, `LOCKS` is false.
     fn lock(&mut self, tx: &mut Conn) -> impl Future<Output = Result<Self::Locked, DbError>> + Send;
 
-    /// Decides and writes.
+    /// Runs the body of the transaction: decides what to change, based on the locked rows, and writes it.
     fn write(
         &mut self,
         tx: &mut Conn,
@@ -71,7 +73,8 @@ pub(crate) enum Abort<R> {
     Refused(R),
     /// A unique value already exists, perhaps from a previous attempt whose commit was unanswered.
     Duplicate(R),
-    /// Another transaction inserted the same row after this one had looked for it. Running again finds the row.
+    /// Another transaction inserted a row that this transaction had just found missing. A retry will see the
+    /// row.
     Stale(DbError),
     /// A statement failed.
     Database(DbError),
@@ -89,17 +92,19 @@ pub(crate) enum WriteError<R> {
     Refused(R),
     /// One of Ironic's tables cannot store a character of the text.
     Charset,
-    Unavailable(Cause),
-    Failed(Cause),
+    Unavailable(DatabaseMessage),
+    Failed(DatabaseMessage),
     /// The commit was unanswered, so the change may have been stored.
-    Unknown(Cause),
+    Unknown(DatabaseMessage),
 }
 
 impl From<WriteError<std::convert::Infallible>> for StoreError {
     fn from(error: WriteError<std::convert::Infallible>) -> Self {
         match error {
             WriteError::Refused(never) => match never {},
-            WriteError::Charset => Self::Failed(Cause::new("a character that an adopted table cannot store")),
+            WriteError::Charset => {
+                Self::Failed(DatabaseMessage::new("a character that an adopted table cannot store"))
+            }
             WriteError::Unavailable(cause) | WriteError::Unknown(cause) => Self::Unavailable(cause),
             WriteError::Failed(cause) => Self::Failed(cause),
         }
@@ -117,7 +122,7 @@ pub(crate) struct RetryLimits {
     pub(crate) commit_budget: Duration,
 }
 
-/// Counts retries by cause, and unanswered commits.
+/// Counters of unanswered commits, and of retries by cause.
 #[derive(Debug, Default)]
 pub(crate) struct RetryCounters {
     deadlock: AtomicU64,
@@ -141,7 +146,7 @@ impl RetryCounters {
         }
     }
 
-    /// Counts a retry after an error of this class.
+    /// Counts a retry after an error of the given `class`.
     pub(crate) fn count_retry(&self, class: &ErrorClass) {
         let counter = match class {
             ErrorClass::Deadlock => &self.deadlock,
@@ -217,7 +222,7 @@ pub(crate) async fn transact<W: RetryableWrite>(
             Some(UnansweredCommit { until, failed: false, .. }) => {
                 if now >= *until || answer_by.is_some_and(|by| now >= by) {
                     increment(&counters.unknown);
-                    tracing::error!(%error, "a commit was unanswered and its result could not be found out");
+                    tracing::error!(%error, "a commit was unanswered and its result could not be determined");
                     return Err(WriteError::Unknown(error.into_cause()));
                 }
                 lookups += 1;
@@ -231,7 +236,8 @@ pub(crate) async fn transact<W: RetryableWrite>(
     }
 }
 
-/// Returns the output of an unanswered commit if it succeeded. The commit must have ended.
+/// Checks whether the COMMIT whose response was lost succeeded, and if so returns the transaction's output.
+/// Call this only after that COMMIT has ended.
 async fn find_committed<W: RetryableWrite>(
     pools: &Pools,
     limits: RetryLimits,
@@ -304,7 +310,7 @@ enum Prepared<T> {
     Committed(T),
 }
 
-/// Does everything before the commit.
+/// Runs one attempt of the transaction up to, but not including, the COMMIT.
 async fn prepare<W: RetryableWrite>(
     pools: &Pools,
     limits: RetryLimits,

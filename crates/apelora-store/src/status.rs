@@ -1,6 +1,6 @@
 //! Status of the database: schema version, connections and retries.
 
-/// Compares the database's schema with the one this program needs.
+/// The database's schema version, compared with the version that this program needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaStatus {
     /// The schema version in the database; 0 without a schema.
@@ -17,8 +17,8 @@ pub struct SchemaStatus {
 
 /// The nodes whose maintenance flag contradicts their entries.
 ///
-/// This happens when a service without typed entries, such as Ironic, changes the flag. A backfill repairs
-/// the node, as does its next change through Apelora.
+/// This happens when a service without typed entries, such as Ironic, changes the flag. Apelora repairs such
+/// a node in a backfill, or the next time it changes the node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Contradictions {
     /// Nodes that have entries although their flag is cleared. They count as in service.
@@ -38,7 +38,7 @@ pub struct NodeSample {
 
 /// Connection and retry counts, for health pages and metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Health {
+pub struct StoreHealth {
     /// The engine and its version.
     pub engine: String,
     /// Open connections.
@@ -51,7 +51,8 @@ pub struct Health {
     pub unanswered_commits: u64,
     /// Unanswered commits whose result could not be found out in time.
     pub unknown_commits: u64,
-    /// Maintenance flags that another service cleared and [`Store::repair`](crate::Store::repair) set again.
+    /// Number of maintenance flags that another service cleared and [`Store::repair`](crate::Store::repair)
+    /// set again.
     pub flags_raised: u64,
 }
 

@@ -19,9 +19,9 @@ use crate::schema::{self, AdoptedTables, failed};
 use crate::table::{audit, change_feed, entry, history, node};
 use crate::{
     AuditQuery, AuditRecord, BackfillProgress, BackfillReport, Cell, CellKind, ChangeError, ChangedNode,
-    ConnectError, Contradictions, Engine, EntryCount, EntryQuery, Health, HistoryQuery, HistoryRecord,
-    LockedRow, NodeChange, NodeColumn, NodeKey, NodePatch, NodeQuery, NodeRow, PlacedEntry, Retention,
-    SchemaStatus, StoreConfig, StoreError, Unstorable, backfill,
+    ConnectError, Contradictions, Engine, EntryCount, EntryQuery, HistoryQuery, HistoryRecord, LockedRow,
+    NodeChange, NodeColumn, NodeKey, NodePatch, NodeQuery, NodeRow, PlacedEntry, Retention, SchemaStatus,
+    StoreConfig, StoreError, StoreHealth, Unstorable, backfill,
 };
 
 /// Added to the client-side statement timeout, so that the server's timeout fires first.
@@ -39,10 +39,10 @@ struct Inner {
     limits: RetryLimits,
     counters: RetryCounters,
     repeats: RepairCounts,
-    /// Number of flags that [`Store::repair`] set again.
+    /// Number of cleared maintenance flags that [`Store::repair`] has restored.
     flags_raised: AtomicU64,
     /// Whether Ironic created the `nodes` table.
-    is_ironics: bool,
+    is_adopted: bool,
     ironic_url: Option<String>,
     adopted: AdoptedTables,
     version: String,
@@ -56,7 +56,7 @@ impl Store {
     /// Opens the database. An SQLite file is created and upgraded; other engines must have the current schema.
     ///
     /// # Errors
-    /// The problem, and the command or setting that fixes it.
+    /// Fails if the database cannot be used. The error names the command or setting that fixes the problem.
     pub async fn connect(config: &StoreConfig) -> Result<Self, ConnectError> {
         let pools = open(config).await?;
         let database = config.url.to_string();
@@ -87,7 +87,7 @@ impl Store {
                 counters: RetryCounters::default(),
                 repeats: RepairCounts::default(),
                 flags_raised: AtomicU64::new(0),
-                is_ironics: status.adopted,
+                is_adopted: status.adopted,
                 ironic_url: ironic_url.clone(),
                 adopted: adopted.clone(),
                 version: version.clone(),
@@ -104,7 +104,7 @@ impl Store {
     /// A node without quorum refuses normal reads and all writes. The other nodes may have newer data.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn last_known(&self) -> Result<Option<Self>, StoreError> {
         let Some(store) = &self.inner.last_known else { return Ok(None) };
         let ask = Sql::plain("SHOW GLOBAL STATUS LIKE 'wsrep_cluster_status'");
@@ -118,12 +118,12 @@ impl Store {
     /// Several processes may call this at once. It does not run the backfill; see [`Self::backfill`].
     ///
     /// # Errors
-    /// As [`Self::connect`].
+    /// Fails for the same reasons as [`Self::connect`].
     pub async fn upgrade(config: &StoreConfig) -> Result<SchemaStatus, ConnectError> {
         Self::upgrade_to(config, None).await
     }
 
-    /// Like [`Self::upgrade`], but only up to this version.
+    /// Like [`Self::upgrade`], but only up to `version`.
     #[doc(hidden)]
     pub async fn upgrade_to(
         config: &StoreConfig,
@@ -141,7 +141,7 @@ impl Store {
     /// Reads the schema version without changing anything.
     ///
     /// # Errors
-    /// As [`Self::connect`].
+    /// Fails for the same reasons as [`Self::connect`].
     pub async fn status(config: &StoreConfig) -> Result<SchemaStatus, ConnectError> {
         if config.url.engine() == Engine::Sqlite && !config.url.path().exists() {
             return Ok(SchemaStatus::empty());
@@ -158,7 +158,7 @@ impl Store {
     /// Finds the nodes whose maintenance flag contradicts their entries. The schema must be usable.
     ///
     /// # Errors
-    /// As [`Self::connect`].
+    /// Fails for the same reasons as [`Self::connect`].
     pub async fn contradictions(config: &StoreConfig) -> Result<Contradictions, ConnectError> {
         let pools = open(config).await?;
         let limit = Some(config.statement_timeout + CLIENT_EXTRA);
@@ -169,11 +169,11 @@ impl Store {
     }
 
     /// Whether Ironic created this database, and so may still use it.
-    pub fn is_ironics(&self) -> bool {
-        self.inner.is_ironics
+    pub fn is_adopted(&self) -> bool {
+        self.inner.is_adopted
     }
 
-    /// Returns the URL of the Ironic that manages the nodes. `None` if Apelora does.
+    /// Returns the URL of the Ironic that manages the nodes. `None` if Apelora manages them itself.
     pub fn ironic_url(&self) -> Option<&str> {
         self.inner.ironic_url.as_deref()
     }
@@ -189,17 +189,17 @@ impl Store {
     /// Checks that the database answers.
     ///
     /// # Errors
-    /// If the database does not answer.
+    /// Fails if the database does not answer.
     pub async fn ping(&self) -> Result<(), StoreError> {
         self.reader().await?.fetch(Sql::plain("SELECT 1"), &[CellKind::Int]).await?;
         Ok(())
     }
 
     /// Returns connection and retry counts. Never fails and never waits for the database.
-    pub fn health(&self) -> Health {
+    pub fn health(&self) -> StoreHealth {
         let Inner { pools, counters, flags_raised, version, .. } = &*self.inner;
         let (connections, idle) = pools.usage();
-        Health {
+        StoreHealth {
             engine: format!("{} {version}", pools.engine()),
             connections,
             idle,
@@ -213,7 +213,7 @@ impl Store {
     /// Reads some columns of a node.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn node(&self, key: &NodeKey, columns: &[NodeColumn]) -> Result<Option<NodeRow>, StoreError> {
         Ok(node::read(&mut self.reader().await?, key, columns).await?)
     }
@@ -221,7 +221,8 @@ impl Store {
     /// Reads a page of nodes.
     ///
     /// # Errors
-    /// [`StoreError::UnknownMarker`] and database errors.
+    /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
+    /// error.
     pub async fn nodes(&self, query: &NodeQuery) -> Result<Vec<NodeRow>, StoreError> {
         let page = node::list(&mut self.reader().await?, query).await?;
         page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
@@ -238,7 +239,7 @@ impl Store {
     /// An optional plan, made for the new node, creates its first entries.
     ///
     /// # Errors
-    /// As [`Self::change_node`]; `NotFound`, `Reserved` and `Refused` do not occur.
+    /// Fails like [`Self::change_node`], but never with `NotFound`, `Reserved` or `Refused`.
     pub async fn create_node(
         &self,
         stamp: &Stamp,
@@ -254,13 +255,14 @@ impl Store {
         self.transact(&mut write).await.map_err(Into::into)
     }
 
-    /// Locks a node and changes it in one transaction. Nodes and their entries are changed in no other way.
+    /// Locks a node and changes it in one transaction. This is the only way to change a node or its entries.
     ///
     /// `decide` receives the locked row and its entries. After a retry it runs again, so it must be a pure function.
     /// New ids and times come from `stamp`, which must be used for this change only.
     ///
     /// # Errors
-    /// [`ChangeError`]. Nothing was changed, except possibly with [`ChangeError::Unknown`].
+    /// Returns a [`ChangeError`]. After [`ChangeError::Unknown`], the change may have been stored. After any
+    /// other error, nothing was changed.
     pub async fn change_node<E: Send>(
         &self,
         key: &NodeKey,
@@ -275,7 +277,7 @@ impl Store {
     /// `(asserted_at, id)`.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn entries(&self, key: &NodeKey) -> Result<Option<LockedNode>, StoreError> {
         let mut conn = self.reader().await?;
         conn.begin_snapshot().await?;
@@ -290,7 +292,8 @@ impl Store {
     /// Reads a page of the active entries of all nodes, each with its node.
     ///
     /// # Errors
-    /// [`StoreError::UnknownMarker`] and database errors.
+    /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
+    /// error.
     pub async fn entries_of_all_nodes(&self, query: &EntryQuery) -> Result<Vec<PlacedEntry>, StoreError> {
         let page = entry::of_all_nodes(&mut self.reader().await?, query).await?;
         page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
@@ -299,7 +302,8 @@ impl Store {
     /// Reads a page of a node's history; empty if the node does not exist.
     ///
     /// # Errors
-    /// [`StoreError::UnknownMarker`] and database errors.
+    /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
+    /// error.
     pub async fn history(
         &self,
         node_uuid: &str,
@@ -314,7 +318,7 @@ impl Store {
     /// Reads one record of a node's history; `None` if it belongs to another node.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn history_record(
         &self,
         node_uuid: &str,
@@ -328,7 +332,7 @@ impl Store {
     /// Counts the active entries by type and scope.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn entry_counts(&self) -> Result<Vec<EntryCount>, StoreError> {
         Ok(entry::counts(&mut self.reader().await?).await?)
     }
@@ -336,7 +340,7 @@ impl Store {
     /// Reads a page of the audit trail.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn audit(&self, query: &AuditQuery) -> Result<Vec<AuditRecord>, StoreError> {
         Ok(audit::list(&mut self.reader().await?, query).await?)
     }
@@ -347,12 +351,13 @@ impl Store {
         Ok(audit::explain(&mut self.reader().await?, query).await?)
     }
 
-    /// Records a server start and whether its microversion is pinned. Returns whether a backfill is due.
+    /// Records that an Apelora server has started, and whether its microversion is pinned. Returns whether a
+    /// backfill is due.
     ///
-    /// A backfill is due on a new database, and on the first start without a pin after a start with one.
+    /// A backfill is due on a new database, and on the first start after the pin was removed.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn note_pin(&self, pinned: bool) -> Result<bool, StoreError> {
         let pin = self.transact(&mut UpdatePin::Start { pinned }).await?;
         Ok(!pinned && pin.is_due())
@@ -360,11 +365,11 @@ impl Store {
 
     /// Reconciles the maintenance flag and the entries of every node. One transaction handles at most `batch` nodes.
     ///
-    /// It may be interrupted at any point and run again, and several may run at once. `next_stamp` is called once for
-    /// each checked node.
+    /// A backfill may be interrupted at any point and run again, and several backfills may run at once.
+    /// `next_stamp` is called once for each checked node.
     ///
     /// # Errors
-    /// Only database errors. Committed batches stay, and a new run does the rest.
+    /// Fails only on a database error. Committed batches stay, and a new run does the rest.
     pub async fn backfill(
         &self,
         batch: u32,
@@ -391,12 +396,12 @@ impl Store {
 
     /// Reconciles the nodes that no longer match their entries after a change by another service.
     ///
-    /// If there are none, this costs one short query. Several servers can do it at once, because each skips
-    /// the nodes that another one has locked. If another service keeps undoing a repair, the repair is
-    /// repeated each time, but writes at most ten history and audit rows a day.
+    /// If there are none, this costs one short query. Several Apelora servers can do it at once, because each
+    /// skips the nodes that another one has locked. If another service keeps undoing a repair, Apelora
+    /// repeats the repair each time, but writes at most ten history and audit rows a day.
     ///
     /// # Errors
-    /// Only database errors. Committed repairs stay.
+    /// Fails only on a database error. Committed repairs stay.
     pub async fn repair(
         &self,
         next_stamp: &mut (dyn FnMut() -> Stamp + Send),
@@ -432,7 +437,7 @@ impl Store {
     /// Counts the nodes that have an entry although their maintenance flag is cleared.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn holds_without_flag(&self) -> Result<u64, StoreError> {
         Ok(backfill::holds_without_flag(&mut self.reader().await?).await?)
     }
@@ -440,7 +445,7 @@ impl Store {
     /// Records in the audit trail that requests of a machine account were refused.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn note_refusal(
         &self,
         stamp: &Stamp,
@@ -469,10 +474,11 @@ impl Store {
         Ok(audit::insert_rows(&mut conn, vec![row]).await?)
     }
 
-    /// Deletes surplus history, at most `retention.batch` records in each transaction. Returns their number.
+    /// Deletes history records beyond the retention limit, in batches of `retention.batch`. Returns the
+    /// number deleted.
     ///
     /// # Errors
-    /// Only database errors. Rows deleted before the error stay deleted.
+    /// Fails only on a database error. Rows deleted before the error stay deleted.
     pub async fn clean_history(
         &self,
         retention: &Retention,
@@ -499,20 +505,21 @@ impl Store {
         Ok(deleted)
     }
 
-    /// Returns the number of the newest row of the change feed. It grows with every change.
+    /// Returns the sequence number of the newest row in the change feed. The number grows with every change.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn newest_change(&self) -> Result<Option<i64>, StoreError> {
         Ok(change_feed::newest(&mut self.reader().await?).await?)
     }
 
     /// Deletes old rows of the change feed and returns their number.
     ///
-    /// `before` should be at least 10 minutes ago, because unanswered commits are looked up in the feed.
+    /// `before` should be at least 10 minutes ago, because the store uses the feed to find the outcome of a
+    /// COMMIT whose response was lost.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn prune_changes(&self, before: PrimitiveDateTime) -> Result<u64, StoreError> {
         self.delete_before(LogTable::Changes, before).await
     }
@@ -520,7 +527,7 @@ impl Store {
     /// Deletes old rows of the audit trail and returns their number.
     ///
     /// # Errors
-    /// Only database errors. Rows deleted before the error stay deleted.
+    /// Fails only on a database error. Rows deleted before the error stay deleted.
     pub async fn prune_audit(&self, before: PrimitiveDateTime) -> Result<u64, StoreError> {
         self.delete_before(LogTable::Audit, before).await
     }

@@ -1,4 +1,4 @@
-//! Loads the file with the BMC map. It is read in each pass, within a time limit.
+//! Loads the BMC map file. The file is read in each pass, with a timeout.
 
 pub mod edit;
 
@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-/// Maximum number of bytes read. One more than the largest valid map, so that a larger one is detected.
+/// Maximum number of bytes to read: the map's size limit plus one, so that an oversized file is detected.
 const READ_BYTES: u64 = (4 << 20) + 1;
 /// Time limit for reading the file.
 const READ_LIMIT: Duration = Duration::from_secs(3);
@@ -24,7 +24,7 @@ const WORLD_WRITABLE: u32 = 0o002;
 /// The file with the BMC map (`APELORA_BMC_MAP`), if one is configured.
 pub struct MapFile {
     path: Option<PathBuf>,
-    /// Lab VMs that no entry may name.
+    /// Lab VMs that must never be switched off, and so must not appear in the map.
     never_stop: Vec<String>,
     cache: Mutex<MapCache>,
 }
@@ -34,7 +34,7 @@ pub struct MapFile {
 pub struct LoadedMap {
     /// The valid map, or a marker that it is absent or invalid.
     pub state: MapState,
-    /// Why the map is invalid, with the remedy. Names file, member and key.
+    /// Why the BMC map is invalid, and how to fix it. The message names the file, the member and the key.
     pub problem: Option<String>,
     /// Warnings about a valid map.
     pub warnings: Vec<String>,
@@ -49,7 +49,7 @@ struct MapCache {
     last: Option<(Vec<u8>, ParsedMap)>,
     /// How many times the file was parsed.
     parsed: u64,
-    /// An unfinished attempt to read the file. While the file system hangs, no second one is started.
+    /// A read of the file that is still in progress. No second read is started while this one hangs.
     reading: Option<JoinHandle<io::Result<FileContent>>>,
 }
 
@@ -59,7 +59,8 @@ struct FileContent {
 }
 
 impl MapFile {
-    /// Uses the map at `path`. `never_stop` are VMs that no entry may name (`APELORA_LAB_SAN_VMS`).
+    /// Creates a loader for the map at `path`. `never_stop` lists VMs that must not appear in the map
+    /// (`APELORA_LAB_SAN_VMS`).
     #[must_use]
     pub fn new(path: Option<PathBuf>, never_stop: Vec<String>) -> Self {
         Self { path, never_stop, cache: Mutex::default() }
@@ -71,7 +72,8 @@ impl MapFile {
         self.path.as_deref()
     }
 
-    /// Reads the file, and parses it if it has changed. A file that cannot be read within 3 seconds is invalid.
+    /// Reads the file, and parses it if it has changed. The map counts as invalid if reading takes more than
+    /// 3 seconds.
     pub async fn load(&self) -> LoadedMap {
         let Some(path) = &self.path else {
             return LoadedMap { state: MapState::Absent, problem: None, warnings: Vec::new() };
@@ -129,7 +131,7 @@ impl MapCache {
         let reading = self.reading.insert(tokio::task::spawn_blocking(move || read_file(&path)));
         let read = timeout_at(deadline, &mut *reading).await.map_err(late)?;
         self.reading = None;
-        read.map_err(|_| io::Error::other("the reading was given up"))?
+        read.map_err(|_| io::Error::other("the read was cancelled"))?
     }
 
     fn parse(&mut self, bytes: Vec<u8>, never_stop: &[String]) -> ParsedMap {
@@ -247,7 +249,7 @@ mod tests {
         refused(&pipe, "not a regular file").await;
         // A sparse file of 5 GiB.
         File::create(&path).unwrap().set_len(5 << 30).unwrap();
-        refused(&path, "more than 4 MiB is not read").await;
+        refused(&path, "the limit is 4 MiB").await;
     }
 
     #[tokio::test]
@@ -271,7 +273,7 @@ mod tests {
         assert!(loaded.warnings[0].contains("chmod o-w"), "{loaded:?}");
     }
 
-    /// While the file system hangs, passes do not block and do not start a second read.
+    /// While the file system hangs, the leader's passes neither block nor start a second read.
     #[tokio::test]
     async fn a_reading_that_hangs_is_not_waited_for_nor_repeated() {
         let folder = folder();

@@ -1,4 +1,5 @@
-//! Checks BMCs for `apelora bmc check`. Does everything that a power-off needs, except switching the power.
+//! Checks BMCs for `apelora bmc check`. A check performs every step of a power-off except switching the
+//! power.
 
 mod hardware;
 
@@ -7,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::event::{BmcError, Target};
-use apelora_fencing::identity::{ByteOrder, Matched, RawIdentity};
+use apelora_fencing::identity::{ByteOrder, IdentityMatch, RawIdentity};
 use apelora_fencing::map::{Access, BmcMap, CipherSuite, MapEntry};
-use apelora_fencing::proof::{PowerWord, Reported};
+use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;
 use apelora_maintenance::json::iso;
@@ -25,16 +26,16 @@ pub use hardware::ReportedHardware;
 /// Number of BMCs that are checked at the same time.
 pub const CONCURRENT_CHECKS: usize = 8;
 
-/// If MAAS takes longer than this to report the power state, a server that is already off cannot be proven
-/// off in time.
+/// Threshold above which a MAAS power query counts as too slow.
 ///
-/// The power-off must begin within 5 s after the cluster was read.
+/// The power-off must begin within 5 s after the worker reads the member list. With slower queries, a server
+/// that is already off cannot be proven off in time.
 const SLOW_QUERY: Duration = Duration::from_secs(3);
 
-/// The check warns about a certificate that expires within this many days.
+/// How many days before a certificate expires the BMC check starts to warn about it.
 const EXPIRES_SOON_DAYS: i64 = 30;
 
-/// Result of checking one member's BMC. Contains no user names or secrets.
+/// Result of checking one member's BMC. It contains no user names or secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckRow {
     /// The member.
@@ -45,15 +46,15 @@ pub struct CheckRow {
     pub target: String,
     /// Why a power-off would fail; absent if the check succeeded.
     pub failure: Option<CheckFailure>,
-    /// Possible improvements.
+    /// Suggestions for improving the setup of this BMC.
     pub advice: Vec<String>,
     /// The server's vendor, if it is a known one (Redfish).
     pub vendor: Option<String>,
-    /// The path of the system (Redfish).
+    /// The path of the server's `ComputerSystem` resource (Redfish).
     pub system: Option<String>,
     /// The identity that the BMC reports.
     ///
-    /// A UUID (Redfish), 32 hexadecimal digits in the BMC's byte order (IPMI), or a VM's name (Lima).
+    /// This is a UUID (Redfish), 32 hexadecimal digits in the BMC's byte order (IPMI), or a VM's name (Lima).
     pub reported: Option<String>,
     /// The byte order in which `reported` matches the BMC map, if it does.
     pub byte_order: Option<ByteOrder>,
@@ -61,7 +62,7 @@ pub struct CheckRow {
     pub own: Option<String>,
     /// The power state; absent if it was not read.
     ///
-    /// `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
+    /// The value is `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
     pub power: Option<String>,
     /// The BMC's certificate (Redfish).
     pub certificate: Option<CertificateRow>,
@@ -69,9 +70,9 @@ pub struct CheckRow {
     pub suite: Option<u8>,
     /// The privilege level of the session (IPMI).
     pub privilege: Option<String>,
-    /// Time of one request in the open session, in milliseconds.
+    /// Duration of one request in the open session, in milliseconds.
     pub round_trip_ms: Option<u64>,
-    /// Time of the whole check, in milliseconds.
+    /// Duration of the whole check, in milliseconds.
     pub took_ms: u64,
 }
 
@@ -149,12 +150,13 @@ impl CheckRow {
     }
 }
 
-/// Checks the BMCs of the members in `only`, or of all members. Changes no power state.
+/// Checks the BMCs of the members in `only`, or of all members if `only` is empty.
 ///
-/// `each` is the time limit for one member. The rows are sorted by member. `now` is compared with expiry dates.
+/// The check never changes a power state. `each` is the time limit per member, and `now` is used to check
+/// certificate expiry. The returned rows are sorted by member.
 ///
 /// # Errors
-/// Returns the members in `only` that are not in the map.
+/// Fails if a member in `only` is not in `map`. The error lists all such members.
 pub async fn check(
     providers: &Providers,
     map: &BmcMap,
@@ -169,10 +171,10 @@ pub async fn check(
     Ok(rows)
 }
 
-/// Returns what to check for the members in `only`, or for all members: one target for each provider.
+/// Returns one check target for each provider of each member in `only`. An empty `only` selects all members.
 ///
 /// # Errors
-/// Returns the members in `only` that are not in the map.
+/// Fails if a member in `only` is not in `map`. The error lists all such members.
 pub fn targets(map: &BmcMap, only: &[MemberName]) -> Result<Vec<Target>, NotMapped> {
     let missing: Vec<_> =
         only.iter().filter(|name| map.get(name).is_none()).map(ToString::to_string).collect();
@@ -188,9 +190,9 @@ pub fn targets(map: &BmcMap, only: &[MemberName]) -> Result<Vec<Target>, NotMapp
     Ok(members.flat_map(|(member, entry)| entry.ways().map(|entry| way(member, entry))).collect())
 }
 
-/// Fails the check of pinned certificates whose key is shared by BMCs at different addresses.
+/// Marks a BMC's check as failed if its pinned certificate shares its key with a BMC at another address.
 ///
-/// A shared key is a factory default. Other devices have it too, so the pin proves nothing.
+/// A shared key is a factory default. Other devices have it too, so the pin does not identify the BMC.
 pub fn refuse_shared_keys(rows: &mut [CheckRow]) {
     let key = |row: &CheckRow| {
         let certificate = row.certificate.as_ref().filter(|certificate| certificate.pinned)?;
@@ -214,9 +216,9 @@ pub fn refuse_shared_keys(rows: &mut [CheckRow]) {
 #[error("the BMC map does not name {}: add it to the file named by APELORA_BMC_MAP, or correct the name", .0.join(", "))]
 pub struct NotMapped(pub Vec<String>);
 
-/// Checks the BMC of one member. Changes no power state.
+/// Checks the BMC of one member without changing the power state.
 ///
-/// Closing the session may take two seconds after `deadline`.
+/// Closing the session may take up to two seconds beyond `deadline`.
 pub async fn check_one(
     providers: &Providers,
     target: &Target,
@@ -268,13 +270,13 @@ fn judge(row: &mut CheckRow, target: &Target, reported: &Reported, obstacle: Opt
     };
     match target.entry.identity.check(&reported.identity) {
         Err(why) => return row.failure = Some(CheckFailure::new(why.reason(), why)),
-        Ok(Matched::Uuid(_, order)) => row.byte_order = Some(order),
-        Ok(Matched::LabName(_)) => {}
+        Ok(IdentityMatch::Uuid(_, order)) => row.byte_order = Some(order),
+        Ok(IdentityMatch::LabName(_)) => {}
     }
     row.power = Some(reported.power.as_str().to_owned());
     row.failure = match obstacle {
         Some((reason, detail)) => Some(CheckFailure::new(reason, detail)),
-        None if reported.power == PowerWord::Unknown => {
+        None if reported.power == PowerState::Unknown => {
             Some(CheckFailure::new(ReasonCode::PowerStateUnknown, &reported.detail))
         }
         None => None,
@@ -304,7 +306,7 @@ fn describe(row: &mut CheckRow, target: &Target, details: SessionDetails, now: O
         .and_then(|certificate| certificate.days_left)
         .filter(|days| *days < EXPIRES_SOON_DAYS)
     {
-        row.advice.push(format!("the BMC's certificate ends in {days} days: renew it"));
+        row.advice.push(format!("the BMC's certificate expires in {days} days: renew it"));
     }
     if let Some(time) = details.query_time.filter(|time| *time > SLOW_QUERY) {
         row.advice.push(format!(
@@ -332,7 +334,7 @@ fn describe(row: &mut CheckRow, target: &Target, details: SessionDetails, now: O
                         .to_owned(),
                 ),
                 Some(_) if cipher_suites.contains(&CipherSuite::Suite17) => row.advice.push(
-                    "the BMC refused cipher suite 17 and spoke 3: update its firmware, or enable 17"
+                    "the BMC refused cipher suite 17 and used 3: update its firmware, or enable 17"
                         .to_owned(),
                 ),
                 _ => {}

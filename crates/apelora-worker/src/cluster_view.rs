@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use apelora_fencing::name::ClusterId;
-use apelora_fencing::restart::{Evacuate, Instance};
+use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, Listed, SecondView, Status, ViewError,
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
 };
 use apelora_fencing::{BootTime, MemberName};
-use apelora_incus::{HealingSetting, Member, Tie};
+use apelora_incus::{HealingSetting, Member, ServerBinding};
 
 /// The failure domain of members for which none is set.
 const DEFAULT_FAILURE_DOMAIN: &str = "default";
@@ -34,24 +34,24 @@ pub(crate) struct ClusterReading {
 }
 
 impl ClusterReading {
-    /// A reading without a usable member list.
+    /// Creates the result for a cluster whose member list could not be read or is unusable.
     pub(crate) const fn unreadable(problem: ViewError) -> Self {
         let (second, healing) = (SecondView::Missing, Healing::Unknown);
         Self { view: Err(problem), second, healing, cluster: None, own_host: None }
     }
 }
 
-/// The answer of one member.
+/// One member's response to the request for the member list.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberAnswer {
     pub(crate) view: ClusterView,
     pub(crate) healing: HealingSetting,
 }
 
-/// Converts a member list.
+/// Converts a member list from Incus into a cluster view.
 ///
 /// # Errors
-/// The list contradicts itself or has an impossible member name.
+/// Fails if the list contradicts itself or contains an invalid member name.
 pub(crate) fn from_incus(
     requested_at: BootTime,
     answer: &apelora_incus::View,
@@ -60,9 +60,9 @@ pub(crate) fn from_incus(
         if let Some(why) = invalid_name(&member.name) {
             return Err(ViewError::Unreadable(format!("a member is listed whose name {why}")));
         }
-        Ok(Listed {
+        Ok(ListedMember {
             name: member.name.as_str().into(),
-            status: Status::from_word(&member.status),
+            status: ListedStatus::from_word(&member.status),
             failure_domain: Some(member.failure_domain.clone())
                 .filter(|domain| !domain.is_empty() && domain != DEFAULT_FAILURE_DOMAIN),
             heartbeat: member
@@ -99,9 +99,9 @@ pub(crate) fn is_enough(answers: &[MemberAnswer]) -> bool {
     alive.len() >= 2
 }
 
-/// Chooses the views of two different members, whether they agree or not.
+/// Chooses the member lists of two different members, whether or not the lists agree.
 ///
-/// Members that list themselves as Online come first, then those that answered first.
+/// Members that list themselves as Online are preferred. Among those, the earliest answers win.
 pub(crate) fn choose_two(
     answers: &[MemberAnswer],
     problem: impl FnOnce() -> String,
@@ -130,9 +130,10 @@ pub(crate) fn healing(answers: &[MemberAnswer], attested_off: bool) -> Healing {
 
 /// Finds the member that this worker runs on.
 ///
-/// Tries in this order: the member behind the local socket, the only member with an address of this host, the
-/// member with a name of this host. Names are also compared ignoring case and domain: a wrong match only
-/// prevents a power-off, while a missed match could switch off the worker's own host.
+/// The member that answers on the local Unix socket is preferred. Failing that, members are matched against
+/// this host's IP addresses (the match must be unique), and then against its names. Names are also compared
+/// ignoring case and domain: a wrong match only prevents a power-off, while a missed match could switch off
+/// the worker's own host.
 pub(crate) fn own_host(
     socket_member: Option<&MemberName>,
     members: &[(MemberName, Option<IpAddr>)],
@@ -159,7 +160,7 @@ pub(crate) fn own_host(
         .or_else(|| find(&|own, member| short(own).eq_ignore_ascii_case(&short(member))))
 }
 
-/// Returns the IP address in a member's URL. A host name gives `None`.
+/// Returns the IP address in a member's URL. Returns `None` if the URL has a host name instead.
 pub(crate) fn address(url: &str) -> Option<IpAddr> {
     let host = url.strip_prefix("https://")?.trim_end_matches('/');
     let host = match host.strip_prefix('[') {
@@ -169,7 +170,7 @@ pub(crate) fn address(url: &str) -> Option<IpAddr> {
     host.parse().ok()
 }
 
-/// Groups the instances by member. Omits a member if any of its instances is listed without settings.
+/// Groups the instances by member. Omits a member if Incus lists any of its instances without settings.
 pub(crate) fn inventory(
     instances: &[apelora_incus::Instance],
     online: &BTreeSet<MemberName>,
@@ -208,10 +209,10 @@ fn instance_from_incus(
     let shared_storage =
         config.root_pool().is_some() && pools.iter().all(|pool| shared_pools.contains(*pool));
     let local_device = match config.tie() {
-        Tie::Free => false,
+        ServerBinding::Free => false,
         // With `cluster.evacuate=migrate` the operator says that the other servers are set up alike.
-        Tie::Loose => evacuate != Evacuate::Migrate,
-        Tie::Server => true,
+        ServerBinding::Loose => evacuate != Evacuate::Migrate,
+        ServerBinding::Server => true,
     };
     Some(Instance {
         project: instance.project.clone(),
@@ -235,7 +236,8 @@ fn instance_from_incus(
     })
 }
 
-/// Returns the storage pools that every member can access. `attested` counts only if the pools' drivers cannot be read.
+/// Returns the storage pools that every member can access. The operator's list, `attested`, is used only if
+/// the pools' drivers cannot be read.
 pub(crate) fn shared_pools(
     readable: Option<&[apelora_incus::Pool]>,
     attested: &[String],

@@ -39,7 +39,7 @@ pub struct WorkerConfig {
     pub leases: LeaseConfig,
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,
-    /// Effective settings for the status document. Contains names of secrets, not their values.
+    /// The settings in effect, to be shown in the status document. Secrets are listed by name only.
     pub effective: Vec<SettingStatus>,
     /// Intervals that are not part of the fencing protocol.
     pub intervals: Intervals,
@@ -56,15 +56,17 @@ pub struct IncusConfig {
     pub client_key: Option<PathBuf>,
     /// File with the cluster's certificate, PEM (`APELORA_INCUS_SERVER_CERT`).
     ///
-    /// May also contain the next certificate. It is read once, at the start. Without it, the system's root certificates are used.
+    /// To prepare a certificate rotation, the file may also contain the new certificate. The file is read
+    /// once, at startup. If no file is set, the system's root certificates are used.
     pub server_cert: Option<PathBuf>,
-    /// Attests that the answer of one endpoint is enough (`APELORA_INCUS_SINGLE_VIEW`).
+    /// Whether the operator accepts a member list from one endpoint instead of two
+    /// (`APELORA_INCUS_SINGLE_VIEW`).
     pub single_view: bool,
-    /// Attests that Incus' own healing is off. Used if that setting cannot be read
-    /// (`APELORA_INCUS_HEALING_OFF`).
+    /// The operator's assurance that Incus' own healing is off (`APELORA_INCUS_HEALING_OFF`). The worker
+    /// relies on it only if the Incus setting cannot be read.
     pub healing_off: bool,
-    /// Storage pools that every member can access (`APELORA_INCUS_SHARED_POOLS`). Used if the pools' drivers
-    /// cannot be read.
+    /// Storage pools that every member can access (`APELORA_INCUS_SHARED_POOLS`). The worker uses this list
+    /// only if it cannot read the pools' drivers.
     pub shared_pools: Vec<String>,
 }
 
@@ -87,7 +89,8 @@ impl Default for IncusConfig {
 pub struct Intervals {
     /// Time between two attempts to acquire the leader's lease.
     pub campaign: Duration,
-    /// Maximum random time added to `campaign`. It keeps workers from trying all at once.
+    /// Maximum random delay added to the `campaign` interval, so that workers do not all try to become leader
+    /// at once.
     pub jitter: Duration,
     /// Time between two readings of the cluster's instances.
     pub inventory: Duration,
@@ -117,7 +120,7 @@ pub enum WorkerError {
         /// What is wrong, with the remedy.
         problem: String,
     },
-    /// The address cannot be used.
+    /// The worker cannot listen on the configured address.
     #[error("APELORA_WORKER_LISTEN: {address} cannot be listened on ({cause}); set another address or port")]
     Listen {
         /// The address.
@@ -139,7 +142,7 @@ pub(crate) struct ClusterAccess {
 }
 
 impl WorkerConfig {
-    /// Returns the defaults for a service with this name.
+    /// Returns the default configuration for a worker named `host`.
     #[must_use]
     pub fn new(host: impl Into<String>) -> Self {
         Self {
@@ -162,7 +165,7 @@ impl WorkerConfig {
     /// Checks the settings without any I/O.
     ///
     /// # Errors
-    /// The first invalid setting, with the remedy.
+    /// Fails at the first invalid setting. The error says how to fix it.
     pub(crate) fn check(&self) -> Result<(), WorkerError> {
         let Limits { fence_after, pass_interval, boot_time, .. } = &self.limits;
         let configured =
@@ -170,7 +173,7 @@ impl WorkerConfig {
         if configured != self.limits {
             // Only these three values are configurable.
             let rule =
-                self.limits.broken().unwrap_or("whole seconds, and every other figure as it is built in");
+                self.limits.broken().unwrap_or("whole seconds, and the built-in values for all other limits");
             return Err(LimitError::Relation { rule }.into());
         }
         if self.host.is_empty() || self.host.len() > 255 || self.host.chars().any(char::is_control) {
@@ -195,7 +198,7 @@ impl IncusConfig {
     /// Parses the endpoints and loads the certificates.
     ///
     /// # Errors
-    /// The first invalid setting, with the remedy.
+    /// Fails at the first invalid setting. The error says how to fix it.
     pub(crate) fn access(&self) -> Result<ClusterAccess, WorkerError> {
         let endpoint = |url: &String| {
             apelora_incus::endpoint(url).map_err(|e| invalid("APELORA_INCUS_URL", e.to_string()))

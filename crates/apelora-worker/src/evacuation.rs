@@ -1,20 +1,21 @@
 //! Evacuates and restores a cluster member, for planned work (`apelora member work`).
 //!
-//! Only a person starts this. The worker itself never evacuates or restores a member.
+//! These operations run only at an operator's request. The worker itself never evacuates or restores a
+//! member.
 
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_incus::{Client, Ended, IncusError, Refusal};
+use apelora_incus::{Client, IncusError, OperationOutcome, Refusal};
 use tokio::time::Instant;
 
 use crate::config::{ClusterAccess, IncusConfig, WorkerError};
 
-/// Time limit for the member list.
+/// Time limit for reading the member list.
 const VIEW_LIMIT: Duration = Duration::from_secs(7);
 /// Time limit for the cluster to accept a request.
 const ACCEPT_LIMIT: Duration = Duration::from_secs(30);
-/// Time limit for the list of all instances. It takes 30 s and more while another member is down.
+/// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
 const INSTANCES_LIMIT: Duration = Duration::from_secs(45);
 
 /// Whether to evacuate or to restore a member.
@@ -35,7 +36,7 @@ pub enum Evacuated {
     Already,
 }
 
-/// Why a member was not evacuated or restored. The text contains the remedy.
+/// Why a member was not evacuated or restored. The message says how to fix the problem.
 #[derive(Debug, thiserror::Error)]
 pub enum EvacuationError {
     /// A setting is invalid.
@@ -53,7 +54,7 @@ pub enum EvacuationError {
     /// The cluster has no such member.
     #[error("the cluster has no member {0}: correct the name, or APELORA_INCUS_URL")]
     NoMember(MemberName),
-    /// The member is down, or the cluster is changing its status.
+    /// The member is down, or is in the middle of a status change.
     #[error("the cluster says that {0} is {1}: wait until it says Online or Evacuated, and repeat this")]
     Status(MemberName, String),
     /// The member counts as evacuated, but still runs instances.
@@ -61,7 +62,7 @@ pub enum EvacuationError {
         "{0} is Evacuated, and these instances on it are not stopped: {1}. Wait, or stop them, and repeat this"
     )]
     NotEmpty(MemberName, String),
-    /// The cluster tried and failed.
+    /// The cluster accepted the request, but the operation failed.
     #[error("the cluster could not finish it (error {code}): {text}")]
     Failed {
         /// The cluster's error code.
@@ -98,7 +99,7 @@ pub async fn evacuate(
     first_error.map_or(Err(EvacuationError::Unknown), |why| Err(why.into()))
 }
 
-/// Returns the cluster's status of the member.
+/// Returns the member's status as the cluster reports it.
 async fn status(client: &Client, member: &MemberName, deadline: Instant) -> Result<String, EvacuationError> {
     let view = client.view(deadline.min(Instant::now() + VIEW_LIMIT)).await?;
     let listed = view.members.into_iter().find(|listed| listed.name == member.as_str());
@@ -154,8 +155,8 @@ async fn request(
         _ => why.into(),
     })?;
     match client.wait(&operation, deadline).await? {
-        Ended::Success => Ok(()),
-        Ended::Failed { code, text } => Err(EvacuationError::Failed { code, text }),
-        Ended::Unknown => Err(EvacuationError::Unknown),
+        OperationOutcome::Success => Ok(()),
+        OperationOutcome::Failed { code, text } => Err(EvacuationError::Failed { code, text }),
+        OperationOutcome::Unknown => Err(EvacuationError::Unknown),
     }
 }

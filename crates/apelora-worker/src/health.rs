@@ -30,15 +30,16 @@ const CONNECTION_LIMIT: Duration = Duration::from_secs(15);
 const MAX_CONNECTIONS: usize = 64;
 /// Pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// A follower is not ready if the database has not answered for this long.
+/// How long the database may be unresponsive before a worker that is not the leader reports itself as not
+/// ready.
 const DATABASE_SILENCE: Duration = Duration::from_secs(30);
 
 /// The role of the worker, for the readiness check.
 #[derive(Debug)]
-pub(crate) struct Health(Mutex<Role>);
+pub(crate) struct Health(Mutex<WorkerRole>);
 
 #[derive(Clone, Debug)]
-enum Role {
+enum WorkerRole {
     Leading(Epoch),
     Following {
         /// When the database last answered.
@@ -50,45 +51,45 @@ enum Role {
 
 impl Default for Health {
     fn default() -> Self {
-        Self(Mutex::new(Role::Following { answered: None, problem: None }))
+        Self(Mutex::new(WorkerRole::Following { answered: None, problem: None }))
     }
 }
 
 impl Health {
-    fn role(&self) -> MutexGuard<'_, Role> {
+    fn role(&self) -> MutexGuard<'_, WorkerRole> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the role to leader.
     pub(crate) fn leading(&self, epoch: Epoch) {
-        *self.role() = Role::Leading(epoch);
+        *self.role() = WorkerRole::Leading(epoch);
     }
 
     /// Sets the role to follower, after the database answered.
     pub(crate) fn following(&self, now: BootTime) {
-        *self.role() = Role::Following { answered: Some(now), problem: None };
+        *self.role() = WorkerRole::Following { answered: Some(now), problem: None };
     }
 
     /// Sets the role to a follower that cannot lead at the moment.
     pub(crate) fn not_ready(&self, problem: String) {
         let mut role = self.role();
         let answered = match &*role {
-            Role::Following { answered, .. } => *answered,
-            Role::Leading(_) => None,
+            WorkerRole::Following { answered, .. } => *answered,
+            WorkerRole::Leading(_) => None,
         };
-        *role = Role::Following { answered, problem: Some(problem) };
+        *role = WorkerRole::Following { answered, problem: Some(problem) };
     }
 
     /// Returns the role of the worker, or why it is not ready.
     pub(crate) fn ready(&self, now: BootTime) -> Result<String, String> {
         match &*self.role() {
-            Role::Leading(epoch) => Ok(format!("leading, epoch {}", epoch.0)),
-            Role::Following { problem: Some(problem), .. } => Err(problem.clone()),
-            Role::Following { answered: None, .. } => Err("the database has not answered yet".into()),
-            Role::Following { answered: Some(at), .. } if now.since(*at) > DATABASE_SILENCE => {
+            WorkerRole::Leading(epoch) => Ok(format!("leading, epoch {}", epoch.0)),
+            WorkerRole::Following { problem: Some(problem), .. } => Err(problem.clone()),
+            WorkerRole::Following { answered: None, .. } => Err("the database has not answered yet".into()),
+            WorkerRole::Following { answered: Some(at), .. } if now.since(*at) > DATABASE_SILENCE => {
                 Err(format!("the database has not answered for {} s", now.since(*at).as_secs()))
             }
-            Role::Following { .. } => Ok("following".into()),
+            WorkerRole::Following { .. } => Ok("following".into()),
         }
     }
 }
@@ -112,7 +113,7 @@ async fn metrics_page(State(context): State<Arc<Context>>) -> Response {
     ([(axum::http::header::CONTENT_TYPE, metrics::CONTENT_TYPE)], context.metrics.text()).into_response()
 }
 
-/// Serves requests until it is cancelled.
+/// Serves requests until the future is cancelled.
 pub(crate) async fn serve(listener: TcpListener, context: Arc<Context>) {
     let router = router(context);
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));

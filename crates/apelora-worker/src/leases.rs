@@ -16,9 +16,10 @@ const MAX_FILE: u64 = 4 << 20;
 /// The source of storage leases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseSource {
-    /// No source. Leases never prove a member off.
+    /// The worker reads no storage leases, so they never prove a member off.
     None,
-    /// The sanlock daemon on this Unix socket. It must have joined the lockspaces.
+    /// The worker reads storage leases from the sanlock daemon at the given Unix socket. The daemon must have
+    /// joined the lockspaces.
     Sanlock(PathBuf),
 }
 
@@ -82,7 +83,9 @@ impl LeaseReadings {
     }
 }
 
-/// Identifies one run of the daemon in one lockspace. After a restart, its leases must be observed from the beginning.
+/// Returns an id for one run of the sanlock daemon in one lockspace.
+///
+/// The id changes when the daemon restarts, because observation of the storage leases must then start over.
 ///
 /// The daemon's name alone is not enough, because a configured name stays the same across restarts.
 fn daemon_run_id(daemon: &DaemonStatus, lockspace: &Lockspace) -> String {
@@ -108,7 +111,7 @@ fn observer(daemon: &DaemonStatus, lockspace: &Lockspace) -> Observer {
     }
 }
 
-fn host(host: apelora_sanlock::Host) -> HostRow {
+fn host(host: apelora_sanlock::LockspaceHost) -> HostRow {
     HostRow {
         host_id: host.host_id,
         state: host.state.map(|state| match state {
@@ -156,13 +159,13 @@ pub enum LeaseHostsError {
 /// Loads the file `APELORA_SANLOCK_HOSTS`.
 ///
 /// # Errors
-/// The file cannot be read, or its content is invalid.
+/// Fails if the file cannot be read or its content is invalid.
 pub fn load_hosts(path: &Path) -> Result<LeaseConfig, LeaseHostsError> {
     let bytes = read_file(path).map_err(|error| LeaseHostsError::Read { path: path.into(), error })?;
     LeaseConfig::parse(&bytes).map_err(|error| LeaseHostsError::Invalid { path: path.into(), error })
 }
 
-/// Reads a regular file of limited size. Reading a pipe or a device might never end.
+/// Reads a file, up to a size limit. Rejects pipes and devices, because reading them might never end.
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));

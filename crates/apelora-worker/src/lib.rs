@@ -23,7 +23,7 @@ mod status;
 mod tests;
 mod worker;
 
-/// Describes a certificate for people.
+/// A human-readable description of a certificate.
 pub use apelora_http::CertificateSummary;
 /// Parses an endpoint of `APELORA_INCUS_URL`.
 pub use apelora_incus::endpoint as incus_endpoint;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use apelora_fencing::lease::LeaseReading;
 use apelora_fencing::map::{MapState, Provider};
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::write::{AuditAction, AuditRow, Outcome};
+use apelora_fencing::write::{AuditAction, AuditRow, RecordOutcome};
 use apelora_fencing::{Epoch, MemberName, ReasonCode};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
@@ -29,9 +29,11 @@ pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0
 
 /// Histogram buckets for one BMC request, in seconds.
 const REQUEST_BUCKETS: [f64; 9] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 20.0];
-/// Histogram buckets from a power-off request to its proof, in seconds.
+/// Histogram buckets for the time from a power-off request to its proof, in seconds.
 const OFF_BUCKETS: [f64; 8] = [1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 45.0, 60.0];
-/// Histogram buckets from a proof to a restarted instance, in seconds. The storage lease of a dead host lasts about 140 s.
+/// Histogram buckets for the time from a proof until an instance runs again, in seconds.
+///
+/// The range allows for a dead host's storage lease, which takes about 140 s to expire.
 const RESTART_BUCKETS: [f64; 9] = [5.0, 10.0, 20.0, 40.0, 80.0, 160.0, 320.0, 640.0, 1800.0];
 
 /// Names and values of the labels of a series.
@@ -74,7 +76,7 @@ struct ActiveLabels {
     lockspaces: BTreeSet<String>,
 }
 
-/// Registers a new metric. Its clones share their values.
+/// Registers a new metric and returns a handle to it. All clones of the handle update the same value.
 fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
     let metric = M::default();
     registry.register(name, help, metric.clone());
@@ -134,7 +136,7 @@ impl Metrics {
             certificate_end: register_seconds(
                 r,
                 "bmc_certificate_end_timestamp",
-                "When the certificate of the member's BMC ends, as Unix time; absent if it is pinned",
+                "When the certificate of the member's BMC expires, as Unix time; absent if it is pinned",
                 Family::default(),
             ),
             leader: register(r, "supervisor_leader", "1 while this worker leads, else 0"),
@@ -147,11 +149,7 @@ impl Metrics {
                 "Time since the storage lease observer's own lease was last renewed",
                 Family::default(),
             ),
-            recoveries: register(
-                r,
-                "recovery_instances",
-                "Instances of fenced members by what became of them",
-            ),
+            recoveries: register(r, "recovery_instances", "Instances of fenced members by restart outcome"),
             may_run_twice: register(
                 r,
                 "recovery_may_run_twice",
@@ -172,7 +170,7 @@ impl Metrics {
 
     /// Creates every series whose labels are known, with the value 0.
     fn create_series(&self) {
-        for outcome in [Outcome::Success, Outcome::Failed, Outcome::Refused] {
+        for outcome in [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused] {
             drop(self.power_offs.get_or_create(&[("outcome", outcome.as_str())]));
         }
         for provider in
@@ -213,7 +211,7 @@ impl Metrics {
         match (row.action, row.outcome) {
             (AuditAction::PowerOff, Some(outcome)) => {
                 self.power_offs.get_or_create(&[("outcome", outcome.as_str())]).inc();
-                if let (Outcome::Refused, Some(reason)) = (outcome, row.reason) {
+                if let (RecordOutcome::Refused, Some(reason)) = (outcome, row.reason) {
                     self.refusals.get_or_create(&[("reason", reason.as_str())]).inc();
                 }
             }
@@ -259,7 +257,7 @@ impl Metrics {
         self.open_records.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// Sets the gauges of the BMC map. Removes the check gauges of members that are not in the map.
+    /// Sets the gauges of the BMC map. Removes the BMC check gauges of members that are not in the map.
     pub(crate) fn set_map(&self, map: &MapState) {
         let members = match map {
             MapState::Valid(map) => map.len(),
@@ -275,7 +273,7 @@ impl Metrics {
         }
     }
 
-    /// Removes the check gauges of members that `is_kept` rejects. Left to age, they would raise false
+    /// Removes the BMC check gauges of members for which `is_kept` is false. Stale gauges would raise false
     /// alerts.
     fn retain_checks(&self, is_kept: impl Fn(&str) -> bool) {
         self.labels.lock().unwrap_or_else(PoisonError::into_inner).members.retain(|member| {
@@ -337,7 +335,9 @@ impl Metrics {
         self.passes.get_or_create(&[("result", result.as_str())]).inc();
     }
 
-    /// Sets the age of each storage lease observer. Removes the gauges of observers that were not read.
+    /// Sets, for each lockspace, the time since this host last renewed its own storage lease.
+    ///
+    /// Removes the gauges of lockspaces that are not in `readings`.
     pub(crate) fn set_leases(&self, readings: &[LeaseReading]) {
         let read: BTreeSet<_> = readings.iter().map(|reading| reading.lockspace.clone()).collect();
         let mut labels = self.labels.lock().unwrap_or_else(PoisonError::into_inner);
@@ -389,7 +389,7 @@ mod tests {
 
     use super::*;
 
-    fn row(action: AuditAction, outcome: Option<Outcome>, reason: Option<ReasonCode>) -> AuditRow {
+    fn row(action: AuditAction, outcome: Option<RecordOutcome>, reason: Option<ReasonCode>) -> AuditRow {
         AuditRow { action, member: "s1".into(), record: None, outcome, reason, sent: false }
     }
 
@@ -454,9 +454,9 @@ mod tests {
     fn power_offs_are_counted_from_audit_rows() {
         let metrics = Metrics::new();
         let rows = [
-            row(AuditAction::PowerOff, Some(Outcome::Success), Some(ReasonCode::PoweredOff)),
+            row(AuditAction::PowerOff, Some(RecordOutcome::Success), Some(ReasonCode::PoweredOff)),
             row(AuditAction::Fenced, None, None),
-            row(AuditAction::PowerOff, Some(Outcome::Refused), Some(ReasonCode::NotMinority)),
+            row(AuditAction::PowerOff, Some(RecordOutcome::Refused), Some(ReasonCode::NotMinority)),
             row(AuditAction::Returned, None, None),
         ];
         rows.iter().for_each(|row| metrics.audited(row, Some(ProofKind::PowerOff)));

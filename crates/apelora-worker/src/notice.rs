@@ -5,12 +5,12 @@ mod text;
 use std::time::Duration;
 
 use apelora_fencing::condition::Condition;
-use apelora_fencing::event::Why;
+use apelora_fencing::event::StepDownCause;
 use apelora_fencing::map::Provider;
-use apelora_fencing::proof::{PowerWord, SendAnswer};
+use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::view::Status;
-use apelora_fencing::write::Outcome;
+use apelora_fencing::view::ListedStatus;
+use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
 use tokio::sync::mpsc;
 use tracing::{Level, debug, error, info, warn};
@@ -19,9 +19,9 @@ use tracing::{Level, debug, error, info, warn};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "a field without a comment is what its name says")]
 pub enum Notice {
-    /// This worker leads now.
+    /// This worker has become the leader.
     Elected {
-        /// The fencing token of this leadership.
+        /// The new leader's epoch.
         epoch: Epoch,
         /// The member that this worker runs on, if any.
         own_host: Option<MemberName>,
@@ -30,19 +30,20 @@ pub enum Notice {
     SteppedDown { why: StepDownReason },
     /// The condition of a member has changed.
     State { member: MemberName, condition: Condition },
-    /// A member's status in the cluster has changed. A change to Offline is reported as [`Self::Grace`].
+    /// A member's status in the cluster has changed to something other than Offline. For Offline, see
+    /// [`Self::Grace`].
     Seen {
         member: MemberName,
         /// The member's new status; absent if it is not listed any more.
-        status: Option<Status>,
+        status: Option<ListedStatus>,
     },
-    /// A member is Offline. It may be switched off after the grace period.
+    /// A member is Offline. The worker may switch it off after the grace period.
     Grace { member: MemberName, needed: Duration },
     /// A member is not switched off although its grace period is over.
     Refused {
         member: MemberName,
         reasons: Vec<ReasonCode>,
-        /// The first reason, with the measured values.
+        /// The first reason for the refusal, as a sentence that includes the measured values.
         sentence: String,
     },
     /// The decision to switch a member off was stored.
@@ -51,7 +52,7 @@ pub enum Notice {
         /// The record of this power-off.
         record: RecordId,
     },
-    /// This leader finishes the record of an earlier leader's power-off.
+    /// This leader has taken over a power-off that an earlier leader left unfinished.
     Adopted {
         member: MemberName,
         /// The record of that power-off.
@@ -59,14 +60,14 @@ pub enum Notice {
     },
     /// The permit for a power-off was stored.
     Permitted { member: MemberName },
-    /// The request to switch a member off ended.
+    /// An attempt to send the power-off request to a member's BMC has finished.
     Sent {
         member: MemberName,
         /// The BMC's answer, or why nothing was sent.
         answer: SendAnswer,
     },
     /// A BMC was read during a power-off.
-    PowerRead { member: MemberName, power: PowerWord },
+    PowerRead { member: MemberName, power: PowerState },
     /// A BMC could not be reached or read.
     BmcTrouble {
         member: MemberName,
@@ -84,13 +85,14 @@ pub enum Notice {
     /// A power-off ended.
     Ended {
         member: MemberName,
-        outcome: Outcome,
+        outcome: RecordOutcome,
         /// The reason for the outcome.
         reason: ReasonCode,
     },
     /// A member that was proven off is Online again.
     Returned { member: MemberName },
-    /// A proof was withdrawn. The BMC reads On, or another member fell silent right after the power-off.
+    /// The leader withdrew the proof that a member is off, because the BMC reads On or another member fell
+    /// silent right after the power-off.
     Withdrawn {
         member: MemberName,
         /// What contradicts the proof.
@@ -98,7 +100,7 @@ pub enum Notice {
     },
     /// The BMC map is invalid, so none of it is used.
     MapInvalid {
-        /// What is wrong, with member and key.
+        /// What is wrong with the BMC map. The message names the affected member and the JSON key.
         problem: String,
     },
     /// A valid BMC map was loaded.
@@ -123,7 +125,7 @@ pub enum Notice {
     InstancesUnreadable { problem: String },
     /// The instances of the cluster can be listed again.
     InstancesReadable,
-    /// The worker found out on which member it runs.
+    /// The worker has determined which member it runs on.
     OwnHost { member: MemberName },
     /// An instance was moved to another member.
     Moved { project: String, instance: String, to: MemberName },
@@ -146,7 +148,7 @@ pub enum Notice {
         member: MemberName,
         /// Number of instances that wait.
         instances: usize,
-        /// The reason, as a clause.
+        /// Why the restarts are waiting, worded to fit into the notice's sentence.
         why: String,
     },
     /// An instance of a fenced member is not restarted elsewhere.
@@ -167,7 +169,7 @@ pub enum Notice {
         /// data.
         doubtful: bool,
     },
-    /// All restarts of a fenced member have ended.
+    /// All restarts of a fenced member's instances have ended.
     Recovered {
         member: MemberName,
         /// Number of instances that run elsewhere.
@@ -179,7 +181,7 @@ pub enum Notice {
         /// Number of instances whose restart failed.
         gave_up: usize,
     },
-    /// A returned member may still run instances that were started elsewhere.
+    /// A member that has come back may still be running instances that were already restarted elsewhere.
     MayRunTwice {
         member: MemberName,
         /// The instances, as `project/name`.
@@ -192,11 +194,12 @@ pub enum Notice {
 /// Why a leadership ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepDownReason {
-    /// The fencing state machine ended it.
-    StateMachine(Why),
+    /// The fencing state machine decided to step down.
+    StateMachine(StepDownCause),
     /// The worker was stopped.
     Stopped,
-    /// The worker found out on which member it runs.
+    /// The worker has learned which member it runs on, and must restart its state machine with that
+    /// information.
     OwnHostLearnt,
     /// A task panicked.
     TaskFailed,
@@ -205,7 +208,7 @@ pub enum StepDownReason {
 impl StepDownReason {
     /// Whether the worker may still hold the lease, and should release it.
     pub(crate) const fn may_resign(self) -> bool {
-        !matches!(self, Self::StateMachine(Why::Deposed))
+        !matches!(self, Self::StateMachine(StepDownCause::Deposed))
     }
 }
 
@@ -224,7 +227,9 @@ impl Notice {
                 warn_if(!matches!(why, StepDownReason::Stopped | StepDownReason::OwnHostLearnt)),
             ),
             Self::State { condition, .. } => ("state", warn_if(condition.needs_person)),
-            Self::Seen { status, .. } => ("seen", warn_if(!status.as_ref().is_some_and(Status::is_alive))),
+            Self::Seen { status, .. } => {
+                ("seen", warn_if(!status.as_ref().is_some_and(ListedStatus::is_alive)))
+            }
             // Debug level, because the `State` notice reports the same more briefly.
             Self::Grace { .. } => ("grace", Level::DEBUG),
             Self::Refused { .. } => ("refused", Level::DEBUG),
@@ -235,8 +240,8 @@ impl Notice {
             Self::PowerRead { .. } => ("power_read", Level::INFO),
             Self::BmcTrouble { .. } => ("bmc_trouble", Level::WARN),
             Self::Fenced { .. } => ("fenced", Level::WARN),
-            Self::Ended { outcome: Outcome::Failed, .. } => ("ended", Level::ERROR),
-            Self::Ended { outcome, .. } => ("ended", warn_if(*outcome == Outcome::Refused)),
+            Self::Ended { outcome: RecordOutcome::Failed, .. } => ("ended", Level::ERROR),
+            Self::Ended { outcome, .. } => ("ended", warn_if(*outcome == RecordOutcome::Refused)),
             Self::Returned { .. } => ("returned", Level::INFO),
             Self::Withdrawn { .. } => ("withdrawn", Level::ERROR),
             Self::MapInvalid { .. } => ("map_invalid", Level::ERROR),
@@ -261,7 +266,8 @@ impl Notice {
         }
     }
 
-    /// Returns the sentence on one line. Incus allows control characters in project names; they are escaped.
+    /// Returns the notice as one line of text. Escapes control characters, which Incus allows in project
+    /// names.
     fn line(&self) -> String {
         let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
         self.to_string().chars().map(escape).collect()

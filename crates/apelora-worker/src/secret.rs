@@ -16,14 +16,14 @@ const MAX_LENGTH: usize = 4096;
 
 /// Looks up secrets by name. Callers keep a secret no longer than their BMC session.
 pub trait SecretSource: Send + Sync {
-    /// Returns the secret with this name.
+    /// Returns the secret called `name`.
     ///
     /// # Errors
-    /// The secret is missing or invalid. The error never contains its value.
+    /// Fails if the secret is missing or invalid. The error never contains the secret's value.
     fn reveal(&self, name: &SecretName) -> Result<SecretString, SecretError>;
 }
 
-/// Why a secret cannot be used. Contains its name, not its value.
+/// Why a secret cannot be used. The error contains the secret's name, but not its value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name}, which the BMC map names, {problem}: {}", .problem.remedy())]
 pub struct SecretError {
@@ -36,7 +36,7 @@ pub struct SecretError {
 /// What is wrong with a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecretProblem {
-    /// There is no secret with this name.
+    /// There is no secret with the requested name.
     Missing,
     /// The secret is empty.
     Empty,
@@ -74,15 +74,15 @@ type Lookup = Box<dyn Fn(&str) -> Option<OsString> + Send + Sync>;
 pub struct EnvironmentSecrets(Lookup);
 
 impl EnvironmentSecrets {
-    /// Reads secrets from these pairs instead of the environment, for simulated BMCs.
+    /// Reads secrets from the name-value `pairs` instead of the environment, for simulated BMCs.
     pub fn new<N: Into<OsString>, V: Into<OsString>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
         let pairs: BTreeMap<OsString, OsString> =
             pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        Self::looked_up(move |name| pairs.get(OsStr::new(name)).cloned())
+        Self::from_lookup(move |name| pairs.get(OsStr::new(name)).cloned())
     }
 
-    /// Calls `lookup` for each request, and keeps no copies.
-    pub fn looked_up(lookup: impl Fn(&str) -> Option<OsString> + Send + Sync + 'static) -> Self {
+    /// Creates a source that calls `lookup` whenever a secret is needed, and caches nothing.
+    pub fn from_lookup(lookup: impl Fn(&str) -> Option<OsString> + Send + Sync + 'static) -> Self {
         Self(Box::new(lookup))
     }
 }
@@ -151,7 +151,7 @@ mod tests {
         let lookup = pairs.clone();
         let lookup =
             move |asked: &str| lookup.iter().find(|(name, _)| *name == asked).map(|(_, value)| value.clone());
-        [EnvironmentSecrets::new(pairs), EnvironmentSecrets::looked_up(lookup)]
+        [EnvironmentSecrets::new(pairs), EnvironmentSecrets::from_lookup(lookup)]
     }
 
     #[test]

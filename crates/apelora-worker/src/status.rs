@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use apelora_fencing::condition::{Condition, PowerLock, Situation};
 use apelora_fencing::map::{MapEntry, MapState};
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::{Persisted, RecordStatus};
 use apelora_fencing::status::{
     CheckStatus, InProgress, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
-    PowerStatus, Status,
+    PowerStatus, StatusDocument,
 };
 use apelora_fencing::supervisor::Obstacle;
 use apelora_fencing::view::{ClusterView, SecondView};
@@ -43,7 +43,7 @@ pub(crate) struct StatusBuilder {
     map_warnings: Vec<String>,
     checks: BTreeMap<MemberName, LastCheck>,
     /// The latest known power state of each member, and when it was read.
-    powers: BTreeMap<MemberName, (BootTime, PowerWord)>,
+    powers: BTreeMap<MemberName, (BootTime, PowerState)>,
     power_locks: BTreeMap<MemberName, PowerLock>,
     /// Why the latest power-off failed, for members that are down.
     failures: BTreeMap<MemberName, ReasonCode>,
@@ -56,7 +56,7 @@ pub(crate) struct StatusInput<'a> {
     pub(crate) wall_clock: Duration,
     pub(crate) config: &'a WorkerConfig,
     pub(crate) supervisor: &'a Supervisor,
-    /// The rows of the latest pass that could read the database.
+    /// The fencing rows from the most recent successful database read.
     pub(crate) stored: &'a Persisted,
     /// Whether the power-off in progress was sent.
     pub(crate) power_off_sent: bool,
@@ -68,7 +68,8 @@ pub(crate) struct StatusInput<'a> {
 pub(crate) struct Restarts<'a> {
     /// Returns the plans and restarts of a member's instances.
     pub(crate) instances: &'a dyn Fn(&MemberName) -> Vec<InstanceStatus>,
-    /// Returns why the restarts wait although the proof allows them.
+    /// Returns what is blocking the restart of a member's instances, even though the member has a valid
+    /// proof.
     pub(crate) obstacle: &'a dyn Fn(&MemberName) -> Option<Obstacle>,
 }
 
@@ -111,7 +112,8 @@ impl StatusBuilder {
         }
     }
 
-    /// Records the result of a BMC check. Returns whether the reason has changed.
+    /// Records the result of a BMC check. Returns whether its failure reason differs from that of the
+    /// previous check.
     pub(crate) fn bmc_checked(&mut self, member: &MemberName, check: LastCheck) -> bool {
         let reason = check.reason;
         let before = self.checks.insert(member.clone(), check);
@@ -119,7 +121,7 @@ impl StatusBuilder {
     }
 
     /// Records the power state of a member; `None` if it could not be read.
-    pub(crate) fn power_read(&mut self, at: BootTime, member: &MemberName, power: Option<PowerWord>) {
+    pub(crate) fn power_read(&mut self, at: BootTime, member: &MemberName, power: Option<PowerState>) {
         match power {
             Some(power) => drop(self.powers.insert(member.clone(), (at, power))),
             None => drop(self.powers.remove(member)),
@@ -135,7 +137,7 @@ impl StatusBuilder {
     }
 
     /// Builds the document.
-    pub(crate) fn build(&self, input: &StatusInput<'_>) -> Status {
+    pub(crate) fn build(&self, input: &StatusInput<'_>) -> StatusDocument {
         let StatusInput { now, config, supervisor, .. } = *input;
         let mut members = supervisor.decision().map(MemberStatus::of).unwrap_or_default();
         for status in &mut members {
@@ -149,7 +151,7 @@ impl StatusBuilder {
             status.condition = self.condition(input, status);
         }
         let in_progress = supervisor.in_progress();
-        Status {
+        StatusDocument {
             worker: config.host.clone(),
             dry_run: config.dry_run,
             pass: supervisor.world().zip(supervisor.judged_at()).map(|(world, at)| self.pass(now, at, world)),
@@ -216,7 +218,9 @@ impl StatusBuilder {
             .flat_map(ClusterView::members)
             .filter(|l| map.is_some_and(|m| m.get(&l.name).is_none()));
         let unlisted = unlisted.map(|(member, _)| {
-            format!("The map names {member}, which is no member of the cluster: correct or remove the entry.")
+            format!(
+                "The map names {member}, which is not a member of the cluster: correct or remove the entry."
+            )
         });
         let missing =
             missing.map(|l| format!("The map does not name {}: it cannot be switched off.", l.name));
@@ -256,8 +260,9 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Summarizes a document, ignoring ages, to detect changes. A changed document is published at once.
-pub(crate) fn summary(status: &Status) -> String {
+/// Summarizes `status` without its ages, so that comparing two summaries reveals a real change. The leader
+/// publishes a changed document at once.
+pub(crate) fn summary(status: &StatusDocument) -> String {
     let mut summary = String::new();
     if let Some(pass) = &status.pass {
         let _ = write!(summary, "{:?} {:?};", pass.problem, pass.world.open);

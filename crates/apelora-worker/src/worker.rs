@@ -26,7 +26,7 @@ pub struct Dependencies {
     pub store: Store,
     /// The boot-time clock.
     pub clock: Arc<dyn Clock>,
-    /// The wall clock. Its times are only displayed.
+    /// The wall clock. The worker uses it only for display, never for decisions.
     pub wall_clock: WallClock,
     /// Creates random ids.
     pub new_id: IdSource,
@@ -53,7 +53,8 @@ pub struct Worker {
 /// Checks the configuration, loads the certificates, and listens on the configured address.
 ///
 /// # Errors
-/// Names the invalid setting, with the remedy.
+/// Fails if a setting is invalid or the worker cannot listen on the address. The error names the setting and
+/// says how to fix it.
 pub async fn bind(config: WorkerConfig, dependencies: Dependencies) -> Result<Worker, WorkerError> {
     config.check()?;
     let access = config.incus.access()?;
@@ -97,7 +98,7 @@ impl Worker {
         format!("http://{}", self.address)
     }
 
-    /// Runs the worker until `stop` completes. Then closes its BMC sessions and releases the leader's lease.
+    /// Runs the worker until `stop` completes. Then closes its BMC sessions and releases the leader lease.
     pub async fn serve(self, stop: impl Future<Output = ()>) {
         let Self { listener, address, context } = self;
         let config = &context.config;

@@ -1,7 +1,7 @@
-//! Background tasks of the server that delete old rows.
+//! Background tasks of `apelora server` that delete old rows.
 //!
-//! They prune the node history and the change table. If configured, they also prune the audit trail and finished
-//! restarts.
+//! They prune the node history and the table of recent change ids. If configured, they also prune the audit
+//! trail and the records of finished instance restarts.
 
 use std::time::Duration;
 
@@ -12,15 +12,16 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::ServerSettings;
 
-/// How long rows of the change table are kept.
+/// How long change ids are kept. The store looks up such an id to find out whether an unanswered COMMIT took
+/// effect.
 const CHANGES_KEPT: time::Duration = time::Duration::minutes(10);
-/// How often the change table is pruned.
+/// How often old change ids are deleted.
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
-/// How often the audit trail and finished restarts are pruned.
+/// How often the audit trail and the records of finished instance restarts are pruned.
 const AUDIT_EVERY: Duration = DAY;
 
-/// Starts the tasks. They stop when the set is dropped. `now` is the clock.
+/// Starts the cleanup tasks, which run until the returned set is dropped. `now` returns the current time.
 pub(crate) fn start(store: &Store, settings: &ServerSettings, now: fn() -> PrimitiveDateTime) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let history = Retention {
@@ -88,7 +89,7 @@ pub(crate) fn every(period: Duration) -> tokio::time::Interval {
     due
 }
 
-/// Logs an error. The task tries again after the next interval.
+/// Logs the error of a cleanup task. The task tries again at its next scheduled run.
 fn failed(task: &str, error: &apelora_store::StoreError) {
     let cause = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
     tracing::warn!(%error, cause, "{task} failed; it will be tried again");

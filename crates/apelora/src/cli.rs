@@ -162,7 +162,7 @@ mod tests {
         super::Cli::command().debug_assert();
     }
 
-    /// `docs/commands.md` contains the generated table of commands.
+    /// Checks that `docs/commands.md` contains the generated table of commands.
     #[cfg(feature = "demo")]
     #[test]
     fn the_document_lists_every_command() {

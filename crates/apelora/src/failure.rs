@@ -17,7 +17,8 @@ pub(crate) enum Failure {
     Failed(String),
     /// The command was refused, and its output already says so: exit code 1.
     Shown,
-    /// The reader of the output closed it, for example `head`: no message, exit code 1.
+    /// Standard output was closed early, for example by `head`. The process exits with code 1 and prints no
+    /// message.
     OutputClosed,
 }
 

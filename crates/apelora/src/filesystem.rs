@@ -1,8 +1,8 @@
 //! Checks that a SQLite database is not on a network file system.
 //!
-//! SQLite's write-ahead log is shared memory between the processes that use the file, so all of them must run on one
-//! host (<https://www.sqlite.org/wal.html>, "WAL does not work over a network filesystem"). On a network file system,
-//! two hosts could open the database, and two workers could lead at the same time.
+//! SQLite's write-ahead log relies on memory shared between the processes that use the file, so all of them
+//! must run on one host (<https://www.sqlite.org/wal.html>, "WAL does not work over a network filesystem").
+//! On a network file system, two hosts could open the database, and two workers could lead at the same time.
 
 use std::io;
 use std::path::Path;
@@ -17,9 +17,9 @@ use crate::config::{DatabaseSettings, UsageError};
 pub(crate) enum FileSystem {
     /// A local file system, as far as can be determined.
     Local,
-    /// A network file system of this type.
+    /// A network file system of the given type.
     Network(String),
-    /// A file system of this type, which may be local or not.
+    /// A file system whose type, given here, does not reveal whether it is local.
     Unclear(String),
 }
 
@@ -48,7 +48,7 @@ const FUSE_NETWORK: [&str; 10] =
 /// Refuses a SQLite database on a network file system. Returns a warning if the check is inconclusive.
 ///
 /// # Errors
-/// One line that names the setting.
+/// Fails if the database file is on a network file system. The one-line message names the setting.
 pub(crate) fn check(url: &DatabaseUrl) -> Result<Option<String>, UsageError> {
     let Some(file) = url.file() else { return Ok(None) };
     let folder = match file.parent() {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{env, fs};
 
-/// Requires that a document contains this generated table.
+/// Asserts that `document` contains the generated `table`.
 ///
 /// With `APELORA_TEST_WRITE=1` in the environment, it replaces the table in the document instead.
 pub(crate) fn check(document: &str, table: &str) {

@@ -6,7 +6,7 @@ use tracing_subscriber::EnvFilter;
 
 use crate::config::{LogFormat, LogSettings, Provenance};
 
-/// Initializes logging. Must be called only once per process.
+/// Initializes logging. Call it only once per process.
 pub(crate) fn start(config: &LogSettings) {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&config.log))
@@ -25,7 +25,8 @@ pub(crate) fn provenance(provenance: &Provenance) {
     }
 }
 
-/// Warns about BMC passwords in the environment of a process that must not have them.
+/// Logs a warning if BMC passwords are in the environment. Only processes that do not need the passwords call
+/// this.
 pub(crate) fn warn_about_secrets(provenance: &Provenance) {
     for secret in &provenance.bmc_secrets {
         tracing::warn!(

@@ -19,7 +19,7 @@ pub(crate) enum Format {
 /// Prints a result, either as text or as JSON.
 ///
 /// # Errors
-/// The output cannot be written.
+/// Fails if the output cannot be written.
 pub(crate) fn print(format: Format, text: &str, json: &impl Serialize) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     match format {
@@ -33,10 +33,10 @@ pub(crate) fn print(format: Format, text: &str, json: &impl Serialize) -> Result
     Ok(())
 }
 
-/// Prints text that is the complete result in every format.
+/// Writes `text` to standard output unchanged, regardless of the output format.
 ///
 /// # Errors
-/// The output cannot be written.
+/// Fails if the output cannot be written.
 pub(crate) fn raw(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;
@@ -44,7 +44,7 @@ pub(crate) fn raw(text: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the width of the terminal in columns. `None` if standard output is not a terminal.
+/// Returns the width of the terminal in columns, or `None` if standard output is not a terminal.
 pub(crate) fn columns() -> Option<usize> {
     let out = io::stdout();
     if !out.is_terminal() {

@@ -1,4 +1,4 @@
-//! Makes untrusted text safe to print. It cannot control the terminal or reorder the text around it.
+//! Escapes untrusted text, so that printing it cannot control the terminal or reorder the surrounding text.
 
 use std::borrow::Cow;
 
@@ -18,7 +18,8 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
 
 /// Escapes the same characters as [`printable`] in JSON text, without changing its meaning.
 ///
-/// They occur only inside strings, where escapes are allowed. Line breaks between values stay.
+/// These characters occur only inside JSON strings, where escapes are allowed. Line breaks between values are
+/// kept.
 pub(crate) fn printable_json(json: &str) -> String {
     let mut shown = String::with_capacity(json.len());
     for c in json.chars() {
@@ -34,7 +35,7 @@ pub(crate) fn printable_json(json: &str) -> String {
     shown
 }
 
-/// Removes the fraction of a second from an API time. JSON output keeps it.
+/// Strips the fractional seconds from an API timestamp, for text output.
 pub(crate) fn second(time: &str) -> String {
     match time.split_once('.') {
         Some((whole, rest)) => {

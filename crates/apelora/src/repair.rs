@@ -1,4 +1,5 @@
-//! Background task of the server that repairs nodes whose maintenance another service changed.
+//! A background task of `apelora server` that reconciles nodes after another service has changed their
+//! maintenance flag.
 
 use std::time::Duration;
 
@@ -8,23 +9,23 @@ use crate::cleanup::every;
 use crate::config::{Reconcile, ServerSettings};
 use crate::system;
 
-/// Interval between scans. If another service clears the flag of a held node, the node can be in service for
-/// up to this long.
+/// The interval between scans. If another service clears the maintenance flag of a node that has a hold, the
+/// flag stays cleared until the next scan.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Whether this server repairs nodes.
+/// Whether `apelora server` reconciles maintenance flags and entries in the background.
 ///
-/// By default, repair is on if the database is Ironic's. It is off during a rolling upgrade, because the
-/// maintenance flag takes precedence over the entries until the upgrade is complete.
+/// In the default mode, `auto`, it does so if the database is shared with Ironic, except during a rolling
+/// upgrade. Until such an upgrade is complete, the flag takes precedence over the entries.
 pub(crate) fn is_on(store: &Store, settings: &ServerSettings) -> bool {
     match settings.reconcile {
         Reconcile::On => true,
         Reconcile::Off => false,
-        Reconcile::Auto => store.is_ironics() && settings.pin_max_microversion.is_none(),
+        Reconcile::Auto => store.is_adopted() && settings.pin_max_microversion.is_none(),
     }
 }
 
-/// Repairs nodes each second, forever.
+/// Reconciles nodes once per second. Never returns.
 pub(crate) async fn run(store: Store, host: String) {
     let mut due = every(PERIOD);
     let mut fails = false;

@@ -7,7 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Installs handlers for SIGTERM and SIGINT. The future completes with the first signal.
 ///
 /// # Errors
-/// The operating system refuses the handlers.
+/// Fails if the signal handlers cannot be installed.
 pub(crate) fn stop_requested() -> io::Result<impl Future<Output = ()> + Send + 'static> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

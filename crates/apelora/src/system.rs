@@ -10,11 +10,11 @@ use rustix::time::{ClockId, clock_gettime};
 use time::{OffsetDateTime, PrimitiveDateTime};
 use uuid::Uuid;
 
-use crate::config::{BMC_SECRET_PREFIX, Environment};
+use crate::config::{BMC_SECRET_PREFIX, EnvVars};
 
-/// Returns the environment of this process. The values of BMC secrets are removed, because they are read only when
-/// needed.
-pub(crate) fn environment() -> Environment {
+/// Returns the environment of this process. The values of BMC secret variables are blanked; [`bmc_secret`]
+/// reads them on demand.
+pub(crate) fn environment() -> EnvVars {
     #[expect(clippy::disallowed_methods, reason = "the one place where the environment is read")]
     let variables = std::env::vars_os();
     variables
@@ -46,7 +46,7 @@ pub(crate) fn unix_time() -> Duration {
     (now().assume_utc() - OffsetDateTime::UNIX_EPOCH).try_into().unwrap_or_default()
 }
 
-/// The boot-time clock of this machine. It also counts while the machine is suspended.
+/// A clock that measures the time since this machine booted, including time spent suspended.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BootClock;
 
@@ -67,12 +67,12 @@ pub(crate) fn new_id() -> Uuid {
     Uuid::new_v4()
 }
 
-/// Creates the timestamp and the ids for a change made by this service.
+/// Creates the timestamp and the ids for a change made by the service named `host`.
 pub(crate) fn stamp(host: &str) -> Stamp {
     Stamp::new(new_id(), new_id(), now(), host.to_owned())
 }
 
-/// Returns this host's name. It is the default name of a service.
+/// Returns the machine's host name, which is the default for the `host` setting.
 pub(crate) fn host_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     if name.is_empty() { "localhost".to_owned() } else { name }

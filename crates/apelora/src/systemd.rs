@@ -2,7 +2,7 @@
 
 pub(crate) use sd_notify::NotifyState;
 
-/// Sends a state to systemd. Without systemd, it does nothing.
+/// Sends a status notification to systemd. Does nothing if the process does not run under systemd.
 pub(crate) fn notify(state: NotifyState<'_>) {
     // An error is only logged, because the process can work without systemd.
     if let Err(error) = sd_notify::notify(&[state]) {

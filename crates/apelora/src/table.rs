@@ -12,11 +12,11 @@ const NARROWEST: u16 = 8;
 /// What happens to a column if the terminal is too narrow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// Never shorten the column. For values that users copy into another command.
+    /// Never shorten the column. Use this for values that users copy into another command.
     Whole,
     /// Truncate the column, or wrap it if the table also has a `Wrap` column.
     Cut,
-    /// Wrap the column. For text that must be shown in full.
+    /// Wrap the column. Use this for text that must be shown in full.
     Wrap,
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn fields<'a>(of: impl IntoIterator<Item = (&'a str, String)>, column
     format(table, &[Fit::Whole, Fit::Wrap], GAP, columns)
 }
 
-/// Appends wrapped text to a prefix. Further lines are indented by the prefix's width.
+/// Formats `text` after the prefix `first`, wrapped with a hanging indent as wide as the prefix.
 pub(crate) fn hanging(first: &str, text: &str, columns: Option<usize>) -> String {
     let mut table = comfy_table::Table::new();
     let text = printable(text);

@@ -3,13 +3,15 @@
 
 use std::path::{Path, PathBuf};
 
-use apelora_client::{Auth, Client, ClientError, Config, Credentials, Interface, LogIn, Named, Scope};
-use apelora_lab::redfish::{Reply, Whole};
+use apelora_client::{
+    Auth, Client, ClientError, Config, Credentials, EndpointInterface, LogIn, Named, RequestedScope,
+};
+use apelora_lab::redfish::{FullResponse, HttpReply};
 use serde_json::{Value, json};
 
 use crate::lab::{Scripted, config};
 
-/// The recorded data: in the folder that `APELORA_TEST_DATA` names, or in the workspace.
+/// Returns the directory of the recordings. `APELORA_TEST_DATA` overrides the location in the workspace.
 fn data() -> PathBuf {
     let above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|folder| folder.join("tests/data"));
     let mut places = variable("APELORA_TEST_DATA").map(PathBuf::from).into_iter().chain(above);
@@ -37,12 +39,12 @@ fn log_in(auth: &Value, url: String, region: &str) -> Option<LogIn> {
         }
     };
     let scope = match (&auth["scope"], text(&auth["scope"]["project"]["id"])) {
-        (Value::Null, _) => Scope::Implicit,
-        (_, Some(project)) => Scope::Project(Named::Id(project)),
-        (scope, None) if scope["system"]["all"] == true => Scope::System,
+        (Value::Null, _) => RequestedScope::Implicit,
+        (_, Some(project)) => RequestedScope::Project(Named::Id(project)),
+        (scope, None) if scope["system"]["all"] == true => RequestedScope::System,
         _ => return None,
     };
-    Some(LogIn { url, proof, scope, interface: Interface::Public, region: Some(region.into()) })
+    Some(LogIn { url, proof, scope, interface: EndpointInterface::Public, region: Some(region.into()) })
 }
 
 #[tokio::test]
@@ -58,9 +60,10 @@ async fn contract_keystone_log_ins() {
         let recorded: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
         let (request, response) = (&recorded["issue"]["request"], &recorded["issue"]["response"]);
         let status = u16::try_from(response["status"].as_u64().unwrap()).unwrap();
-        let answer = Whole::json(status, &response["body"]).with_header("X-Subject-Token", "recorded-token");
-        let keystone = Scripted::start([Reply::Whole(answer)]).await;
-        let api = Scripted::start([Reply::Whole(Whole::json(200, &json!({"uuid": "u1"})))]).await;
+        let answer =
+            FullResponse::json(status, &response["body"]).with_header("X-Subject-Token", "recorded-token");
+        let keystone = Scripted::start([HttpReply::Whole(answer)]).await;
+        let api = Scripted::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
         let client = |region: &str, endpoint: Option<String>| {
             let login = log_in(&request["body"]["auth"], keystone.url(), region)?;
             Some(Client::new(Config { endpoint, auth: Auth::Keystone(Box::new(login)), ..config() }).unwrap())

@@ -1,8 +1,8 @@
 //! Tests the client's methods for maintenance entries.
 
 use apelora_client::ClientError;
-use apelora_client::api::{NewMaintenanceEntry, Word};
-use apelora_lab::redfish::{Reply, Whole};
+use apelora_client::api::{NewMaintenanceEntry, OpenEnum};
+use apelora_lab::redfish::{FullResponse, HttpReply};
 use apelora_maintenance::Scope;
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ async fn entries_come_and_go_one_at_a_time() {
     };
     let disk = client.add_entry("n1", &disk).await.unwrap();
     let row = client.add_entry("n1", &new("operator_hold", None)).await.unwrap();
-    assert_eq!((&disk.scope, disk.asserted_by.as_deref()), (&Word::Known(Scope::System), Some("noauth")));
+    assert_eq!((&disk.scope, disk.asserted_by.as_deref()), (&OpenEnum::Known(Scope::System), Some("noauth")));
     assert_eq!((disk.asserted_by_project.as_deref(), row.reason.as_deref()), (Some(""), None));
     assert_eq!(Value::from(disk.extra.clone()).to_string(), NUMBERS);
     assert_eq!(client.entries("n1").await.unwrap(), [disk.clone(), row.clone()]);
@@ -96,7 +96,7 @@ async fn the_entries_of_all_nodes_come_page_by_page() {
         json!({"maintenance": first, "next": "https://elsewhere.example.org/never-followed"}),
         json!({"maintenance": [placed(1_000, false)]}),
     ];
-    let server = Scripted::start(pages.map(|page| Reply::Whole(Whole::json(200, &page)))).await;
+    let server = Scripted::start(pages.map(|page| HttpReply::Whole(FullResponse::json(200, &page)))).await;
     let entries = server.client().entries_of_all_nodes(true).await.unwrap();
     assert_eq!(entries.len(), 1_001);
     assert!(entries[0].stale && !entries[1_000].stale);
@@ -118,7 +118,7 @@ async fn the_entries_of_all_nodes_come_page_by_page() {
 #[tokio::test]
 async fn a_server_that_repeats_a_page_is_not_asked_for_ever() {
     let page = json!({"maintenance": [placed(1, false)], "next": "x"});
-    let server = Scripted::start([Reply::Whole(Whole::json(200, &page))]).await;
+    let server = Scripted::start([HttpReply::Whole(FullResponse::json(200, &page))]).await;
     let outcome = server.client().entries_of_all_nodes(false).await;
     assert!(matches!(outcome, Err(ClientError::Answer(_))), "{outcome:?}");
     assert_eq!(server.seen().len(), 2);
@@ -126,7 +126,7 @@ async fn a_server_that_repeats_a_page_is_not_asked_for_ever() {
 
 #[tokio::test]
 async fn a_server_without_the_list_of_all_nodes_is_said_to_lack_it() {
-    let server = Scripted::start([Reply::Whole(fault(404, "Not Found"))]).await;
+    let server = Scripted::start([HttpReply::Whole(fault(404, "Not Found"))]).await;
     let outcome = server.client().entries_of_all_nodes(true).await;
     assert!(
         matches!(&outcome, Err(why @ ClientError::Unsupported { .. }) if why.to_string().contains("upgrade")),

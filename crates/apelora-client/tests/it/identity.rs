@@ -1,10 +1,10 @@
 //! Tests how the client authenticates.
 
 use apelora_client::{
-    Auth, Client, ClientError, Config, Credentials, Domain, Interface, LogIn, Named, Scope,
+    Auth, Client, ClientError, Config, Credentials, Domain, EndpointInterface, LogIn, Named, RequestedScope,
 };
-use apelora_lab::keystone::{Call, Keystone};
-use apelora_lab::redfish::{Listening, Reply, Server, Whole};
+use apelora_lab::keystone::{Keystone, KeystoneCall};
+use apelora_lab::redfish::{FullResponse, HttpReply, HttpsServer, ListenerHandle};
 use apelora_server::AuthStrategy;
 use serde_json::json;
 
@@ -34,10 +34,10 @@ async fn a_basic_user_is_who_asserts() {
     }
 }
 
-/// A Keystone that logs in one user for one project, with a catalogue that leads to `api`.
+/// A simulated Keystone with one user and one project. Its catalogue points to the API under test.
 struct Cloud {
-    keystone: std::sync::Arc<Server<Keystone>>,
-    listening: Listening,
+    keystone: std::sync::Arc<HttpsServer<Keystone>>,
+    listening: ListenerHandle,
 }
 
 impl Cloud {
@@ -52,8 +52,8 @@ impl Cloud {
     fn lead_to(&self, api: &str, token: &str) {
         let body = json!({"token": {"catalog": [{"type": "baremetal", "endpoints": [
             {"interface": "public", "region": "RegionOne", "url": format!("{api}/v1")}]}]}});
-        let reply = Reply::Whole(Whole::json(201, &body).with_header("X-Subject-Token", token));
-        self.keystone.service().set_instead(Call::LogIn, Some(reply));
+        let reply = HttpReply::Whole(FullResponse::json(201, &body).with_header("X-Subject-Token", token));
+        self.keystone.service().set_instead(KeystoneCall::LogIn, Some(reply));
     }
 
     fn log_in(&self) -> LogIn {
@@ -61,8 +61,8 @@ impl Cloud {
         LogIn {
             url: format!("https://{}/v3", self.listening.address()),
             proof: Credentials::Password { user: name("alice"), password: PASSWORD.into() },
-            scope: Scope::Project(name("rack")),
-            interface: Interface::Public,
+            scope: RequestedScope::Project(name("rack")),
+            interface: EndpointInterface::Public,
             region: None,
         }
     }
@@ -74,7 +74,7 @@ impl Cloud {
 
 #[tokio::test]
 async fn a_log_in_gives_token_and_address() {
-    let api = Scripted::start([Reply::Whole(Whole::json(200, &json!({"uuid": "u1"})))]).await;
+    let api = Scripted::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
     let cloud = Cloud::start(&api.url()).await;
     let client = cloud.client(None);
     client.node("n1").await.unwrap();
@@ -83,55 +83,60 @@ async fn a_log_in_gives_token_and_address() {
         api.seen().iter().map(|seen| seen.header("x-auth-token").unwrap().to_owned()).collect();
     assert_eq!(tokens, ["token-1", "token-1"]);
     assert_eq!(api.seen()[0].path, "/v1/nodes/n1");
-    assert_eq!(cloud.keystone.service().count(Call::LogIn), 1, "once for all requests");
+    assert_eq!(cloud.keystone.service().count(KeystoneCall::LogIn), 1, "once for all requests");
     let body: serde_json::Value =
-        serde_json::from_slice(&cloud.keystone.service().last(Call::LogIn).unwrap().body).unwrap();
+        serde_json::from_slice(&cloud.keystone.service().last(KeystoneCall::LogIn).unwrap().body).unwrap();
     assert_eq!(body["auth"], Keystone::account("alice", PASSWORD, "rack", "Default"));
     assert!(!format!("{client:?}").contains("S3cr3t") && !format!("{client:?}").contains("token-1"));
 
     // A configured address takes precedence over the catalogue.
-    let other = Scripted::start([Reply::Whole(Whole::json(200, &json!({"uuid": "u1"})))]).await;
+    let other = Scripted::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
     cloud.client(Some(other.url())).node("n3").await.unwrap();
     assert_eq!((api.seen().len(), other.seen().len()), (2, 1));
 }
 
 #[tokio::test]
 async fn a_token_that_has_ended_is_replaced_once() {
-    let unknown = || Reply::Whole(fault(401, "who?"));
-    let api =
-        Scripted::start([unknown(), Reply::Whole(Whole::json(200, &json!({"uuid": "u1"}))), unknown()]).await;
+    let unknown = || HttpReply::Whole(fault(401, "who?"));
+    let api = Scripted::start([
+        unknown(),
+        HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"}))),
+        unknown(),
+    ])
+    .await;
     let cloud = Cloud::start(&api.url()).await;
     let client = cloud.client(None);
     client.node("n1").await.unwrap();
-    assert_eq!(cloud.keystone.service().count(Call::LogIn), 2);
+    assert_eq!(cloud.keystone.service().count(KeystoneCall::LogIn), 2);
     assert_eq!(refused(client.node("n1").await).status, 401);
-    assert_eq!((cloud.keystone.service().count(Call::LogIn), api.seen().len()), (3, 4));
+    assert_eq!((cloud.keystone.service().count(KeystoneCall::LogIn), api.seen().len()), (3, 4));
 }
 
 #[tokio::test]
 async fn a_refused_log_in_says_what_to_check_and_repeats_nothing() {
-    let api = Scripted::start([Reply::Whole(Whole::json(200, &json!({"uuid": "u1"})))]).await;
+    let api = Scripted::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
     let cloud = Cloud::start(&api.url()).await;
     for (reply, wanted) in [
         (
-            Reply::Whole(Whole::json(401, &json!({"error": {"code": 401, "message": PASSWORD}}))),
+            HttpReply::Whole(FullResponse::json(401, &json!({"error": {"code": 401, "message": PASSWORD}}))),
             "OS_PASSWORD",
         ),
         (
-            Reply::Whole(Whole::json(400, &json!({"error": {"code": 400, "message": PASSWORD}}))),
+            HttpReply::Whole(FullResponse::json(400, &json!({"error": {"code": 400, "message": PASSWORD}}))),
             "OS_ variables",
         ),
-        (Reply::Whole(Whole::empty(503)), "not available"),
-        (Reply::Whole(Whole::json(200, &json!({}))), "OS_AUTH_URL"),
-        (Reply::Whole(Whole::json(201, &json!({"token": {}}))), "OS_AUTH_URL"),
+        (HttpReply::Whole(FullResponse::empty(503)), "not available"),
+        (HttpReply::Whole(FullResponse::json(200, &json!({}))), "OS_AUTH_URL"),
+        (HttpReply::Whole(FullResponse::json(201, &json!({"token": {}}))), "OS_AUTH_URL"),
         (
-            Reply::Whole(
-                Whole::json(201, &json!({"token": {"catalog": []}})).with_header("X-Subject-Token", "t"),
+            HttpReply::Whole(
+                FullResponse::json(201, &json!({"token": {"catalog": []}}))
+                    .with_header("X-Subject-Token", "t"),
             ),
             "no public address",
         ),
     ] {
-        cloud.keystone.service().set_instead(Call::LogIn, Some(reply));
+        cloud.keystone.service().set_instead(KeystoneCall::LogIn, Some(reply));
         let outcome = cloud.client(None).node("n1").await;
         let Err(why @ ClientError::LogIn(_)) = outcome else { panic!("{wanted}: {outcome:?}") };
         assert!(why.to_string().contains(wanted) && !why.to_string().contains("S3cr3t"), "{why}");
@@ -141,7 +146,7 @@ async fn a_refused_log_in_says_what_to_check_and_repeats_nothing() {
 
 #[tokio::test]
 async fn a_catalogue_that_leads_away_from_tls_is_not_followed() {
-    let api = Scripted::start([Reply::Whole(Whole::empty(200))]).await;
+    let api = Scripted::start([HttpReply::Whole(FullResponse::empty(200))]).await;
     let cloud = Cloud::start(&api.url()).await;
     cloud.lead_to("http://ironic.example.org:6385", "token-1");
     let outcome = cloud.client(None).node("n1").await;

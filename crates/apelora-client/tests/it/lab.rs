@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use apelora_client::{Auth, Client, ClientError, Config, Refusal, Retry, Trust};
 use apelora_lab::redfish::{
-    Authority, CertificatePlan, Listening, Reply, Seen, Server, Service, TlsVersion, Whole,
+    CertificateAuthority, CertificatePlan, FullResponse, Handler, HttpReply, HttpsServer, ListenerHandle,
+    ReceivedRequest, TlsVersion,
 };
-use apelora_server::{ServerConfig, Sources};
+use apelora_server::{ClockAndIds, ServerConfig};
 use apelora_store::{DatabaseUrl, Store, StoreConfig};
 use serde_json::{Map, Value, json};
 use time::macros::datetime;
@@ -41,7 +42,8 @@ impl ControlPlane {
             let seconds = i64::try_from(ticks.fetch_add(1, Ordering::Relaxed)).unwrap();
             datetime!(2026-07-01 09:00:00) + time::Duration::seconds(seconds)
         };
-        let server = apelora_server::Server::bind(config, store, Sources::new(now, new_id)).await.unwrap();
+        let server =
+            apelora_server::Server::bind(config, store, ClockAndIds::new(now, new_id)).await.unwrap();
         let url = server.url();
         let (stop, stopped) = oneshot::channel();
         tokio::spawn(server.serve(async {
@@ -93,12 +95,12 @@ pub(crate) fn refused<T: std::fmt::Debug>(outcome: Result<T, ClientError>) -> Re
 
 /// A stub server that sends the given responses in order, then repeats the last one.
 pub(crate) struct Script {
-    replies: Mutex<VecDeque<Reply>>,
-    seen: Mutex<Vec<Seen>>,
+    replies: Mutex<VecDeque<HttpReply>>,
+    seen: Mutex<Vec<ReceivedRequest>>,
 }
 
-impl Service for Script {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Script {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         self.seen.lock().unwrap().push(request.clone());
         let mut replies = self.replies.lock().unwrap();
         if replies.len() > 1 { replies.pop_front().unwrap() } else { replies[0].clone() }
@@ -106,12 +108,12 @@ impl Service for Script {
 }
 
 pub(crate) struct Scripted {
-    server: Arc<Server<Script>>,
-    listening: Listening,
+    server: Arc<HttpsServer<Script>>,
+    listening: ListenerHandle,
 }
 
 impl Scripted {
-    pub(crate) async fn start(replies: impl IntoIterator<Item = Reply>) -> Self {
+    pub(crate) async fn start(replies: impl IntoIterator<Item = HttpReply>) -> Self {
         let script = Script { replies: Mutex::new(replies.into_iter().collect()), seen: Mutex::default() };
         let server = https(script);
         let listening = server.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
@@ -126,20 +128,20 @@ impl Scripted {
         Client::new(Config { endpoint: Some(self.url()), ..config() }).unwrap()
     }
 
-    pub(crate) fn seen(&self) -> Vec<Seen> {
+    pub(crate) fn seen(&self) -> Vec<ReceivedRequest> {
         self.server.service().seen.lock().unwrap().clone()
     }
 }
 
 /// A server whose certificate is valid for 127.0.0.1.
-pub(crate) fn https<S: Service>(service: S) -> Arc<Server<S>> {
+pub(crate) fn https<S: Handler>(service: S) -> Arc<HttpsServer<S>> {
     let plan = CertificatePlan::for_address("127.0.0.1".parse().unwrap());
-    Server::new(service, authority().issue(&plan).unwrap().server(TlsVersion::V13).unwrap())
+    HttpsServer::new(service, authority().issue(&plan).unwrap().server(TlsVersion::V13).unwrap())
 }
 
-fn authority() -> &'static Authority {
-    static AUTHORITY: OnceLock<Authority> = OnceLock::new();
-    AUTHORITY.get_or_init(|| Authority::new("Test authority").unwrap())
+fn authority() -> &'static CertificateAuthority {
+    static AUTHORITY: OnceLock<CertificateAuthority> = OnceLock::new();
+    AUTHORITY.get_or_init(|| CertificateAuthority::new("Test authority").unwrap())
 }
 
 /// The file with the certificate that the tests trust.
@@ -152,8 +154,8 @@ pub(crate) fn ca_file() -> PathBuf {
 }
 
 /// Builds an error response in the format of the Bare Metal API.
-pub(crate) fn fault(status: u16, text: &str) -> Whole {
+pub(crate) fn fault(status: u16, text: &str) -> FullResponse {
     let inner = json!({"faultcode": "Client", "faultstring": text, "debuginfo": null});
-    Whole::json(status, &json!({"error_message": inner.to_string()}))
+    FullResponse::json(status, &json!({"error_message": inner.to_string()}))
         .with_header("Openstack-Request-Id", "req-8d8d9a25")
 }

@@ -1,4 +1,4 @@
-//! Tests the client with the real server, and with servers whose answers a test chooses.
+//! Tests the client against the real server and against stub servers with scripted responses.
 
 // Test helpers may panic, just like tests.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]

@@ -1,16 +1,16 @@
-//! Tests which requests are repeated.
+//! Tests which requests are retried.
 
 use apelora_client::api::NewMaintenanceEntry;
 use apelora_client::{Client, ClientError, Config, Retry};
-use apelora_lab::redfish::{After, Reply, Whole};
+use apelora_lab::redfish::{AfterResponse, FullResponse, HttpReply};
 use serde_json::json;
 
 use crate::lab::{Scripted, config, fault, refused};
 
 const LOCKED: &str = "Node n1 is locked by host c1, please retry after the current operation is completed.";
 
-fn reply(whole: Whole) -> Reply {
-    Reply::Whole(whole)
+fn reply(whole: FullResponse) -> HttpReply {
+    HttpReply::Whole(whole)
 }
 
 fn hold() -> NewMaintenanceEntry {
@@ -19,9 +19,12 @@ fn hold() -> NewMaintenanceEntry {
 
 #[tokio::test]
 async fn a_locked_node_is_tried_again_until_it_is_free() {
-    let server =
-        Scripted::start([reply(fault(409, LOCKED)), reply(fault(409, LOCKED)), reply(Whole::empty(204))])
-            .await;
+    let server = Scripted::start([
+        reply(fault(409, LOCKED)),
+        reply(fault(409, LOCKED)),
+        reply(FullResponse::empty(204)),
+    ])
+    .await;
     server.client().clear_maintenance("n1").await.unwrap();
     assert_eq!(server.seen().len(), 3);
 }
@@ -63,9 +66,9 @@ async fn a_duplicate_and_other_refusals_are_not_tried_again() {
 #[tokio::test]
 async fn an_unavailable_server_is_tried_again_where_it_did_nothing() {
     let busy = || fault(503, "busy").with_header("Retry-After", "0");
-    let entries = || reply(Whole::json(200, &json!({"maintenance": []})));
+    let entries = || reply(FullResponse::json(200, &json!({"maintenance": []})));
     // Retried: the server says that it changed nothing.
-    let server = Scripted::start([reply(busy()), reply(Whole::empty(204))]).await;
+    let server = Scripted::start([reply(busy()), reply(FullResponse::empty(204))]).await;
     server.client().clear_maintenance("n1").await.unwrap();
     // Retried: the request is a read.
     let server = Scripted::start([reply(fault(503, "away")), entries()]).await;
@@ -83,7 +86,7 @@ async fn an_unavailable_server_is_tried_again_where_it_did_nothing() {
 
 #[tokio::test]
 async fn a_change_without_an_answer_may_have_been_made_and_is_not_sent_twice() {
-    let server = Scripted::start([Reply::Drop]).await;
+    let server = Scripted::start([HttpReply::Drop]).await;
     let outcome = server.client().add_entry("n1", &hold()).await;
     let Err(why @ ClientError::Unknown { .. }) = outcome else { panic!("{outcome:?}") };
     assert!(why.to_string().contains("may have been made"), "{why}");
@@ -98,13 +101,13 @@ async fn a_change_without_an_answer_may_have_been_made_and_is_not_sent_twice() {
 
 #[tokio::test]
 async fn a_connection_is_used_again_and_replaced_when_it_was_closed() {
-    let entries = || Whole::json(200, &json!({"maintenance": []}));
-    let closing = |after| reply(Whole { after, ..entries() });
+    let entries = || FullResponse::json(200, &json!({"maintenance": []}));
+    let closing = |after| reply(FullResponse { after, ..entries() });
     let server = Scripted::start([
-        closing(After::Keep),
-        closing(After::Close),
-        closing(After::Vanish),
-        closing(After::Keep),
+        closing(AfterResponse::Keep),
+        closing(AfterResponse::Close),
+        closing(AfterResponse::Vanish),
+        closing(AfterResponse::Keep),
     ])
     .await;
     let client = server.client();

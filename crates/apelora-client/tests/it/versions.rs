@@ -2,7 +2,7 @@
 
 use apelora_client::api::NewMaintenanceEntry;
 use apelora_client::{ClientError, Version};
-use apelora_lab::redfish::Reply;
+use apelora_lab::redfish::HttpReply;
 use apelora_server::Microversion;
 
 use crate::lab::{ControlPlane, Scripted, fault, node, refused};
@@ -61,7 +61,7 @@ async fn a_refusal_that_lowers_nothing_is_told() {
         let whole = fault(406, "no such version")
             .with_header("X-OpenStack-Ironic-API-Minimum-Version", low)
             .with_header("X-OpenStack-Ironic-API-Maximum-Version", high);
-        Reply::Whole(whole)
+        HttpReply::Whole(whole)
     };
     let same = Scripted::start([range("1.1", "1.116")]).await;
     assert_eq!(refused(same.client().node("n1").await).status, 406);
@@ -72,7 +72,7 @@ async fn a_refusal_that_lowers_nothing_is_told() {
         matches!(&outcome, Err(ClientError::TooNew { lowest }) if *lowest == Version::new(200)),
         "{outcome:?}"
     );
-    let older = Scripted::start([range("1.1", "1.30"), Reply::Whole(fault(404, "none"))]).await;
+    let older = Scripted::start([range("1.1", "1.30"), HttpReply::Whole(fault(404, "none"))]).await;
     assert_eq!(refused(older.client().node("n1").await).status, 404);
     let asked: Vec<_> =
         older.seen().iter().map(|s| s.header("x-openstack-ironic-api-version").unwrap().to_owned()).collect();

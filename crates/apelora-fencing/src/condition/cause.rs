@@ -5,9 +5,9 @@
 use crate::name::MemberName;
 use crate::reason::ReasonCode;
 use crate::supervisor::Obstacle;
-use crate::view::Status;
+use crate::view::ListedStatus;
 
-/// Explains a reason that does not go away by itself; `None` for the others.
+/// Returns the text for `reason` if the problem persists until someone fixes it; otherwise `None`.
 pub(super) const fn lasting_reason(reason: ReasonCode) -> Option<&'static str> {
     use ReasonCode as R;
     Some(match reason {
@@ -22,13 +22,13 @@ pub(super) const fn lasting_reason(reason: ReasonCode) -> Option<&'static str> {
         R::MappingInvalid => "the BMC map is invalid, so nothing is switched off",
         R::LabNotAllowed => "its entry in the BMC map is for a lab, which the worker's settings do not allow",
         R::Distrusted | R::AnotherFellSilent => "its BMC may belong to another server and is not trusted",
-        R::OwnHost => "the worker that leads runs on it, and switches nothing off under itself",
+        R::OwnHost => "the leading worker runs on it and never switches off its own host",
         R::HardwareMismatch | R::UuidMismatch | R::UuidChanged => "its BMC belongs to another server",
         R::HardwareUnverified => "its hardware could not be compared with the BMC map",
         R::NeverOnline => "it was never seen running",
         R::ViewDisagrees => "no second member confirms that it is silent",
         R::FailureDomain => "its whole failure domain is silent",
-        R::IncusHealingOn => "the cluster's own healing is on, or that cannot be read",
+        R::IncusHealingOn => "the cluster's own healing is on, or its setting cannot be read",
         R::LeaderChanged => "the worker that was switching it off is gone, and its BMC does not read Off",
         R::DryRun => "this worker runs with --dry-run and switches nothing off",
         R::BmcUnreachable | R::Deadline => "its BMC cannot be reached",
@@ -53,13 +53,13 @@ pub(super) const fn lasting_reason(reason: ReasonCode) -> Option<&'static str> {
         | R::Redirect
         | R::BodyTooLarge
         | R::BadJson
-        | R::LabCommand => "its BMC does not answer as it should",
+        | R::LabCommand => "its BMC gives invalid answers",
         R::PowerStateUnknown | R::PowerFault => "its BMC does not know whether it is on or off",
         R::ResetNotOffered | R::TargetForeign => "its BMC offers no way to switch it off",
         R::ResetRejected => "its BMC refused to switch it off",
         R::NeverOff => "the power-off was sent, and its BMC still does not read Off",
         R::CameBackOn => "it was off, and something switched it on again",
-        R::ReadbackTimeout => "the power-off was sent, and its BMC cannot be reached since",
+        R::ReadbackTimeout => "the power-off was sent, and its BMC has been unreachable since",
         R::NotOffline
         | R::OfflineTooShort
         | R::AnotherInProgress
@@ -92,12 +92,12 @@ pub(super) const fn what_to_check(reason: ReasonCode) -> &'static str {
     }
 }
 
-/// Explains a reason that goes away by itself; `None` for the others.
+/// Returns the text for `reason` if the problem is temporary; otherwise `None`.
 pub(super) const fn passing_reason(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
         ReasonCode::AnotherInProgress => "another member is switched off first",
         ReasonCode::HistoryLost => {
-            "the database was restored lately, so nothing is switched off for ten minutes after that"
+            "the database was restored recently, so nothing is switched off for ten minutes"
         }
         ReasonCode::NotLeader
         | ReasonCode::LeaseTooShort
@@ -157,7 +157,9 @@ impl Obstacle {
             | Self::MayBeSwapped(_)
             | Self::Answers
             | Self::WasAlive => true,
-            Self::Listed(status) => !matches!(status, Status::Online | Status::Blocked | Status::Offline),
+            Self::Listed(status) => {
+                !matches!(status, ListedStatus::Online | ListedStatus::Blocked | ListedStatus::Offline)
+            }
             Self::NotLeading | Self::NotProven | Self::NotReadAgain | Self::StorageLease => false,
         }
     }

@@ -1,14 +1,14 @@
 //! Summarizes the restarts of a failed member's instances.
 
-use crate::recovery::Step;
+use crate::recovery::RestartStep;
 use crate::status::InstanceStatus;
 
 /// Counts a failed member's instances by the state of their restart.
 #[derive(Debug, Default)]
 pub(super) struct RestartSummary<'a> {
-    /// Instances that should run elsewhere.
+    /// The number of instances that should be restarted on another member.
     wanted: usize,
-    /// Instances that run elsewhere.
+    /// The number of instances that have been restarted on another member.
     elsewhere: usize,
     /// Instances that cannot run elsewhere.
     cannot_move: usize,
@@ -36,10 +36,10 @@ impl<'a> RestartSummary<'a> {
         // Other instances are moved but stay stopped.
         let is_wanted = instance.plan == "restart";
         self.wanted += usize::from(is_wanted);
-        match instance.step.as_deref().and_then(Step::from_word) {
-            Some(Step::Done) => self.elsewhere += usize::from(is_wanted),
-            Some(Step::GaveUp | Step::ProofLost) => self.given_up.push(&instance.name),
-            Some(Step::Planned) if instance.target.is_none() => {
+        match instance.step.as_deref().and_then(RestartStep::from_word) {
+            Some(RestartStep::Done) => self.elsewhere += usize::from(is_wanted),
+            Some(RestartStep::GaveUp | RestartStep::ProofLost) => self.given_up.push(&instance.name),
+            Some(RestartStep::Planned) if instance.target.is_none() => {
                 self.in_progress += 1;
                 self.without_target.push((&instance.name, &instance.sentence));
             }
@@ -57,7 +57,7 @@ impl<'a> RestartSummary<'a> {
         !self.without_target.is_empty() || !self.given_up.is_empty()
     }
 
-    /// Describes the progress.
+    /// Describes the progress of the restarts.
     pub(super) fn describe(&self) -> String {
         let mut parts = match (self.wanted, self.cannot_move) {
             (0, 0) => vec!["no instance has to run elsewhere".to_owned()],
@@ -77,7 +77,7 @@ impl<'a> RestartSummary<'a> {
         parts.join(", ")
     }
 
-    /// Describes the progress and says that the remaining instances wait.
+    /// Describes the progress of the restarts, and adds that the remaining instances are waiting.
     pub(super) fn describe_waiting(&self) -> String {
         match (self.elsewhere, self.in_progress) {
             (0, 1) => "but its instance waits".to_owned(),

@@ -4,7 +4,7 @@ use super::*;
 use crate::decide::decide;
 use crate::limits::Limits;
 use crate::name::{Incarnation, MemberName};
-use crate::recovery::Step;
+use crate::recovery::RestartStep;
 use crate::view::Healing;
 use crate::world::{LeaseFacts, ViewFacts};
 
@@ -39,8 +39,8 @@ impl MemberCase {
             second_view_agrees: true,
             mapped: true,
             ever_online: true,
-            hardware: Hardware::Verified,
-            ..MemberFacts::new(name.into(), Some(Status::from_word(word)))
+            hardware: HardwareMatch::Verified,
+            ..MemberFacts::new(name.into(), Some(ListedStatus::from_word(word)))
         };
         let view =
             ViewFacts { readable: true, responder_online: true, leader_online: true, healing: Healing::Off };
@@ -90,8 +90,8 @@ impl MemberCase {
         self
     }
 
-    /// Adds an instance with the progress of its restart.
-    fn ran(mut self, name: &str, step: Option<Step>, target: Option<&str>, sentence: &str) -> Self {
+    /// Adds an instance to the member. The instance's restart has reached `step`.
+    fn ran(mut self, name: &str, step: Option<RestartStep>, target: Option<&str>, sentence: &str) -> Self {
         self.instances.push(InstanceStatus {
             project: "default".to_owned(),
             name: name.to_owned(),
@@ -131,7 +131,7 @@ impl MemberCase {
     }
 }
 
-/// Checks that a sentence contains internal names only as commands or settings.
+/// Asserts that `sentence` contains no internal identifiers, except for names of commands and settings.
 fn is_for_people(sentence: &str) {
     assert!(!sentence.is_empty() && !sentence.ends_with('.') && !sentence.contains('\n'), "{sentence}");
     let words = sentence.split('`').step_by(2).flat_map(|text| text.split(' '));
@@ -165,14 +165,14 @@ fn a_member_that_runs() {
     assert!(case.condition().sentence.contains("`incus config set cluster.healing_threshold=0`"));
     case.facts().distrusted = true;
     assert!(case.condition().sentence.ends_with("then `apelora bmc trust s4`"));
-    case.facts().hardware = Hardware::Different;
+    case.facts().hardware = HardwareMatch::Different;
     case.row.hardware = Some("4c4c4544-0051-3610-8057-b7c04f4e4d32".parse().unwrap());
     let other = "running, but its BMC belongs to another server (its own hardware UUID is \
                  4c4c4544-0051-3610-8057-b7c04f4e4d32): correct its entry in the BMC map";
     says(&case, Unprotected, true, other);
     assert_eq!(case.condition().reason.as_deref(), Some("hardware_mismatch"));
     case.facts().held = true;
-    says(&case, Locked, false, "running; it stays on: a power lock stands on its node");
+    says(&case, Locked, false, "running; it stays on: its node has a power lock");
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn somebody_works_on_it() {
     case.lock =
         Some(PowerLock { by: "ada".to_owned(), reason: None, since: NOW.saturating_sub(secs(172_800)) });
     assert!(case.condition().sentence.ends_with("locked by ada for 2 days"));
-    case.facts().status = Some(Status::Moved(Moved::Evacuated));
+    case.facts().status = Some(ListedStatus::Moved(EvacuationStatus::Evacuated));
     let evacuated =
         "evacuated: its instances were moved away on purpose; it stays on: locked by ada for 2 days";
     says(&case, MemberState::Evacuated, false, evacuated);
@@ -248,7 +248,7 @@ fn it_may_be_booting() {
     case.row.boot = Boot::Awaited;
     let awaited = case.condition().sentence;
     assert!(
-        awaited.contains("the whole cluster was away") && awaited.ends_with("`apelora member end-boot s4`")
+        awaited.contains("the whole cluster was down") && awaited.ends_with("`apelora member end-boot s4`")
     );
 }
 
@@ -258,23 +258,25 @@ fn a_member_that_is_off() {
     let off = || MemberCase::new("Offline").proven(ProofKind::PowerOff);
     says(&off(), ProvenOff, false, "proven off 40 s ago, no instance has to run elsewhere");
     let both = || {
-        off().ran("web", Some(Step::Done), Some("s1"), "It runs on s1.").ran(
+        off().ran("web", Some(RestartStep::Done), Some("s1"), "It runs on s1.").ran(
             "db",
-            Some(Step::Done),
+            Some(RestartStep::Done),
             Some("s2"),
             "It runs on s2.",
         )
     };
     says(&both(), ProvenOff, false, "proven off 40 s ago, its 2 instances run elsewhere");
     let no_room = "It waits. No other member has enough free memory for it.";
-    let big = both().ran("big3", Some(Step::Planned), None, no_room);
+    let big = both().ran("big3", Some(RestartStep::Planned), None, no_room);
     let waits = "proven off 40 s ago, 2 of 3 instances run elsewhere, big3 waits: no other member has enough free memory \
                  for it";
     says(&big, RestartingElsewhere, true, waits);
-    let more = both().ran("mail", Some(Step::Starting), Some("s1"), "It is on s1 and is being started.");
+    let more =
+        both().ran("mail", Some(RestartStep::Starting), Some("s1"), "It is on s1 and is being started.");
     let on_the_way = "proven off 40 s ago, 2 of 3 instances run elsewhere";
     says(&more, RestartingElsewhere, false, on_the_way);
-    let given_up = both().ran("mail", Some(Step::GaveUp), Some("s1"), "Given up: it was started 3 times.");
+    let given_up =
+        both().ran("mail", Some(RestartStep::GaveUp), Some("s1"), "Given up: it was started 3 times.");
     says(
         &given_up,
         ProvenOff,
@@ -293,7 +295,7 @@ fn a_member_that_is_off() {
     waits.dry_run = true;
     assert!(waits.condition().needs_person);
     // The member is back, but its row is not updated yet.
-    waits.facts().status = Some(Status::Online);
+    waits.facts().status = Some(ListedStatus::Online);
     says(&waits, MemberState::Healthy, false, "healthy");
 }
 
@@ -326,7 +328,7 @@ fn every_refusal_and_every_end_of_a_power_off_has_its_sentence() {
 #[test]
 fn every_obstacle_and_every_proof_has_its_sentence() {
     let words = ["Online", "Blocked", "Evacuated", "Evacuating", "Restoring", "Strange\n"];
-    let listed = words.map(|word| Obstacle::Listed(Status::from_word(word)));
+    let listed = words.map(|word| Obstacle::Listed(ListedStatus::from_word(word)));
     let others = [
         Obstacle::NotLeading,
         Obstacle::NotProven,

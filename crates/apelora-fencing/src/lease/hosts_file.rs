@@ -17,7 +17,7 @@ const MAX_NAME_BYTES: usize = 48;
 /// The highest host id of a lockspace.
 const MAX_HOST_ID: u64 = 2000;
 
-/// Why the file is invalid. With an invalid file, leases prove nothing.
+/// Why the sanlock hosts file is invalid. Without a valid file, storage leases cannot prove a member off.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LeaseConfigError {
     /// The file is too large.
@@ -34,7 +34,7 @@ pub enum LeaseConfigError {
     Member {
         /// The member.
         member: String,
-        /// The key.
+        /// The JSON key whose value is invalid.
         key: &'static str,
         /// What is wrong and what is expected.
         problem: String,
@@ -71,9 +71,9 @@ struct RawHost {
     watchdog: bool,
 }
 
-/// A JSON object in file order.
+/// The entries of a JSON object, in the order in which they appear in the file.
 ///
-/// `serde_json` would silently keep the last of two equal keys. Here the second one is an error.
+/// A duplicate key is an error here, whereas `serde_json` would silently keep the last value.
 struct UniqueKeys<T>(Vec<(String, T)>);
 
 impl<'de, T: DeserializeOwned> Deserialize<'de> for UniqueKeys<T> {
@@ -105,11 +105,13 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for UniqueKeys<T> {
 impl LeaseConfig {
     /// Parses the configuration file.
     ///
-    /// Example: `{"lockspaces": ["lvm_vg0"], "members": {"s1": {"host_ids": {"lvm_vg0": 1}, "watchdog":
-    /// true}}}`. The default of `watchdog` is `false`.
+    /// Example:
+    /// `{"lockspaces": ["lvm_vg0"], "members": {"s1": {"host_ids": {"lvm_vg0": 1}, "watchdog": true}}}`. The
+    /// default of `watchdog` is `false`.
     ///
     /// # Errors
-    /// Any problem makes the whole file invalid. Using only part of it could mistake one server for another.
+    /// Fails if any part of the file is invalid. With a partly valid file, Apelora could mistake one server
+    /// for another.
     pub fn parse(bytes: &[u8]) -> Result<Self, LeaseConfigError> {
         if bytes.len() > MAX_BYTES {
             return Err(LeaseConfigError::TooLarge(bytes.len()));

@@ -1,4 +1,4 @@
-//! Checks the owner name in a lease to verify that the lease belongs to the expected member.
+//! Checks the owner name in a storage lease to verify that the lease belongs to the expected member.
 //!
 //! Host ids are configured twice, on each server and in `APELORA_SANLOCK_HOSTS`. If two ids were swapped, the
 //! wrong server would be proven dead.
@@ -14,10 +14,10 @@ const NAME_BYTES: usize = 48;
 const UUID_BYTES: usize = 36;
 
 impl LeaseConfig {
-    /// Returns the host or member named in `owner_name`, if it is not `member`.
+    /// Returns the storage lease's actual owner if `owner_name` names a host other than `member`.
     ///
-    /// `None` if the name matches `member` or does not identify a host. By default a daemon uses the name
-    /// `UUID.HOST`, cut to 48 bytes (tests/data/fencing/sanlock.md section 6).
+    /// Returns `None` if the name matches `member` or does not identify a host. By default a sanlock daemon
+    /// names itself `UUID.HOST`, cut to 48 bytes (tests/data/fencing/sanlock.md section 6).
     pub fn other_owner<'a>(&self, member: &MemberName, owner_name: &'a str) -> Option<&'a str> {
         let host = owner_name.get(UUID_BYTES..).and_then(|tail| tail.strip_prefix('.'));
         let by_default = owner_name.get(..UUID_BYTES).is_some_and(|id| Uuid::try_parse(id).is_ok());
@@ -31,7 +31,7 @@ impl LeaseConfig {
     }
 }
 
-/// Whether `host` may be the member's host name. If `cut` is true, `host` may be truncated.
+/// Whether `host` could be the host name of `member`. `cut` means that sanlock may have truncated `host`.
 ///
 /// Domains are not compared, because either name may lack one.
 fn is_host(member: &str, host: &str, cut: bool) -> bool {

@@ -1,4 +1,4 @@
-//! Explains what each lease proves, for `apelora lease check`.
+//! Explains what each storage lease proves, for `apelora lease check`.
 //!
 //! It uses the same [`LeaseWatch`] as a leader, so the report always agrees with what a leader would prove.
 
@@ -6,24 +6,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Doubt, HostRow, HostState, LeaseConfig, LeaseReading, LeaseSeen, LeaseWatch};
+use super::{DistrustReason, HostRow, HostState, LeaseConfig, LeaseReading, LeaseWatch, RecordedLease};
 use crate::name::MemberName;
 
 /// What the readings of one lease prove so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Proves {
+pub enum ProofProgress {
     /// The readings prove nothing.
     Nothing,
     /// One reading shows the host dead. A proof needs a second one, a renewal interval later.
     OneOfTwo,
-    /// The host is dead in this lockspace, but not in every other one.
+    /// The host's storage lease is dead in this lockspace, but is not proven dead in at least one other
+    /// lockspace.
     ThisLockspace,
     /// The member is dead.
     Dead,
 }
 
-/// A reason why a lease does not prove its member dead.
+/// A reason why a storage lease does not prove that its member is dead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LeaseReason {
     /// The stable name, for programs.
@@ -32,24 +33,25 @@ pub struct LeaseReason {
     pub sentence: String,
     /// What to do about it, if anything.
     pub remedy: Option<&'static str>,
-    /// Whether this reason would also prevent a proof if the host died now.
+    /// Whether this is a persistent problem, which would prevent a proof even if the host died now.
     ///
-    /// The other reasons only describe the host's current state.
+    /// If `false`, the reason only describes the host's current state, such as "the host renews its lease".
     pub lasting: bool,
 }
 
-/// One lease of one lockspace. Ages are seconds on the observer's monotonic clock.
+/// One row of the report, describing one host's storage lease in one lockspace. Ages are in seconds, on the
+/// observing daemon's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LeaseRow {
+pub struct LeaseReportRow {
     /// The lockspace.
     pub lockspace: String,
-    /// The host id; `None` if the member has none configured here.
+    /// The host id; `None` if no id is configured for the member in this lockspace.
     pub host_id: Option<u64>,
     /// The member to which the host id is assigned.
     pub member: Option<MemberName>,
-    /// The host's state as the daemon reports it.
+    /// The host's state as the sanlock daemon reports it.
     ///
-    /// `None` if the lease is released, was never used, or could not be read.
+    /// `None` if the storage lease is released, was never used, or could not be read.
     pub state: Option<HostState>,
     /// The owner's name in the lease.
     pub owner_name: Option<String>,
@@ -57,15 +59,15 @@ pub struct LeaseRow {
     pub generation: Option<u64>,
     /// How long ago the observer read the lease.
     pub checked_s: Option<u64>,
-    /// How long the observer's readings have shown no change.
+    /// How long the observer has seen the lease stay unchanged.
     pub unchanged_s: Option<u64>,
     /// How long the lease must stay unchanged before the host counts as dead.
     pub dead_after_s: Option<u64>,
-    /// Whether an operator attests the member's watchdog.
+    /// Whether an operator has confirmed that the member has a working watchdog.
     pub watchdog: bool,
     /// What the lease proves now.
-    pub proves: Proves,
-    /// Whether the lease would prove the member dead if it died now.
+    pub proves: ProofProgress,
+    /// Whether this lease could serve as proof if the member failed now.
     pub prepared: bool,
     /// Why the lease does not prove the member dead.
     pub reasons: Vec<LeaseReason>,
@@ -81,7 +83,7 @@ impl LeaseReason {
     }
 }
 
-impl Doubt {
+impl DistrustReason {
     fn reason(self) -> LeaseReason {
         const OBSERVER: &str = "see `sanlock client status -D` and the storage paths on this host";
         let code = self.as_str();
@@ -93,7 +95,7 @@ impl Doubt {
                 "the lockspace must be stopped and started again on this host; until then another host has to lead",
             ),
             Self::KillingPids => {
-                reason(code, true, "This host is killing what runs on its own lost lease.").remedy(OBSERVER)
+                reason(code, true, "This host lost its lease and is killing the processes that used it.").remedy(OBSERVER)
             }
             Self::RenewFail | Self::RenewalResult => {
                 reason(code, true, "This host, the observer, cannot renew its own lease.").remedy(OBSERVER)
@@ -104,10 +106,10 @@ impl Doubt {
                     .remedy(OBSERVER)
             }
             Self::RowCheckOld => {
-                reason(code, true, "This host has not looked at the lease lately.").remedy(OBSERVER)
+                reason(code, true, "This host has not read the lease recently.").remedy(OBSERVER)
             }
             Self::NoOtherLive => {
-                reason(code, true, "This host sees no other host alive: it is the one that is gone.").remedy(OBSERVER)
+                reason(code, true, "This host sees no other host alive, so it is probably cut off itself.").remedy(OBSERVER)
             }
         }
     }
@@ -116,15 +118,15 @@ impl Doubt {
 impl LeaseWatch {
     /// Returns a row for every host of every lockspace.
     ///
-    /// Configured lockspaces come first, then others that were read. `seen` are the leases stored with each
-    /// member while it was Online; without them (`None`) nothing is proven. `problems` contains the reason
-    /// for each lockspace that could not be read.
+    /// The configured lockspaces come first, followed by any other lockspaces that were read. `seen` contains
+    /// the storage leases that each member held while it was Online. If `seen` is `None`, no member can be
+    /// proven dead. `problems` contains an error message for each lockspace that could not be read.
     pub fn rows(
         &self,
         config: &LeaseConfig,
-        seen: Option<&BTreeMap<MemberName, Vec<LeaseSeen>>>,
+        seen: Option<&BTreeMap<MemberName, Vec<RecordedLease>>>,
         problems: &BTreeMap<String, String>,
-    ) -> Vec<LeaseRow> {
+    ) -> Vec<LeaseReportRow> {
         let report = ReportBuilder { watch: self, config, seen, problems };
         let others = self.latest.keys().filter(|name| !config.lockspaces.contains(name));
         config.lockspaces.iter().chain(others).flat_map(|lockspace| report.lockspace(lockspace)).collect()
@@ -134,12 +136,12 @@ impl LeaseWatch {
 struct ReportBuilder<'a> {
     watch: &'a LeaseWatch,
     config: &'a LeaseConfig,
-    seen: Option<&'a BTreeMap<MemberName, Vec<LeaseSeen>>>,
+    seen: Option<&'a BTreeMap<MemberName, Vec<RecordedLease>>>,
     problems: &'a BTreeMap<String, String>,
 }
 
 impl ReportBuilder<'_> {
-    fn lockspace(&self, lockspace: &str) -> Vec<LeaseRow> {
+    fn lockspace(&self, lockspace: &str) -> Vec<LeaseReportRow> {
         let reading = self.watch.latest.get(lockspace);
         let by_id: BTreeMap<u64, &MemberName> = self
             .config
@@ -164,7 +166,7 @@ impl ReportBuilder<'_> {
         host_id: Option<u64>,
         member: Option<&MemberName>,
         reading: Option<&LeaseReading>,
-    ) -> LeaseRow {
+    ) -> LeaseReportRow {
         let lease = host_id.and_then(|id| reading?.host(id));
         let watchdog = member.is_some_and(|m| self.config.members.get(m).is_some_and(|h| h.watchdog));
         let mut reasons = self.configuration_reasons(lockspace, host_id, member, watchdog);
@@ -178,21 +180,21 @@ impl ReportBuilder<'_> {
         });
         let first_only = |r: &LeaseReason| r.code == "first_reading";
         let proves = if dead {
-            Proves::Dead
+            ProofProgress::Dead
         } else if reasons.is_empty() {
-            Proves::ThisLockspace
+            ProofProgress::ThisLockspace
         } else if reasons.iter().all(first_only) {
-            Proves::OneOfTwo
+            ProofProgress::OneOfTwo
         } else {
-            Proves::Nothing
+            ProofProgress::Nothing
         };
-        if proves == Proves::ThisLockspace {
+        if proves == ProofProgress::ThisLockspace {
             reasons.push(
                 reason("other_lockspace", false, "The member is not proven dead in every other lockspace.")
                     .remedy("see the member's rows of the other lockspaces"),
             );
         }
-        LeaseRow {
+        LeaseReportRow {
             lockspace: lockspace.into(),
             host_id,
             member: member.cloned(),
@@ -209,14 +211,14 @@ impl ReportBuilder<'_> {
         }
     }
 
-    fn stored_leases(&self, member: &MemberName) -> Option<&[LeaseSeen]> {
+    fn stored_leases(&self, member: &MemberName) -> Option<&[RecordedLease]> {
         self.seen.map(|seen| seen.get(member).map(Vec::as_slice).unwrap_or_default())
     }
 
     fn unreadable(&self, lockspace: &str) -> LeaseReason {
         let problem = self.problems.get(lockspace).map(|p| format!("The lockspace could not be read: {p}."));
         let sentence =
-            problem.unwrap_or_else(|| "The daemon of this host did not tell of the lockspace.".into());
+            problem.unwrap_or_else(|| "The daemon of this host did not report the lockspace.".into());
         reason("unreadable", true, sentence).remedy(
             "start the lockspace on this host (vgchange --lockstart), or correct its name in the file",
         )
@@ -232,7 +234,8 @@ impl ReportBuilder<'_> {
         let mut reasons = Vec::new();
         if !self.config.lockspaces.iter().any(|l| l == lockspace) {
             let sentence = "The lockspace is not named in the file of APELORA_SANLOCK_HOSTS.";
-            let remedy = "add it to `lockspaces` if it holds volumes of instances, with everybody's host id";
+            let remedy =
+                "add it to `lockspaces` if it holds volumes of instances, with the host ids of all members";
             reasons.push(reason("lockspace_not_configured", true, sentence).remedy(remedy));
         } else if member.is_none() {
             let sentence = "No member has this host id in the file of APELORA_SANLOCK_HOSTS.";
@@ -259,7 +262,7 @@ impl ReportBuilder<'_> {
         member: Option<&MemberName>,
         lease: Option<&HostRow>,
     ) -> Vec<LeaseReason> {
-        let mut reasons: Vec<_> = reading.doubts(host_id).into_iter().map(Doubt::reason).collect();
+        let mut reasons: Vec<_> = reading.doubts(host_id).into_iter().map(DistrustReason::reason).collect();
         let Some(lease) = lease else {
             let sentence = "There is no lease with this id: it was never used, or the id is wrong.";
             let remedy = "compare the id with host_id in the server's /etc/lvm/lvmlocal.conf";
@@ -304,13 +307,15 @@ impl ReportBuilder<'_> {
     ) -> Option<LeaseReason> {
         let Some(seen) = self.stored_leases(member) else {
             let sentence = "No database was asked whether this lease was seen alive.";
-            return Some(reason("not_compared", false, sentence).remedy("the worker compares it by itself"));
+            return Some(
+                reason("not_compared", false, sentence).remedy("the worker checks this automatically"),
+            );
         };
         let stored = seen.iter().find(|s| s.lockspace == reading.lockspace && s.host_id == lease.host_id);
         match stored {
             None => {
                 let sentence = "The lease was never seen alive while the member was Online.";
-                Some(reason("never_seen_alive", true, sentence).remedy("it is noted while the worker runs"))
+                Some(reason("never_seen_alive", true, sentence).remedy("a running worker records this"))
             }
             Some(s) if s.generation != lease.generation || s.owner_name != lease.owner_name => {
                 let sentence =
@@ -325,7 +330,7 @@ impl ReportBuilder<'_> {
 /// Explains why a lease does not show its host as dead.
 fn state_reason(lease: &HostRow) -> Option<LeaseReason> {
     let left = (lease.dead_after_s() + 1).saturating_sub(lease.unchanged_s());
-    let due = || format!("{left} s without a change are missing.");
+    let due = || format!("{left} s more must pass without a renewal.");
     match lease.state {
         Some(HostState::Live) => Some(reason("alive", false, "The host renews its lease.")),
         Some(HostState::Fail) => {
@@ -335,7 +340,7 @@ fn state_reason(lease: &HostRow) -> Option<LeaseReason> {
             Some(reason("unknown", false, "The observer has not watched the host for long enough."))
         }
         Some(HostState::Free) | None => {
-            let sentence = "The lease is released, which a host does in good order; nothing is known of what it does now.";
+            let sentence = "The host released its lease cleanly, so it may still be running.";
             Some(reason("released", false, sentence))
         }
         Some(HostState::Dead) if lease.timestamp == 0 || lease.io_timeout == 0 => {
@@ -343,7 +348,7 @@ fn state_reason(lease: &HostRow) -> Option<LeaseReason> {
         }
         Some(HostState::Dead) if !lease.unchanged_over_dead_time() => {
             let sentence =
-                format!("The daemon says DEAD, and its own looks do not bear it out yet: {}", due());
+                format!("The daemon says DEAD, but its readings do not confirm that yet: {}", due());
             Some(reason("unchanged_too_short", false, sentence))
         }
         Some(HostState::Dead) => None,

@@ -45,11 +45,11 @@ pub(super) fn config(watchdog: bool) -> LeaseConfig {
     LeaseConfig { lockspaces: vec!["vg".into()], members: BTreeMap::from([("b".into(), host)]) }
 }
 
-pub(super) fn seen() -> Vec<LeaseSeen> {
-    vec![LeaseSeen { lockspace: "vg".into(), host_id: 2, generation: 3, owner_name: "host-2".into() }]
+pub(super) fn seen() -> Vec<RecordedLease> {
+    vec![RecordedLease { lockspace: "vg".into(), host_id: 2, generation: 3, owner_name: "host-2".into() }]
 }
 
-fn judge(readings: Vec<LeaseReading>, config: &LeaseConfig, seen: &[LeaseSeen]) -> bool {
+fn judge(readings: Vec<LeaseReading>, config: &LeaseConfig, seen: &[RecordedLease]) -> bool {
     let mut watch = LeaseWatch::default();
     readings.into_iter().for_each(|r| watch.see(vec![r]));
     watch.dead(config, &"b".into(), seen).is_some()
@@ -143,7 +143,8 @@ fn a_lease_of_somebody_else_by_its_name_is_neither_alive_nor_dead() {
         let mut watch = LeaseWatch::default();
         watch.see(vec![reading(0, with(HostState::Live, 1_000))]);
         assert_eq!(watch.alive(&config, &"b".into()).len(), usize::from(fits), "{owner}");
-        let seen: Vec<_> = seen().into_iter().map(|s| LeaseSeen { owner_name: owner.clone(), ..s }).collect();
+        let seen: Vec<_> =
+            seen().into_iter().map(|s| RecordedLease { owner_name: owner.clone(), ..s }).collect();
         let dead = || with(HostState::Dead, 859);
         assert_eq!(judge(vec![reading(0, dead()), reading(20, dead())], &config, &seen), fits, "{owner}");
     }

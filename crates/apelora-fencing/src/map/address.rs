@@ -48,7 +48,7 @@ impl Address {
     /// IPv6 address.
     ///
     /// # Errors
-    /// Says what is wrong with the text.
+    /// Fails if `text` is not a valid address in one of these forms.
     pub fn parse(text: &str, usual_port: u16) -> Result<Self, AddressError> {
         if text.is_empty() {
             return Err(AddressError::Empty);

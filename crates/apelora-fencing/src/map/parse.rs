@@ -31,7 +31,7 @@ struct RawMap {
 
 /// The members in file order.
 ///
-/// `serde_json` would silently keep the last of two equal keys. Here the second one is an error.
+/// A duplicate key is an error here, whereas `serde_json` would silently keep the last value.
 struct RawMembers(Vec<(String, RawEntry)>);
 
 #[derive(Deserialize)]
@@ -44,8 +44,10 @@ struct RawEntry {
     secret: Option<String>,
     kg_secret: Option<String>,
     ca_file: Option<String>,
-    /// A string or a list of strings. An explicit null is kept, so that an invalid pin is never taken for "no
-    /// pin".
+    /// A certificate fingerprint or a list of fingerprints.
+    ///
+    /// Omitting the key disables certificate pinning. A JSON `null` is preserved, so that it cannot disable
+    /// pinning by accident.
     #[serde(default, deserialize_with = "present")]
     certificate_sha256: Option<serde_json::Value>,
     uuid: Option<String>,
@@ -111,7 +113,7 @@ pub(super) fn parse(bytes: &[u8], never_stop: &[String]) -> Result<BmcMap, MapEr
     Ok(BmcMap { sha: MapSha(Sha256::digest(bytes).into()), members })
 }
 
-/// Checks one entry on its own.
+/// Validates a single map entry, without comparing it with the other entries.
 struct EntryChecker<'a> {
     member: &'a str,
 }
@@ -126,12 +128,11 @@ impl EntryChecker<'_> {
     }
 
     fn unused<T>(&self, key: &'static str, value: Option<&T>) -> Result<(), MapError> {
-        value.map_or(Ok(()), |_| self.wrong(key, "means nothing to this provider; remove it"))
+        value.map_or(Ok(()), |_| self.wrong(key, "does not apply to this provider; remove it"))
     }
 
     fn unused_with_pin(&self, ca_file: Option<&String>) -> Result<(), MapError> {
-        ca_file
-            .map_or(Ok(()), |_| self.wrong("ca_file", "has no effect beside certificate_sha256; remove one"))
+        ca_file.map_or(Ok(()), |_| self.wrong("ca_file", "has no effect with certificate_sha256; remove one"))
     }
 
     fn address(&self, text: &str, port: u16) -> Result<Address, MapError> {
@@ -167,7 +168,7 @@ impl EntryChecker<'_> {
         let uuid: SystemUuid = text.parse().or_else(|e| self.wrong("uuid", format!("is {e}")))?;
         if uuid.is_placeholder() {
             return self
-                .wrong("uuid", format!("{uuid} is a placeholder that firmware prints when it knows none"));
+                .wrong("uuid", format!("{uuid} is a placeholder that firmware reports when no UUID is set"));
         }
         Ok(uuid)
     }
@@ -188,7 +189,7 @@ impl EntryChecker<'_> {
         }
     }
 
-    /// The system id of a machine in MAAS: six letters and digits.
+    /// Validates a MAAS system id, which consists of six alphanumeric characters.
     fn system_id(&self, value: Option<String>) -> Result<String, MapError> {
         let id = self.required("system", value)?;
         if id.len() == 6 && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit()) {
@@ -257,12 +258,12 @@ fn is_segment(s: &str) -> bool {
         && s.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-' | b'~' | b':'))
 }
 
-/// Validates an entry, including its second provider.
+/// Validates a map entry, including its fallback provider (`second`).
 fn check_entry(member: &str, mut raw: RawEntry, never_stop: &[String]) -> Result<MapEntry, MapError> {
     let e = EntryChecker { member };
     let Some(mut second) = raw.second.take() else { return check_access(&e, raw, never_stop) };
     if [raw.provider, second.provider].contains(&RawProvider::Lima) {
-        return e.wrong("second", "means nothing to a lab VM; remove it");
+        return e.wrong("second", "does not apply to a lab VM; remove it");
     }
     if second.uuid.is_some() || second.node.is_some() || second.second.is_some() {
         return e
@@ -365,7 +366,7 @@ fn check_access(e: &EntryChecker<'_>, raw: RawEntry, never_stop: &[String]) -> R
     }
 }
 
-/// Refuses two members that may be the same server or use the same BMC.
+/// Returns an error if the entries of two members use the same BMC or could refer to the same server.
 fn check_no_twins(members: &BTreeMap<MemberName, Arc<MapEntry>>) -> Result<(), MapError> {
     let twins = |a: &MemberName, b: &MemberName, problem| {
         Err(MapError::Twins { a: a.to_string(), b: b.to_string(), problem })
@@ -415,7 +416,7 @@ fn check_no_twins(members: &BTreeMap<MemberName, Arc<MapEntry>>) -> Result<(), M
     Ok(())
 }
 
-/// Whether two entries lead to the same server.
+/// Whether two BMC map entries lead to the same server.
 ///
 /// A Redfish service may manage several servers, each with its own `system` path.
 fn is_same_bmc(a: &MapEntry, b: &MapEntry) -> bool {

@@ -82,8 +82,8 @@ fn one_wrong_entry_refuses_the_whole_map() {
         ("system", redfish("b", UUID_B, r#", "system": "/redfish/v1/Systems/1/../2""#), "one path segment"),
         ("system dots", redfish("b", UUID_B, r#", "system": "/redfish/v1/Systems/..""#), "one path segment"),
         ("ca path", redfish("b", UUID_B, r#", "ca_file": "ca.pem""#), "absolute"),
-        ("redfish with suites", redfish("b", UUID_B, r#", "cipher_suites": [17]"#), "means nothing"),
-        ("ipmi with ca", ipmi("b", UUID_B, r#", "ca_file": "/ca""#), "means nothing"),
+        ("redfish with suites", redfish("b", UUID_B, r#", "cipher_suites": [17]"#), "does not apply"),
+        ("ipmi with ca", ipmi("b", UUID_B, r#", "ca_file": "/ca""#), "does not apply"),
         ("suite 0", ipmi("b", UUID_B, r#", "cipher_suites": [17, 0]"#), "[17], [3] or [17, 3]"),
         (
             "long user",
@@ -97,10 +97,10 @@ fn one_wrong_entry_refuses_the_whole_map() {
             maas("b", "4y3h7n", UUID_B).replace(r#", "system": "4y3h7n""#, ""),
             "`system`: is missing",
         ),
-        ("maas with a user", maas("b", "4y3h7n", UUID_B) + r#", "user": "apelora""#, "means nothing"),
+        ("maas with a user", maas("b", "4y3h7n", UUID_B) + r#", "user": "apelora""#, "does not apply"),
         ("storage VM", lima("apelora-san"), "never stopped"),
         ("foreign VM", lima("production-1"), "lab VM"),
-        ("lima with a secret", lima("apelora-b") + r#", "secret": "APELORA_BMC_SECRET_B""#, "means nothing"),
+        ("lima with a secret", lima("apelora-b") + r#", "secret": "APELORA_BMC_SECRET_B""#, "does not apply"),
         ("provider", lima("apelora-b").replace("lima", "ilo"), "unknown variant"),
     ];
     for (what, entry, expected) in cases {
@@ -204,8 +204,8 @@ fn a_pin_is_one_fingerprint_or_two() {
     }
     let pin = pinned(&format!("\"{PIN}\""));
     let both = redfish("a", UUID_A, &format!(r#"{pin}, "ca_file": "/ca.pem""#));
-    assert!(parse(&members(&[("s1", both)])).unwrap_err().contains("no effect beside certificate_sha256"));
-    assert!(parse(&members(&[("s1", ipmi("a", UUID_A, &pin))])).unwrap_err().contains("means nothing"));
+    assert!(parse(&members(&[("s1", both)])).unwrap_err().contains("no effect with certificate_sha256"));
+    assert!(parse(&members(&[("s1", ipmi("a", UUID_A, &pin))])).unwrap_err().contains("does not apply"));
 }
 
 #[test]

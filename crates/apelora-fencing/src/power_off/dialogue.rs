@@ -1,4 +1,4 @@
-//! Decides what follows from each answer of a BMC during a power-off.
+//! Decides the next step after each answer of the BMC during a power-off.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::limits::Limits;
 use crate::map::MapEntry;
 use crate::name::Ticket;
 use crate::power_off::Permit;
-use crate::proof::{Ground, OffStreak, PowerOffProof, PowerWord, Reading, SendAnswer, SendReport};
+use crate::proof::{OffOrigin, OffStreak, PowerOffProof, PowerState, Reading, SendAnswer, SendReport};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
 
@@ -16,14 +16,14 @@ use crate::time::BootTime;
 #[derive(Clone, Debug)]
 pub(crate) struct Dialogue {
     pub(crate) entry: Arc<MapEntry>,
-    pub(crate) step: Step,
-    pub(crate) request: Request,
+    pub(crate) step: DialogueStep,
+    pub(crate) request: RequestState,
     pub(crate) last_reading: LastReading,
 }
 
 /// What the dialogue is waiting for. Each ticket identifies the BMC session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum DialogueStep {
     /// Waiting for a new session to open, in order to continue reading.
     Opening(Ticket),
     /// Waiting for the result of a reading.
@@ -38,7 +38,7 @@ pub(crate) enum Step {
     Waiting(Option<Ticket>, BootTime),
 }
 
-impl Step {
+impl DialogueStep {
     pub(crate) const fn session(self) -> Option<Ticket> {
         match self {
             Self::Opening(session) | Self::Reading(session) | Self::Sending { session, .. } => Some(session),
@@ -49,7 +49,7 @@ impl Step {
 
 /// Whether a power-off request was sent, and by whom.
 #[derive(Clone, Debug)]
-pub(crate) enum Request {
+pub(crate) enum RequestState {
     /// No request has been sent yet.
     Permitted {
         permit: Permit,
@@ -67,11 +67,11 @@ pub(crate) enum Request {
         was_off: bool,
         after: AfterRequest,
     },
-    /// An earlier leader sent a request, or may have. This leader only reads the BMC.
+    /// An earlier leader may have sent a power-off request. This leader only reads the BMC.
     Adopted(AfterRequest),
 }
 
-/// What was read after the request.
+/// The state of polling the BMC after a power-off request.
 #[derive(Clone, Debug)]
 pub(crate) struct AfterRequest {
     pub(crate) streak: OffStreak,
@@ -85,13 +85,13 @@ pub(crate) struct AfterRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum LastReading {
     None,
-    Power(PowerWord),
+    Power(PowerState),
     Failed(ReasonCode),
 }
 
 /// What to do after a reading.
 #[derive(Debug)]
-pub(crate) enum Next {
+pub(crate) enum AfterReading {
     /// Read again later.
     Wait,
     /// Send a power-off request.
@@ -100,13 +100,17 @@ pub(crate) enum Next {
     End(ReasonCode, Option<PowerOffProof>),
 }
 
-impl Request {
-    /// A request that an earlier leader may have sent.
+impl RequestState {
+    /// Creates the state for a power-off taken over from an earlier leader, which may have sent a request.
     pub(crate) const fn adopted(read_until: BootTime) -> Self {
-        Self::Adopted(AfterRequest { streak: OffStreak::new(Ground::Watched), read_off: false, read_until })
+        Self::Adopted(AfterRequest {
+            streak: OffStreak::new(OffOrigin::Watched),
+            read_off: false,
+            read_until,
+        })
     }
 
-    /// What was read after the request; `None` if none was sent.
+    /// The state of polling the BMC after the power-off request; `None` if no request was sent.
     pub(crate) const fn after(&self) -> Option<&AfterRequest> {
         match self {
             Self::Permitted { .. } => None,
@@ -120,7 +124,7 @@ fn holds(permit: Permit, now: BootTime) -> bool {
 }
 
 impl Dialogue {
-    pub(crate) const fn new(entry: Arc<MapEntry>, step: Step, request: Request) -> Self {
+    pub(crate) const fn new(entry: Arc<MapEntry>, step: DialogueStep, request: RequestState) -> Self {
         Self { entry, step, request, last_reading: LastReading::None }
     }
 
@@ -129,56 +133,60 @@ impl Dialogue {
         self.request.after().is_some()
     }
 
-    /// Whether this leader is sending or has sent a request, and so must poll the BMC for its effect.
+    /// Whether this leader has started sending a power-off request. If so, it must poll the BMC to learn the
+    /// outcome.
     pub(crate) const fn must_be_read_back(&self) -> bool {
         match self.request {
-            Request::Permitted { .. } => matches!(self.step, Step::Sending { .. }),
-            Request::Sent { .. } => true,
-            Request::Adopted(_) => false,
+            RequestState::Permitted { .. } => matches!(self.step, DialogueStep::Sending { .. }),
+            RequestState::Sent { .. } => true,
+            RequestState::Adopted(_) => false,
         }
     }
 
-    /// Whether the mapped server answered in this dialogue.
+    /// Whether the BMC has answered with the expected server identity during this dialogue.
     pub(crate) const fn has_answered(&self) -> bool {
-        matches!(self.request, Request::Sent { .. }) || matches!(self.last_reading, LastReading::Power(_))
+        matches!(self.request, RequestState::Sent { .. })
+            || matches!(self.last_reading, LastReading::Power(_))
     }
 
     pub(crate) const fn permit_mut(&mut self) -> Option<&mut Permit> {
         match &mut self.request {
-            Request::Permitted { permit, .. } | Request::Sent { permit, .. } => Some(permit),
-            Request::Adopted(_) => None,
+            RequestState::Permitted { permit, .. } | RequestState::Sent { permit, .. } => Some(permit),
+            RequestState::Adopted(_) => None,
         }
     }
 
-    /// Handles a reading of the mapped server.
+    /// Handles a power reading whose server identity has been verified.
     pub(crate) fn on_power(
         &mut self,
         now: BootTime,
         reading: &Reading,
         seen_alive: bool,
         limits: &Limits,
-    ) -> Next {
+    ) -> AfterReading {
         let power = reading.power();
         self.last_reading = LastReading::Power(power);
         let reason = match &self.request {
-            Request::Permitted { permit, was_off } => return before_request(power, *permit, *was_off, now),
-            Request::Sent { was_off: true, .. } => ReasonCode::AlreadyOff,
-            Request::Sent { .. } | Request::Adopted(_) => ReasonCode::PoweredOff,
+            RequestState::Permitted { permit, was_off } => {
+                return before_request(power, *permit, *was_off, now);
+            }
+            RequestState::Sent { was_off: true, .. } => ReasonCode::AlreadyOff,
+            RequestState::Sent { .. } | RequestState::Adopted(_) => ReasonCode::PoweredOff,
         };
         if self.may_send_again(now, power, limits) {
-            return Next::Send;
+            return AfterReading::Send;
         }
-        let is_adopted = matches!(self.request, Request::Adopted(_));
-        let (Request::Sent { after, .. } | Request::Adopted(after)) = &mut self.request else {
-            return Next::Wait;
+        let is_adopted = matches!(self.request, RequestState::Adopted(_));
+        let (RequestState::Sent { after, .. } | RequestState::Adopted(after)) = &mut self.request else {
+            return AfterReading::Wait;
         };
         if let Some(proof) = after.streak.see(reading, limits) {
             return match seen_alive {
-                true => Next::End(ReasonCode::BackOnline, None),
-                false => Next::End(reason, Some(proof)),
+                true => AfterReading::End(ReasonCode::BackOnline, None),
+                false => AfterReading::End(reason, Some(proof)),
             };
         }
-        if power == PowerWord::Off {
+        if power == PowerState::Off {
             if is_adopted && !after.read_off {
                 // Extend the deadline: without a request from this leader, the two Off readings must be much
                 // further apart.
@@ -186,44 +194,44 @@ impl Dialogue {
             }
             after.read_off = true;
         }
-        Next::Wait
+        AfterReading::Wait
     }
 
-    /// Whether a second request may be sent under the same permit.
+    /// Whether a second power-off request may be sent under the same permit.
     ///
-    /// The first request must be unanswered, and the new reading must be On. There is no retry once the BMC
-    /// has read Off: the first request worked, and a later On means that somebody switched the server on
+    /// A retry is allowed only if the first request got no answer and the BMC still reads On. There is no
+    /// retry once the BMC has read Off, because a later On then means that somebody switched the server on
     /// again.
-    fn may_send_again(&self, now: BootTime, power: PowerWord, limits: &Limits) -> bool {
-        let Request::Sent { permit, tries, last, after, .. } = &self.request else { return false };
+    fn may_send_again(&self, now: BootTime, power: PowerState, limits: &Limits) -> bool {
+        let RequestState::Sent { permit, tries, last, after, .. } = &self.request else { return false };
         holds(*permit, now)
             && *tries < limits.posts_per_permit
             && last.answer == SendAnswer::Unanswered
             && !after.read_off
-            && power == PowerWord::On
+            && power == PowerState::On
     }
 
     /// Handles the result of a power-off request.
     pub(crate) fn on_sent(&mut self, report: SendReport, limits: &Limits) {
         let is_sent = report.may_have_been_sent();
         match &mut self.request {
-            Request::Permitted { permit, .. } if is_sent => {
+            RequestState::Permitted { permit, .. } if is_sent => {
                 let after = AfterRequest {
-                    streak: OffStreak::new(Ground::Sent(report.ended)),
+                    streak: OffStreak::new(OffOrigin::Sent(report.ended)),
                     read_off: false,
                     read_until: report.began + limits.readback_deadline,
                 };
-                let was_off = matches!(self.step, Step::Sending { reads_off: true, .. });
-                self.request = Request::Sent { permit: *permit, tries: 1, last: report, was_off, after };
+                let was_off = matches!(self.step, DialogueStep::Sending { reads_off: true, .. });
+                self.request = RequestState::Sent { permit: *permit, tries: 1, last: report, was_off, after };
             }
-            Request::Sent { tries, last, after, .. } => {
+            RequestState::Sent { tries, last, after, .. } => {
                 *tries += 1;
                 if is_sent {
-                    after.streak = OffStreak::new(Ground::Sent(report.ended));
+                    after.streak = OffStreak::new(OffOrigin::Sent(report.ended));
                     *last = report;
                 }
             }
-            Request::Permitted { .. } | Request::Adopted(_) => {}
+            RequestState::Permitted { .. } | RequestState::Adopted(_) => {}
         }
     }
 
@@ -231,8 +239,8 @@ impl Dialogue {
     pub(crate) fn on_failure(&mut self, now: BootTime, error: &BmcError) -> bool {
         self.last_reading = LastReading::Failed(error.reason);
         match &mut self.request {
-            Request::Permitted { permit, .. } => error.transient && holds(*permit, now),
-            Request::Sent { after, .. } | Request::Adopted(after) => {
+            RequestState::Permitted { permit, .. } => error.transient && holds(*permit, now),
+            RequestState::Sent { after, .. } | RequestState::Adopted(after) => {
                 after.streak.interrupt();
                 true
             }
@@ -242,11 +250,11 @@ impl Dialogue {
     /// The time of the next reading; `None` if the deadline for readings has passed.
     pub(crate) fn next_reading(&self, now: BootTime, limits: &Limits) -> Option<BootTime> {
         let pace: Duration = match &self.request {
-            Request::Sent { last, .. } if now.since(last.ended) < limits.readback_fast_for => {
+            RequestState::Sent { last, .. } if now.since(last.ended) < limits.readback_fast_for => {
                 limits.readback_fast
             }
             // In an adopted record, two readings of Off must be a minute apart.
-            Request::Adopted(after) if after.read_off => limits.recheck_every,
+            RequestState::Adopted(after) if after.read_off => limits.recheck_every,
             _ => limits.readback_slow,
         };
         let Some(after) = self.request.after() else { return Some(now + pace) };
@@ -259,26 +267,29 @@ impl Dialogue {
     pub(crate) fn failure(&self) -> ReasonCode {
         let LastReading::Power(power) = self.last_reading else { return ReasonCode::ReadbackTimeout };
         match &self.request {
-            _ if power == PowerWord::Unknown => ReasonCode::PowerStateUnknown,
+            _ if power == PowerState::Unknown => ReasonCode::PowerStateUnknown,
             _ if !power.is_running() => ReasonCode::ReadbackTimeout,
             request if request.after().is_some_and(|after| after.read_off) => ReasonCode::CameBackOn,
-            Request::Adopted(_) => ReasonCode::LeaderChanged,
-            Request::Sent { last, .. } if last.answer == SendAnswer::Declined => ReasonCode::ResetRejected,
-            Request::Sent { .. } | Request::Permitted { .. } => ReasonCode::NeverOff,
+            RequestState::Adopted(_) => ReasonCode::LeaderChanged,
+            RequestState::Sent { last, .. } if last.answer == SendAnswer::Declined => {
+                ReasonCode::ResetRejected
+            }
+            RequestState::Sent { .. } | RequestState::Permitted { .. } => ReasonCode::NeverOff,
         }
     }
 }
 
-/// Decides whether to send the first request. It is sent after any verified reading, even Off.
+/// Decides whether to send the first power-off request. The request is sent even if the BMC already reads
+/// Off.
 ///
-/// A BMC that has just restarted reads Off although its server runs. Only a reading of Off after the request
-/// counts.
-fn before_request(power: PowerWord, permit: Permit, was_off: bool, now: BootTime) -> Next {
+/// A BMC that has just restarted can report Off while its server is running. So only Off readings taken after
+/// the request count towards a proof.
+fn before_request(power: PowerState, permit: Permit, was_off: bool, now: BootTime) -> AfterReading {
     match power {
-        PowerWord::Unknown if holds(permit, now) => Next::Wait,
-        PowerWord::Unknown => Next::End(ReasonCode::PowerStateUnknown, None),
-        power if was_off && power.is_running() => Next::End(ReasonCode::Booting, None),
-        _ if holds(permit, now) => Next::Send,
-        _ => Next::End(permit.err().unwrap_or(ReasonCode::PermitExpired), None),
+        PowerState::Unknown if holds(permit, now) => AfterReading::Wait,
+        PowerState::Unknown => AfterReading::End(ReasonCode::PowerStateUnknown, None),
+        power if was_off && power.is_running() => AfterReading::End(ReasonCode::Booting, None),
+        _ if holds(permit, now) => AfterReading::Send,
+        _ => AfterReading::End(permit.err().unwrap_or(ReasonCode::PermitExpired), None),
     }
 }

@@ -10,72 +10,73 @@ fn row(start: bool) -> RecoveryRow {
         instance: "db".into(),
         target: Some("s2".into()),
         start,
-        step: Step::Planned,
+        step: RestartStep::Planned,
         attempts: 0,
         detail: String::new(),
     }
 }
 
 /// A simulated cluster with one instance, and a leader that may crash.
-struct Cluster {
+struct OneInstanceCluster {
     at: &'static str,
     running: bool,
     gone: bool,
-    /// Scripted results of the next moves and starts. Once the queue is empty, all succeed.
+    /// Scripted results of the next moves and starts. Once the queue is empty, every move and start succeeds.
     answers: VecDeque<bool>,
     stored: Option<RecoveryRow>,
-    acts: Vec<Act>,
+    acts: Vec<RestartAction>,
 }
 
-impl Cluster {
+impl OneInstanceCluster {
     fn new(answers: &[bool]) -> Self {
         let answers = answers.iter().copied().collect();
         Self { at: "s1", running: false, gone: false, answers, stored: None, acts: Vec::new() }
     }
 
-    /// Carries out an action, checks the rules, and returns the result.
-    fn does(&mut self, act: Act, permission: Permission) -> Option<Heard> {
-        let last_look = self.acts.last() == Some(&Act::Look);
+    /// Simulates `act`, asserts that it obeys the safety rules for restarts, and returns its result.
+    fn does(&mut self, act: RestartAction, permission: Permission) -> Option<ActionResult> {
+        let last_look = self.acts.last() == Some(&RestartAction::Locate);
         let stored = self.stored.as_ref().map(|r| r.step);
-        if matches!(act, Act::Move(_) | Act::Start) {
+        if matches!(act, RestartAction::Move(_) | RestartAction::Start) {
             assert!(last_look, "acted on a memory: {:?}", self.acts);
             assert_eq!(permission, Permission::Granted);
         }
         let heard = match &act {
-            Act::Note(row) => {
+            RestartAction::Save(row) => {
                 self.stored = Some(row.clone());
-                Heard::Noted
+                ActionResult::Saved
             }
-            Act::Look if self.gone => Heard::Place(Place::Gone),
-            Act::Look => {
-                Heard::Place(Place::At { member: self.at.into(), running: self.running && self.at == "s2" })
-            }
-            Act::Move(target) => {
-                assert_eq!((stored, target.as_str(), self.at), (Some(Step::Moving), "s2", "s1"));
+            RestartAction::Locate if self.gone => ActionResult::Located(InstanceLocation::Gone),
+            RestartAction::Locate => ActionResult::Located(InstanceLocation::At {
+                member: self.at.into(),
+                running: self.running && self.at == "s2",
+            }),
+            RestartAction::Move(target) => {
+                assert_eq!((stored, target.as_str(), self.at), (Some(RestartStep::Moving), "s2", "s1"));
                 if self.answers.pop_front().unwrap_or(true) {
                     self.at = "s2";
-                    Heard::Accepted
+                    ActionResult::Accepted
                 } else {
-                    Heard::Trouble("no".to_owned())
+                    ActionResult::Failed("no".to_owned())
                 }
             }
-            Act::Start => {
-                assert_eq!((stored, self.at, self.running), (Some(Step::Starting), "s2", false));
+            RestartAction::Start => {
+                assert_eq!((stored, self.at, self.running), (Some(RestartStep::Starting), "s2", false));
                 if self.answers.pop_front().unwrap_or(true) {
                     self.running = true;
-                    Heard::Accepted
+                    ActionResult::Accepted
                 } else {
-                    Heard::Trouble("locked".to_owned())
+                    ActionResult::Failed("locked".to_owned())
                 }
             }
-            Act::Rest(_) => Heard::Rested,
-            Act::End => return None,
+            RestartAction::Wait(_) => ActionResult::Waited,
+            RestartAction::End => return None,
         };
         self.acts.push(act);
         Some(heard)
     }
 
-    /// Runs the restart to its end. `permission` gives the permission for each request.
+    /// Runs the restart to its end. The `permission` callback decides whether each next action is allowed.
     fn run(&mut self, restart: &mut Restart, mut permission: impl FnMut(usize) -> Permission) {
         for i in 0..2000 {
             let may = permission(i);
@@ -90,56 +91,59 @@ impl Cluster {
         self.run(restart, |_| Permission::Granted);
     }
 
-    fn count(&self, wanted: impl Fn(&Act) -> bool) -> usize {
+    fn count(&self, wanted: impl Fn(&RestartAction) -> bool) -> usize {
         self.acts.iter().filter(|a| wanted(a)).count()
     }
 }
 
 #[test]
 fn moved_started_and_stored_as_done() {
-    let mut cluster = Cluster::new(&[]);
+    let mut cluster = OneInstanceCluster::new(&[]);
     let mut restart = Restart::planned(row(true));
     cluster.granted(&mut restart);
-    assert_eq!((restart.row().step, cluster.at, cluster.running), (Step::Done, "s2", true));
+    assert_eq!((restart.row().step, cluster.at, cluster.running), (RestartStep::Done, "s2", true));
     assert_eq!(cluster.stored.as_ref(), Some(restart.row()));
-    assert_eq!(cluster.count(|a| matches!(a, Act::Move(_))), 1);
-    assert_eq!(cluster.count(|a| *a == Act::Start), 1);
+    assert_eq!(cluster.count(|a| matches!(a, RestartAction::Move(_))), 1);
+    assert_eq!(cluster.count(|a| *a == RestartAction::Start), 1);
 }
 
 #[test]
 fn only_moved_when_it_is_not_to_run() {
-    let mut cluster = Cluster::new(&[]);
+    let mut cluster = OneInstanceCluster::new(&[]);
     let mut restart = Restart::planned(row(false));
     cluster.granted(&mut restart);
-    assert_eq!((restart.row().step, cluster.at, cluster.running), (Step::Done, "s2", false));
+    assert_eq!((restart.row().step, cluster.at, cluster.running), (RestartStep::Done, "s2", false));
 }
 
 #[test]
 fn a_start_is_tried_again_while_the_storage_holds_the_lease_and_not_for_ever() {
-    let mut cluster = Cluster::new(&[true, false, false, false]);
+    let mut cluster = OneInstanceCluster::new(&[true, false, false, false]);
     let mut restart = Restart::planned(row(true));
     cluster.granted(&mut restart);
-    assert_eq!((restart.row().step, restart.row().attempts), (Step::Done, 3));
-    let rests: Vec<_> = cluster.acts.iter().filter(|a| matches!(a, Act::Rest(_))).collect();
-    assert_eq!(rests, [5, 10, 15].map(|s| Act::Rest(Duration::from_secs(s))).iter().collect::<Vec<_>>());
+    assert_eq!((restart.row().step, restart.row().attempts), (RestartStep::Done, 3));
+    let rests: Vec<_> = cluster.acts.iter().filter(|a| matches!(a, RestartAction::Wait(_))).collect();
+    assert_eq!(
+        rests,
+        [5, 10, 15].map(|s| RestartAction::Wait(Duration::from_secs(s))).iter().collect::<Vec<_>>()
+    );
 
-    let mut cluster = Cluster::new(&[[true].as_slice(), &[false; 100]].concat());
+    let mut cluster = OneInstanceCluster::new(&[[true].as_slice(), &[false; 100]].concat());
     let mut restart = Restart::planned(row(true));
     cluster.granted(&mut restart);
-    assert_eq!(restart.row().step, Step::GaveUp);
-    assert_eq!(cluster.count(|a| *a == Act::Start), MOST_ATTEMPTS as usize);
+    assert_eq!(restart.row().step, RestartStep::GaveUp);
+    assert_eq!(cluster.count(|a| *a == RestartAction::Start), MOST_ATTEMPTS as usize);
     assert!(restart.row().detail.contains("locked"), "{}", restart.row().detail);
 }
 
 #[test]
 fn a_leader_that_dies_anywhere_is_followed_by_one_that_finishes() {
     let whole = {
-        let mut cluster = Cluster::new(&[false, true, false]);
+        let mut cluster = OneInstanceCluster::new(&[false, true, false]);
         cluster.granted(&mut Restart::planned(row(true)));
         cluster.acts.len()
     };
     for (died_after, answered) in (0..whole).flat_map(|n| [(n, true), (n, false)]) {
-        let mut cluster = Cluster::new(&[false, true, false]);
+        let mut cluster = OneInstanceCluster::new(&[false, true, false]);
         let mut restart = Restart::planned(row(true));
         for i in 0..=died_after {
             let act = restart.next(Permission::Granted);
@@ -155,7 +159,7 @@ fn a_leader_that_dies_anywhere_is_followed_by_one_that_finishes() {
         cluster.granted(&mut restart);
         assert_eq!(
             (restart.row().step, cluster.at, cluster.running),
-            (Step::Done, "s2", true),
+            (RestartStep::Done, "s2", true),
             "died after {died_after}"
         );
     }
@@ -164,15 +168,15 @@ fn a_leader_that_dies_anywhere_is_followed_by_one_that_finishes() {
 #[test]
 fn nothing_moves_without_permission() {
     for refused in [Permission::NotNow, Permission::Over] {
-        let mut cluster = Cluster::new(&[]);
+        let mut cluster = OneInstanceCluster::new(&[]);
         let mut restart = Restart::planned(row(true));
         let until = 40;
         cluster.run(&mut restart, |i| if i < until { refused } else { Permission::Granted });
         if refused == Permission::NotNow {
-            assert_eq!(restart.row().step, Step::Done);
-            assert!(cluster.count(|a| matches!(a, Act::Rest(_))) > 5);
+            assert_eq!(restart.row().step, RestartStep::Done);
+            assert!(cluster.count(|a| matches!(a, RestartAction::Wait(_))) > 5);
         } else {
-            assert_eq!((restart.row().step, cluster.at), (Step::ProofLost, "s1"));
+            assert_eq!((restart.row().step, cluster.at), (RestartStep::ProofLost, "s1"));
             assert!(!restart.is_doubtful(), "it was never moved");
         }
     }
@@ -180,40 +184,40 @@ fn nothing_moves_without_permission() {
 
 #[test]
 fn a_server_that_is_back_ends_it_and_whoever_was_moved_is_doubtful() {
-    let mut cluster = Cluster::new(&[true, false, false, false, false]);
+    let mut cluster = OneInstanceCluster::new(&[true, false, false, false, false]);
     let mut restart = Restart::planned(row(true));
     let mut moved = false;
     let mut starts = 0;
     for i in 0..200 {
         let may = if starts < 2 { Permission::Granted } else { Permission::Over };
         let act = restart.next(may);
-        moved |= matches!(act, Act::Move(_));
-        starts += usize::from(act == Act::Start);
+        moved |= matches!(act, RestartAction::Move(_));
+        starts += usize::from(act == RestartAction::Start);
         let Some(heard) = cluster.does(act, may) else { break };
         restart.heard(heard);
         assert!(i < 199);
     }
     assert!(moved && restart.is_doubtful() && !cluster.running);
-    assert_eq!(restart.row().step, Step::ProofLost);
+    assert_eq!(restart.row().step, RestartStep::ProofLost);
     assert!(restart.row().detail.contains("may run on s1 still"), "{}", restart.row().detail);
 }
 
 #[test]
 fn an_instance_that_somebody_else_touched_is_left_to_them() {
-    let mut cluster = Cluster { at: "s3", ..Cluster::new(&[]) };
+    let mut cluster = OneInstanceCluster { at: "s3", ..OneInstanceCluster::new(&[]) };
     let mut restart = Restart::planned(row(true));
     cluster.granted(&mut restart);
-    assert_eq!((restart.row().step, cluster.at), (Step::GaveUp, "s3"));
+    assert_eq!((restart.row().step, cluster.at), (RestartStep::GaveUp, "s3"));
 
-    let mut back = Cluster::new(&[]);
-    let mut restart = Restart::resumed(RecoveryRow { step: Step::Starting, ..row(true) });
+    let mut back = OneInstanceCluster::new(&[]);
+    let mut restart = Restart::resumed(RecoveryRow { step: RestartStep::Starting, ..row(true) });
     back.granted(&mut restart);
-    assert_eq!((restart.row().step, back.count(|a| *a == Act::Start)), (Step::GaveUp, 0));
+    assert_eq!((restart.row().step, back.count(|a| *a == RestartAction::Start)), (RestartStep::GaveUp, 0));
 
-    let mut gone = Cluster { gone: true, ..Cluster::new(&[]) };
+    let mut gone = OneInstanceCluster { gone: true, ..OneInstanceCluster::new(&[]) };
     let mut restart = Restart::planned(row(true));
     gone.granted(&mut restart);
-    assert_eq!((restart.row().step, restart.row().detail.as_str()), (Step::GaveUp, "it was deleted"));
+    assert_eq!((restart.row().step, restart.row().detail.as_str()), (RestartStep::GaveUp, "it was deleted"));
 }
 
 #[test]
@@ -221,64 +225,67 @@ fn a_cluster_that_cannot_be_read_uses_up_no_attempt() {
     let mut restart = Restart::planned(row(true));
     for _ in 0..500 {
         match restart.next(Permission::Granted) {
-            Act::Look => restart.heard(Heard::Unreadable("503".to_owned())),
-            Act::Note(_) => restart.heard(Heard::Noted),
-            Act::Rest(_) => restart.heard(Heard::Rested),
+            RestartAction::Locate => restart.heard(ActionResult::Unreadable("503".to_owned())),
+            RestartAction::Save(_) => restart.heard(ActionResult::Saved),
+            RestartAction::Wait(_) => restart.heard(ActionResult::Waited),
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!((restart.row().step, restart.row().attempts), (Step::Planned, 0));
-    let mut cluster = Cluster::new(&[]);
+    assert_eq!((restart.row().step, restart.row().attempts), (RestartStep::Planned, 0));
+    let mut cluster = OneInstanceCluster::new(&[]);
     cluster.granted(&mut restart);
-    assert_eq!(restart.row().step, Step::Done);
+    assert_eq!(restart.row().step, RestartStep::Done);
 }
 
 #[test]
 fn another_target_is_taken_only_before_it_was_seen_at_one() {
-    for (step, taken) in
-        [(Step::Planned, "s3"), (Step::Moving, "s3"), (Step::Moved, "s2"), (Step::Starting, "s2")]
-    {
+    for (step, taken) in [
+        (RestartStep::Planned, "s3"),
+        (RestartStep::Moving, "s3"),
+        (RestartStep::Moved, "s2"),
+        (RestartStep::Starting, "s2"),
+    ] {
         let mut restart = Restart::resumed(RecoveryRow { step, ..row(true) });
         restart.retarget(Some("s3".into()));
         assert_eq!(restart.row().target, Some(taken.into()));
     }
     // The move to the old target takes effect after all.
-    let mut cluster = Cluster { at: "s2", ..Cluster::new(&[]) };
-    let mut restart = Restart::resumed(RecoveryRow { step: Step::Moving, ..row(true) });
+    let mut cluster = OneInstanceCluster { at: "s2", ..OneInstanceCluster::new(&[]) };
+    let mut restart = Restart::resumed(RecoveryRow { step: RestartStep::Moving, ..row(true) });
     restart.retarget(Some("s3".into()));
     cluster.granted(&mut restart);
-    assert_eq!((restart.row().step, restart.row().target.clone()), (Step::Done, Some("s2".into())));
-    assert_eq!(cluster.count(|a| *a == Act::Start), 1);
+    assert_eq!((restart.row().step, restart.row().target.clone()), (RestartStep::Done, Some("s2".into())));
+    assert_eq!(cluster.count(|a| *a == RestartAction::Start), 1);
     // Apelora requested no move to that member, so somebody else moved the instance.
-    let mut cluster = Cluster { at: "s2", ..Cluster::new(&[]) };
+    let mut cluster = OneInstanceCluster { at: "s2", ..OneInstanceCluster::new(&[]) };
     let mut restart = Restart::planned(row(true));
     restart.retarget(Some("s3".into()));
     cluster.granted(&mut restart);
-    assert_eq!((restart.row().step, cluster.count(|a| *a == Act::Start)), (Step::GaveUp, 0));
+    assert_eq!((restart.row().step, cluster.count(|a| *a == RestartAction::Start)), (RestartStep::GaveUp, 0));
 }
 
 #[test]
 fn the_last_trouble_of_a_start_stays_visible_at_its_end() {
-    let mut cluster = Cluster::new(&[true, false, false, true]);
+    let mut cluster = OneInstanceCluster::new(&[true, false, false, true]);
     let mut restart = Restart::planned(row(true));
     cluster.granted(&mut restart);
-    assert_eq!(restart.row().step, Step::Done);
+    assert_eq!(restart.row().step, RestartStep::Done);
     let detail = &restart.row().detail;
     assert_eq!(detail, "runs on s2; starts that failed before: 2, the last one with: locked");
 }
 
-/// Simulates a cluster that reports success for everything but does nothing.
-fn lied_to(restart: &mut Restart, place: &Place) -> Vec<Act> {
+/// Runs `restart` against a cluster that reports success for every request but does nothing.
+fn lied_to(restart: &mut Restart, place: &InstanceLocation) -> Vec<RestartAction> {
     let mut acts = Vec::new();
     for _ in 0..2_000 {
         let act = restart.next(Permission::Granted);
         acts.push(act.clone());
         restart.heard(match act {
-            Act::Note(_) => Heard::Noted,
-            Act::Look => Heard::Place(place.clone()),
-            Act::Move(_) | Act::Start => Heard::Accepted,
-            Act::Rest(_) => Heard::Rested,
-            Act::End => return acts,
+            RestartAction::Save(_) => ActionResult::Saved,
+            RestartAction::Locate => ActionResult::Located(place.clone()),
+            RestartAction::Move(_) | RestartAction::Start => ActionResult::Accepted,
+            RestartAction::Wait(_) => ActionResult::Waited,
+            RestartAction::End => return acts,
         });
     }
     panic!("no end: {:?}", restart.row());
@@ -287,47 +294,47 @@ fn lied_to(restart: &mut Restart, place: &Place) -> Vec<Act> {
 #[test]
 fn a_move_that_succeeded_and_did_not_happen_is_trouble_and_not_tried_for_ever() {
     let mut restart = Restart::planned(row(true));
-    let acts = lied_to(&mut restart, &Place::At { member: "s1".into(), running: false });
-    let count = |is: fn(&Act) -> bool| acts.iter().filter(|a| is(a)).count();
-    assert_eq!(restart.row().step, Step::GaveUp);
-    assert!(restart.row().detail.contains("it is where it was"), "{}", restart.row().detail);
-    assert_eq!(count(|a| matches!(a, Act::Move(_))), MOST_ATTEMPTS as usize);
-    assert_eq!(count(|a| matches!(a, Act::Rest(_))), MOST_ATTEMPTS as usize - 1);
+    let acts = lied_to(&mut restart, &InstanceLocation::At { member: "s1".into(), running: false });
+    let count = |is: fn(&RestartAction) -> bool| acts.iter().filter(|a| is(a)).count();
+    assert_eq!(restart.row().step, RestartStep::GaveUp);
+    assert!(restart.row().detail.contains("its location did not change"), "{}", restart.row().detail);
+    assert_eq!(count(|a| matches!(a, RestartAction::Move(_))), MOST_ATTEMPTS as usize);
+    assert_eq!(count(|a| matches!(a, RestartAction::Wait(_))), MOST_ATTEMPTS as usize - 1);
 }
 
 #[test]
 fn an_instance_that_ends_by_itself_is_started_a_few_times_only() {
     let mut restart = Restart::planned(row(true));
-    let acts = lied_to(&mut restart, &Place::At { member: "s2".into(), running: false });
-    assert_eq!(restart.row().step, Step::GaveUp);
+    let acts = lied_to(&mut restart, &InstanceLocation::At { member: "s2".into(), running: false });
+    assert_eq!(restart.row().step, RestartStep::GaveUp);
     assert!(restart.row().detail.contains("did not run afterwards"), "{}", restart.row().detail);
-    assert_eq!(acts.iter().filter(|a| **a == Act::Start).count(), 3);
+    assert_eq!(acts.iter().filter(|a| **a == RestartAction::Start).count(), 3);
 }
 
 #[test]
 fn what_runs_at_home_is_not_moved() {
     let mut restart = Restart::planned(row(true));
-    let home = Heard::Place(Place::At { member: "s1".into(), running: true });
+    let home = ActionResult::Located(InstanceLocation::At { member: "s1".into(), running: true });
     for _ in 0..200 {
         match restart.next(Permission::Granted) {
-            Act::Look => restart.heard(home.clone()),
-            Act::Note(_) => restart.heard(Heard::Noted),
-            Act::Rest(_) => restart.heard(Heard::Rested),
+            RestartAction::Locate => restart.heard(home.clone()),
+            RestartAction::Save(_) => restart.heard(ActionResult::Saved),
+            RestartAction::Wait(_) => restart.heard(ActionResult::Waited),
             other => panic!("{other:?}"),
         }
     }
     assert!(restart.row().detail.contains("may be back"), "{:?}", restart.row());
     assert_eq!(restart.row().attempts, 0);
     // The old server fails again, so the instance no longer runs there.
-    let mut cluster = Cluster::new(&[]);
+    let mut cluster = OneInstanceCluster::new(&[]);
     cluster.granted(&mut restart);
-    assert_eq!(restart.row().step, Step::Done);
+    assert_eq!(restart.row().step, RestartStep::Done);
 }
 
 #[test]
 fn words_of_steps_are_their_own() {
-    for step in Step::ALL {
-        assert_eq!(Step::from_word(step.as_str()), Some(step));
+    for step in RestartStep::ALL {
+        assert_eq!(RestartStep::from_word(step.as_str()), Some(step));
     }
-    assert_eq!(Step::from_word("else"), None);
+    assert_eq!(RestartStep::from_word("else"), None);
 }

@@ -1,6 +1,7 @@
 //! Detects members that may be booting.
 //!
-//! The signs are an Off that Apelora did not cause, and a failure of the whole cluster.
+//! There are two signs of a boot: a BMC reads Off although Apelora sent no power-off, or the whole cluster
+//! was down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,16 +9,16 @@ use std::time::Duration;
 
 use crate::event::{MemberReport, Pass};
 use crate::name::MemberName;
-use crate::proof::PowerWord;
+use crate::proof::PowerState;
 use crate::record::{Boot, BootSign, MemberRow, Persisted, ProofKind};
-use crate::supervisor::{Latest, Supervisor};
+use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::tracker::TrackedMember;
-use crate::view::{ClusterView, Listed, Status};
+use crate::view::{ClusterView, ListedMember, ListedStatus};
 use crate::write::{Contradiction, Withdrawal};
 
 impl Supervisor {
-    /// Looks for signs that members are booting, and queues the new ones to be stored.
+    /// Looks for signs that members are booting, and queues a database write for each new sign.
     pub(crate) fn detect_boots(
         &mut self,
         pass: &Pass,
@@ -33,7 +34,7 @@ impl Supervisor {
         let before = self.latest.iter().flat_map(|latest| &latest.stored.members);
         for (member, _) in before.filter(|(_, row)| row.held) {
             let is_held = stored.members.get(member).is_some_and(|row| row.held);
-            if !is_held && view.status(member).is_some_and(Status::is_alive) {
+            if !is_held && view.status(member).is_some_and(ListedStatus::is_alive) {
                 self.tracker.member_mut(member).unlocked_at = Some(view.asked());
             }
         }
@@ -61,9 +62,16 @@ impl Supervisor {
         }
     }
 
-    /// Whether the uptimes of the other members show that the whole cluster restarted with this one.
-    fn restarted_with_all(&self, pass: &Pass, view: &ClusterView, listed: &Listed, row: &MemberRow) -> bool {
-        if listed.status != Status::Offline {
+    /// Whether the member `listed` went down in a restart of the whole cluster, judging by the other members'
+    /// uptimes.
+    fn restarted_with_all(
+        &self,
+        pass: &Pass,
+        view: &ClusterView,
+        listed: &ListedMember,
+        row: &MemberRow,
+    ) -> bool {
+        if listed.status != ListedStatus::Offline {
             return false;
         }
         match row.boot {
@@ -82,8 +90,8 @@ impl Supervisor {
         }
     }
 
-    /// Whether the member's power lock was released recently, and it has sent no heartbeat since.
-    fn was_unlocked_lately(&self, view: &ClusterView, listed: &Listed) -> bool {
+    /// Whether the member's power lock was released recently, and the member has sent no heartbeat since.
+    fn was_unlocked_lately(&self, view: &ClusterView, listed: &ListedMember) -> bool {
         let unlocked_at = self.tracker.members.get(&listed.name).and_then(|tracked| tracked.unlocked_at);
         let last = listed.heartbeat.map(|heartbeat| view.asked().earlier(heartbeat.ago));
         unlocked_at.is_some_and(|at| {
@@ -91,19 +99,21 @@ impl Supervisor {
         })
     }
 
-    /// Whether the member's BMC gave an Off reading since the last heartbeat that is not stored yet.
+    /// Whether the member's BMC read Off after the member's last heartbeat, without the database recording
+    /// it.
     ///
-    /// That happens if the cluster still listed it as alive, or if a power-off read Off but ended without a
-    /// proof.
-    fn has_read_off(&self, view: &ClusterView, listed: &Listed, row: &MemberRow) -> bool {
+    /// The leader does not store an Off reading while Incus still lists the member as alive. Nor does it
+    /// store one from a power-off that ended without a proof.
+    fn has_read_off(&self, view: &ClusterView, listed: &ListedMember, row: &MemberRow) -> bool {
         row.boot == Boot::No && self.is_after_heartbeat(view, listed, |tracked| tracked.off_at)
     }
 
-    /// Whether the BMC reading that `read_at` selects is later than the member's last heartbeat.
+    /// Whether a BMC reading is newer than the member's last heartbeat. `read_at` returns the time of that
+    /// reading.
     fn is_after_heartbeat(
         &self,
         view: &ClusterView,
-        listed: &Listed,
+        listed: &ListedMember,
         read_at: impl Fn(&TrackedMember) -> Option<BootTime>,
     ) -> bool {
         let Some(tracked) = self.tracker.members.get(&listed.name) else { return false };
@@ -115,12 +125,13 @@ impl Supervisor {
 
     /// Handles a power state that the BMC of a member reported.
     ///
-    /// If the member is away, an On after an Off ends its proof and starts a boot.
-    pub(crate) fn handle_power_state(&mut self, now: BootTime, member: &MemberName, power: PowerWord) {
+    /// If the member is down and its BMC changes from Off to On, the leader withdraws the member's proof and
+    /// the member counts as booting.
+    pub(crate) fn handle_power_state(&mut self, now: BootTime, member: &MemberName, power: PowerState) {
         let tracked = self.tracker.member_mut(member);
         let read_off = tracked.off_at.is_some();
         tracked.record_power(power, now);
-        let is_away = |latest: &Latest| latest.stored.members.get(member).is_some_and(|row| !row.online);
+        let is_away = |latest: &LatestPass| latest.stored.members.get(member).is_some_and(|row| !row.online);
         let latest = self.latest.as_mut().filter(|latest| is_away(latest)).map(Arc::make_mut);
         let Some(row) = latest.and_then(|latest| latest.stored.members.get_mut(member)) else {
             // The cluster or the database may not know yet that the member is away. A later pass does.
@@ -135,7 +146,7 @@ impl Supervisor {
         let contradicted = proof.filter(|proof| was_off || proof.kind == ProofKind::PowerOff).copied();
         let came_back = was_off || row.boot == Boot::Awaited || contradicted.is_some();
         let sign = match power {
-            PowerWord::Off => BootSign::ReadsOff,
+            PowerState::Off => BootSign::ReadsOff,
             power if power.is_running() && came_back => BootSign::PowerCameBack,
             _ => return,
         };
@@ -160,9 +171,9 @@ impl Supervisor {
     }
 }
 
-/// Counts the members that are alive and started within the last `time`.
+/// Counts the running members that booted no longer than `time` ago.
 ///
-/// The second number counts the living members whose start time is known.
+/// Returns that count, and the number of running members whose boot time is known.
 fn started_within(
     time: Duration,
     view: &ClusterView,

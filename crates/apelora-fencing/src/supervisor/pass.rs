@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use crate::build_world::{WorldInputs, build_world};
 use crate::decide::{Action, Decision, decide};
-use crate::event::{Effect, Pass, Why};
-use crate::guard::Counts;
+use crate::event::{Effect, Pass, StepDownCause};
+use crate::guard::MemberCounts;
 use crate::map::MapState;
 use crate::name::MemberName;
 use crate::power_off::PowerOff;
 use crate::reason::ReasonCode;
 use crate::record::{Boot, MemberRow, Persisted};
-use crate::supervisor::{Latest, Supervisor};
+use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
-use crate::view::{ClusterView, Listed, Status, ViewError};
+use crate::view::{ClusterView, ListedMember, ListedStatus, ViewError};
 use crate::world::World;
-use crate::write::{Details, Intent, NewProof, Numbers, ProofGround, Refusal, Seen};
+use crate::write::{
+    AuditedRefusal, GuardValues, Intent, NewProof, ObservedMember, OnlineDetails, ProofSource,
+};
 
 impl Supervisor {
     /// Handles the result of a pass. Returns why the leadership ended, if it did.
@@ -25,13 +27,13 @@ impl Supervisor {
         now: BootTime,
         mut pass: Pass,
         effects: &mut Vec<Effect>,
-    ) -> Option<Why> {
+    ) -> Option<StepDownCause> {
         let (ticket, began) = self.awaited_pass.take_if(|(t, _)| *t == pass.ticket)?;
         if pass.view.as_ref().is_ok_and(|v| v.asked() < began || v.asked() > now) {
             pass.view = Err(ViewError::Unreadable("it is older than the request".into()));
         }
         if self.is_other_cluster(&pass) {
-            return Some(Why::OtherCluster);
+            return Some(StepDownCause::OtherCluster);
         }
         let leases = std::mem::take(&mut pass.leases);
         let mut cluster_away = false;
@@ -51,8 +53,8 @@ impl Supervisor {
                 power_off.on_member_answer();
             }
             let own = self.settings.own_host.as_ref().and_then(|h| view.status(h));
-            if own == Some(&Status::Offline) {
-                return Some(Why::OwnHostOffline);
+            if own == Some(&ListedStatus::Offline) {
+                return Some(StepDownCause::OwnHostOffline);
             }
         } else {
             self.tracker.reset();
@@ -82,7 +84,7 @@ impl Supervisor {
 
     /// Whether the database belongs to another cluster.
     ///
-    /// If it belongs to none yet, this cluster is stored.
+    /// If the database is not bound to a cluster yet, this binds it to the cluster that answered in `pass`.
     fn is_other_cluster(&mut self, pass: &Pass) -> bool {
         let (Some(found), Some(stored)) = (&pass.cluster, &pass.stored) else { return false };
         if stored.is_of_another_cluster(found, &pass.reports) {
@@ -93,11 +95,11 @@ impl Supervisor {
         false
     }
 
-    /// Queues a write for each member that came back, even if this pass makes no decision.
+    /// Queues a write for each member that came back Online. This also runs in passes that make no decision.
     fn queue_returns(&mut self, pass: &Pass) {
         let Ok(view) = &pass.view else { return };
         if let Some(power_off) = &mut self.power_off
-            && view.status(&power_off.member).is_some_and(Status::is_alive)
+            && view.status(&power_off.member).is_some_and(ListedStatus::is_alive)
         {
             power_off.mark_alive();
         }
@@ -106,8 +108,8 @@ impl Supervisor {
         for (member, row) in latest.stored.members.iter().filter(|(_, row)| !row.online) {
             let Some(listed) = view.listed(member) else { continue };
             let seen = match listed.status.is_alive() {
-                true => Some(Seen::Online(self.online_details(pass, &listed.name))),
-                false => self.changes_while_away(read_at, listed, row).filter(Seen::ends_proof),
+                true => Some(ObservedMember::Online(self.online_details(pass, &listed.name))),
+                false => self.changes_while_away(read_at, listed, row).filter(ObservedMember::ends_proof),
             };
             if let Some(seen) = seen {
                 self.writes.pending.observed.insert(listed.name.clone(), seen);
@@ -118,23 +120,28 @@ impl Supervisor {
     /// Returns what must be stored about a member that is still not Online, if anything.
     ///
     /// `row` was read from the database no earlier than `read_at`.
-    fn changes_while_away(&self, read_at: BootTime, listed: &Listed, row: &MemberRow) -> Option<Seen> {
+    fn changes_while_away(
+        &self,
+        read_at: BootTime,
+        listed: &ListedMember,
+        row: &MemberRow,
+    ) -> Option<ObservedMember> {
         let heartbeat = listed.heartbeat.map(|heartbeat| heartbeat.at);
         match (row.heartbeat, heartbeat) {
-            (Some(before), Some(after)) if before != after => Some(Seen::WasBack(listed.heartbeat)),
+            (Some(before), Some(after)) if before != after => Some(ObservedMember::WasBack(listed.heartbeat)),
             (Some(_), Some(_)) => None,
             // No leader watched it all the time, and its heartbeat is unknown.
-            _ if listed.status == Status::Offline
+            _ if listed.status == ListedStatus::Offline
                 && !self.is_away_since_proof(read_at, &listed.name, row) =>
             {
-                Some(Seen::WasBack(listed.heartbeat))
+                Some(ObservedMember::WasBack(listed.heartbeat))
             }
-            (None, Some(_)) => Some(Seen::Away(heartbeat)),
+            (None, Some(_)) => Some(ObservedMember::Away(heartbeat)),
             (_, None) => None,
         }
     }
 
-    /// Whether this leader saw the member away in every pass since its proof was stored.
+    /// Whether this leader has seen the member down in every pass since the member's proof was stored.
     ///
     /// True if there is no proof.
     pub(crate) fn is_away_since_proof(
@@ -181,7 +188,7 @@ impl Supervisor {
         self.adopt_open_record(now, &pass, &stored, effects);
         self.queue_intent(&pass, &stored, &world, &decision);
         self.update_watches(now, &pass, &stored, &decision, effects);
-        let latest = Latest {
+        let latest = LatestPass {
             view: pass.view.ok(),
             healing: pass.healing,
             stored,
@@ -193,9 +200,9 @@ impl Supervisor {
         self.latest = Some(Arc::new(latest));
     }
 
-    /// Queues changes of the nodes that the BMC map assigns to members.
+    /// Queues a write for each member that the BMC map now assigns to a different node.
     ///
-    /// A member whose power is locked keeps its node, so that the lock still applies to it.
+    /// A member with a power lock stays bound to its current node, so that the lock remains in effect.
     fn queue_node_bindings(&mut self, pass: &Pass, stored: &Persisted) {
         self.writes.pending.bound.clear();
         if pass.map == MapState::Invalid {
@@ -209,9 +216,9 @@ impl Supervisor {
         }
     }
 
-    /// Queues member states that differ from the stored ones.
+    /// Queues a write for each member whose observed state differs from its stored state.
     ///
-    /// States that end a proof stay queued until they are stored.
+    /// A write that invalidates a proof stays in the queue until it is committed.
     fn queue_observations(&mut self, pass: &Pass, stored: &Persisted) {
         self.writes.pending.observed.retain(|member, seen| {
             seen.ends_proof() && !stored.members.get(member).is_some_and(|row| is_stored(seen, row))
@@ -219,7 +226,7 @@ impl Supervisor {
         let Ok(view) = &pass.view else {
             // Without a view, the age of the last heartbeat is no longer known.
             for seen in self.writes.pending.observed.values_mut() {
-                if let Seen::WasBack(heartbeat) = seen {
+                if let ObservedMember::WasBack(heartbeat) = seen {
                     *heartbeat = None;
                 }
             }
@@ -230,7 +237,7 @@ impl Supervisor {
             let seen = match row {
                 _ if listed.status.is_alive() => self.changes_while_online(pass, listed, row),
                 Some(row) if !row.online => self.changes_while_away(view.asked(), listed, row),
-                _ => Some(Seen::Away(listed.heartbeat.map(|heartbeat| heartbeat.at))),
+                _ => Some(ObservedMember::Away(listed.heartbeat.map(|heartbeat| heartbeat.at))),
             };
             let observed = &mut self.writes.pending.observed;
             match seen {
@@ -242,19 +249,24 @@ impl Supervisor {
     }
 
     /// Returns the new state of an Online member if it differs from the stored row.
-    fn changes_while_online(&self, pass: &Pass, listed: &Listed, row: Option<&MemberRow>) -> Option<Seen> {
-        let Details { leases, hardware } = self.online_details(pass, &listed.name);
+    fn changes_while_online(
+        &self,
+        pass: &Pass,
+        listed: &ListedMember,
+        row: Option<&MemberRow>,
+    ) -> Option<ObservedMember> {
+        let OnlineDetails { leases, hardware } = self.online_details(pass, &listed.name);
         let is_known = row.is_some_and(|row| {
             row.online
                 && (leases.is_empty() || row.leases == leases)
                 && row.hardware == hardware.or_stored(row.hardware)
         });
-        (!is_known).then_some(Seen::Online(Details { leases, hardware }))
+        (!is_known).then_some(ObservedMember::Online(OnlineDetails { leases, hardware }))
     }
 
     /// The hardware UUID and the storage leases of a member that is Online.
-    fn online_details(&self, pass: &Pass, member: &MemberName) -> Details {
-        Details {
+    fn online_details(&self, pass: &Pass, member: &MemberName) -> OnlineDetails {
+        OnlineDetails {
             leases: self.lease_watch.alive(&self.settings.leases, member),
             hardware: pass.reports.get(member).map(|report| report.hardware).unwrap_or_default(),
         }
@@ -262,14 +274,14 @@ impl Supervisor {
 
     /// Queues proofs that follow from dead storage leases.
     ///
-    /// Booting members are skipped: their leases died before the power came back.
+    /// Booting members are skipped, because their dead leases date from before the power came back.
     fn queue_lease_proofs(&mut self, pass: &Pass, stored: &Persisted) {
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {
             stored.members.get(member).is_some_and(|r| r.incarnation == proof.incarnation && !r.is_fenced())
         });
         let Ok(view) = &pass.view else { return };
-        for listed in view.members().iter().filter(|l| l.status == Status::Offline) {
+        for listed in view.members().iter().filter(|l| l.status == ListedStatus::Offline) {
             let Some(row) =
                 stored.members.get(&listed.name).filter(|r| r.incarnation.0 > 0 && !r.is_fenced())
             else {
@@ -279,22 +291,23 @@ impl Supervisor {
                 continue;
             }
             if let Some(proof) = self.lease_watch.dead(&self.settings.leases, &listed.name, &row.leases) {
-                let ground = ProofGround::LeaseDead(proof);
+                let ground = ProofSource::LeaseDead(proof);
                 let new = NewProof { member: listed.name.clone(), incarnation: row.incarnation, ground };
                 self.writes.pending.proofs.insert(listed.name.clone(), new);
             }
         }
     }
 
-    /// Queues refusals for the audit trail.
+    /// Queues an audit row for each member whose power-off the guards refuse.
     ///
-    /// Only members that have been Offline for long enough count. A refusal is audited when its reasons
+    /// Members that are still in their grace period are skipped. The leader audits a refusal when its reasons
     /// change, and again after `Limits::audit_again`.
     fn queue_refusals(&mut self, now: BootTime, world: &World, decision: &Decision) {
         use ReasonCode::{AlreadyFenced, AlreadyInProgress, PersonConfirmed};
         self.writes.pending.refusals.clear();
         for (facts, verdict) in world.members.iter().zip(&decision.verdicts) {
-            let ripe = facts.status == Some(Status::Offline) && facts.offline_for >= Some(world.fence_after);
+            let ripe =
+                facts.status == Some(ListedStatus::Offline) && facts.offline_for >= Some(world.fence_after);
             if !ripe || verdict.action == Action::Intent {
                 continue;
             }
@@ -309,7 +322,11 @@ impl Supervisor {
                 .is_some_and(|(before, at)| *before == reasons && now.since(*at) < self.limits.audit_again);
             if !is_audited {
                 let numbers = numbers(world, facts.offline_for);
-                self.writes.pending.refusals.push(Refusal { member: facts.name.clone(), reasons, numbers });
+                self.writes.pending.refusals.push(AuditedRefusal {
+                    member: facts.name.clone(),
+                    reasons,
+                    numbers,
+                });
             }
         }
     }
@@ -326,7 +343,7 @@ impl Supervisor {
         let Some(power_off) = &mut self.power_off else { return };
         let row = stored.members.get(&power_off.member);
         let status = pass.view.as_ref().ok().and_then(|v| v.status(&power_off.member));
-        let back = status.is_some_and(Status::is_alive)
+        let back = status.is_some_and(ListedStatus::is_alive)
             || row.is_none_or(|r| r.incarnation != power_off.incarnation);
         let verdict = decision.verdict(&power_off.member);
         let against = verdict.map_or(Some(ReasonCode::NotAMember), |v| {
@@ -349,7 +366,8 @@ impl Supervisor {
         power_off.on_pass(&mut cx, pass.ticket, guards);
     }
 
-    /// Takes over an open record of an earlier leader. It must end before a new power-off starts.
+    /// Takes over a power-off record that an earlier leader left open. No new power-off can start until that
+    /// record is closed.
     fn adopt_open_record(
         &mut self,
         now: BootTime,
@@ -368,7 +386,7 @@ impl Supervisor {
         self.power_off = Some(PowerOff::adopt(open, entry, &mut cx));
     }
 
-    /// Queues the intent for the member that the decision chose.
+    /// Queues the intent that opens a power-off record for the member chosen by `decision`.
     fn queue_intent(&mut self, pass: &Pass, stored: &Persisted, world: &World, decision: &Decision) {
         self.writes.pending.intent = None;
         let Some(index) = decision.chosen.filter(|_| self.power_off.is_none() && stored.open.is_none())
@@ -397,15 +415,16 @@ impl Supervisor {
     }
 }
 
-/// Whether `row` already records the member's return. That happens if the answer to a commit was lost.
-fn is_stored(seen: &Seen, row: &MemberRow) -> bool {
-    let Seen::WasBack(heartbeat) = seen else { return false };
+/// Whether `row` already shows that the member came back. This is the case if the commit succeeded but its
+/// reply was lost.
+fn is_stored(seen: &ObservedMember, row: &MemberRow) -> bool {
+    let ObservedMember::WasBack(heartbeat) = seen else { return false };
     !row.online && !row.is_fenced() && row.heartbeat == heartbeat.map(|last| last.at)
 }
 
-fn numbers(world: &World, offline_for: Option<Duration>) -> Numbers {
-    let Counts { offline, total, .. } = Counts::new(world);
-    Numbers {
+fn numbers(world: &World, offline_for: Option<Duration>) -> GuardValues {
+    let MemberCounts { offline, total, .. } = MemberCounts::new(world);
+    GuardValues {
         offline_for: offline_for.unwrap_or_default(),
         members_total: total,
         members_offline: offline,

@@ -8,18 +8,19 @@ use crate::event::{Effect, Pass, Target};
 use crate::map::MapState;
 use crate::name::MemberName;
 use crate::power_off::Context;
-use crate::read_session::{FinishedRead, Purpose};
+use crate::read_session::{FinishedRead, ReadPurpose};
 use crate::reason::ReasonCode;
 use crate::record::Persisted;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
-use crate::view::Status;
+use crate::view::ListedStatus;
 use crate::watch::Watch;
-use crate::world::Hardware;
-use crate::write::{NewProof, ProofGround};
+use crate::world::HardwareMatch;
+use crate::write::{NewProof, ProofSource};
 
 impl Supervisor {
-    /// Updates the watches, and rereads the BMCs of members that are proven off.
+    /// Starts and stops polling the BMCs of silent members as `decision` requires, and rereads the BMCs of
+    /// members that are proven off.
     pub(crate) fn update_watches(
         &mut self,
         now: BootTime,
@@ -56,13 +57,13 @@ impl Supervisor {
             let old =
                 tracked.rechecked_at.max(tracked.off_at).is_none_or(|last| now.since(last) + early >= pause);
             let busy = self.sessions.is_reading(member)
-                || self.sessions.count(Purpose::Recheck) >= self.limits.watch_at_most;
+                || self.sessions.count(ReadPurpose::Recheck) >= self.limits.watch_at_most;
             let Some(entry) = self.allowed_entry(&pass.map, member).filter(|_| old && !busy) else {
                 continue;
             };
             let target = Target { member: member.clone(), entry: entry.clone(), map: sha };
             let mut cx = Self::context(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
-            self.sessions.start(&mut cx, target, Purpose::Recheck);
+            self.sessions.start(&mut cx, target, ReadPurpose::Recheck);
         }
     }
 
@@ -70,7 +71,7 @@ impl Supervisor {
     pub(crate) fn on_read_finished(&mut self, now: BootTime, FinishedRead { session, result }: FinishedRead) {
         let member = &session.member;
         let facts = self.latest.as_ref().and_then(|l| l.judged.0.members.iter().find(|m| m.name == *member));
-        let different = facts.is_some_and(|facts| facts.hardware == Hardware::Different);
+        let different = facts.is_some_and(|facts| facts.hardware == HardwareMatch::Different);
         if let (Ok(reading), false) = (&result, different) {
             self.handle_power_state(now, member, reading.power());
         }
@@ -79,12 +80,12 @@ impl Supervisor {
         let distrusted = row.is_some_and(|r| r.distrusted);
         let tracked = self.tracker.member_mut(member);
         match session.purpose {
-            Purpose::Recheck => tracked.rechecked_at = Some(now),
-            Purpose::Drill => {
+            ReadPurpose::Recheck => tracked.rechecked_at = Some(now),
+            ReadPurpose::Drill => {
                 let view = self.latest.as_ref().and_then(|l| l.view.as_ref());
                 let cluster = match (tracked.online_since, view) {
                     (Some(since), _) => ClusterStatus::Online { since },
-                    (None, Some(view)) if !view.status(member).is_some_and(Status::is_alive) => {
+                    (None, Some(view)) if !view.status(member).is_some_and(ListedStatus::is_alive) => {
                         ClusterStatus::Away
                     }
                     (None, _) => ClusterStatus::Unknown,
@@ -102,12 +103,12 @@ impl Supervisor {
                     self.writes.pending.checks.push(check);
                 }
             }
-            Purpose::Watch => {
+            ReadPurpose::Watch => {
                 let watch = tracked.watch.as_mut().filter(|w| w.entry == session.entry);
                 if let (Some(watch), Some(incarnation)) = (watch, incarnation)
                     && let Some(proof) = watch.on_result(&result, now, &self.limits)
                 {
-                    let ground = ProofGround::Watched(proof);
+                    let ground = ProofSource::Watched(proof);
                     let new = NewProof { member: member.clone(), incarnation, ground };
                     self.writes.pending.proofs.insert(member.clone(), new);
                 }
@@ -115,7 +116,7 @@ impl Supervisor {
         }
     }
 
-    /// Starts the readings of watches and of the drill that are due.
+    /// Starts all BMC readings that are due, for watches and for the drill.
     pub(crate) fn start_due_readings(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         let Some(MapState::Valid(map)) =
             self.latest.as_ref().map(|l| &l.map).filter(|_| now >= self.acts_from)
@@ -135,13 +136,13 @@ impl Supervisor {
         let mut due: Vec<_> = watches.filter(|(_, w)| now >= w.next_read_at).collect();
         due.sort_by_key(|(_, w)| w.next_read_at);
         for (member, watch) in due {
-            let full = self.sessions.count(Purpose::Watch) >= self.limits.watch_at_most;
+            let full = self.sessions.count(ReadPurpose::Watch) >= self.limits.watch_at_most;
             if !full && member_in_progress != Some(member) && !self.sessions.is_reading(member) {
                 let target = Target { member: member.clone(), entry: watch.entry.clone(), map: map.sha() };
-                self.sessions.start(&mut cx, target, Purpose::Watch);
+                self.sessions.start(&mut cx, target, ReadPurpose::Watch);
             }
         }
-        if self.sessions.count(Purpose::Drill) > 0 {
+        if self.sessions.count(ReadPurpose::Drill) > 0 {
             return;
         }
         let free = |member: &MemberName| {
@@ -164,7 +165,7 @@ impl Supervisor {
             && let Some(entry) = map.get(&member)
         {
             let target = Target { member, entry: entry.clone(), map: map.sha() };
-            self.sessions.start(&mut cx, target, Purpose::Drill);
+            self.sessions.start(&mut cx, target, ReadPurpose::Drill);
         }
     }
 }

@@ -1,16 +1,16 @@
-//! Detects that the BMC of a member may control another member's server.
+//! Detects signs that the BMC mapped to one member actually controls another member's server.
 
 use crate::name::MemberName;
 use crate::record::{Persisted, ProofKind};
-use crate::supervisor::{Latest, Supervisor};
+use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::tracker::Reachability;
-use crate::view::{ClusterView, Status};
-use crate::world::Hardware;
+use crate::view::{ClusterView, ListedStatus};
+use crate::world::HardwareMatch;
 use crate::write::{Contradiction, Withdrawal};
 
 impl Supervisor {
-    /// Withdraws proofs if another member fell silent right after the power-off and stays down.
+    /// Withdraws a member's proof if a second member fell silent right after the power-off and is still down.
     pub(super) fn withdraw_contradicted_proofs(
         &mut self,
         now: BootTime,
@@ -55,12 +55,12 @@ impl Supervisor {
             .then(|| self.tracker.fell_silent_after(member, sent, view, now, &self.limits))?
     }
 
-    /// Whether `member` has been down for so long that a passing glitch is ruled out.
+    /// Whether `member` has been down for too long for the cause to be a brief glitch.
     fn stays_down(&self, now: BootTime, member: &MemberName, view: &ClusterView) -> bool {
         let Some(tracked) = self.tracker.members.get(member) else { return false };
         match (view.status(member), tracked.reachability) {
             // After a change of the cluster's leader, healthy members are briefly listed as Offline.
-            (Some(Status::Offline), _) => {
+            (Some(ListedStatus::Offline), _) => {
                 tracked.offline_since.is_some_and(|since| now.since(since) >= self.limits.pass_interval)
             }
             // The cluster never lists an evacuated member as Offline.
@@ -71,18 +71,18 @@ impl Supervisor {
         }
     }
 
-    /// Finds another member that could be the server which the BMC of `member` reports as off.
+    /// Finds another member whose BMC may have been swapped with that of `member` in the BMC map.
     ///
-    /// Two members without verified hardware UUIDs may be swapped in the BMC map. A swap is ruled out if the
+    /// A swap can go unnoticed if neither member has a verified hardware UUID. A swap is ruled out if the
     /// other member is running, and harmless if both BMCs read Off. The check needs no history, so it also
     /// works after a change of leader.
     pub(super) fn possibly_swapped_with<'a>(
         &self,
         member: &MemberName,
-        latest: &'a Latest,
+        latest: &'a LatestPass,
     ) -> Option<&'a MemberName> {
         let unverified =
-            || latest.judged.0.members.iter().filter(|facts| facts.hardware != Hardware::Verified);
+            || latest.judged.0.members.iter().filter(|facts| facts.hardware != HardwareMatch::Verified);
         if !unverified().any(|facts| facts.name == *member) {
             return None;
         }
@@ -96,8 +96,12 @@ impl Supervisor {
         suspect.map(|other| &other.name)
     }
 
-    /// Remembers possible swaps, so that a returning neighbour does not make an old Off reading count.
-    pub(super) fn remember_possible_swaps(&mut self, latest: &Latest) {
+    /// For each member that is proven off, remembers any other member whose BMC map entry may be swapped with
+    /// its own.
+    ///
+    /// Even if that other member comes back, the suspicion remains until the first member's BMC reads Off
+    /// again.
+    pub(super) fn remember_possible_swaps(&mut self, latest: &LatestPass) {
         for (member, _) in
             latest.stored.members.iter().filter(|(_, row)| row.is_fenced() && latest.view.is_some())
         {
@@ -107,8 +111,8 @@ impl Supervisor {
         }
     }
 
-    /// Whether neither the cluster nor the member's own address shows that `member` is running.
-    fn may_be_off(&self, now: BootTime, member: &MemberName, status: &Status) -> bool {
+    /// Whether `member` could be off, judging by direct requests to it and by its status in the cluster.
+    fn may_be_off(&self, now: BootTime, member: &MemberName, status: &ListedStatus) -> bool {
         match self.tracker.members.get(member).map(|tracked| tracked.reachability) {
             Some(Reachability::Answers) => false,
             // The cluster may not have noticed the failure yet.

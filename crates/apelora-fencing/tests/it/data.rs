@@ -21,7 +21,7 @@ pub(crate) fn root() -> PathBuf {
     here.ancestors().find(|a| a.join("Cargo.lock").is_file()).expect("a workspace root above").into()
 }
 
-/// An environment variable that configures the test run.
+/// Reads an environment variable that configures the test run.
 #[expect(clippy::disallowed_methods, reason = "the one place where the tests read the environment")]
 pub(crate) fn setting(name: &str) -> Option<String> {
     std::env::var(name).ok()
@@ -32,7 +32,7 @@ pub(crate) fn text(path: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// A valid map of lab members. Changing `edit` changes the map's digest but not its entries.
+/// Builds a valid BMC map of lab VMs. Different values of `edit` give different digests but the same entries.
 pub(crate) fn lab_map(names: &[MemberName], edit: usize) -> MapState {
     exchanged_lab_map(names, names, edit)
 }
@@ -52,7 +52,7 @@ pub(crate) fn uuid(n: u8) -> SystemUuid {
     format!("4c4c4544-0042-4a10-8038-b4c04f5a33{n:02x}").parse().expect("a UUID")
 }
 
-/// A valid Redfish map that assigns the BMCs of `servers` to the members.
+/// Builds a valid Redfish BMC map that maps each of `names` to the server at the same index in `servers`.
 ///
 /// Changing `edit` changes the map's digest but not its entries.
 pub(crate) fn redfish_map(names: &[MemberName], servers: &[u8], edit: usize) -> MapState {

@@ -1,4 +1,4 @@
-//! Checks the recorded guard decisions, with all their reasons.
+//! Tests the guards against recorded test cases, comparing both the decision and its reasons.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use apelora_fencing::decide::{Action, decide};
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::record::ProofKind;
 use apelora_fencing::replay::Case;
-use apelora_fencing::view::{Healing, Status};
+use apelora_fencing::view::{Healing, ListedStatus};
 use apelora_fencing::world::{BmcPause, MemberFacts, World};
 use apelora_fencing::{Limits, MemberName};
 
@@ -39,7 +39,7 @@ fn contract_guard_vectors() {
     println!("{} guard vectors", cases.len());
 }
 
-/// A world in which `s1` of three members may be switched off.
+/// Builds a decision input with three members, in which all guards allow switching off `s1`.
 pub(crate) fn ripe() -> World {
     let case = cases().into_iter().find(|c| c.expect.as_ref().is_some_and(|e| e.action == "intent")).unwrap();
     case.input.world().unwrap().0
@@ -122,10 +122,10 @@ fn guards_beyond_the_vectors() {
     }
 }
 
-/// Puts two of five members into one failure domain, both Offline.
+/// Sets up five members. Two of them share a failure domain, and both of these are Offline.
 fn five_in_domains(world: &mut World) {
     world.failure_domain_rule = true;
-    for (name, status) in [("s4", Status::Offline), ("s5", Status::Online)] {
+    for (name, status) in [("s4", ListedStatus::Offline), ("s5", ListedStatus::Online)] {
         world.members.push(MemberFacts::new(name.into(), Some(status)));
     }
     for member in &mut world.members {
@@ -137,7 +137,7 @@ fn five_in_domains(world: &mut World) {
 #[test]
 fn a_status_that_this_code_does_not_know_counts_as_offline() {
     let mut world = ripe();
-    world.members[1].status = Some(Status::from_word("Fenced"));
+    world.members[1].status = Some(ListedStatus::from_word("Fenced"));
     let decision = decide(&world, &Limits::PRODUCTION);
     assert_eq!(decision.verdict(&"s1".into()).unwrap().reasons(), [ReasonCode::NotMinority].into());
 }
@@ -145,9 +145,9 @@ fn a_status_that_this_code_does_not_know_counts_as_offline() {
 #[test]
 fn a_member_that_is_proven_off_counts_for_the_minority() {
     let mut world = ripe();
-    world.members.push(MemberFacts::new("s4".into(), Some(Status::Online)));
+    world.members.push(MemberFacts::new("s4".into(), Some(ListedStatus::Online)));
     let s2 = &mut world.members[1];
-    (s2.status, s2.proof) = (Some(Status::Offline), Some(ProofKind::PowerOff));
+    (s2.status, s2.proof) = (Some(ListedStatus::Offline), Some(ProofKind::PowerOff));
     let decision = decide(&world, &Limits::PRODUCTION);
     assert_eq!(decision.verdict(&"s1".into()).unwrap().reasons(), [ReasonCode::NotMinority].into());
 }
@@ -170,7 +170,7 @@ fn reading_is_allowed_where_only_the_danger_of_switching_off_refuses() {
         decide(&world, &Limits::PRODUCTION).verdict(&"s1".into()).unwrap().action
     };
     let watched: [Change; 5] = [
-        |w| w.members[1].status = Some(Status::Offline),
+        |w| w.members[1].status = Some(ListedStatus::Offline),
         |w| w.open = Some("s2".into()),
         |w| s1(w).last_send = Some(Duration::from_secs(5)),
         |w| s1(w).held = true,
@@ -211,8 +211,8 @@ fn the_oldest_goes_first_then_by_name() {
             ..ready.clone()
         });
     }
-    world.members.push(MemberFacts::new("s6".into(), Some(Status::Online)));
-    world.members.push(MemberFacts::new("s7".into(), Some(Status::Online)));
+    world.members.push(MemberFacts::new("s6".into(), Some(ListedStatus::Online)));
+    world.members.push(MemberFacts::new("s7".into(), Some(ListedStatus::Online)));
     let chosen = |w: &World| decide(w, &Limits::PRODUCTION).chosen().map(|v| v.member.to_string());
     assert_eq!(chosen(&world).as_deref(), Some("s0"));
     s1(&mut world).offline_for = Some(Duration::from_secs(41));

@@ -1,4 +1,4 @@
-//! Checks the recorded output of real sanlock daemons.
+//! Tests the storage lease logic against recorded output of real sanlock daemons.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,8 @@ fn signed(keys: &Keys, key: &str) -> Option<i64> {
     keys.get(key)?.parse().ok()
 }
 
-/// Parses the output of the three recorded commands of one run; `None` if they are unreadable.
+/// Builds a lease reading from the recorded output of three sanlock commands; `None` if the output cannot be
+/// parsed.
 fn reading(commands: &Value, run: &str) -> Option<LeaseReading> {
     let output = |what: &str| {
         let command = &commands[format!("{run}-{what}")];

@@ -1,13 +1,13 @@
 //! Property test GUARD-MONOTONE: making the input less safe never turns a refusal into a power-off.
 //!
-//! Also checks that `decide` accepts every input.
+//! Also checks that `decide` does not panic on any input.
 
 use std::time::Duration;
 
 use apelora_fencing::decide::{Action, decide};
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::view::{Healing, Status};
+use apelora_fencing::view::{Healing, ListedStatus};
 use apelora_fencing::world::{BmcPause, LeaseFacts, MemberFacts, ViewFacts, World};
 use apelora_fencing::{Limits, MemberName};
 use proptest::prelude::*;
@@ -23,11 +23,11 @@ fn duration() -> impl Strategy<Value = Duration> {
 
 fn member(i: usize) -> impl Strategy<Value = MemberFacts> {
     let statuses = vec![
-        Status::Online,
-        Status::Offline,
-        Status::Blocked,
-        Status::from_word("Evacuated"),
-        Status::from_word("x"),
+        ListedStatus::Online,
+        ListedStatus::Offline,
+        ListedStatus::Blocked,
+        ListedStatus::from_word("Evacuated"),
+        ListedStatus::from_word("x"),
     ];
     let flags = prop::collection::vec(prop::bool::weighted(0.85), 7);
     let times = (prop::option::of(duration()), prop::option::of(duration()), any::<bool>());
@@ -81,7 +81,7 @@ fn world() -> impl Strategy<Value = World> {
 
 /// Changes to the input that make switching off one member less safe.
 ///
-/// They may affect other members only through the number of Offline members.
+/// The only effect that a change may have on other members is to alter the number of Offline members.
 const WORSE: [fn(&mut World, usize); 21] = [
     |w, i| w.members[i].offline_for = w.members[i].offline_for.map(|d| d / 2),
     |w, i| w.members[i].offline_for = None,
@@ -103,14 +103,15 @@ const WORSE: [fn(&mut World, usize); 21] = [
     |w, i| {
         // One more member is Offline.
         let other =
-            w.members.iter().enumerate().position(|(j, m)| j != i && m.status == Some(Status::Online));
+            w.members.iter().enumerate().position(|(j, m)| j != i && m.status == Some(ListedStatus::Online));
         if let Some(j) = other {
-            w.members[j].status = Some(Status::Offline);
+            w.members[j].status = Some(ListedStatus::Offline);
         }
     },
     |w, i| {
         // One healthy member fewer.
-        let other = w.members.iter().enumerate().position(|(j, m)| j > i && m.status == Some(Status::Online));
+        let other =
+            w.members.iter().enumerate().position(|(j, m)| j > i && m.status == Some(ListedStatus::Online));
         if let Some(j) = other {
             w.members.remove(j);
         }

@@ -1,11 +1,14 @@
-//! Tests the limits of answers, and whether an error says that the request may have been sent.
+//! Tests the size limits on answers. Also checks that each error reports correctly whether the request may
+//! have been sent.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::header::{AUTHORIZATION, HeaderValue};
-use apelora_http::{Cause, Connection, Endpoint, HttpError, Part, Step, Trust};
-use apelora_lab::redfish::{After, Framing, Reply, Seen, Server, Service, TlsVersion, Whole};
+use apelora_http::{Cause, Connection, Endpoint, HttpError, Part, TimeoutPhase, Trust};
+use apelora_lab::redfish::{
+    AfterResponse, Framing, FullResponse, Handler, HttpReply, HttpsServer, ReceivedRequest, TlsVersion,
+};
 use tokio::time::{Instant, timeout};
 
 use crate::{LIMITS, Pipe, connect_through, get, later, trusted};
@@ -13,19 +16,21 @@ use crate::{LIMITS, Pipe, connect_through, get, later, trusted};
 /// A test server whose behaviour is selected by the request path.
 struct PathDriven;
 
-impl Service for PathDriven {
-    fn answer(&self, request: &Seen) -> Reply {
-        let sized = |size: usize| Whole { body: vec![b'x'; size], ..Whole::empty(200) };
-        Reply::Whole(match request.path.as_str() {
-            "/drop" => return Reply::Drop,
-            "/never" => return Reply::Later(Duration::from_secs(3600), Box::new(Reply::Drop)),
-            "/vanish" => Whole { after: After::Vanish, ..sized(1) },
-            "/close" => Whole { after: After::Close, ..sized(1) },
-            "/half" => Whole { pace: Some(Duration::from_secs(3600)), ..sized(2) },
-            "/short" => return Reply::Raw(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf".to_vec()),
-            "/chunks" => Whole { framing: Framing::Chunked, ..sized(LIMITS.body + 1) },
+impl Handler for PathDriven {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
+        let sized = |size: usize| FullResponse { body: vec![b'x'; size], ..FullResponse::empty(200) };
+        HttpReply::Whole(match request.path.as_str() {
+            "/drop" => return HttpReply::Drop,
+            "/never" => return HttpReply::Later(Duration::from_secs(3600), Box::new(HttpReply::Drop)),
+            "/vanish" => FullResponse { after: AfterResponse::Vanish, ..sized(1) },
+            "/close" => FullResponse { after: AfterResponse::Close, ..sized(1) },
+            "/half" => FullResponse { pace: Some(Duration::from_secs(3600)), ..sized(2) },
+            "/short" => return HttpReply::Raw(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf".to_vec()),
+            "/chunks" => FullResponse { framing: Framing::Chunked, ..sized(LIMITS.body + 1) },
             "/head" => sized(1).with_header("X-Filler", &"x".repeat(LIMITS.head)),
-            "/redirect" => Whole::empty(302).with_header("Location", "/1").with_header("Set-Cookie", "a=b"),
+            "/redirect" => {
+                FullResponse::empty(302).with_header("Location", "/1").with_header("Set-Cookie", "a=b")
+            }
             number => sized(number.trim_start_matches('/').parse().unwrap()),
         })
     }
@@ -37,7 +42,7 @@ async fn connected() -> Connection {
 
 async fn connected_by(by: Instant) -> Result<Connection, HttpError> {
     let (ca, identity) = trusted();
-    let pipe = Pipe(Server::new(PathDriven, identity.server(TlsVersion::V13).unwrap()));
+    let pipe = Pipe(HttpsServer::new(PathDriven, identity.server(TlsVersion::V13).unwrap()));
     let endpoint = Endpoint::https("localhost").unwrap();
     connect_through(Arc::new(pipe), &endpoint, &Trust::OnlyFile(ca), by).await
 }
@@ -149,18 +154,18 @@ async fn deadlines_say_what_was_waited_for() {
             connection.send(get("/1"), over).await
         };
         assert!(
-            matches!(late, Err(HttpError::Deadline { during: Step::Ready, sent: false, .. })),
+            matches!(late, Err(HttpError::Deadline { during: TimeoutPhase::Ready, sent: false, .. })),
             "{late:?}"
         );
     }
     assert!(connection.send(get("/1"), later()).await.is_ok(), "nothing was sent, so it can still be used");
 
-    for (path, expected) in [("/never", Step::Head), ("/half", Step::Body)] {
+    for (path, expected) in [("/never", TimeoutPhase::Head), ("/half", TimeoutPhase::Body)] {
         let mut connection = connected().await;
         let by = Instant::now() + Duration::from_secs(7);
         match connection.send(get(path), by).await.unwrap_err() {
             HttpError::Deadline { during, sent: true, status } => {
-                assert_eq!((during, status.is_some()), (expected, expected == Step::Body));
+                assert_eq!((during, status.is_some()), (expected, expected == TimeoutPhase::Body));
             }
             other => panic!("{path}: {other}"),
         }
@@ -168,7 +173,8 @@ async fn deadlines_say_what_was_waited_for() {
     }
 }
 
-/// A cancelled call leaves its connection unusable: its answer could be mistaken for the next one.
+/// Cancelling a request makes the connection unusable, because a late answer could be mistaken for the answer
+/// to the next request.
 #[tokio::test(start_paused = true)]
 async fn a_dropped_call_ends_the_connection() {
     let mut connection = connected().await;

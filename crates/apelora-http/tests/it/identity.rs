@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use apelora_http::{
     Cause, ClientIdentity, Connection, Endpoint, HttpError, IdentityProblem, Peer, TlsRefusal, Trust,
 };
-use apelora_lab::redfish::Server;
+use apelora_lab::redfish::HttpsServer;
 use rcgen::{
     CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P384_SHA384,
@@ -24,7 +24,7 @@ use rustls::{
 
 use crate::{Echo, LIMITS, Pipe, file, get, later};
 
-/// A self-signed certificate and its key, like those from `incus remote generate-certificate` or a cluster.
+/// A self-signed certificate and its key, like those that Incus generates for clients and clusters.
 struct Pair {
     der: CertificateDer<'static>,
     certificate: String,
@@ -54,7 +54,8 @@ impl Pair {
     }
 }
 
-/// A verifier that requires a client certificate, accepts only one, and records all that are presented.
+/// A verifier that accepts one specific client certificate and records every certificate that clients
+/// present.
 #[derive(Debug)]
 struct ClientVerifier {
     believed: Vec<u8>,
@@ -103,7 +104,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-/// A server that accepts only one client's certificate, and its record of what clients sent.
+/// A TLS server that accepts only one client certificate and records what clients send.
 struct Strict {
     server: Pair,
     demand: Arc<ClientVerifier>,
@@ -121,7 +122,7 @@ impl Strict {
             .with_client_cert_verifier(demand.clone())
             .with_single_cert(vec![server.der.clone()], key)
             .unwrap();
-        Self { server, demand, pipe: Pipe(Server::new(Echo, Arc::new(config))) }
+        Self { server, demand, pipe: Pipe(HttpsServer::new(Echo, Arc::new(config))) }
     }
 
     async fn connect(&self, identity: Option<&ClientIdentity>) -> Result<Connection, HttpError> {
@@ -129,7 +130,8 @@ impl Strict {
         self.connect_trusting(&trust, identity).await
     }
 
-    /// Connects by a name that the server's certificate lacks, as for a member that joined a cluster later.
+    /// Connects using a host name that is not in the server's certificate. This happens with Incus members
+    /// that joined after the cluster certificate was issued.
     async fn connect_trusting(
         &self,
         trust: &Trust,
@@ -162,7 +164,8 @@ async fn the_right_certificate_opens_the_door() {
     }
 }
 
-/// With TLS 1.2, the handshake fails. With TLS 1.3, the refusal comes later, so the first request fails.
+/// The server refuses a missing or wrong client certificate. With TLS 1.2, the handshake fails. With TLS 1.3,
+/// the refusal comes later, so the first request fails.
 #[tokio::test]
 async fn no_certificate_and_another_one_are_refused() {
     for version in VERSIONS {
@@ -229,7 +232,7 @@ async fn a_peer_that_does_not_ask_is_shown_nothing() {
         .with_no_client_auth()
         .with_single_cert(vec![server.der.clone()], key)
         .unwrap();
-    let dial = Arc::new(Pipe(Server::new(Echo, Arc::new(config))));
+    let dial = Arc::new(Pipe(HttpsServer::new(Echo, Arc::new(config))));
     let (endpoint, trust) = (Endpoint::https("m1").unwrap(), Trust::PinnedLeaf(vec![server.pin()]));
     let identity = Some(Arc::new(Pair::new().identity()));
     let peer = Peer { dial, endpoint, trust, identity, limits: LIMITS };

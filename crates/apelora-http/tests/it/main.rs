@@ -16,17 +16,20 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use apelora_http::{
-    Connection, Dial, Dialed, Dialing, Endpoint, HttpError, Limits, Method, Network, Peer, Request, Trust,
+    Connection, ConnectionLimits, Dial, Dialed, Dialing, Endpoint, HttpError, Method, Network, Peer, Request,
+    Trust,
 };
 use apelora_lab::redfish::{
-    Authority, CertificatePlan, Identity, Listening, Reply, Seen, Server, Service, TlsVersion, Whole,
+    CertificateAuthority, CertificatePlan, FullResponse, Handler, HttpReply, HttpsServer, ListenerHandle,
+    ReceivedRequest, TlsIdentity, TlsVersion,
 };
 use tokio::io::duplex;
 use tokio::time::Instant;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-const LIMITS: Limits = Limits { connect: Duration::from_secs(5), head: 16 << 10, body: 64 << 10 };
+const LIMITS: ConnectionLimits =
+    ConnectionLimits { connect: Duration::from_secs(5), head: 16 << 10, body: 64 << 10 };
 
 /// A deadline so distant that no test reaches it.
 fn later() -> Instant {
@@ -50,20 +53,23 @@ async fn connect_through(
 /// A test server that echoes the request.
 struct Echo;
 
-impl Service for Echo {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Echo {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let mut body = format!("{} {}\n", request.method, request.path);
         for (name, value) in &request.headers {
             body.push_str(&format!("{name}: {value}\n"));
         }
         body.push_str(&String::from_utf8_lossy(&request.body));
-        Reply::Whole(Whole { body: body.into_bytes(), ..Whole::empty(200) })
+        HttpReply::Whole(FullResponse { body: body.into_bytes(), ..FullResponse::empty(200) })
     }
 }
 
 /// A server on loopback, and its endpoint.
-async fn listen<S: Service>(service: S, identity: &Identity) -> (Arc<Server<S>>, Listening, Endpoint) {
-    let server = Server::new(service, identity.server(TlsVersion::V13).unwrap());
+async fn listen<S: Handler>(
+    service: S,
+    identity: &TlsIdentity,
+) -> (Arc<HttpsServer<S>>, ListenerHandle, Endpoint) {
+    let server = HttpsServer::new(service, identity.server(TlsVersion::V13).unwrap());
     let listening = server.listen(SocketAddr::new(LOOPBACK, 0)).await.unwrap();
     let endpoint = Endpoint::https(&listening.address().to_string()).unwrap();
     (server, listening, endpoint)
@@ -71,9 +77,9 @@ async fn listen<S: Service>(service: S, identity: &Identity) -> (Arc<Server<S>>,
 
 /// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
 /// idle.
-struct Pipe<S>(Arc<Server<S>>);
+struct Pipe<S>(Arc<HttpsServer<S>>);
 
-impl<S: Service> Dial for Pipe<S> {
+impl<S: Handler> Dial for Pipe<S> {
     fn dial<'a>(&'a self, _to: &'a Endpoint, _by: Instant) -> Dialing<'a> {
         Box::pin(async move {
             let (ours, theirs) = duplex(16 * 1024);
@@ -85,8 +91,8 @@ impl<S: Service> Dial for Pipe<S> {
 }
 
 /// Creates a CA. Returns its certificate file and a valid server certificate for loopback.
-fn trusted() -> (PathBuf, Identity) {
-    let authority = Authority::new("Test authority").unwrap();
+fn trusted() -> (PathBuf, TlsIdentity) {
+    let authority = CertificateAuthority::new("Test authority").unwrap();
     let mut plan = CertificatePlan::for_address(LOOPBACK);
     plan.dns_names = vec!["localhost".to_owned()];
     (file(authority.pem()), authority.issue(&plan).unwrap())

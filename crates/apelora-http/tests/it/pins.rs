@@ -1,21 +1,23 @@
 //! Tests certificate pinning.
 
 use apelora_http::{HttpError, TlsRefusal, Trust};
-use apelora_lab::redfish::{CertificatePlan, Identity, Life};
+use apelora_lab::redfish::{CertificatePlan, TlsIdentity, Validity};
 use ring::digest::{SHA256, digest};
 
 use crate::{Echo, LOOPBACK, connect, get, later, listen};
 
-fn pin(identity: &Identity) -> [u8; 32] {
+fn pin(identity: &TlsIdentity) -> [u8; 32] {
     digest(&SHA256, identity.der()).as_ref().try_into().unwrap()
 }
 
 #[tokio::test]
 async fn the_pinned_certificate_is_believed_whatever_it_says() {
-    let expired =
-        CertificatePlan { life: Life::Expired, ..CertificatePlan::for_address("192.0.2.1".parse().unwrap()) };
+    let expired = CertificatePlan {
+        life: Validity::Expired,
+        ..CertificatePlan::for_address("192.0.2.1".parse().unwrap())
+    };
     for plan in [CertificatePlan::for_address(LOOPBACK), expired] {
-        let identity = Identity::self_signed(&plan).unwrap();
+        let identity = TlsIdentity::self_signed(&plan).unwrap();
         let (_server, _listening, endpoint) = listen(Echo, &identity).await;
         let trust = Trust::PinnedLeaf(vec![[0; 32], pin(&identity)]);
         let mut connection = connect(&endpoint, &trust).await.unwrap();
@@ -26,8 +28,8 @@ async fn the_pinned_certificate_is_believed_whatever_it_says() {
 
 #[tokio::test]
 async fn no_other_certificate_is_believed() {
-    let identity = Identity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
-    let other = Identity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
+    let identity = TlsIdentity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
+    let other = TlsIdentity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
     let (server, _listening, endpoint) = listen(Echo, &identity).await;
     for pins in [vec![pin(&other)], Vec::new()] {
         let refused = connect(&endpoint, &Trust::PinnedLeaf(pins.clone())).await.unwrap_err();
@@ -41,10 +43,11 @@ async fn no_other_certificate_is_believed() {
     assert_eq!(server.stats().requests(), 0);
 }
 
-/// The pinned certificate is public, so a peer that presents it without having its key must be refused.
+/// A peer that presents the pinned certificate without owning its private key is refused. Anybody can copy a
+/// certificate.
 #[tokio::test]
 async fn the_key_must_be_the_certificates() {
-    let identity = Identity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
+    let identity = TlsIdentity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
     let thief = identity.with_another_key().unwrap();
     let (server, _listening, endpoint) = listen(Echo, &thief).await;
     let trust = Trust::PinnedLeaf(vec![pin(&identity)]);

@@ -1,6 +1,6 @@
 //! Tests how answers are classified, and which fields they must have.
 
-use apelora_incus::{HealingSetting, IncusError, Problem, Refusal, Tie};
+use apelora_incus::{HealingSetting, IncusError, Problem, Refusal, ServerBinding};
 use serde_json::{Value, json};
 
 use crate::bodies::{OPERATION, accepted_body, envelope, error_body, instance, member, server};
@@ -27,7 +27,7 @@ async fn the_type_is_judged_and_the_status_must_agree() {
         (200, error_body(500, "no"), "Failed 500: no"),
         (200, error_body(404, "no"), "NotFound 404: no"),
         (500, error_body(400, "no"), "Conflict 400: no"),
-        (200, error_body(0, "no"), "not understood: error_code: 0 is the code of no error"),
+        (200, error_body(0, "no"), "not understood: error_code: 0 is not an error code"),
         (202, accepted_body(OPERATION), "not understood: type: async, where sync was expected"),
         (
             202,
@@ -136,7 +136,7 @@ async fn instances(list: &Value) -> Result<Vec<apelora_incus::Instance>, IncusEr
 async fn an_instance_is_read_as_far_as_it_is_known() {
     let read = instances(&json!([instance("s1")])).await.unwrap().remove(0);
     let config = read.config.unwrap();
-    assert_eq!((config.root_pool(), config.tie()), (Some("shared"), Tie::Free));
+    assert_eq!((config.root_pool(), config.tie()), (Some("shared"), ServerBinding::Free));
     assert_eq!((config.memory_bytes(), config.was_running()), (Some(2 << 30), true));
     assert_eq!(read.has_backups, None);
     assert!(!format!("{config:?}").contains("secret"), "other settings are not kept");

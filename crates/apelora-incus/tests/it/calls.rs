@@ -98,7 +98,8 @@ async fn a_connection_that_the_peer_has_closed_is_opened_again() {
     assert_eq!((peer.seen().len(), peer.connections()), (4, 4), "nothing was sent twice");
 }
 
-/// The peer receives a request on a reused connection, then hangs up without answering.
+/// If the peer hangs up on a reused connection without answering, only read requests are retried, and only
+/// once.
 #[tokio::test]
 async fn only_reads_are_repeated_once() {
     let vanishing = || {

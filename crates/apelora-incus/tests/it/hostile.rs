@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_http::{HttpError, Part, Step};
+use apelora_http::{HttpError, Part, TimeoutPhase};
 use apelora_incus::{IncusError, Problem};
 use serde_json::json;
 use tokio::time::Instant;
@@ -13,7 +13,7 @@ use crate::peer::{Peer, ReceivedRequest, Reply, piped_tls, socket, whole};
 
 const JSON: &str = "application/json";
 
-/// Longest time that a call may take here.
+/// Maximum duration of a client call in these tests.
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// The result of requesting the member list (limit 8 MiB), and how many bytes the client accepted.
@@ -50,11 +50,11 @@ async fn slowness_ends_at_the_deadline() {
     let head = all[..all.len() - body.len()].to_vec();
     let pause = Duration::from_millis(700);
     let (of_head, of_body) = (all.clone(), head.clone());
-    let slow: [(Box<dyn Fn() -> Reply + Send + Sync>, Step); 4] = [
-        (Box::new(|| Reply::Never), Step::Head),
-        (Box::new(move || Reply::Drip(Vec::new(), of_head.clone(), pause)), Step::Head),
-        (Box::new(move || Reply::Drip(of_body.clone(), body.clone(), pause)), Step::Body),
-        (Box::new(move || Reply::Keep(head.clone())), Step::Body),
+    let slow: [(Box<dyn Fn() -> Reply + Send + Sync>, TimeoutPhase); 4] = [
+        (Box::new(|| Reply::Never), TimeoutPhase::Head),
+        (Box::new(move || Reply::Drip(Vec::new(), of_head.clone(), pause)), TimeoutPhase::Head),
+        (Box::new(move || Reply::Drip(of_body.clone(), body.clone(), pause)), TimeoutPhase::Body),
+        (Box::new(move || Reply::Keep(head.clone())), TimeoutPhase::Body),
     ];
     for (reply, expected) in slow {
         let reply = std::sync::Arc::new(reply);

@@ -1,8 +1,8 @@
-//! Describes answers in one line each, for tables of expected results.
+//! Formats each parsed answer as one line, for comparison with tables of expected results.
 
-use apelora_incus::{HealingSetting, IncusError, Instance, Member, Pool, Problem, Server};
+use apelora_incus::{HealingSetting, IncusError, Instance, Member, Pool, Problem, ServerInfo};
 
-pub fn server(server: &Server) -> String {
+pub fn server(server: &ServerInfo) -> String {
     let healing = match &server.healing {
         HealingSetting::Off => "off",
         HealingSetting::On(threshold) => threshold,

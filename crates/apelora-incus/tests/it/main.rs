@@ -1,4 +1,4 @@
-//! Tests the client with peers that answer like current and earlier versions of Incus, and with wrong answers.
+//! Tests the client against stub servers that imitate several versions of Incus or send invalid answers.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests")]
 

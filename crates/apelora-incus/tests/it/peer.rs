@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_incus::Client;
-use apelora_lab::redfish::{CertificatePlan, Identity, TlsVersion};
+use apelora_lab::redfish::{CertificatePlan, TlsIdentity, TlsVersion};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex};
@@ -31,15 +31,15 @@ pub struct ReceivedRequest {
 
 /// What the peer does with a request.
 pub enum Reply {
-    /// Sends these bytes and keeps the connection open.
+    /// Sends the given bytes and keeps the connection open.
     Keep(Vec<u8>),
-    /// Sends these bytes and closes the connection.
+    /// Sends the given bytes and closes the connection.
     Close(Vec<u8>),
     /// Sends the first buffer at once, then the second byte by byte at the given interval.
     Drip(Vec<u8>, Vec<u8>, Duration),
     /// Sends the first buffer once, then repeats the second forever.
     Endless(Vec<u8>, Vec<u8>),
-    /// Waits, then sends these bytes and keeps the connection open.
+    /// Waits, then sends the given bytes and keeps the connection open.
     Later(Duration, Vec<u8>),
     /// Never answers, and keeps the connection open.
     Never,
@@ -198,7 +198,7 @@ pub fn piped_tls(peer: &Arc<Peer>) -> Client {
 
 pub fn piped_tls_as(
     peer: &Arc<Peer>,
-    shown: &Identity,
+    shown: &TlsIdentity,
     trust: Trust,
     identity: Option<Arc<ClientIdentity>>,
 ) -> Client {
@@ -208,19 +208,19 @@ pub fn piped_tls_as(
 }
 
 /// Creates a certificate like that of an Incus cluster, and a `Trust` that pins it.
-pub fn cluster_certificate() -> (Identity, Trust) {
+pub fn cluster_certificate() -> (TlsIdentity, Trust) {
     let plan = CertificatePlan {
         dns_names: vec!["vm".to_owned()],
         ..CertificatePlan::for_address("127.0.0.1".parse().unwrap())
     };
-    let identity = Identity::self_signed(&plan).unwrap();
+    let identity = TlsIdentity::self_signed(&plan).unwrap();
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("cluster.crt");
     std::fs::write(&file, identity.pem()).unwrap();
     (identity, Trust::pinned_leaf_file(&file).unwrap())
 }
 
-/// A real Unix socket that the peer listens on, until this is dropped.
+/// A real Unix socket that the peer listens on until this value is dropped.
 pub struct Socket {
     folder: TempDir,
     listening: tokio::task::JoinHandle<()>,
@@ -256,7 +256,7 @@ pub fn socket(peer: &Arc<Peer>) -> Socket {
     Socket { folder, listening }
 }
 
-/// An answer with these bytes as its body.
+/// Builds a complete HTTP answer that contains `body`.
 pub fn whole(status: u16, content_type: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
     let head =

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::Trust;
-use apelora_incus::{Client, Ended, OperationId};
+use apelora_incus::{Client, OperationId, OperationOutcome};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::peer::{Peer, Reply, answer, error, piped, sync};
 use crate::{later, listed};
 
-/// The client method that receives a recorded body as its answer.
+/// The client method to call when replaying a recorded answer.
 #[derive(Debug, Clone, Copy)]
 enum Call {
     Server,
@@ -29,7 +29,8 @@ enum Call {
     Wait,
 }
 
-/// Whether this client can send the recorded request. If not, the most similar call receives the answer.
+/// Whether the client sends the same request as in the recording. If not, the test replays the recorded
+/// answer to the most similar client method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Asked {
     Own,
@@ -228,16 +229,18 @@ async fn read(client: &Client, call: Call, operation: &str) -> String {
         Call::Wait => {
             let operation = OperationId::parse(operation).unwrap();
             client.wait(&operation, later()).await.map(|ended| match ended {
-                Ended::Success => "Success".to_owned(),
-                Ended::Failed { code, text } => format!("failed {code}: {text}"),
-                Ended::Unknown => "Unknown".to_owned(),
+                OperationOutcome::Success => "Success".to_owned(),
+                OperationOutcome::Failed { code, text } => format!("failed {code}: {text}"),
+                OperationOutcome::Unknown => "Unknown".to_owned(),
             })
         }
     };
     read.unwrap_or_else(|why| listed::error(&why))
 }
 
-/// Builds the operation that matches a recorded, failed `/wait`. The recording has only the `/wait` answer.
+/// Builds a failed operation object from the recorded `/wait` answer `wait`.
+///
+/// The client reads the operation after a failed `/wait`, but that second exchange was not recorded.
 fn operation_behind(path: &str, wait: &Value) -> Value {
     let uuid = path.trim_start_matches("/1.0/operations/");
     json!({
@@ -284,7 +287,8 @@ async fn contract_incus_recordings() {
     println!("{} recordings judged", judged.len());
 }
 
-/// Reports a mismatch between the sent and the recorded request. Recordings omit the project `default`.
+/// Returns an error message if the client's request differs from the recorded one. Ignores `project=default`,
+/// which the recordings omit.
 fn other_request(file: &str, recorded: &Value, peer: &Arc<Peer>) -> Option<String> {
     let seen = &peer.seen()[0];
     let path = seen.path.replace("?project=default&", "?").replace("?project=default", "");
@@ -305,7 +309,8 @@ fn strip_names(path: &str) -> String {
     })
 }
 
-/// The expected result of each poll in a recorded timeline, in order. The fault events are omitted.
+/// The expected result of each poll in a recorded timeline, in order. Timeline events that inject a fault
+/// have no result here.
 const TIMELINES: [(&str, &[&str]); 5] = [
     (
         "timeline-cut-from-isolated",
@@ -349,7 +354,7 @@ async fn timeline(recorded: &Value) -> Vec<String> {
     read_as
 }
 
-/// Expands a timeline's abbreviated member by adding the fields that timelines omit.
+/// Builds a complete member object from the abbreviated form `short` that recorded timelines use.
 fn member(short: &Value) -> Value {
     json!({
         "server_name": short["name"], "status": short["status"], "message": short["message_start"],
@@ -358,7 +363,8 @@ fn member(short: &Value) -> Value {
     })
 }
 
-/// Pinning the certificate from the recorded answer yields the fingerprint that the server reports.
+/// The fingerprint computed from the recorded server certificate equals the fingerprint that the server
+/// reports.
 #[test]
 fn contract_incus_pin() {
     let mut compared = 0;

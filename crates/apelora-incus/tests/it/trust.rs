@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use apelora_http::{ClientIdentity, HttpError, TlsRefusal, Trust};
 use apelora_incus::Problem;
-use apelora_lab::redfish::{CertificatePlan, Identity};
+use apelora_lab::redfish::{CertificatePlan, TlsIdentity};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -52,7 +52,7 @@ async fn a_stranger_is_told_apart_from_a_renewal() {
         common_name: "another authority".to_owned(),
         ..CertificatePlan::for_address("10.118.1.12".parse().unwrap())
     };
-    let other = Identity::self_signed(&plan).unwrap();
+    let other = TlsIdentity::self_signed(&plan).unwrap();
     std::fs::write(&ca, other.pem()).unwrap();
     let refused = piped_tls_as(&peer, &shown, Trust::OnlyFile(ca), None).members(later()).await.unwrap_err();
     assert!(refused.remedy().is_some_and(|remedy| remedy.contains("APELORA_INCUS_SERVER_CERT")), "{refused}");
@@ -106,7 +106,9 @@ async fn a_socket_that_cannot_be_used_says_why() {
     assert!(refused.contains("incus-admin"), "{refused}");
 }
 
-/// Returns the message for a socket without access permission. The error is injected, as root never gets it.
+/// Returns the client's error message when connecting fails with "permission denied".
+///
+/// The failure is simulated, because file permissions would not stop a test that runs as root.
 async fn forbidden(endpoint: apelora_http::Endpoint) -> String {
     struct Forbidden;
     impl apelora_http::Dial for Forbidden {

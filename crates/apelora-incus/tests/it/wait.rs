@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_http::HttpError;
-use apelora_incus::{Ended, IncusError, OperationId, Problem, Refusal};
+use apelora_incus::{IncusError, OperationId, OperationOutcome, Problem, Refusal};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ fn operation(code: u16, err: &str) -> Value {
     json!({"id": UUID, "class": "task", "status": status, "status_code": code, "err": err, "location": "m1"})
 }
 
-async fn wait(peer: &Arc<Peer>, seconds: u64) -> Result<Ended, IncusError> {
+async fn wait(peer: &Arc<Peer>, seconds: u64) -> Result<OperationOutcome, IncusError> {
     let id = OperationId::parse(&format!("/1.0/operations/{UUID}")).unwrap();
     piped(peer).wait(&id, Instant::now() + Duration::from_secs(seconds)).await
 }
@@ -34,7 +34,8 @@ fn waits(path: &str) -> bool {
     path.contains("/wait?")
 }
 
-/// A peer that answers every `/wait` request with `wait`, and a read of the operation with `itself`.
+/// Creates a stub server. `wait` is its answer to `/wait` requests, and `itself` its answer to a plain GET of
+/// the operation.
 fn peer(wait: (u16, Value), itself: (u16, Value)) -> Arc<Peer> {
     Peer::new(move |seen| {
         let (status, body) = if waits(&seen.path) { &wait } else { &itself };
@@ -46,9 +47,9 @@ fn peer(wait: (u16, Value), itself: (u16, Value)) -> Arc<Peer> {
 async fn an_operation_ends_as_itself_says() {
     let shown = |code, err| (200, envelope(&operation(code, err)));
     let gone = || (404, error_body(404, "Operation not found"));
-    let failed = |code, text: &str| Ended::Failed { code, text: text.to_owned() };
+    let failed = |code, text: &str| OperationOutcome::Failed { code, text: text.to_owned() };
     for (wait_answer, itself, expected) in [
-        (shown(200, ""), gone(), Ended::Success),
+        (shown(200, ""), gone(), OperationOutcome::Success),
         (shown(400, "no room"), gone(), failed(400, "no room")),
         (shown(401, ""), gone(), failed(401, "Cancelled")),
         ((200, error_body(500, "locked")), shown(400, "locked"), failed(500, "locked")),
@@ -59,22 +60,22 @@ async fn an_operation_ends_as_itself_says() {
             failed(404, "pool not found"),
         ),
         // The wait timed out just before the operation finished.
-        ((200, error_body(500, "context deadline exceeded")), shown(200, ""), Ended::Success),
-        (gone(), gone(), Ended::Unknown),
-        ((200, error_body(404, "Operation not found")), gone(), Ended::Unknown),
+        ((200, error_body(500, "context deadline exceeded")), shown(200, ""), OperationOutcome::Success),
+        (gone(), gone(), OperationOutcome::Unknown),
+        ((200, error_body(404, "Operation not found")), gone(), OperationOutcome::Unknown),
         // The operation failed or its member died, and its record is already gone. It may have taken effect.
-        ((200, error_body(500, "locked")), gone(), Ended::Unknown),
+        ((200, error_body(500, "locked")), gone(), OperationOutcome::Unknown),
     ] {
         let peer = peer(wait_answer.clone(), itself);
         assert_eq!(wait(&peer, 60).await.unwrap(), expected, "{wait_answer:?}");
     }
 }
 
-/// Incus sends the HTTP status of `/wait` before it knows the operation's result.
+/// The HTTP status of `/wait` is ignored, because Incus sends it before the operation's result is known.
 #[tokio::test(start_paused = true)]
 async fn the_status_of_a_wait_says_nothing() {
     let done = (500, envelope(&operation(200, "")));
-    assert_eq!(wait(&peer(done, (404, error_body(404, "x"))), 60).await.unwrap(), Ended::Success);
+    assert_eq!(wait(&peer(done, (404, error_body(404, "x"))), 60).await.unwrap(), OperationOutcome::Success);
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,7 +162,7 @@ async fn a_broken_wait_is_repeated() {
         (true, 2) => Reply::Close(Vec::new()),
         _ => error(404, "Operation not found"),
     });
-    assert_eq!(wait(&peer, 60).await.unwrap(), Ended::Unknown);
+    assert_eq!(wait(&peer, 60).await.unwrap(), OperationOutcome::Unknown);
     assert_eq!(peer.connections(), 2);
     let refused = Peer::new(|_| error(403, "Certificate is restricted"));
     assert_eq!(wait(&refused, 60).await.unwrap_err().refusal(), Some(Refusal::Restricted));

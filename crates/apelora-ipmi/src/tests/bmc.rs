@@ -3,12 +3,12 @@
 //! It reuses the client's cryptography and packet encoding, which the recorded vectors verify separately. It
 //! is meant for tests of reordering, packet loss and timing.
 
+use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
 use crate::frame;
 use crate::keys::{Exchange, HashValue, SessionKeys, hmac};
 use crate::lan::Request;
 use crate::session::Session;
-use crate::suite::CipherSuite;
 
 pub(super) const USER: &str = "op";
 pub(super) const GUID: [u8; 16] = *b"0123456789abcdef";
@@ -74,7 +74,7 @@ impl Bmc {
         self.opened.iter().filter(|open| open.session.is_some()).map(|open| open.sidc).collect()
     }
 
-    /// Whether one of its sessions has this suite and the keys of `client`.
+    /// Whether this BMC has a session that uses `suite` and the same keys as `client`.
     pub(super) fn speaks(&self, suite: CipherSuite, client: &Session) -> bool {
         let mut client = client.clone();
         let question = client.ask(Request::GetChassisStatus, [0; 16]).unwrap();
@@ -209,7 +209,7 @@ pub(super) fn negative_sum(bytes: &[u8]) -> u8 {
     bytes.iter().fold(0_u8, |sum, byte| sum.wrapping_add(*byte)).wrapping_neg()
 }
 
-/// Builds a setup message with this payload type.
+/// Builds a setup message with the payload type `kind`.
 pub(super) fn setup(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     frame::build(kind, [0; 4], 0, &parts.concat())
 }

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use serde::Deserialize;
 
 use super::data::{Hex, folder, read};
+use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
 use crate::frame::{self, Setup};
+use crate::handshake_messages::{self, Refusal, SetupMessage, SetupStatus};
 use crate::keys::{Exchange, SessionKeys};
 use crate::lan::{Reply, Request};
 use crate::report::Completion;
 use crate::session::Session;
-use crate::setup::{self, Refusal, SetupMessage, SetupStatus};
-use crate::suite::CipherSuite;
 
 #[derive(Deserialize)]
 struct Capture {
@@ -58,7 +58,7 @@ struct Keys {
     k2: Option<Hex>,
 }
 
-/// The state after the packets so far.
+/// The state of a capture's replay, updated after each packet.
 struct Replay<'a> {
     capture: &'a Capture,
     credentials: Credentials,
@@ -69,7 +69,7 @@ struct Replay<'a> {
     role: u8,
     rakp2: Option<([u8; 16], [u8; 16])>,
     keys: Option<SessionKeys>,
-    /// The last supported request in the session, and its number.
+    /// The latest captured request of a kind that this crate supports, and its request number.
     asked: Option<(Request, u8)>,
     refused: Vec<Refusal>,
     replies: Vec<Reply>,
@@ -146,20 +146,26 @@ impl<'a> Replay<'a> {
         if is(Setup::OpenRequest) {
             self.open_request(packet, payload, &at);
         } else if is(Setup::OpenResponse) {
-            match setup::open_response(payload, tag, self.sidm, self.suite).unwrap() {
+            match handshake_messages::open_response(payload, tag, self.sidm, self.suite).unwrap() {
                 Ok(sidc) => self.sidc = sidc,
                 Err(refusal) => self.refused(packet, SetupMessage::OpenSession, refusal, &at),
             }
         } else if is(Setup::Rakp1) {
             self.rm = payload[8..24].try_into().unwrap();
             self.role = payload[24];
-            let own = setup::rakp1(tag, self.sidc, self.rm, self.role, self.capture.username.as_bytes());
+            let own = handshake_messages::rakp1(
+                tag,
+                self.sidc,
+                self.rm,
+                self.role,
+                self.capture.username.as_bytes(),
+            );
             assert_eq!(own, datagram, "{at}");
         } else if is(Setup::Rakp2) {
             self.rakp2(packet, payload, tag, &at);
         } else if is(Setup::Rakp3) {
             let (rc, guid) = self.rakp2.unwrap();
-            let own = setup::rakp3(tag, self.sidc, self.exchange(rc, guid).rakp3().as_bytes());
+            let own = handshake_messages::rakp3(tag, self.sidc, self.exchange(rc, guid).rakp3().as_bytes());
             assert_eq!(own, datagram, "{at}");
         } else if is(Setup::Rakp4) {
             self.rakp4(payload, tag, &at);
@@ -177,10 +183,10 @@ impl<'a> Replay<'a> {
             other => panic!("{at}: proposes {other:?}"),
         };
         self.sidm = payload[4..8].try_into().unwrap();
-        let own = setup::open_request(packet.tag.unwrap(), self.sidm, self.suite);
+        let own = handshake_messages::open_request(packet.tag.unwrap(), self.sidm, self.suite);
         // Some recorded clients request "the highest level" (0), whereas ours requests operator.
         let mut theirs = packet.hex.0.clone();
-        theirs[17] = setup::OPERATOR;
+        theirs[17] = handshake_messages::OPERATOR;
         assert_eq!(own, theirs, "{at}");
     }
 
@@ -196,7 +202,7 @@ impl<'a> Replay<'a> {
     }
 
     fn rakp2(&mut self, packet: &Packet, payload: &[u8], tag: u8, at: &str) {
-        let answer = match setup::rakp2(payload, tag, self.sidm).unwrap() {
+        let answer = match handshake_messages::rakp2(payload, tag, self.sidm).unwrap() {
             Ok(answer) => answer,
             Err(refusal) => return self.refused(packet, SetupMessage::Rakp2, refusal, at),
         };
@@ -212,7 +218,7 @@ impl<'a> Replay<'a> {
     }
 
     fn rakp4(&mut self, payload: &[u8], tag: u8, at: &str) {
-        let code = setup::rakp4(payload, tag, self.sidm).unwrap().unwrap();
+        let code = handshake_messages::rakp4(payload, tag, self.sidm).unwrap().unwrap();
         let (rc, guid) = self.rakp2.unwrap();
         let exchange = self.exchange(rc, guid);
         let sik = exchange.sik();
@@ -270,7 +276,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Checks the expected result of each capture.
+    /// Asserts that the replay ended with the result expected for this capture.
     fn check_the_end(&self) {
         let name = self.capture.name.as_str();
         let status = |message, code| Refusal::Status(message, SetupStatus(code));

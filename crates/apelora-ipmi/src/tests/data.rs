@@ -6,11 +6,11 @@ use std::sync::LazyLock;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
-use crate::handshake::{Handshake, Nonces, Step};
+use crate::handshake::{Handshake, HandshakeStep, Nonces};
 use crate::lan::Request;
 use crate::session::Session;
-use crate::suite::CipherSuite;
 
 /// A lower-case hexadecimal string.
 #[derive(Clone, Deserialize, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl Recorded {
     pub(super) fn handshake(&self, answers: usize) -> Handshake {
         let (mut handshake, _) = self.opening();
         for packet in [&self.packets.open_response, &self.packets.rakp2].into_iter().take(answers) {
-            assert!(matches!(handshake.receive(&packet.0), Step::Send(_)), "{}", self.name);
+            assert!(matches!(handshake.receive(&packet.0), HandshakeStep::Send(_)), "{}", self.name);
         }
         handshake
     }
@@ -150,7 +150,7 @@ impl Recorded {
     /// Returns the session immediately after RAKP 4.
     pub(super) fn session(&self) -> Session {
         match self.handshake(2).receive(&self.packets.rakp4.0) {
-            Step::Established(session) => *session,
+            HandshakeStep::Established(session) => *session,
             _ => panic!("{}: RAKP 4 was refused", self.name),
         }
     }
@@ -177,7 +177,7 @@ impl Recorded {
     }
 }
 
-/// The recorded sessions and the packets that must be refused. Loaded on first use.
+/// The recorded sessions and the packets that must be refused. They are loaded on first use.
 pub(super) fn vectors() -> &'static Vectors {
     static VECTORS: LazyLock<Vectors> = LazyLock::new(|| read(&folder().join("vectors.json")));
     &VECTORS

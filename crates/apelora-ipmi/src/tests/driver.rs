@@ -7,11 +7,11 @@ use tokio::time::Instant;
 
 use super::bmc::{GUID, setup};
 use super::net::{BOTH, Fate, Net, by, mapped, open, open_drawing_after, open_with, refused, target};
+use crate::cipher_suite::{CipherSuite, Suites};
 use crate::credentials::Credentials;
 use crate::error::IpmiError;
-use crate::report::{Completion, IdentitySeen, NotSent, Power, SendReport, SystemGuid, Traffic, Unanswered};
-use crate::setup::{SetupMessage, SetupStatus};
-use crate::suite::{CipherSuite, Suites};
+use crate::handshake_messages::{SetupMessage, SetupStatus};
+use crate::report::{Completion, GuidReadTime, NotSent, Power, SendReport, SystemGuid, Traffic, Unanswered};
 use crate::target::Target;
 
 const OPEN: u8 = 0x10;
@@ -27,7 +27,7 @@ async fn eighteen_datagrams_to_the_first_off_with_close() {
         assert_eq!(dialogue.read(mapped, by()).await.unwrap().power, Power::On);
         assert_eq!(dialogue.force_off(by(), by()).await, SendReport::Answered(Completion::SUCCESS));
         let first = dialogue.read(mapped, by()).await.unwrap();
-        assert_eq!((first.power, first.identity_seen), (Power::Off, IdentitySeen::BeforeThePowerOff));
+        assert_eq!((first.power, first.identity_seen), (Power::Off, GuidReadTime::BeforeThePowerOff));
         assert!(dialogue.close(by()).await);
         assert_eq!(dialogue.traffic(), Traffic { sent: 9, received: 9, dropped: 0 });
         assert_eq!(net.kinds(), [&[OPEN, RAKP1, RAKP3][..], &[SECURED; 6]].concat());
@@ -43,7 +43,7 @@ async fn the_second_reading_after_a_power_off_asks_for_the_identity_again() {
     assert_eq!(dialogue.force_off(by(), by()).await, SendReport::Answered(Completion::SUCCESS));
     dialogue.read(mapped, by()).await.unwrap();
     let second = dialogue.read(mapped, by()).await.unwrap();
-    assert_eq!((second.power, second.identity_seen), (Power::Off, IdentitySeen::InThisRead));
+    assert_eq!((second.power, second.identity_seen), (Power::Off, GuidReadTime::InThisRead));
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,7 +70,8 @@ async fn nothing_is_sent_without_a_fresh_reading_of_on_or_off() {
     assert!(!net.world().bmc.requests.contains(&0x02));
 }
 
-/// A BMC that has just restarted reports Off although its server runs.
+/// A power-off is allowed after a reading of Off, because a BMC that has just restarted reports Off while its
+/// server is running.
 #[tokio::test(start_paused = true)]
 async fn a_reading_of_off_allows_one_power_off() {
     let net = Net::new(BOTH, []);
@@ -331,7 +332,7 @@ async fn a_power_off_that_was_not_sent_says_so() {
         // The next reading reads the identity again. Only then is another power-off allowed.
         assert_eq!(dialogue.force_off(by(), by()).await, SendReport::NotSent(NotSent::NoFreshReading));
         let read = dialogue.read(mapped, by()).await.unwrap();
-        assert_eq!((read.power, read.identity_seen), (Power::On, IdentitySeen::InThisRead));
+        assert_eq!((read.power, read.identity_seen), (Power::On, GuidReadTime::InThisRead));
     }
 }
 

@@ -9,12 +9,12 @@
 use std::collections::HashSet;
 
 use super::bmc::{Bmc, GUID, credentials, setup};
+use crate::cipher_suite::CipherSuite;
 use crate::frame;
-use crate::handshake::{Handshake, Nonces, Step};
+use crate::handshake::{Handshake, HandshakeStep, Nonces};
 use crate::lan::{Reply, Request};
 use crate::report::Power;
 use crate::session::Session;
-use crate::suite::CipherSuite;
 
 const NONCES: Nonces = Nonces { tag: 9, sidm: [1, 2, 3, 4], rm: [5; 16] };
 const QUESTIONS: u8 = 3;
@@ -103,8 +103,8 @@ impl Model {
 
 /// Creates the packets that an attacker can forge without a key.
 ///
-/// These are the reflected request, plaintext answers, answers from another session, and genuine headers with
-/// a different payload.
+/// These are the client's own request echoed back, plaintext answers, answers from another session, and
+/// genuine headers with a different payload.
 fn forgeries(client: &Session, other_keys: &Session) -> Vec<Vec<u8>> {
     let mut reflected = client.clone();
     let question = reflected.ask(Request::GetChassisStatus, [1; 16]).unwrap();
@@ -158,15 +158,15 @@ fn establish(suite: CipherSuite, nonces: Nonces) -> Session {
     let (mut handshake, mut packet) = Handshake::start(suite, nonces, credentials());
     for _ in 0..3 {
         match handshake.receive(&bmc.answer(&packet).unwrap()) {
-            Step::Send(next) => packet = next,
-            Step::Established(session) => return *session,
+            HandshakeStep::Send(next) => packet = next,
+            HandshakeStep::Established(session) => return *session,
             _ => panic!("refused"),
         }
     }
     panic!("not established")
 }
 
-/// Tries all attacks on a handshake up to a limit.
+/// Explores all sequences of attacker actions on a handshake, up to a fixed bound.
 ///
 /// The BMC is honest and supports both suites. The attacker may deliver any earlier message to either side,
 /// and change every field that could be useful.
@@ -195,18 +195,18 @@ fn a_session_exists_only_if_the_bmc_established_the_same_one() {
             for answer in answers.iter().flat_map(|answer| alterations(answer)).chain(forged_setup()) {
                 let mut moved = client.clone();
                 match moved.receive(&answer) {
-                    Step::Send(next) => {
+                    HandshakeStep::Send(next) => {
                         let sent = [&to_bmc[..], &[next]].concat();
                         open.push((moved, sent, deliveries.clone()));
                     }
-                    Step::Established(session) => {
+                    HandshakeStep::Established(session) => {
                         established += 1;
                         let ours = session.close();
                         let same = |sidc: &[u8; 4]| ours == Request::CloseSession { sidc: *sidc };
                         assert!(bmc.established().iter().any(same), "{:?}", client.fingerprint());
                         assert!(bmc.speaks(suite, &session), "the keys differ");
                     }
-                    Step::Refused(_) | Step::Ignored(_) => {
+                    HandshakeStep::Refused(_) | HandshakeStep::Ignored(_) => {
                         assert_eq!(moved.fingerprint(), client.fingerprint());
                     }
                 }
@@ -272,7 +272,7 @@ fn alterations(packet: &[u8]) -> Vec<Vec<u8>> {
     all
 }
 
-/// Creates setup answers of an attacker that does not know the password.
+/// Creates the handshake answers that an attacker can forge without knowing the password.
 fn forged_setup() -> Vec<Vec<u8>> {
     let ours = [&NONCES.sidm[..]];
     let [sidm] = ours;

@@ -10,16 +10,17 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 
 use super::bmc::{Bmc, GUID, credentials};
+use crate::cipher_suite::{CipherSuite, Suites};
 use crate::dialogue::SessionDriver;
 use crate::error::IpmiError;
-use crate::link::{Entropy, Link, Network, NoEntropy};
+use crate::link::{DatagramLink, Entropy, LinkFactory, NoEntropy};
 use crate::report::SystemGuid;
-use crate::suite::{CipherSuite, Suites};
 use crate::target::{Target, Timers};
 
 pub(super) const BOTH: &[CipherSuite] = &[CipherSuite::Seventeen, CipherSuite::Three];
 
-/// What the network does with one datagram. When the scripted fates run out, the default fate applies.
+/// What the simulated network does with one datagram. Tests script one value per datagram, plus a default for
+/// all later datagrams.
 #[derive(Clone, Debug)]
 pub(super) enum Fate {
     Pass,
@@ -29,29 +30,29 @@ pub(super) enum Fate {
     Unanswered,
     /// The request arrives twice.
     Twice,
-    /// These datagrams arrive first, each after its delay. Then the answer arrives.
+    /// The given datagrams arrive first, each after its delay. Then the answer arrives.
     After(Vec<(Duration, Vec<u8>)>),
     /// The given datagrams arrive first. The real answer arrives after the given delay.
     Late(Duration, Vec<(Duration, Vec<u8>)>),
-    /// Only these datagrams arrive, each after its delay. There is no answer.
+    /// Only the given datagrams arrive, each after its delay. The BMC's real answer never arrives.
     Only(Vec<(Duration, Vec<u8>)>),
     /// Sending fails.
     Error(io::ErrorKind),
 }
 
-pub(super) struct World {
+pub(super) struct NetworkState {
     pub(super) bmc: Bmc,
     pub(super) fates: VecDeque<Fate>,
-    /// What happens to datagrams once the scripted fates have run out.
+    /// What the network does with datagrams for which the test has scripted no [`Fate`].
     pub(super) default: Fate,
-    /// All sent datagrams with the number of their link.
+    /// All sent datagrams, each with the index of the socket that sent it.
     pub(super) sent: Vec<(usize, Vec<u8>)>,
     pub(super) links: usize,
     pub(super) entropy_left: usize,
 }
 
 #[derive(Clone)]
-pub(super) struct Net(Arc<Mutex<World>>);
+pub(super) struct Net(Arc<Mutex<NetworkState>>);
 
 pub(super) struct Wire {
     net: Net,
@@ -62,7 +63,7 @@ pub(super) struct Wire {
 
 impl Net {
     pub(super) fn new(suites: &[CipherSuite], fates: impl IntoIterator<Item = Fate>) -> Self {
-        Self(Arc::new(Mutex::new(World {
+        Self(Arc::new(Mutex::new(NetworkState {
             bmc: Bmc::new(suites),
             fates: fates.into_iter().collect(),
             default: Fate::Pass,
@@ -78,7 +79,7 @@ impl Net {
         net
     }
 
-    pub(super) fn world(&self) -> MutexGuard<'_, World> {
+    pub(super) fn world(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -87,7 +88,7 @@ impl Net {
         self.world().sent.iter().map(|(_, packet)| packet[5]).collect()
     }
 
-    /// The console's session ids of all Open Session Requests.
+    /// The client's session id from each Open Session Request sent so far.
     pub(super) fn session_ids(&self) -> Vec<Vec<u8>> {
         let world = self.world();
         let opens = world.sent.iter().filter(|(_, packet)| packet[5] == 0x10);
@@ -99,7 +100,7 @@ impl Net {
     }
 }
 
-impl Network for Net {
+impl LinkFactory for Net {
     type Link = Wire;
 
     async fn connect(&self, _to: SocketAddr) -> io::Result<Wire> {
@@ -122,7 +123,7 @@ impl Wire {
     }
 }
 
-impl Link for Wire {
+impl DatagramLink for Wire {
     async fn send(&self, datagram: &[u8]) -> io::Result<()> {
         self.send_now(datagram)
     }
@@ -191,7 +192,7 @@ pub(super) async fn open_with(net: &Net, target: &Target, limit: Duration) -> Op
     SessionDriver::open(net, entropy, target, Timers::DEFAULT, Instant::now() + limit).await
 }
 
-/// Opens a session with random bytes that count up from `last`.
+/// Opens a session, using a counter that continues from `last` in place of random bytes.
 pub(super) async fn open_drawing_after(net: &Net, last: u8) -> Opened {
     let entropy = Counter(net.clone(), last);
     SessionDriver::open(net, entropy, &target(Suites::Prefer17), Timers::DEFAULT, by()).await

@@ -1,4 +1,4 @@
-//! Property tests with arbitrary bytes, altered packets, and all recorded packets in every state.
+//! Property tests that feed random, altered and recorded packets to the handshake and session state machines.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -7,12 +7,13 @@ use proptest::sample::Index;
 use super::bmc::negative_sum;
 use super::data::{Recorded, Vectors, vectors};
 use crate::frame::{MAX_DATAGRAM, Reject};
-use crate::handshake::{Handshake, Step};
+use crate::handshake::{Handshake, HandshakeStep};
 use crate::keys::BLOCK;
 use crate::lan::{Reply, Request};
 use crate::session::Session;
 
-/// The state machines in every state of a recorded session, each with its expected answer.
+/// Snapshots of the client at each step of a recorded session, each paired with the packet that it expects
+/// next.
 struct States {
     handshakes: Vec<(Handshake, Vec<u8>)>,
     sessions: Vec<(Session, Vec<u8>)>,
@@ -38,21 +39,22 @@ fn states(recorded: &Recorded) -> States {
     States { handshakes, sessions }
 }
 
-/// Returns one session of each suite.
+/// Returns one recorded session per cipher suite.
 fn plain_sessions(vectors: &'static Vectors) -> impl Iterator<Item = &'static Recorded> {
     vectors.sessions.iter().filter(|session| session.name.ends_with("-plain"))
 }
 
-/// Sends `bytes` to every state. Only the expected answer may change the state.
+/// Feeds `bytes` to each client snapshot in `states`. Asserts that a snapshot accepts only the packet that it
+/// expects, and is unchanged by any other input.
 fn feed_to_all(states: &States, bytes: &[u8]) {
     for (handshake, good) in &states.handshakes {
         let mut machine = handshake.clone();
         match machine.receive(bytes) {
-            Step::Send(packet) => {
+            HandshakeStep::Send(packet) => {
                 assert!(packet.len() < 100 && same_but_unauthenticated(bytes, good), "{bytes:02x?}");
             }
-            Step::Established(_) => assert!(same_but_unauthenticated(bytes, good), "{bytes:02x?}"),
-            Step::Refused(_) | Step::Ignored(_) => {
+            HandshakeStep::Established(_) => assert!(same_but_unauthenticated(bytes, good), "{bytes:02x?}"),
+            HandshakeStep::Refused(_) | HandshakeStep::Ignored(_) => {
                 assert_eq!(machine.fingerprint(), handshake.fingerprint());
             }
         }
@@ -67,7 +69,8 @@ fn feed_to_all(states: &States, bytes: &[u8]) {
     }
 }
 
-/// Clears the RMCP bytes that are neither protected nor read.
+/// Returns a copy of a packet with the reserved and sequence bytes of the RMCP header zeroed. The client
+/// ignores these bytes.
 fn without_rmcp_filler(bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for filler in bytes.iter_mut().skip(1).take(2) {
@@ -76,10 +79,10 @@ fn without_rmcp_filler(bytes: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Whether two setup answers differ only in unprotected bytes.
+/// Whether two handshake answers are equal, ignoring unauthenticated bytes.
 ///
-/// These are the RMCP filler and reserved bytes. In an Open Session Response, the privilege level and the
-/// BMC's session id count too, because only RAKP 2 protects them.
+/// The RMCP sequence byte and all reserved bytes are ignored. In an Open Session Response, the privilege
+/// level and the BMC's session id are ignored too, because nothing authenticates them before RAKP 2.
 fn same_but_unauthenticated(bytes: &[u8], good: &[u8]) -> bool {
     let open = good.get(5) == Some(&0x11);
     let masked = |packet: &[u8]| {
@@ -130,7 +133,7 @@ fn every_recorded_packet_in_every_state_moves_only_the_state_that_waits_for_it()
             }
             for (handshake, good) in &states.handshakes {
                 let mut machine = handshake.clone();
-                if matches!(machine.receive(bytes), Step::Send(_) | Step::Established(_)) {
+                if matches!(machine.receive(bytes), HandshakeStep::Send(_) | HandshakeStep::Established(_)) {
                     assert!(same_but_unauthenticated(bytes, good), "{bytes:02x?}");
                 }
                 fed += 1;
@@ -168,7 +171,8 @@ fn a_length_that_lies_is_refused_in_every_state() {
     }
 }
 
-/// Seals a packet with the BMC's keys. Also returns the client that expects it.
+/// Encrypts and signs `plain` as the BMC would. Returns a client session that awaits an answer, together with
+/// the signed packet.
 fn sealed_by_the_bmc(recorded: &Recorded, plain: &[u8]) -> (Session, Vec<u8>) {
     let mut client = recorded.session();
     client.ask(Request::GetChassisStatus, [7; BLOCK]).unwrap();

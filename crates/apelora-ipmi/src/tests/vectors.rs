@@ -1,11 +1,12 @@
-//! `contract_ipmi_vectors`: known answers from a separate implementation, and packets that must be refused.
+//! `contract_ipmi_vectors`: checks test vectors from an independent implementation, including packets that
+//! must be refused.
 
 use super::data::{Negative, Recorded, vectors};
-use crate::handshake::Step;
+use crate::cipher_suite::CipherSuite;
+use crate::handshake::HandshakeStep;
 use crate::keys::{Exchange, SessionKeys};
 use crate::lan::Reply;
 use crate::report::{Power, SystemGuid};
-use crate::suite::CipherSuite;
 
 #[test]
 fn contract_ipmi_vectors_sessions_are_byte_for_byte() {
@@ -58,11 +59,15 @@ fn handshake(recorded: &Recorded) -> usize {
     assert_eq!(open_request, packets.open_request.0, "{}", recorded.name);
     for (answer, next) in [(&packets.open_response, &packets.rakp1), (&packets.rakp2, &packets.rakp3)] {
         match handshake.receive(&answer.0) {
-            Step::Send(sent) => assert_eq!(sent, next.0, "{}", recorded.name),
+            HandshakeStep::Send(sent) => assert_eq!(sent, next.0, "{}", recorded.name),
             _ => panic!("{}: an answer was not accepted", recorded.name),
         }
     }
-    assert!(matches!(handshake.receive(&packets.rakp4.0), Step::Established(_)), "{}", recorded.name);
+    assert!(
+        matches!(handshake.receive(&packets.rakp4.0), HandshakeStep::Established(_)),
+        "{}",
+        recorded.name
+    );
     6
 }
 
@@ -101,7 +106,7 @@ enum Refused {
     Dropped,
     /// The packet is an unauthenticated refusal, and the state is unchanged.
     ///
-    /// `falls_back` says whether it allows a change from suite 17 to 3.
+    /// `falls_back` says whether the refusal lets the client fall back from suite 17 to 3.
     Hint { falls_back: bool },
     /// The packet is an authenticated answer from the BMC, but lacks the requested data.
     Answered(Reply),
@@ -146,7 +151,8 @@ fn contract_ipmi_vectors_negatives_are_refused() {
 
 /// Whether a packet may cause a fallback to suite 3.
 ///
-/// Suite 17 must have been proposed, and the packet must have one of the statuses below or offer suite 3.
+/// The client must have proposed suite 17, and the packet must have one of the statuses below or offer suite
+/// 3.
 fn may_fall_back(recorded: &Recorded, negative: &Negative) -> bool {
     let refuses_suite = ["04", "05", "06", "07", "10", "11"]
         .iter()
@@ -167,9 +173,11 @@ fn in_handshake(recorded: &Recorded, negative: &Negative, answers: usize, at: &s
     let step = handshake.receive(&negative.packet.0);
     assert_eq!(handshake.fingerprint(), before, "{at}: the machine moved");
     match step {
-        Step::Ignored(_) => Refused::Dropped,
-        Step::Refused(refusal) => Refused::Hint { falls_back: refusal.allows_fall_back(recorded.suite()) },
-        Step::Send(_) | Step::Established(_) => panic!("{at}: accepted"),
+        HandshakeStep::Ignored(_) => Refused::Dropped,
+        HandshakeStep::Refused(refusal) => {
+            Refused::Hint { falls_back: refusal.allows_fall_back(recorded.suite()) }
+        }
+        HandshakeStep::Send(_) | HandshakeStep::Established(_) => panic!("{at}: accepted"),
     }
 }
 

@@ -37,11 +37,13 @@ enum Injection {
     AheadOfTheAnswer,
 }
 
-/// The position of the chassis status among the answers to ipmitool 1.8.19. It follows two exchanges outside
-/// the session, three for the handshake, and four within the session.
+/// Which of the BMC's answers to ipmitool 1.8.19 carries the chassis status, counting from 1.
+///
+/// Nine answers precede it: two outside the session, three in the handshake, and four within the session.
 const ANSWER_TO_IPMITOOL: usize = 10;
-/// The position of the chassis status among the answers to our client. It follows three exchanges for the
-/// handshake, one for the privilege level, and one for the GUID.
+/// Which of the BMC's answers to our client carries the chassis status, counting from 1.
+///
+/// Five answers precede it: three in the handshake, one for the privilege level, and one for the GUID.
 const ANSWER_TO_US: usize = 6;
 
 fn forge(
@@ -191,7 +193,7 @@ async fn a_forged_refusal_alone_reaches_suite_3_and_a_pin_refuses_it() {
 
     let relay = Relay::start(bmc.address(), forged()).await;
     // Pin the suite, as the caller does once a member's BMC has used suite 17.
-    let suites = target.suites.after_speaking(CipherSuite::Seventeen);
+    let suites = target.suites.after_negotiating(CipherSuite::Seventeen);
     let target = Target { address: relay.address(), suites, ..target };
     let error = Conversation::open(&target, HASTY, soon()).await.unwrap_err();
     assert!(matches!(error, IpmiError::SuiteRefused { suite: CipherSuite::Seventeen, .. }), "{error}");

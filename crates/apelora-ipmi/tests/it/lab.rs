@@ -9,7 +9,9 @@ use apelora_ipmi::{
     CipherSuite, Completion, Conversation, Credentials, IpmiError, Power, SendReport, SetupMessage,
     SetupStatus, Suites, Target, Timers, Unanswered,
 };
-use apelora_lab::ipmi::{self, Account, Bmc, ByteOrder, Fault, Level, Listening, Server, Suite};
+use apelora_lab::ipmi::{
+    self, Account, ByteOrder, IpmiBmc, IpmiFault, IpmiServer, Level, ListenerHandle, Suite,
+};
 use tokio::time::Instant;
 
 use crate::peers::{OPERATOR, REVERSED, RFC, SMBIOS, fence, is_mapped, soon, target};
@@ -17,23 +19,23 @@ use crate::peers::{OPERATOR, REVERSED, RFC, SMBIOS, fence, is_mapped, soon, targ
 /// Short timeouts are enough, because only injected faults lose datagrams on loopback.
 const TIMERS: Timers = Timers { step: Duration::from_millis(100), ..Timers::DEFAULT };
 
-fn bmc() -> Bmc {
+fn bmc() -> IpmiBmc {
     bmc_of(Level::Operator)
 }
 
-fn bmc_of(level: Level) -> Bmc {
+fn bmc_of(level: Level) -> IpmiBmc {
     let account = Account { name: OPERATOR.0.to_owned(), password: OPERATOR.1.to_owned(), level };
-    Bmc::new(RFC, account, [7; 32])
+    IpmiBmc::new(RFC, account, [7; 32])
 }
 
-async fn listen(bmc: Bmc) -> (Arc<Bmc>, Listening, Target) {
+async fn listen(bmc: IpmiBmc) -> (Arc<IpmiBmc>, ListenerHandle, Target) {
     let bmc = Arc::new(bmc);
-    let listening = Server::listen(Arc::clone(&bmc), ([127, 0, 0, 1], 0).into()).await.unwrap();
+    let listening = IpmiServer::listen(Arc::clone(&bmc), ([127, 0, 0, 1], 0).into()).await.unwrap();
     let target = target(listening.address(), OPERATOR, Suites::Prefer17);
     (bmc, listening, target)
 }
 
-async fn faulty(fault: Fault) -> (Arc<Bmc>, Listening, Target) {
+async fn faulty(fault: IpmiFault) -> (Arc<IpmiBmc>, ListenerHandle, Target) {
     let bmc = bmc();
     bmc.set_fault(Some(fault));
     listen(bmc).await
@@ -56,7 +58,7 @@ async fn a_server_is_switched_off_with_each_suite_and_byte_order() {
             .await;
             assert!(fenced.is_off(), "{fenced:?}");
             assert_eq!(fenced.sends, [SendReport::Answered(Completion::SUCCESS)]);
-            assert_eq!((bmc.power(Instant::now()), bmc.power_offs()), (ipmi::Power::Off, 1));
+            assert_eq!((bmc.power(Instant::now()), bmc.power_offs()), (ipmi::IpmiPower::Off, 1));
             assert_eq!(bmc.sessions(), 0, "the session was not closed");
         }
     }
@@ -85,19 +87,19 @@ async fn accounts_and_keys_are_judged() {
 #[tokio::test]
 async fn faults_of_the_session_are_refused() {
     for (fault, expected) in [
-        (Fault::Silent, "no usable Open Session Response in 3 tries"),
-        (Fault::RefusesSuites(0x11), "refuses cipher suite 3"),
-        (Fault::RefusesSuites(0x12), "status 12, illegal parameter"),
-        (Fault::OffersSuiteZero, "answered cipher suite 0"),
-        (Fault::Unprotected, "not both authenticated and encrypted"),
-        (Fault::Slow(TIMERS.step * 2), "no usable Open Session Response in 3 tries"),
+        (IpmiFault::Silent, "no usable Open Session Response in 3 tries"),
+        (IpmiFault::RefusesSuites(0x11), "refuses cipher suite 3"),
+        (IpmiFault::RefusesSuites(0x12), "status 12, illegal parameter"),
+        (IpmiFault::OffersSuiteZero, "answered cipher suite 0"),
+        (IpmiFault::Unprotected, "not both authenticated and encrypted"),
+        (IpmiFault::Slow(TIMERS.step * 2), "no usable Open Session Response in 3 tries"),
     ] {
         let (bmc, _listening, target) = faulty(fault.clone()).await;
         let error = open(&target).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{fault:?}: {error}");
         assert_eq!(bmc.power_offs(), 0);
     }
-    let (_bmc, _listening, full) = faulty(Fault::NoSlot).await;
+    let (_bmc, _listening, full) = faulty(IpmiFault::NoSlot).await;
     let by = Instant::now() + Duration::from_millis(500);
     assert_eq!(Conversation::open(&full, TIMERS, by).await.unwrap_err(), IpmiError::NoFreeSession);
 }
@@ -112,21 +114,21 @@ async fn faults_of_the_server_are_seen() {
         read
     };
     let power = async |fault| read(fault).await.unwrap().power;
-    assert_eq!(power(Fault::Lying(ipmi::Power::Off)).await, Power::Off);
-    assert_eq!(power(Fault::ControlFault).await, Power::OffWithControlFault);
-    assert_eq!(power(Fault::Lossy(4)).await, Power::On);
-    let no_guid = read(Fault::NoGuid).await.unwrap_err();
+    assert_eq!(power(IpmiFault::Lying(ipmi::IpmiPower::Off)).await, Power::Off);
+    assert_eq!(power(IpmiFault::ControlFault).await, Power::OffWithControlFault);
+    assert_eq!(power(IpmiFault::Lossy(4)).await, Power::On);
+    let no_guid = read(IpmiFault::NoGuid).await.unwrap_err();
     assert_eq!(no_guid, IpmiError::NoSystemGuid(Completion(0xc1)));
-    let impostor = read(Fault::Impostor([9; 16])).await.unwrap_err();
+    let impostor = read(IpmiFault::Impostor([9; 16])).await.unwrap_err();
     assert!(matches!(impostor, IpmiError::OtherSystem { guid } if guid.0 == [9; 16]), "{impostor}");
 }
 
 #[tokio::test]
 async fn a_power_off_is_read_back_whatever_its_answer() {
     for (fault, report, off) in [
-        (Fault::Rejects(0xd5), SendReport::Answered(Completion(0xd5)), false),
-        (Fault::Ignores, SendReport::Answered(Completion::SUCCESS), false),
-        (Fault::Hangs, SendReport::MaybeSent(Unanswered::Silence), true),
+        (IpmiFault::Rejects(0xd5), SendReport::Answered(Completion(0xd5)), false),
+        (IpmiFault::Ignores, SendReport::Answered(Completion::SUCCESS), false),
+        (IpmiFault::Hangs, SendReport::MaybeSent(Unanswered::Silence), true),
     ] {
         let (bmc, _listening, target) = faulty(fault.clone()).await;
         let mut conversation = open(&target).await.unwrap();
@@ -134,12 +136,12 @@ async fn a_power_off_is_read_back_whatever_its_answer() {
         assert_eq!(conversation.force_off(soon(), soon()).await, report, "{fault:?}");
         let read = conversation.read(is_mapped, soon()).await.unwrap();
         assert_eq!(read.power == Power::Off, off, "{fault:?}");
-        assert_eq!(bmc.power(Instant::now()) == ipmi::Power::Off, off, "{fault:?}");
+        assert_eq!(bmc.power(Instant::now()) == ipmi::IpmiPower::Off, off, "{fault:?}");
         conversation.close(soon()).await;
     }
 }
 
-/// The worker spawns each conversation as a separate task.
+/// A conversation must be able to run in a spawned task, because the worker uses it that way.
 #[tokio::test]
 async fn a_conversation_can_be_a_task() {
     let (bmc, _listening, target) = listen(bmc()).await;
@@ -150,7 +152,7 @@ async fn a_conversation_can_be_a_task() {
 
 #[tokio::test]
 async fn only_loopback_is_served() {
-    let error = Server::listen(Arc::new(bmc()), ([0, 0, 0, 0], 0).into()).await.unwrap_err();
+    let error = IpmiServer::listen(Arc::new(bmc()), ([0, 0, 0, 0], 0).into()).await.unwrap_err();
     assert!(error.to_string().contains("listens on loopback"), "{error}");
 }
 
@@ -173,7 +175,7 @@ async fn ipmitool_speaks_with_the_simulated_bmc() {
         assert_eq!(power().await, "Chassis Power is on");
         assert!(ask(&["mc", "guid"]).await.contains(crate::peers::UUID), "suite {suite}");
         ask(&["chassis", "power", "off"]).await;
-        assert_eq!(bmc.power(Instant::now()), ipmi::Power::Off);
+        assert_eq!(bmc.power(Instant::now()), ipmi::IpmiPower::Off);
         assert_eq!(power().await, "Chassis Power is off");
         ask(&["chassis", "power", "on"]).await;
         assert_eq!(power().await, "Chassis Power is on");

@@ -35,7 +35,7 @@ async fn fence_through(
     fenced
 }
 
-/// Applies the fault to each datagram in turn, in both directions and for every kind of BMC.
+/// Applies the fault `change` to each datagram in turn, in both directions and for every kind of BMC.
 async fn each_datagram(
     name: &str,
     change: impl FnMut(&Passing<'_>) -> Vec<Delivery> + Clone + Send + 'static,

@@ -39,7 +39,7 @@ pub(crate) const HASTY: Timers = Timers { step: Duration::from_millis(250), ..Ti
 pub(crate) enum Kind {
     /// OpenIPMI's simulator: suite 3 only.
     IpmiSim,
-    /// pyghmi's BMC as shipped: suite 3 only, whatever is proposed.
+    /// pyghmi's unmodified BMC. It always uses suite 3, whichever suite the client proposes.
     Shipped,
     /// pyghmi's BMC, extended with suite 17 and fault injection.
     Suite17,
@@ -262,8 +262,9 @@ impl Fenced {
 
 /// Switches a server off, imitating the worker, and calls `seen` for every reading.
 ///
-/// Reads identity and power state, sends a power-off after each reading of On (at most twice), and polls
-/// until the state is Off. Reopens a broken session, using at most `conversations` sessions.
+/// The function polls the identity and the power state until the state is Off. After a reading of On it sends
+/// a power-off, at most twice. If the session breaks, it opens another, up to `conversations` sessions in
+/// total.
 pub(crate) async fn fence(
     target: &Target,
     timers: Timers,

@@ -21,7 +21,7 @@ pub(crate) struct Passing<'a> {
     /// The datagram's position among those in the same direction, starting at 1.
     pub(crate) number: usize,
     pub(crate) bytes: &'a [u8],
-    /// All datagrams so far, this one included.
+    /// All datagrams so far, including the current one.
     pub(crate) earlier: &'a [(Direction, Vec<u8>)],
 }
 

@@ -1,8 +1,8 @@
 //! Tests the validator with recorded answers of a real Keystone.
 
-use apelora_keystone::{AccountError, Invalid, KeystoneError, Refusal};
-use apelora_lab::keystone::Call;
-use apelora_lab::redfish::{Reply, Whole};
+use apelora_keystone::{AccountError, InvalidToken, KeystoneError, Refusal};
+use apelora_lab::keystone::KeystoneCall;
+use apelora_lab::redfish::{FullResponse, HttpReply};
 use serde_json::Value;
 
 use crate::support::{Lab, data, json};
@@ -29,12 +29,14 @@ const NOT_ASKED: [&str; 18] = [
     "implied-roles",
 ];
 
-fn reply(response: &Value) -> Reply {
+fn reply(response: &Value) -> HttpReply {
     let status = u16::try_from(response["status"].as_u64().unwrap()).unwrap();
     let mut whole = match &response["body"] {
-        Value::Null => Whole::empty(status),
-        Value::String(text) => Whole { body: text.clone().into_bytes(), ..Whole::empty(status) },
-        body => Whole::json(status, body),
+        Value::Null => FullResponse::empty(status),
+        Value::String(text) => {
+            FullResponse { body: text.clone().into_bytes(), ..FullResponse::empty(status) }
+        }
+        body => FullResponse::json(status, body),
     };
     for (name, value) in response["headers"].as_object().unwrap() {
         // The recording has only a placeholder with the token's length. Substitute a dummy token.
@@ -46,7 +48,7 @@ fn reply(response: &Value) -> Reply {
             whole = whole.with_header(name, &value);
         }
     }
-    Reply::Whole(whole)
+    HttpReply::Whole(whole)
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,15 +63,15 @@ async fn contract_keystone_behaviour() {
         }
         let (request, response) = (&case["request"], &case["response"]);
         let call = match request["method"].as_str().unwrap() {
-            "GET" => Call::Validate,
-            "POST" => Call::LogIn,
+            "GET" => KeystoneCall::Validate,
+            "POST" => KeystoneCall::LogIn,
             other => panic!("{name}: {other}"),
         };
         let lab = Lab::new();
         lab.keystone().set_instead(call, Some(reply(response)));
         let status = u16::try_from(response["status"].as_u64().unwrap()).unwrap();
         match (call, status) {
-            (Call::Validate, 200) => {
+            (KeystoneCall::Validate, 200) => {
                 // Validate each recorded token at a time within its own lifetime.
                 let issued = response["body"]["token"]["issued_at"].as_str().unwrap();
                 let now = time::OffsetDateTime::parse(issued, &time::format_description::well_known::Rfc3339);
@@ -81,18 +83,18 @@ async fn contract_keystone_behaviour() {
                     assert_eq!(identity.unwrap().user_id, *id, "{name}");
                 }
             }
-            (Call::Validate, 404) if response["body"].is_object() => {
-                assert_eq!(lab.ask("subject").await, Err(Refusal::Invalid(Invalid::Unknown)), "{name}");
+            (KeystoneCall::Validate, 404) if response["body"].is_object() => {
+                assert_eq!(lab.ask("subject").await, Err(Refusal::Invalid(InvalidToken::Unknown)), "{name}");
             }
             // A 404 page that does not come from Keystone says nothing about the token.
-            (Call::Validate, 404) => {
+            (KeystoneCall::Validate, 404) => {
                 let refused = lab.ask("subject").await;
                 assert!(
                     matches!(refused, Err(Refusal::Unavailable { why: KeystoneError::NotKeystone(404), .. })),
                     "{name}: {refused:?}"
                 );
             }
-            (Call::Validate, 401 | 403) => {
+            (KeystoneCall::Validate, 401 | 403) => {
                 let wanted = if status == 401 { AccountError::TokenRefused } else { AccountError::Forbidden };
                 let refused = lab.ask("subject").await;
                 assert!(
@@ -101,8 +103,8 @@ async fn contract_keystone_behaviour() {
                 );
                 assert_eq!(lab.asked().1, if status == 401 { 2 } else { 1 }, "{name}: log-ins");
             }
-            (Call::LogIn, 201) => assert_eq!(lab.validator.log_in().await, Ok(()), "{name}"),
-            (Call::LogIn, 400 | 401 | 404) => {
+            (KeystoneCall::LogIn, 201) => assert_eq!(lab.validator.log_in().await, Ok(()), "{name}"),
+            (KeystoneCall::LogIn, 400 | 401 | 404) => {
                 let refused = lab.ask("subject").await;
                 assert!(
                     matches!(refused, Err(Refusal::OwnCredentials { why: AccountError::Login(with), .. })

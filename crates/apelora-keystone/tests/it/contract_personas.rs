@@ -70,15 +70,15 @@ async fn contract_keystone_personas() {
     assert!(ran >= 24);
 }
 
-/// The same value with its keys in the order of `like`; fails if the keys differ.
+/// Returns `value` with its keys ordered as in `like`. Panics if the two have different keys.
 fn same_keys(value: &Value, like: &Value) -> Value {
     let (value, like) = (value.as_object().unwrap(), like.as_object().unwrap());
     assert_eq!(value.len(), like.len(), "{value:?} {like:?}");
     like.keys().map(|key| (key.clone(), value[key].clone())).collect::<serde_json::Map<_, _>>().into()
 }
 
-/// Tests what a service token adds to the identity. Unlike in Ironic, the user never inherits its system
-/// scope.
+/// Tests what a service token adds to the identity. Unlike in Ironic, the user never inherits the service
+/// token's system scope.
 #[tokio::test(start_paused = true)]
 async fn contract_keystone_service_tokens() {
     let lab = Lab::new();

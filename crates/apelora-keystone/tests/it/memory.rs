@@ -2,27 +2,27 @@
 
 use std::time::Duration;
 
-use apelora_keystone::{Invalid, KeystoneError, Refusal};
-use apelora_lab::keystone::Call;
-use apelora_lab::redfish::{Reply, Whole};
+use apelora_keystone::{InvalidToken, KeystoneError, Refusal};
+use apelora_lab::keystone::KeystoneCall;
+use apelora_lab::redfish::{FullResponse, HttpReply};
 use time::macros::datetime;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, advance, sleep};
 
 use crate::support::{Lab, NOW, body};
 
-const UNKNOWN: Refusal = Refusal::Invalid(Invalid::Unknown);
+const UNKNOWN: Refusal = Refusal::Invalid(InvalidToken::Unknown);
 
-fn slowly(seconds: u64, persona: &str) -> Option<Reply> {
-    let answer = Reply::Whole(Whole::json(200, &body(persona)));
-    Some(Reply::Later(Duration::from_secs(seconds), Box::new(answer)))
+fn slowly(seconds: u64, persona: &str) -> Option<HttpReply> {
+    let answer = HttpReply::Whole(FullResponse::json(200, &body(persona)));
+    Some(HttpReply::Later(Duration::from_secs(seconds), Box::new(answer)))
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hundred_who_ask_at_once_are_one_request() {
     for limits in [Duration::from_secs(300), Duration::ZERO] {
         let lab = Lab::with(|l| l.cache = limits);
-        lab.keystone().set_instead(Call::Validate, slowly(1, "nova"));
+        lab.keystone().set_instead(KeystoneCall::Validate, slowly(1, "nova"));
         let mut all = JoinSet::new();
         for _ in 0..100 {
             let lab = lab.clone();
@@ -49,7 +49,7 @@ async fn a_hundred_on_several_threads_are_one_request() {
 #[tokio::test(start_paused = true)]
 async fn the_question_goes_on_when_the_first_asker_leaves() {
     let lab = Lab::new();
-    lab.keystone().set_instead(Call::Validate, slowly(2, "nova"));
+    lab.keystone().set_instead(KeystoneCall::Validate, slowly(2, "nova"));
     let first = tokio::spawn({
         let lab = lab.clone();
         async move { lab.ask("the-token").await }
@@ -68,13 +68,13 @@ async fn the_question_goes_on_when_the_first_asker_leaves() {
 #[tokio::test(start_paused = true)]
 async fn who_joins_late_has_all_of_its_time() {
     let lab = Lab::new();
-    lab.keystone().set_instead(Call::Validate, slowly(3600, "nova"));
+    lab.keystone().set_instead(KeystoneCall::Validate, slowly(3600, "nova"));
     let first = tokio::spawn({
         let lab = lab.clone();
         async move { lab.ask("the-token").await }
     });
     sleep(Duration::from_millis(4_900)).await;
-    lab.keystone().set_instead(Call::Validate, slowly(3, "nova"));
+    lab.keystone().set_instead(KeystoneCall::Validate, slowly(3, "nova"));
     assert_eq!(lab.ask("the-token").await.unwrap().user_name, "nova");
     assert!(first.await.unwrap().is_err());
     assert_eq!(lab.asked(), (2, 1));
@@ -116,7 +116,7 @@ async fn a_remembered_token_ends_when_it_expires() {
     let expires = lab.ask("the-token").await.unwrap().expires_at;
     assert!(expires > NOW);
     assert!(lab.ask_at("the-token", expires - Duration::from_micros(1)).await.is_ok());
-    assert_eq!(lab.ask_at("the-token", expires).await, Err(Refusal::Invalid(Invalid::Expired)));
+    assert_eq!(lab.ask_at("the-token", expires).await, Err(Refusal::Invalid(InvalidToken::Expired)));
     assert_eq!(lab.asked().0, 1);
 }
 
@@ -125,16 +125,16 @@ async fn a_token_that_is_expired_here_does_not_count_whatever_keystone_says() {
     let lab = Lab::new();
     lab.keystone().know("the-token", body("nova"));
     let late = datetime!(2026-11-30 09:00 UTC);
-    assert_eq!(lab.ask_at("the-token", late).await, Err(Refusal::Invalid(Invalid::Expired)));
+    assert_eq!(lab.ask_at("the-token", late).await, Err(Refusal::Invalid(InvalidToken::Expired)));
     // The time spent waiting for Keystone counts too.
     let lab = Lab::new();
     let expires = {
         lab.keystone().know("other", body("nova"));
         lab.ask("other").await.unwrap().expires_at
     };
-    lab.keystone().set_instead(Call::Validate, slowly(3, "nova"));
+    lab.keystone().set_instead(KeystoneCall::Validate, slowly(3, "nova"));
     let just_before = expires - Duration::from_secs(2);
-    assert_eq!(lab.ask_at("the-token", just_before).await, Err(Refusal::Invalid(Invalid::Expired)));
+    assert_eq!(lab.ask_at("the-token", just_before).await, Err(Refusal::Invalid(InvalidToken::Expired)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,9 +153,9 @@ async fn an_unknown_token_is_remembered_for_a_moment() {
 #[tokio::test(start_paused = true)]
 async fn no_decision_is_not_remembered() {
     let lab = Lab::new();
-    lab.keystone().set_instead(Call::Validate, Some(Reply::Whole(Whole::empty(500))));
+    lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(FullResponse::empty(500))));
     assert!(matches!(lab.ask("the-token").await, Err(Refusal::Unavailable { .. })));
-    lab.keystone().set_instead(Call::Validate, None);
+    lab.keystone().set_instead(KeystoneCall::Validate, None);
     lab.keystone().know("the-token", body("nova"));
     assert!(lab.ask("the-token").await.is_ok());
 }
@@ -182,7 +182,7 @@ async fn memory_is_bounded_and_garbage_drives_out_garbage_only() {
 #[tokio::test(start_paused = true)]
 async fn requests_at_one_time_are_bounded_and_connections_are_used_again() {
     let lab = Lab::with(|l| l.concurrent = 10);
-    lab.keystone().set_instead(Call::Validate, slowly(1, "nova"));
+    lab.keystone().set_instead(KeystoneCall::Validate, slowly(1, "nova"));
     let mut all = JoinSet::new();
     let start = Instant::now();
     for n in 0..40 {
@@ -198,7 +198,7 @@ async fn requests_at_one_time_are_bounded_and_connections_are_used_again() {
 #[tokio::test(start_paused = true)]
 async fn beyond_the_waiting_ones_there_is_no_decision_at_once() {
     let lab = Lab::with(|l| (l.concurrent, l.waiting) = (2, 5));
-    lab.keystone().set_instead(Call::Validate, slowly(60, "nova"));
+    lab.keystone().set_instead(KeystoneCall::Validate, slowly(60, "nova"));
     let mut all = JoinSet::new();
     for n in 0..5 {
         let lab = lab.clone();
@@ -219,7 +219,7 @@ async fn beyond_the_waiting_ones_there_is_no_decision_at_once() {
         );
     }
     // The validations that timed out have freed their slots in the queue.
-    lab.keystone().set_instead(Call::Validate, None);
+    lab.keystone().set_instead(KeystoneCall::Validate, None);
     lab.keystone().know("one-more", body("nova"));
     assert!(lab.ask("one-more").await.is_ok());
 }

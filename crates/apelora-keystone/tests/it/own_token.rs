@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use apelora_keystone::{AccountError, Refusal};
-use apelora_lab::keystone::{Call, Keystone};
-use apelora_lab::redfish::{Reply, Whole};
+use apelora_lab::keystone::{Keystone, KeystoneCall};
+use apelora_lab::redfish::{FullResponse, HttpReply};
 use tokio::task::JoinSet;
 use tokio::time::{advance, sleep};
 
@@ -31,7 +31,7 @@ async fn it_is_got_once_and_sent_as_the_service() {
         assert!(lab.ask("the-token").await.is_ok());
     }
     assert_eq!(lab.asked(), (5, 1));
-    let seen = lab.keystone().last(Call::Validate).unwrap();
+    let seen = lab.keystone().last(KeystoneCall::Validate).unwrap();
     assert_eq!(seen.path, "/v3/auth/tokens?nocatalog");
     assert_eq!(seen.header("x-auth-token"), Some("own-token-1"));
     assert_eq!(seen.header("x-subject-token"), Some("the-token"));
@@ -49,8 +49,10 @@ async fn it_is_renewed_early_and_beside_the_requests() {
     assert_eq!(lab.asked().1, 1);
 
     // The request does not wait for the renewal, even if it hangs.
-    lab.keystone()
-        .set_instead(Call::LogIn, Some(Reply::Later(Duration::from_secs(60), Box::new(Reply::Drop))));
+    lab.keystone().set_instead(
+        KeystoneCall::LogIn,
+        Some(HttpReply::Later(Duration::from_secs(60), Box::new(HttpReply::Drop))),
+    );
     advance(Duration::from_secs(1)).await;
     assert!(lab.ask("the-token").await.is_ok());
     sleep(Duration::from_millis(10)).await;
@@ -58,13 +60,16 @@ async fn it_is_renewed_early_and_beside_the_requests() {
     assert!(lab.ask("the-token").await.is_ok());
     assert_eq!(lab.asked().1, 2, "one renewal at a time");
 
-    lab.keystone().set_instead(Call::LogIn, None);
+    lab.keystone().set_instead(KeystoneCall::LogIn, None);
     sleep(Duration::from_secs(6)).await;
     assert!(lab.ask("the-token").await.is_ok());
     sleep(Duration::from_millis(10)).await;
     assert!(lab.ask("the-token").await.is_ok());
     assert_eq!(lab.asked().1, 3);
-    assert_eq!(lab.keystone().last(Call::Validate).unwrap().header("x-auth-token"), Some("own-token-2"));
+    assert_eq!(
+        lab.keystone().last(KeystoneCall::Validate).unwrap().header("x-auth-token"),
+        Some("own-token-2")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,7 +77,7 @@ async fn a_renewal_that_fails_is_no_trouble_before_the_old_one_dies() {
     let lab = lab();
     lab.keystone().set_life("2026-11-30T00:00:00Z", "2026-11-30T00:01:40Z");
     assert!(lab.ask("the-token").await.is_ok());
-    lab.keystone().set_instead(Call::LogIn, Some(Reply::Whole(Whole::empty(500))));
+    lab.keystone().set_instead(KeystoneCall::LogIn, Some(HttpReply::Whole(FullResponse::empty(500))));
     for _ in 0..19 {
         // Unlike `advance`, `sleep` lets the renewal task finish.
         sleep(Duration::from_secs(5)).await;
@@ -85,7 +90,7 @@ async fn a_renewal_that_fails_is_no_trouble_before_the_old_one_dies() {
     assert!((3..=4).contains(&renewals), "{renewals} tries in the last 20 s");
     sleep(Duration::from_secs(6)).await;
     assert!(matches!(lab.ask("the-token").await, Err(Refusal::Unavailable { .. })));
-    lab.keystone().set_instead(Call::LogIn, None);
+    lab.keystone().set_instead(KeystoneCall::LogIn, None);
     assert!(lab.ask("the-token").await.is_ok());
 }
 
@@ -108,8 +113,8 @@ async fn a_refused_one_is_replaced_once_for_all() {
 #[tokio::test(start_paused = true)]
 async fn a_new_one_that_is_refused_too_is_our_trouble() {
     let lab = lab();
-    let refused = Whole::json(401, &serde_json::json!({"error": {"code": 401, "message": "-"}}));
-    lab.keystone().set_instead(Call::Validate, Some(Reply::Whole(refused)));
+    let refused = FullResponse::json(401, &serde_json::json!({"error": {"code": 401, "message": "-"}}));
+    lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(refused)));
     assert_eq!(own_trouble(&lab).await, (AccountError::TokenRefused, Duration::from_secs(5)));
     assert_eq!(lab.asked(), (2, 2));
 }
@@ -117,10 +122,10 @@ async fn a_new_one_that_is_refused_too_is_our_trouble() {
 #[tokio::test(start_paused = true)]
 async fn an_account_without_the_role_is_our_trouble() {
     let lab = lab();
-    let refused = Whole::json(403, &serde_json::json!({"error": {"code": 403, "message": "-"}}));
-    lab.keystone().set_instead(Call::Validate, Some(Reply::Whole(refused)));
+    let refused = FullResponse::json(403, &serde_json::json!({"error": {"code": 403, "message": "-"}}));
+    lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(refused)));
     assert_eq!(own_trouble(&lab).await.0, AccountError::Forbidden);
-    lab.keystone().set_instead(Call::Validate, None);
+    lab.keystone().set_instead(KeystoneCall::Validate, None);
     assert!(lab.ask("the-token").await.is_ok(), "once it has the role");
 }
 
@@ -148,10 +153,11 @@ async fn a_log_in_that_tells_too_little_is_no_log_in() {
     let lab = lab();
     let times = |issued: &str, expires: &str| serde_json::json!({"token": {"issued_at": issued, "expires_at": expires}});
     let good = times("2026-11-30T00:00:00.000000Z", "2026-11-30T01:00:00.000000Z");
-    let with =
-        |body: &serde_json::Value, token: &str| Whole::json(201, body).with_header("X-Subject-Token", token);
+    let with = |body: &serde_json::Value, token: &str| {
+        FullResponse::json(201, body).with_header("X-Subject-Token", token)
+    };
     for answer in [
-        Whole::json(201, &good),
+        FullResponse::json(201, &good),
         with(&good, ""),
         with(&good, "two words"),
         with(&good, &"x".repeat(9_000)),
@@ -159,16 +165,16 @@ async fn a_log_in_that_tells_too_little_is_no_log_in() {
         with(&times("now", "later"), "t"),
         with(&times("2026-11-30T01:00:00Z", "2026-11-30T00:00:00Z"), "t"),
         with(&times("2026-11-30T01:00:00Z", "2026-11-30T01:00:00Z"), "t"),
-        Whole::empty(201),
-        Whole::empty(200),
+        FullResponse::empty(201),
+        FullResponse::empty(200),
     ] {
-        lab.keystone().set_instead(Call::LogIn, Some(Reply::Whole(answer.clone())));
+        lab.keystone().set_instead(KeystoneCall::LogIn, Some(HttpReply::Whole(answer.clone())));
         let refused = lab.ask("the-token").await;
         assert!(matches!(refused, Err(Refusal::Unavailable { .. })), "{answer:?} {refused:?}");
     }
     assert_eq!(lab.asked().0, 0);
     // An absurdly long token lifetime is capped and causes no failure.
     let ages = with(&times("0001-01-01T00:00:00Z", "9999-12-31T00:00:00Z"), "own-token-x");
-    lab.keystone().set_instead(Call::LogIn, Some(Reply::Whole(ages)));
+    lab.keystone().set_instead(KeystoneCall::LogIn, Some(HttpReply::Whole(ages)));
     assert_eq!(lab.validator.log_in().await, Ok(()));
 }

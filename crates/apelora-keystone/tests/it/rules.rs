@@ -1,7 +1,7 @@
 //! Tests access rules, service tokens, and tokens that are refused without a request to Keystone.
 
-use apelora_keystone::{Identity, Invalid, LONGEST_TOKEN, Question, Refusal, Token};
-use apelora_lab::keystone::Call;
+use apelora_keystone::{AuthRequest, Identity, InvalidToken, LONGEST_TOKEN, Refusal, Token};
+use apelora_lab::keystone::KeystoneCall;
 use serde_json::json;
 
 use crate::support::{Lab, NOW, body, far, token};
@@ -14,7 +14,7 @@ fn with_rules(rules: &serde_json::Value) -> serde_json::Value {
 
 async fn ask(lab: &Lab, raw: &str, method: &str, path: &str) -> Result<Identity, Refusal> {
     let token = token(raw);
-    let question = Question { token: &token, service_token: None, method, path };
+    let question = AuthRequest { token: &token, service_token: None, method, path };
     lab.validator.validate(&question, NOW, far()).await
 }
 
@@ -43,7 +43,7 @@ async fn rules_are_enforced_on_remembered_answers_too() {
         if allowed {
             assert_eq!(outcome.unwrap().access_rules.unwrap().len(), 3, "{method} {path}");
         } else {
-            assert_eq!(outcome, Err(Refusal::Invalid(Invalid::AccessRules)), "{method} {path}");
+            assert_eq!(outcome, Err(Refusal::Invalid(InvalidToken::AccessRules)), "{method} {path}");
         }
     }
     assert_eq!(lab.asked().0, 1);
@@ -53,7 +53,7 @@ async fn rules_are_enforced_on_remembered_answers_too() {
 async fn an_empty_list_of_rules_allows_nothing() {
     let lab = Lab::new();
     lab.keystone().know("ruled", with_rules(&json!([])));
-    let refused = Err(Refusal::Invalid(Invalid::AccessRules));
+    let refused = Err(Refusal::Invalid(InvalidToken::AccessRules));
     assert_eq!(ask(&lab, "ruled", "GET", "/v1/nodes").await, refused);
 }
 
@@ -65,9 +65,9 @@ async fn a_service_may_pass_on_what_the_rules_do_not_name() {
     lab.keystone().know("ruled", with_rules(&rules));
     lab.keystone().know("service", body("nova"));
     assert!(lab.ask_with("ruled", "service").await.is_ok());
-    assert_eq!(lab.ask("ruled").await, Err(Refusal::Invalid(Invalid::AccessRules)));
+    assert_eq!(lab.ask("ruled").await, Err(Refusal::Invalid(InvalidToken::AccessRules)));
     lab.keystone().know("no-service", body("outsider-member"));
-    assert_eq!(lab.ask_with("ruled", "no-service").await, Err(Refusal::Invalid(Invalid::ServiceRole)));
+    assert_eq!(lab.ask_with("ruled", "no-service").await, Err(Refusal::Invalid(InvalidToken::ServiceRole)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,10 +75,10 @@ async fn a_service_token_must_be_valid_and_a_service() {
     let lab = Lab::new();
     lab.keystone().know("user", body("owner-a-member"));
     lab.keystone().know("admin", body("system-admin"));
-    assert_eq!(lab.ask_with("user", "garbage").await, Err(Refusal::Invalid(Invalid::ServiceToken)));
-    assert_eq!(lab.ask_with("user", "admin").await, Err(Refusal::Invalid(Invalid::ServiceRole)));
+    assert_eq!(lab.ask_with("user", "garbage").await, Err(Refusal::Invalid(InvalidToken::ServiceToken)));
+    assert_eq!(lab.ask_with("user", "admin").await, Err(Refusal::Invalid(InvalidToken::ServiceRole)));
     // If the service token is refused, the user's token is not validated at all.
-    assert!(lab.keystone().last(Call::Validate).unwrap().header("x-subject-token") == Some("admin"));
+    assert!(lab.keystone().last(KeystoneCall::Validate).unwrap().header("x-subject-token") == Some("admin"));
     lab.keystone().know("service", body("nova"));
     let identity = lab.ask_with("user", "service").await.unwrap();
     assert_eq!(identity.service.unwrap().roles, ["service"]);
@@ -108,14 +108,14 @@ async fn only_a_service_may_bring_an_expired_token() {
     let mut old = body("owner-a-member");
     old["token"]["expires_at"] = json!("2026-11-29T20:00:00.000000Z");
     lab.keystone().know_expired("old", old);
-    assert_eq!(lab.ask("old").await, Err(Refusal::Invalid(Invalid::Unknown)));
+    assert_eq!(lab.ask("old").await, Err(Refusal::Invalid(InvalidToken::Unknown)));
     assert!(lab.ask_with("old", "service").await.is_ok());
-    let seen = lab.keystone().last(Call::Validate).unwrap();
+    let seen = lab.keystone().last(KeystoneCall::Validate).unwrap();
     assert_eq!(seen.path, "/v3/auth/tokens?nocatalog&allow_expired=1");
     // The cached result for the expired token applies only to requests with a service token.
     let asked = lab.asked().0;
     assert!(lab.ask_with("old", "service").await.is_ok());
-    assert_eq!(lab.ask("old").await, Err(Refusal::Invalid(Invalid::Unknown)));
+    assert_eq!(lab.ask("old").await, Err(Refusal::Invalid(InvalidToken::Unknown)));
     assert_eq!(lab.asked().0, asked);
 }
 
@@ -129,10 +129,15 @@ async fn what_counts_for_anybody_also_counts_for_a_service() {
     assert_eq!(lab.asked().0, 2, "the user's token was remembered");
     // Once the user's token has expired, the cached result no longer applies.
     let (user, service) = (token("user"), token("service"));
-    let question = Question { token: &user, service_token: Some(&service), method: "GET", path: "/v1/nodes" };
+    let question =
+        AuthRequest { token: &user, service_token: Some(&service), method: "GET", path: "/v1/nodes" };
     let after = lab.ask("user").await.unwrap().expires_at;
     let refused = lab.validator.validate(&question, after, far()).await;
-    assert_eq!(refused, Err(Refusal::Invalid(Invalid::ServiceToken)), "the service's own has expired too");
+    assert_eq!(
+        refused,
+        Err(Refusal::Invalid(InvalidToken::ServiceToken)),
+        "the service's own has expired too"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,6 +148,6 @@ async fn keystone_is_not_asked_about_what_can_be_no_token() {
     {
         assert!(Token::read(raw.as_bytes()).is_err());
     }
-    assert_eq!(lab.ask(&"x".repeat(LONGEST_TOKEN)).await, Err(Refusal::Invalid(Invalid::Unknown)));
+    assert_eq!(lab.ask(&"x".repeat(LONGEST_TOKEN)).await, Err(Refusal::Invalid(InvalidToken::Unknown)));
     assert_eq!(lab.asked().0, 1);
 }

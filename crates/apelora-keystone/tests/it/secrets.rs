@@ -6,9 +6,9 @@ use std::sync::{LazyLock, Mutex, Once};
 use std::thread::ThreadId;
 use std::time::Duration;
 
-use apelora_keystone::{Question, Token, Validator};
-use apelora_lab::keystone::{Call, Keystone};
-use apelora_lab::redfish::{Reply, Whole};
+use apelora_keystone::{AuthRequest, Token, Validator};
+use apelora_lab::keystone::{Keystone, KeystoneCall};
+use apelora_lab::redfish::{FullResponse, HttpReply};
 use serde_json::json;
 use tokio::time::advance;
 use tracing::field::{Field, Visit};
@@ -22,8 +22,10 @@ const TOKEN: &str = "gAAAAABsubject-token-that-nobody-may-read";
 /// What each thread has logged, at any level.
 static CAPTURED: LazyLock<Mutex<HashMap<ThreadId, String>>> = LazyLock::new(Mutex::default);
 
-/// Captures log output. It is installed process-wide, because what a per-thread subscriber receives depends
-/// on which thread reaches a log statement first.
+/// Captures the log output of all threads.
+///
+/// A per-thread subscriber would be unreliable: it can miss events if another thread reaches the same log
+/// statement first.
 #[derive(Clone, Copy)]
 struct Listener;
 
@@ -80,7 +82,7 @@ async fn nothing_secret_is_logged_or_printed() {
     let lab = Lab::with(|l| (l.cache, l.refusal_cache) = (Duration::ZERO, Duration::ZERO));
     let mut printed = String::new();
     let echo = |status: u16| {
-        Whole::json(status, &json!({"error": {"code": status, "message": format!("no {TOKEN}")}}))
+        FullResponse::json(status, &json!({"error": {"code": status, "message": format!("no {TOKEN}")}}))
     };
     let mut wrong_type = body("nova");
     wrong_type["token"]["roles"] = json!(TOKEN);
@@ -90,23 +92,25 @@ async fn nothing_secret_is_logged_or_printed() {
     wrong_kind["token"]["user"] = json!({"id": {"x": TOKEN}});
 
     for reply in [
-        Reply::Whole(Whole::json(200, &body("nova"))),
-        Reply::Whole(echo(404)),
-        Reply::Whole(echo(401)),
-        Reply::Whole(echo(403)),
-        Reply::Whole(echo(500)),
-        Reply::Whole(echo(400)),
-        Reply::Whole(Whole { body: TOKEN.as_bytes().to_vec(), ..Whole::empty(404) }),
-        Reply::Whole(Whole { body: TOKEN.as_bytes().to_vec(), ..Whole::empty(200) }),
-        Reply::Whole(Whole::empty(302).with_header("Location", &format!("https://192.0.2.99/{TOKEN}"))),
-        Reply::Whole(Whole::json(200, &wrong_type)),
-        Reply::Whole(Whole::json(200, &wrong_time)),
-        Reply::Whole(Whole::json(200, &wrong_kind)),
-        Reply::Endless(format!("HTTP/1.1 {TOKEN}\r\n").into_bytes(), b"x".to_vec()),
-        Reply::Endless(format!("{TOKEN}\r\n").into_bytes(), b"x".to_vec()),
-        Reply::Drop,
+        HttpReply::Whole(FullResponse::json(200, &body("nova"))),
+        HttpReply::Whole(echo(404)),
+        HttpReply::Whole(echo(401)),
+        HttpReply::Whole(echo(403)),
+        HttpReply::Whole(echo(500)),
+        HttpReply::Whole(echo(400)),
+        HttpReply::Whole(FullResponse { body: TOKEN.as_bytes().to_vec(), ..FullResponse::empty(404) }),
+        HttpReply::Whole(FullResponse { body: TOKEN.as_bytes().to_vec(), ..FullResponse::empty(200) }),
+        HttpReply::Whole(
+            FullResponse::empty(302).with_header("Location", &format!("https://192.0.2.99/{TOKEN}")),
+        ),
+        HttpReply::Whole(FullResponse::json(200, &wrong_type)),
+        HttpReply::Whole(FullResponse::json(200, &wrong_time)),
+        HttpReply::Whole(FullResponse::json(200, &wrong_kind)),
+        HttpReply::Endless(format!("HTTP/1.1 {TOKEN}\r\n").into_bytes(), b"x".to_vec()),
+        HttpReply::Endless(format!("{TOKEN}\r\n").into_bytes(), b"x".to_vec()),
+        HttpReply::Drop,
     ] {
-        for call in [Call::Validate, Call::LogIn] {
+        for call in [KeystoneCall::Validate, KeystoneCall::LogIn] {
             lab.keystone().set_instead(call, Some(reply.clone()));
             advance(Duration::from_secs(3601)).await;
             let outcome = lab.ask(TOKEN).await;
@@ -122,7 +126,7 @@ async fn nothing_secret_is_logged_or_printed() {
     writeln!(printed, "{:?}", lab.ask(TOKEN).await).unwrap();
 
     let subject = token(TOKEN);
-    let question = Question { token: &subject, service_token: Some(&subject), method: "GET", path: "/" };
+    let question = AuthRequest { token: &subject, service_token: Some(&subject), method: "GET", path: "/" };
     writeln!(printed, "{subject:?} {question:?} {:?}", lab.validator).unwrap();
     writeln!(printed, "{:?}", config("https://keystone.example.org")).unwrap();
     writeln!(printed, "{:?}", Token::read(format!("{TOKEN} {TOKEN}").as_bytes())).unwrap();
@@ -149,16 +153,16 @@ async fn trouble_is_told_when_it_begins_and_now_and_then() {
     let listener = Listener::start();
     let lab = Lab::with(|l| l.cache = Duration::ZERO);
     lab.keystone().know(TOKEN, body("nova"));
-    let broken = Some(Reply::Whole(Whole::empty(500)));
+    let broken = Some(HttpReply::Whole(FullResponse::empty(500)));
     let told = |level: &str| listener.captured().matches(level).count();
-    lab.keystone().set_instead(Call::Validate, broken.clone());
+    lab.keystone().set_instead(KeystoneCall::Validate, broken.clone());
     for second in 0..60 {
         assert!(lab.ask(TOKEN).await.is_err());
         assert_eq!(told("WARN"), 1 + second / 30, "after {second} s");
         advance(Duration::from_secs(1)).await;
     }
     assert_eq!(told("INFO"), 0);
-    lab.keystone().set_instead(Call::Validate, None);
+    lab.keystone().set_instead(KeystoneCall::Validate, None);
     for _ in 0..3 {
         assert!(lab.ask(TOKEN).await.is_ok());
         assert_eq!(told("INFO"), 1);
@@ -166,9 +170,9 @@ async fn trouble_is_told_when_it_begins_and_now_and_then() {
     // An intermittent failure is not logged on every occurrence either.
     let before = told("WARN");
     for _ in 0..10 {
-        lab.keystone().set_instead(Call::Validate, broken.clone());
+        lab.keystone().set_instead(KeystoneCall::Validate, broken.clone());
         assert!(lab.ask(TOKEN).await.is_err());
-        lab.keystone().set_instead(Call::Validate, None);
+        lab.keystone().set_instead(KeystoneCall::Validate, None);
         assert!(lab.ask(TOKEN).await.is_ok());
     }
     assert!(told("WARN") <= before + 1 && told("INFO") <= 2, "{}", listener.captured());

@@ -8,9 +8,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use apelora_http::{Cause, Dial, Dialed, Dialing, Endpoint};
-use apelora_keystone::{Config, Credentials, Identity, Limits, Question, Refusal, Token, Trust, Validator};
-use apelora_lab::keystone::{Call, Keystone};
-use apelora_lab::redfish::{Authority, CertificatePlan, Server, TlsVersion};
+use apelora_keystone::{
+    AuthRequest, Config, Credentials, Identity, Refusal, Token, Trust, Validator, ValidatorLimits,
+};
+use apelora_lab::keystone::{Keystone, KeystoneCall};
+use apelora_lab::redfish::{CertificateAuthority, CertificatePlan, HttpsServer, TlsVersion};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::macros::datetime;
@@ -47,9 +49,9 @@ pub(crate) fn body(persona: &str) -> Value {
 }
 
 /// The CA that the tests trust.
-pub(crate) fn authority() -> &'static Authority {
-    static AUTHORITY: OnceLock<Authority> = OnceLock::new();
-    AUTHORITY.get_or_init(|| Authority::new("Test authority").unwrap())
+pub(crate) fn authority() -> &'static CertificateAuthority {
+    static AUTHORITY: OnceLock<CertificateAuthority> = OnceLock::new();
+    AUTHORITY.get_or_init(|| CertificateAuthority::new("Test authority").unwrap())
 }
 
 /// Writes `pem` to a new CA file and returns its path.
@@ -61,10 +63,10 @@ pub(crate) fn ca_file(pem: &str) -> PathBuf {
     path
 }
 
-pub(crate) fn server(address: IpAddr) -> Arc<Server<Keystone>> {
+pub(crate) fn server(address: IpAddr) -> Arc<HttpsServer<Keystone>> {
     let identity = authority().issue(&CertificatePlan::for_address(address)).unwrap();
     let account = Keystone::account("apelora", PASSWORD, "service", "Default");
-    Server::new(Keystone::new(account), identity.server(TlsVersion::V13).unwrap())
+    HttpsServer::new(Keystone::new(account), identity.server(TlsVersion::V13).unwrap())
 }
 
 pub(crate) fn config(url: &str) -> Config {
@@ -81,14 +83,14 @@ pub(crate) fn config(url: &str) -> Config {
         },
         service_type: "baremetal".to_owned(),
         service_token_roles: vec!["service".to_owned()],
-        limits: Limits::default(),
+        limits: ValidatorLimits::default(),
     }
 }
 
 /// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
 /// idle.
 struct Wire {
-    server: Arc<Server<Keystone>>,
+    server: Arc<HttpsServer<Keystone>>,
     refuse: Arc<AtomicU32>,
 }
 
@@ -115,7 +117,7 @@ impl Dial for Wire {
 /// A simulated Keystone and a validator that asks it.
 #[derive(Clone)]
 pub(crate) struct Lab {
-    server: Arc<Server<Keystone>>,
+    server: Arc<HttpsServer<Keystone>>,
     pub(crate) validator: Validator,
     refuse: Arc<AtomicU32>,
 }
@@ -125,7 +127,7 @@ impl Lab {
         Self::with(|_| ())
     }
 
-    pub(crate) fn with(change: impl FnOnce(&mut Limits)) -> Self {
+    pub(crate) fn with(change: impl FnOnce(&mut ValidatorLimits)) -> Self {
         let address = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 20));
         let server = server(address);
         let refuse = Arc::new(AtomicU32::new(0));
@@ -151,7 +153,7 @@ impl Lab {
 
     /// The numbers of validation requests and of login requests that Keystone has received.
     pub(crate) fn asked(&self) -> (usize, usize) {
-        (self.keystone().count(Call::Validate), self.keystone().count(Call::LogIn))
+        (self.keystone().count(KeystoneCall::Validate), self.keystone().count(KeystoneCall::LogIn))
     }
 
     pub(crate) async fn ask(&self, raw: &str) -> Result<Identity, Refusal> {
@@ -160,14 +162,14 @@ impl Lab {
 
     pub(crate) async fn ask_at(&self, raw: &str, now: OffsetDateTime) -> Result<Identity, Refusal> {
         let token = token(raw);
-        let question = Question { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
+        let question = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
         self.validator.validate(&question, now, far()).await
     }
 
     pub(crate) async fn ask_with(&self, raw: &str, service: &str) -> Result<Identity, Refusal> {
         let (token, service) = (token(raw), token(service));
         let question =
-            Question { token: &token, service_token: Some(&service), method: "GET", path: "/v1/nodes" };
+            AuthRequest { token: &token, service_token: Some(&service), method: "GET", path: "/v1/nodes" };
         self.validator.validate(&question, NOW, far()).await
     }
 }

@@ -1,12 +1,12 @@
-//! Tests a Keystone that hangs, is slow, answers wrongly or is unreachable: requests fail in time, and later ones work
-//! again.
+//! Tests a Keystone that is hung, slow, faulty or unreachable. Validations must fail by their deadline, and
+//! succeed again once Keystone recovers.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use apelora_keystone::{Invalid, KeystoneError, Question, Refusal, Trust, Validator};
-use apelora_lab::keystone::Call;
-use apelora_lab::redfish::{After, Authority, Framing, Reply, Whole};
+use apelora_keystone::{AuthRequest, InvalidToken, KeystoneError, Refusal, Trust, Validator};
+use apelora_lab::keystone::KeystoneCall;
+use apelora_lab::redfish::{AfterResponse, CertificateAuthority, Framing, FullResponse, HttpReply};
 use serde_json::json;
 use tokio::time::{Instant, advance};
 
@@ -31,49 +31,52 @@ async fn unavailable(lab: &Lab) -> (KeystoneError, Duration) {
 
 #[tokio::test(start_paused = true)]
 async fn whatever_keystone_does_there_is_an_answer_in_time() {
-    let hang = Reply::Later(Duration::from_secs(3600), Box::new(Reply::Drop));
-    let valid = Whole::json(200, &body("nova"));
-    let drip = Whole { pace: Some(Duration::from_millis(100)), ..valid.clone() };
-    let huge_length = Whole { body: vec![b' '; 1 << 20], ..valid.clone() };
-    let huge_chunked = Whole { framing: Framing::Chunked, ..huge_length.clone() };
+    let hang = HttpReply::Later(Duration::from_secs(3600), Box::new(HttpReply::Drop));
+    let valid = FullResponse::json(200, &body("nova"));
+    let drip = FullResponse { pace: Some(Duration::from_millis(100)), ..valid.clone() };
+    let huge_length = FullResponse { body: vec![b' '; 1 << 20], ..valid.clone() };
+    let huge_chunked = FullResponse { framing: Framing::Chunked, ..huge_length.clone() };
     let huge_head = valid.clone().with_header("X-Filler", &"x".repeat(100_000));
     let chunk = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
-    let endless = Reply::Endless(chunk, b"4\r\n    \r\n".to_vec());
-    let endless_head = Reply::Endless(b"HTTP/1.1 200 OK\r\n".to_vec(), b"X-More: x\r\n".to_vec());
-    let text = |status: u16, text: &str| Whole { body: text.as_bytes().to_vec(), ..Whole::empty(status) };
+    let endless = HttpReply::Endless(chunk, b"4\r\n    \r\n".to_vec());
+    let endless_head = HttpReply::Endless(b"HTTP/1.1 200 OK\r\n".to_vec(), b"X-More: x\r\n".to_vec());
+    let text = |status: u16, text: &str| FullResponse {
+        body: text.as_bytes().to_vec(),
+        ..FullResponse::empty(status)
+    };
     let replies = [
         ("hang", hang),
-        ("drip", Reply::Whole(drip)),
-        ("huge", Reply::Whole(huge_length)),
-        ("huge in chunks", Reply::Whole(huge_chunked)),
-        ("huge head", Reply::Whole(huge_head)),
+        ("drip", HttpReply::Whole(drip)),
+        ("huge", HttpReply::Whole(huge_length)),
+        ("huge in chunks", HttpReply::Whole(huge_chunked)),
+        ("huge head", HttpReply::Whole(huge_head)),
         ("endless", endless),
         ("endless head", endless_head),
-        ("closed", Reply::Drop),
-        ("not HTTP", Reply::Endless(b"SSH-2.0-x\r\n".to_vec(), b"x".to_vec())),
-        ("500", Reply::Whole(text(500, "{\"error\": {\"code\": 500}}"))),
-        ("502", Reply::Whole(text(502, "<html>"))),
-        ("503", Reply::Whole(text(503, ""))),
-        ("400", Reply::Whole(text(400, "{\"error\": {\"code\": 400}}"))),
-        ("404 of a proxy", Reply::Whole(text(404, "<html>"))),
-        ("404 with another code", Reply::Whole(text(404, "{\"error\": {\"code\": 500}}"))),
-        ("302", Reply::Whole(Whole::empty(302).with_header("Location", "https://192.0.2.99/v3"))),
-        ("204", Reply::Whole(Whole::empty(204))),
-        ("empty", Reply::Whole(text(200, ""))),
-        ("garbage", Reply::Whole(text(200, "garbage"))),
-        ("another document", Reply::Whole(text(200, "{\"version\": {\"id\": \"v3.14\"}}"))),
-        ("half", Reply::Whole(text(200, "{\"token\": {\"user\": {\"id\": \"u\""))),
-        ("deep", Reply::Whole(text(200, &"[".repeat(100_000)))),
-        ("null", Reply::Whole(Whole::json(200, &json!({"token": null})))),
+        ("closed", HttpReply::Drop),
+        ("not HTTP", HttpReply::Endless(b"SSH-2.0-x\r\n".to_vec(), b"x".to_vec())),
+        ("500", HttpReply::Whole(text(500, "{\"error\": {\"code\": 500}}"))),
+        ("502", HttpReply::Whole(text(502, "<html>"))),
+        ("503", HttpReply::Whole(text(503, ""))),
+        ("400", HttpReply::Whole(text(400, "{\"error\": {\"code\": 400}}"))),
+        ("404 of a proxy", HttpReply::Whole(text(404, "<html>"))),
+        ("404 with another code", HttpReply::Whole(text(404, "{\"error\": {\"code\": 500}}"))),
+        ("302", HttpReply::Whole(FullResponse::empty(302).with_header("Location", "https://192.0.2.99/v3"))),
+        ("204", HttpReply::Whole(FullResponse::empty(204))),
+        ("empty", HttpReply::Whole(text(200, ""))),
+        ("garbage", HttpReply::Whole(text(200, "garbage"))),
+        ("another document", HttpReply::Whole(text(200, "{\"version\": {\"id\": \"v3.14\"}}"))),
+        ("half", HttpReply::Whole(text(200, "{\"token\": {\"user\": {\"id\": \"u\""))),
+        ("deep", HttpReply::Whole(text(200, &"[".repeat(100_000)))),
+        ("null", HttpReply::Whole(FullResponse::json(200, &json!({"token": null})))),
     ];
     let lab = lab();
     for (name, reply) in replies {
-        for call in [Call::LogIn, Call::Validate] {
+        for call in [KeystoneCall::LogIn, KeystoneCall::Validate] {
             lab.keystone().forget_own();
             // Let the service's own token expire, so that the next validation starts with a login.
             advance(Duration::from_secs(3601)).await;
             lab.keystone().set_instead(call, Some(reply.clone()));
-            if call == Call::LogIn && name == "400" {
+            if call == KeystoneCall::LogIn && name == "400" {
                 assert!(matches!(lab.ask("the-token").await, Err(Refusal::OwnCredentials { .. })));
                 advance(Duration::from_secs(30)).await;
             } else {
@@ -89,10 +92,10 @@ async fn whatever_keystone_does_there_is_an_answer_in_time() {
 #[tokio::test(start_paused = true)]
 async fn the_caller_may_want_it_sooner() {
     let lab = lab();
-    let hang = Reply::Later(Duration::from_secs(3600), Box::new(Reply::Drop));
-    lab.keystone().set_instead(Call::Validate, Some(hang));
+    let hang = HttpReply::Later(Duration::from_secs(3600), Box::new(HttpReply::Drop));
+    lab.keystone().set_instead(KeystoneCall::Validate, Some(hang));
     let token = token("the-token");
-    let question = Question { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
+    let question = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
     let start = Instant::now();
     let by = start + Duration::from_secs(2);
     let outcome = lab.validator.validate(&question, NOW, by).await;
@@ -104,8 +107,11 @@ async fn the_caller_may_want_it_sooner() {
 async fn user_and_service_token_together_are_decided_in_time() {
     let lab = lab();
     lab.keystone().know("service", body("nova"));
-    let slow = Reply::Later(Duration::from_secs(3), Box::new(Reply::Whole(Whole::json(200, &body("nova")))));
-    lab.keystone().set_instead(Call::Validate, Some(slow));
+    let slow = HttpReply::Later(
+        Duration::from_secs(3),
+        Box::new(HttpReply::Whole(FullResponse::json(200, &body("nova")))),
+    );
+    lab.keystone().set_instead(KeystoneCall::Validate, Some(slow));
     let start = Instant::now();
     let outcome = lab.ask_with("the-token", "service").await;
     assert!(matches!(outcome, Err(Refusal::Unavailable { why: KeystoneError::Deadline, .. })), "{outcome:?}");
@@ -123,8 +129,8 @@ async fn keystone_may_say_when_to_come_again_within_reason() {
         (503, "-1", 5),
         (503, "Fri, 31 Dec 2027 23:59:59 GMT", 5),
     ] {
-        let answer = Whole::empty(status).with_header("Retry-After", says);
-        lab.keystone().set_instead(Call::Validate, Some(Reply::Whole(answer)));
+        let answer = FullResponse::empty(status).with_header("Retry-After", says);
+        lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(answer)));
         let (why, retry_after) = unavailable(&lab).await;
         assert!(matches!(why, KeystoneError::Status { status: with, .. } if with == status));
         assert_eq!(retry_after, Duration::from_secs(waits), "{says}");
@@ -156,17 +162,17 @@ async fn a_host_that_swallows_everything_is_given_up_in_time() {
 async fn a_connection_that_was_closed_meanwhile_is_not_noticed_by_the_caller() {
     let lab = lab();
     assert!(lab.ask("the-token").await.is_ok());
-    let last = Whole { after: After::Vanish, ..Whole::json(200, &body("nova")) };
-    lab.keystone().set_instead(Call::Validate, Some(Reply::Whole(last)));
+    let last = FullResponse { after: AfterResponse::Vanish, ..FullResponse::json(200, &body("nova")) };
+    lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(last)));
     for _ in 0..3 {
         assert!(lab.ask("the-token").await.is_ok());
     }
     assert_eq!(lab.connections(), 3, "one for the log-in and two answers, then one for each");
     // If the connection closes during a request, the request is retried exactly once on a new connection.
-    lab.keystone().set_instead(Call::Validate, None);
+    lab.keystone().set_instead(KeystoneCall::Validate, None);
     assert!(lab.ask("the-token").await.is_ok());
     let asked = lab.asked().0;
-    lab.keystone().set_instead(Call::Validate, Some(Reply::Drop));
+    lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Drop));
     assert!(matches!(unavailable(&lab).await.0, KeystoneError::Broken(_)));
     assert_eq!(lab.asked().0, asked + 2);
 }
@@ -183,7 +189,7 @@ async fn an_old_idle_connection_is_not_used() {
     assert_eq!(lab.connections(), 2);
 }
 
-/// Over real sockets, only certificates from the configured CA are trusted. Other hosts receive no secret.
+/// Over real sockets, the validator trusts only the configured CA and sends no secret to an untrusted server.
 #[tokio::test]
 async fn the_certificate_must_be_one_of_the_operators() {
     let server = server(IpAddr::V4(Ipv4Addr::LOCALHOST));
@@ -191,14 +197,14 @@ async fn the_certificate_must_be_one_of_the_operators() {
     let url = format!("https://{}/v3", listening.address());
     server.service().know("the-token", body("nova"));
     let token = token("the-token");
-    let question = Question { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
+    let question = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
 
     let good = Validator::new(config(&url)).unwrap();
     assert_eq!(good.validate(&question, NOW, far()).await.unwrap().user_name, "nova");
     assert_eq!(good.url(), url);
 
     let requests = server.stats().requests();
-    let other = Authority::new("Another authority").unwrap();
+    let other = CertificateAuthority::new("Another authority").unwrap();
     let mut wrong = config(&url);
     wrong.trust = Trust::OnlyFile(ca_file(other.pem()));
     let refused = Validator::new(wrong).unwrap().validate(&question, NOW, far()).await.unwrap_err();
@@ -206,5 +212,5 @@ async fn the_certificate_must_be_one_of_the_operators() {
     assert!(refused.to_string().contains("CA file"), "{refused}");
     assert_eq!(server.stats().requests(), requests);
     assert_eq!(good.validate(&question, NOW, far()).await.unwrap().user_name, "nova");
-    assert_eq!(Refusal::Invalid(Invalid::Unknown).retry_after(), None);
+    assert_eq!(Refusal::Invalid(InvalidToken::Unknown).retry_after(), None);
 }

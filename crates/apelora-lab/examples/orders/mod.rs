@@ -5,7 +5,7 @@ use std::thread;
 
 use tokio::sync::mpsc;
 
-/// Returns a channel with the lines of standard input. It closes at end of input.
+/// Returns a channel with the lines of standard input. The channel closes at end of input.
 pub fn lines() -> mpsc::UnboundedReceiver<String> {
     let (sender, receiver) = mpsc::unbounded_channel();
     thread::spawn(move || {
@@ -18,7 +18,7 @@ pub fn lines() -> mpsc::UnboundedReceiver<String> {
     receiver
 }
 
-/// Prints an answer at once.
+/// Prints one line to standard output and flushes it.
 pub fn say(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{line}")?;

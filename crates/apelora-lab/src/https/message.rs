@@ -12,7 +12,7 @@ const REQUEST_LIMIT: usize = 64 * 1024;
 
 /// A received request.
 #[derive(Debug, Clone)]
-pub struct Seen {
+pub struct ReceivedRequest {
     /// The method.
     pub method: String,
     /// The path with the query.
@@ -25,7 +25,7 @@ pub struct Seen {
     pub connection: u64,
 }
 
-impl Seen {
+impl ReceivedRequest {
     /// The value of a header. `name` must be in lower case.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
@@ -35,9 +35,9 @@ impl Seen {
 
 /// The server's reaction to a request.
 #[derive(Debug, Clone)]
-pub enum Reply {
+pub enum HttpReply {
     /// Sends an answer.
-    Whole(Whole),
+    Whole(FullResponse),
     /// Sends the first buffer once, then repeats the second until the client disconnects.
     Endless(Vec<u8>, Vec<u8>),
     /// Sends raw bytes and closes the connection.
@@ -45,24 +45,24 @@ pub enum Reply {
     /// Closes the connection without an answer.
     Drop,
     /// Waits, then sends the inner reply.
-    Later(Duration, Box<Reply>),
+    Later(Duration, Box<HttpReply>),
 }
 
 /// A complete answer.
 #[derive(Debug, Clone)]
-pub struct Whole {
+pub struct FullResponse {
     /// The status.
     pub status: u16,
-    /// The headers, without those for the framing.
+    /// The headers, excluding framing headers such as `Content-Length`.
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: Vec<u8>,
     /// The framing of the body.
     pub framing: Framing,
-    /// If set, the body is sent byte by byte with this pause.
+    /// If set, the body is sent one byte at a time, with this delay between bytes.
     pub pace: Option<Duration>,
     /// What happens to the connection afterwards.
-    pub after: After,
+    pub after: AfterResponse,
 }
 
 /// The framing of a body.
@@ -70,15 +70,15 @@ pub struct Whole {
 pub enum Framing {
     /// With `Content-Length`.
     Length,
-    /// With chunks.
+    /// With chunked transfer encoding.
     Chunked,
-    /// As in HTTP/1.0: the body ends with the connection.
+    /// As in HTTP/1.0: closing the connection marks the end of the body.
     Http10,
 }
 
 /// What happens to the connection after an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum After {
+pub enum AfterResponse {
     /// The connection stays open.
     Keep,
     /// The connection is closed, with a `Connection: close` header.
@@ -87,7 +87,7 @@ pub enum After {
     Vanish,
 }
 
-impl Whole {
+impl FullResponse {
     /// Creates an answer without a body.
     #[must_use]
     pub fn empty(status: u16) -> Self {
@@ -97,7 +97,7 @@ impl Whole {
             body: Vec::new(),
             framing: Framing::Length,
             pace: None,
-            after: After::Keep,
+            after: AfterResponse::Keep,
         }
     }
 
@@ -122,7 +122,7 @@ pub(crate) async fn read_request<S: AsyncRead + Unpin>(
     stream: &mut S,
     kept: &mut Vec<u8>,
     connection: u64,
-) -> io::Result<Option<Seen>> {
+) -> io::Result<Option<ReceivedRequest>> {
     let end = loop {
         if let Some(end) = kept.windows(4).position(|four| four == b"\r\n\r\n") {
             break end;
@@ -150,7 +150,7 @@ pub(crate) async fn read_request<S: AsyncRead + Unpin>(
         }
     }
     let body = kept.drain(..length).collect();
-    Ok(Some(Seen { method, path, headers, body, connection }))
+    Ok(Some(ReceivedRequest { method, path, headers, body, connection }))
 }
 
 async fn more<S: AsyncRead + Unpin>(stream: &mut S, kept: &mut Vec<u8>) -> io::Result<bool> {
@@ -163,21 +163,21 @@ async fn more<S: AsyncRead + Unpin>(stream: &mut S, kept: &mut Vec<u8>) -> io::R
 /// Sends a reply. Returns whether the connection stays open.
 pub(crate) async fn write_reply<S: AsyncWrite + Unpin>(
     stream: &mut S,
-    reply: &Reply,
+    reply: &HttpReply,
     written: &mut (dyn FnMut(usize) + Send),
 ) -> io::Result<bool> {
     match reply {
-        Reply::Later(delay, reply) => {
+        HttpReply::Later(delay, reply) => {
             sleep(*delay).await;
             Box::pin(write_reply(stream, reply, written)).await
         }
-        Reply::Drop => Ok(false),
-        Reply::Raw(bytes) => {
+        HttpReply::Drop => Ok(false),
+        HttpReply::Raw(bytes) => {
             stream.write_all(bytes).await?;
             written(bytes.len());
             Ok(false)
         }
-        Reply::Endless(first, again) => {
+        HttpReply::Endless(first, again) => {
             stream.write_all(first).await?;
             written(first.len());
             loop {
@@ -185,13 +185,13 @@ pub(crate) async fn write_reply<S: AsyncWrite + Unpin>(
                 written(again.len());
             }
         }
-        Reply::Whole(whole) => write_whole(stream, whole, written).await,
+        HttpReply::Whole(whole) => write_whole(stream, whole, written).await,
     }
 }
 
 async fn write_whole<S: AsyncWrite + Unpin>(
     stream: &mut S,
-    whole: &Whole,
+    whole: &FullResponse,
     written: &mut (dyn FnMut(usize) + Send),
 ) -> io::Result<bool> {
     let version = if whole.framing == Framing::Http10 { "HTTP/1.0" } else { "HTTP/1.1" };
@@ -207,7 +207,7 @@ async fn write_whole<S: AsyncWrite + Unpin>(
         Framing::Chunked => head.push_str("Transfer-Encoding: chunked\r\n"),
         Framing::Http10 => {}
     }
-    if whole.after == After::Close {
+    if whole.after == AfterResponse::Close {
         head.push_str("Connection: close\r\n");
     }
     head.push_str("\r\n");
@@ -231,10 +231,10 @@ async fn write_whole<S: AsyncWrite + Unpin>(
             written(1);
         }
     }
-    Ok(whole.after == After::Keep && whole.framing != Framing::Http10)
+    Ok(whole.after == AfterResponse::Keep && whole.framing != Framing::Http10)
 }
 
-fn framed(whole: &Whole) -> Vec<u8> {
+fn framed(whole: &FullResponse) -> Vec<u8> {
     if whole.framing != Framing::Chunked {
         return whole.body.clone();
     }

@@ -1,11 +1,11 @@
-//! Common parts of the simulated HTTPS systems: certificates, HTTP/1.1, and a server with counters.
+//! Building blocks of the HTTPS simulators: certificates, HTTP/1.1, and a server that counts its traffic.
 
-mod client;
+mod client_verifier;
 pub(crate) mod message;
 mod pki;
 mod server;
 
-pub use crate::listening::Listening;
-pub use message::{After, Framing, Reply, Seen, Whole};
-pub use pki::{Authority, CertificatePlan, Identity, Life, PkiError, TlsVersion};
-pub use server::{Server, Service, Stats};
+pub use crate::listener::ListenerHandle;
+pub use message::{AfterResponse, Framing, FullResponse, HttpReply, ReceivedRequest};
+pub use pki::{CertificateAuthority, CertificatePlan, PkiError, TlsIdentity, TlsVersion, Validity};
+pub use server::{Handler, HttpsServer, Stats};

@@ -1,4 +1,4 @@
-//! An HTTPS server. A [`Service`] provides its answers.
+//! An HTTPS server. A [`Handler`] provides its answers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,13 +10,13 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use crate::https::message::{Reply, Seen, read_request, write_reply};
-use crate::listening::{Listening, require_test_address};
+use crate::https::message::{HttpReply, ReceivedRequest, read_request, write_reply};
+use crate::listener::{ListenerHandle, require_test_address};
 
 /// Provides the answers of a server.
-pub trait Service: Send + Sync + 'static {
+pub trait Handler: Send + Sync + 'static {
     /// Answers a request.
-    fn answer(&self, request: &Seen) -> Reply;
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply;
 
     /// Whether new connections are accepted.
     fn accepts(&self) -> bool {
@@ -60,13 +60,13 @@ impl Stats {
 }
 
 /// An HTTPS server.
-pub struct Server<S> {
+pub struct HttpsServer<S> {
     service: S,
     tls: Arc<ServerConfig>,
     stats: Stats,
 }
 
-impl<S: Service> Server<S> {
+impl<S: Handler> HttpsServer<S> {
     /// Creates a server with the certificate in `tls` and the answers of `service`.
     #[must_use]
     pub fn new(service: S, tls: Arc<ServerConfig>) -> Arc<Self> {
@@ -86,7 +86,7 @@ impl<S: Service> Server<S> {
     /// Serves a connection until it ends.
     ///
     /// # Errors
-    /// The handshake fails or the connection breaks.
+    /// Fails if the handshake fails or the connection breaks.
     pub async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(&self, io: IO) -> io::Result<()> {
         let connection = self.stats.connections.fetch_add(1, Ordering::Relaxed) + 1;
         let mut stream = TlsAcceptor::from(Arc::clone(&self.tls)).accept(io).await?;
@@ -105,11 +105,11 @@ impl<S: Service> Server<S> {
         stream.shutdown().await
     }
 
-    /// Listens on loopback or in a test network until the result is dropped.
+    /// Listens on loopback or in a test network until the returned handle is dropped.
     ///
     /// # Errors
-    /// The address is neither loopback nor in a test network, or cannot be used.
-    pub async fn listen(self: &Arc<Self>, address: SocketAddr) -> io::Result<Listening> {
+    /// Fails if the address is neither loopback nor in a test network, or cannot be used.
+    pub async fn listen(self: &Arc<Self>, address: SocketAddr) -> io::Result<ListenerHandle> {
         require_test_address(address)?;
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
@@ -123,6 +123,6 @@ impl<S: Service> Server<S> {
                 }
             }
         });
-        Ok(Listening { address, serving })
+        Ok(ListenerHandle { address, serving })
     }
 }

@@ -1,64 +1,64 @@
-//! The API of a member (`tests/data/incus/README.md`).
+//! Implements the REST API of a simulated Incus member, as described in `tests/data/incus/README.md`.
 
 use serde_json::{Value, json};
 
 use crate::incus::call::{Call, Caller};
-use crate::incus::clock::{At, MILLISECOND, SECOND};
-use crate::incus::database::{Query, QueryOutcome};
+use crate::incus::clock::{MILLISECOND, SECOND, UnixNanos};
+use crate::incus::cluster_state::ClusterState;
+use crate::incus::database::{QueryKind, QueryOutcome};
 use crate::incus::envelope::Answer;
 use crate::incus::event::InstanceName;
 use crate::incus::instance::Instance;
 use crate::incus::machine::{Machine, Os};
-use crate::incus::operation::{Action, Operation};
-use crate::incus::world::World;
+use crate::incus::operation::{Operation, OperationKind};
 
 /// How long a forwarded call waits for a member that is gone.
 const FORWARD: i64 = 10 * SECOND;
-/// Like [`FORWARD`], for a member that hangs. Its kernel still accepts connections.
+/// How long a forwarded call waits for a frozen member, whose kernel still accepts connections.
 const FORWARD_FROZEN: i64 = 30 * SECOND;
 
 /// The next step for a request.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Step {
-    /// Send this answer.
+pub(super) enum RequestStep {
+    /// Send the given answer.
     Answer(Answer),
-    /// Send this answer at the given time, regardless of what happens in the meantime.
-    At(At, Answer),
+    /// Send the answer at the given time, regardless of what happens in the meantime.
+    At(UnixNanos, Answer),
     /// Try again a little later.
     Again,
-    /// Send the headers now, and the body when this operation ends.
+    /// Send the headers now, and the body when the Incus operation with the given id ends.
     ///
     /// If a deadline is given, the body is sent by then even if the operation is still running.
-    Follow(String, Option<At>),
+    Follow(String, Option<UnixNanos>),
 }
 
 /// A request that is being processed.
 pub(super) struct PendingRequest<'a> {
-    /// The member that received it.
+    /// The index of the member that received the request.
     pub(super) member: usize,
     pub(super) caller: &'a Caller,
     pub(super) call: &'a Call,
     /// When it was received.
-    pub(super) at: At,
+    pub(super) at: UnixNanos,
 }
 
-impl From<Answer> for Step {
+impl From<Answer> for RequestStep {
     fn from(answer: Answer) -> Self {
         Self::Answer(answer)
     }
 }
 
-fn not_found() -> Step {
+fn not_found() -> RequestStep {
     Answer::error(404, "not found").into()
 }
 
-impl World {
+impl ClusterState {
     /// Continues to process a request.
-    pub(super) fn advance(&mut self, asked: &PendingRequest<'_>, now: At) -> Step {
+    pub(super) fn advance(&mut self, asked: &PendingRequest<'_>, now: UnixNanos) -> RequestStep {
         self.try_to(asked, now).unwrap_or_else(|step| step)
     }
 
-    fn try_to(&mut self, asked: &PendingRequest<'_>, now: At) -> Result<Step, Step> {
+    fn try_to(&mut self, asked: &PendingRequest<'_>, now: UnixNanos) -> Result<RequestStep, RequestStep> {
         let restricted = self.restriction(asked.caller);
         let path: Vec<&str> = asked.call.path.iter().map(String::as_str).collect();
         let method = asked.call.method.as_str();
@@ -72,27 +72,27 @@ impl World {
         }
         match (method, path.as_slice()) {
             ("GET", ["cluster"]) => {
-                self.need_database(asked, Query::Other, now)?;
+                self.need_database(asked, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.show_cluster(asked.member)).into())
             }
             ("GET", ["cluster", "members"]) => {
-                self.need_database(asked, Query::Members, now)?;
+                self.need_database(asked, QueryKind::Members, now)?;
                 Ok(Answer::sync(&self.show_members(asked, now)).into())
             }
             ("GET", ["cluster", "members", name]) => {
-                self.need_database(asked, Query::Members, now)?;
+                self.need_database(asked, QueryKind::Members, now)?;
                 let member = self.need_member(name)?;
                 Ok(Answer::sync(&self.show_member(asked.member, member, now)).into())
             }
             ("GET", ["cluster", "members", name, "state"]) => {
-                self.need_database(asked, Query::Other, now)?;
+                self.need_database(asked, QueryKind::Other, now)?;
                 let member = self.need_member(name)?;
                 self.forward(asked.member, member, now)?;
                 Ok(Answer::sync(&self.show_member_state(member, now)).into())
             }
             ("POST", ["cluster", "members", name, "state"]) => {
                 not_restricted(projects.as_ref(), 403)?;
-                self.need_database(asked, Query::Other, now)?;
+                self.need_database(asked, QueryKind::Other, now)?;
                 let member = self.need_member(name)?;
                 self.forward(asked.member, member, now)?;
                 self.change_member(member, &asked.call.body, now)
@@ -100,7 +100,7 @@ impl World {
             ("GET", ["resources"]) => {
                 let member = match asked.call.query("target").filter(|target| !target.is_empty()) {
                     Some(target) => {
-                        self.need_database(asked, Query::Other, now)?;
+                        self.need_database(asked, QueryKind::Other, now)?;
                         let member = self.need_member(target)?;
                         self.forward(asked.member, member, now)?;
                         member
@@ -110,7 +110,7 @@ impl World {
                 Ok(Answer::sync(&self.show_resources(member)).into())
             }
             ("GET", ["instances"]) => {
-                self.need_database(asked, Query::Instances, now)?;
+                self.need_database(asked, QueryKind::Instances, now)?;
                 self.list_instances(asked, projects.as_deref(), now)
             }
             ("GET", ["instances", name]) => {
@@ -131,12 +131,12 @@ impl World {
             }
             ("GET", ["storage-pools"]) => {
                 not_restricted(projects.as_ref(), 500)?;
-                self.need_database(asked, Query::Other, now)?;
+                self.need_database(asked, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.show_pools()).into())
             }
             ("GET", ["warnings"]) => {
                 not_restricted(projects.as_ref(), 403)?;
-                self.need_database(asked, Query::Other, now)?;
+                self.need_database(asked, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.show_warnings(now)).into())
             }
             ("GET", ["operations", id]) => {
@@ -148,23 +148,23 @@ impl World {
                 let timeout = asked.call.query("timeout").and_then(|text| text.parse::<i64>().ok());
                 let until =
                     timeout.filter(|seconds| *seconds >= 0).map(|seconds| asked.at + seconds * SECOND);
-                Ok(Step::Follow((*id).to_owned(), until))
+                Ok(RequestStep::Follow((*id).to_owned(), until))
             }
             _ => Ok(not_found()),
         }
     }
 
-    /// Returns the answer's body for a caller who waits for an operation. `None` if it must still wait.
+    /// Returns the response body for a request that waits on an operation, or `None` if the wait is not over.
     pub(super) fn follow(
         &self,
         asked: &PendingRequest<'_>,
         id: &str,
-        until: Option<At>,
-        now: At,
+        until: Option<UnixNanos>,
+        now: UnixNanos,
     ) -> Option<Value> {
         let operation = match self.need_operation(asked, id) {
             Ok(operation) => operation,
-            Err(Step::Answer(answer)) => return Some(answer.body),
+            Err(RequestStep::Answer(answer)) => return Some(answer.body),
             Err(_) => return None,
         };
         match &operation.outcome {
@@ -177,8 +177,9 @@ impl World {
         }
     }
 
-    /// Returns `None` for an untrusted caller, `Some(None)` for an unrestricted one, and otherwise the
-    /// allowed projects.
+    /// Returns the projects that the caller may access.
+    ///
+    /// `None` means that the caller is untrusted. `Some(None)` means that it may access all projects.
     fn restriction(&self, caller: &Caller) -> Option<Option<Vec<String>>> {
         match caller {
             Caller::Socket => Some(None),
@@ -186,15 +187,20 @@ impl World {
         }
     }
 
-    fn need_database(&self, asked: &PendingRequest<'_>, query: Query, now: At) -> Result<(), Step> {
+    fn need_database(
+        &self,
+        asked: &PendingRequest<'_>,
+        query: QueryKind,
+        now: UnixNanos,
+    ) -> Result<(), RequestStep> {
         match self.find_database(asked.member, query, asked.at, now) {
             QueryOutcome::Yes => Ok(()),
-            QueryOutcome::NotYet => Err(Step::Again),
+            QueryOutcome::NotYet => Err(RequestStep::Again),
             QueryOutcome::No { status, error } => Err(Answer::error(status, error).into()),
         }
     }
 
-    fn need_member(&self, name: &str) -> Result<usize, Step> {
+    fn need_member(&self, name: &str) -> Result<usize, RequestStep> {
         self.member(name).ok_or_else(|| Answer::error(404, "Cluster member not found").into())
     }
 
@@ -203,17 +209,18 @@ impl World {
         asked: &PendingRequest<'_>,
         name: &str,
         projects: Option<&[String]>,
-        now: At,
-    ) -> Result<usize, Step> {
+        now: UnixNanos,
+    ) -> Result<usize, RequestStep> {
         let project = asked.call.project();
         need_project(projects, project)?;
-        self.need_database(asked, Query::Other, now)?;
+        self.need_database(asked, QueryKind::Other, now)?;
         let name = InstanceName { project: project.to_owned(), name: name.to_owned() };
         self.find(&name).ok_or_else(|| Answer::error(404, "Instance not found").into())
     }
 
-    /// Finds an operation. It exists only in the memory of one member, which must be reachable.
-    fn need_operation(&self, asked: &PendingRequest<'_>, id: &str) -> Result<&Operation, Step> {
+    /// Looks up an Incus operation. Only the member that runs the operation knows it, so that member must be
+    /// reachable.
+    fn need_operation(&self, asked: &PendingRequest<'_>, id: &str) -> Result<&Operation, RequestStep> {
         let operation = self.operations.iter().find(|operation| operation.id == id);
         let reached = operation.filter(|operation| {
             operation.location == asked.member
@@ -227,7 +234,7 @@ impl World {
     }
 
     /// Checks whether a call can be forwarded to a member.
-    fn forward(&self, asked: usize, to: usize, now: At) -> Result<(), Step> {
+    fn forward(&self, asked: usize, to: usize, now: UnixNanos) -> Result<(), RequestStep> {
         let Some(machine) = self.machines.get(to) else { return Err(not_found()) };
         if asked == to || machine.known() {
             return Ok(());
@@ -236,10 +243,13 @@ impl World {
             return Err(Answer::error(500, "Server isn't ready yet").into());
         }
         let wait = if machine.os == Os::Frozen { FORWARD_FROZEN } else { FORWARD };
-        Err(Step::At(now + wait, Answer::error(500, "Missing event connection with target cluster member")))
+        Err(RequestStep::At(
+            now + wait,
+            Answer::error(500, "Missing event connection with target cluster member"),
+        ))
     }
 
-    fn show_members(&self, asked: &PendingRequest<'_>, now: At) -> Value {
+    fn show_members(&self, asked: &PendingRequest<'_>, now: UnixNanos) -> Value {
         let all =
             (0..self.machines.len()).filter(|member| self.machines.get(*member).is_some_and(|m| !m.removed));
         if asked.call.recursion() == 0 {
@@ -252,8 +262,8 @@ impl World {
         &self,
         asked: &PendingRequest<'_>,
         projects: Option<&[String]>,
-        now: At,
-    ) -> Result<Step, Step> {
+        now: UnixNanos,
+    ) -> Result<RequestStep, RequestStep> {
         let call = asked.call;
         if !call.all_projects() {
             need_project(projects, call.project())?;
@@ -296,10 +306,19 @@ impl World {
                 Some(instance.show(&self.name(instance.location), look, whole))
             })
             .collect();
-        Ok(if wait == 0 { Answer::sync(&shown).into() } else { Step::At(now + wait, Answer::sync(&shown)) })
+        Ok(if wait == 0 {
+            Answer::sync(&shown).into()
+        } else {
+            RequestStep::At(now + wait, Answer::sync(&shown))
+        })
     }
 
-    fn begin_move(&mut self, asked: &PendingRequest<'_>, number: usize, now: At) -> Result<Step, Step> {
+    fn begin_move(
+        &mut self,
+        asked: &PendingRequest<'_>,
+        number: usize,
+        now: UnixNanos,
+    ) -> Result<RequestStep, RequestStep> {
         let refuse = |text: &str| Err(Answer::error(400, text).into());
         let source = self.location(number);
         let lost = source != asked.member && !self.machines.get(source).is_some_and(Machine::known);
@@ -337,20 +356,25 @@ impl World {
         if instance.plan.backup {
             return refuse("Instances with backups cannot be moved");
         }
-        let action = Action::Move { instance: instance.name(), to: target };
+        let action = OperationKind::Move { instance: instance.name(), to: target };
         self.forward(asked.member, target, now)?;
         Ok(Answer::operation(&self.begin(now, target, action)).into())
     }
 
-    fn change_instance(&mut self, asked: &PendingRequest<'_>, number: usize, now: At) -> Result<Step, Step> {
+    fn change_instance(
+        &mut self,
+        asked: &PendingRequest<'_>,
+        number: usize,
+        now: UnixNanos,
+    ) -> Result<RequestStep, RequestStep> {
         let location = self.location(number);
         self.forward(asked.member, location, now)?;
         let Some(instance) = self.instances.get(number).map(Instance::name) else {
             return Ok(not_found());
         };
         let action = match asked.call.body["action"].as_str() {
-            Some("start") => Action::Start { instance },
-            Some("stop") => Action::Stop { instance },
+            Some("start") => OperationKind::Start { instance },
+            Some("stop") => OperationKind::Stop { instance },
             other => {
                 let text = format!("Unknown action {:?}", other.unwrap_or_default());
                 return Err(Answer::error(400, &text).into());
@@ -359,11 +383,16 @@ impl World {
         Ok(Answer::operation(&self.begin(now, location, action)).into())
     }
 
-    fn change_member(&mut self, member: usize, body: &Value, now: At) -> Result<Step, Step> {
+    fn change_member(
+        &mut self,
+        member: usize,
+        body: &Value,
+        now: UnixNanos,
+    ) -> Result<RequestStep, RequestStep> {
         let migrate = !body["mode"].as_str().is_some_and(|mode| mode.contains("stop"));
         let action = match body["action"].as_str() {
-            Some("evacuate") => Action::Evacuate { migrate },
-            Some("restore") => Action::Restore,
+            Some("evacuate") => OperationKind::Evacuate { migrate },
+            Some("restore") => OperationKind::Restore,
             other => {
                 let text = format!("Unknown action {:?}", other.unwrap_or_default());
                 return Err(Answer::error(400, &text).into());
@@ -373,11 +402,11 @@ impl World {
     }
 }
 
-fn not_restricted(projects: Option<&Vec<String>>, status: u16) -> Result<(), Step> {
+fn not_restricted(projects: Option<&Vec<String>>, status: u16) -> Result<(), RequestStep> {
     projects.map_or(Ok(()), |_| Err(Answer::error(status, "Certificate is restricted").into()))
 }
 
-fn need_project(projects: Option<&[String]>, project: &str) -> Result<(), Step> {
+fn need_project(projects: Option<&[String]>, project: &str) -> Result<(), RequestStep> {
     if projects.is_none_or(|projects| projects.iter().any(|known| known == project)) {
         return Ok(());
     }

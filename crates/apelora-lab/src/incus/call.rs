@@ -3,14 +3,14 @@
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use crate::https::Seen;
+use crate::https::ReceivedRequest;
 
 /// The caller of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Caller {
     /// A caller with access to the Unix socket.
     Socket,
-    /// A caller with this client certificate (SHA-256 of its DER form), or without one.
+    /// A TLS caller, with the SHA-256 fingerprint of its client certificate if it presented one.
     Tls(Option<String>),
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Call {
 
 impl Call {
     /// Parses a request. Returns `None` if its path is not below `/1.0`.
-    pub(super) fn read(seen: &Seen) -> Option<Self> {
+    pub(super) fn read(seen: &ReceivedRequest) -> Option<Self> {
         let (path, query) = seen.path.split_once('?').unwrap_or((&seen.path, ""));
         let rest = path.strip_prefix("/1.0")?;
         if !(rest.is_empty() || rest.starts_with('/')) {

@@ -7,7 +7,7 @@ use time::macros::format_description;
 use tokio::time::Instant;
 
 /// A point in time, in nanoseconds since the Unix epoch.
-pub(super) type At = i64;
+pub(super) type UnixNanos = i64;
 
 pub(super) const SECOND: i64 = 1_000_000_000;
 pub(super) const MILLISECOND: i64 = 1_000_000;
@@ -21,7 +21,7 @@ pub(super) fn nanos(length: Duration) -> i64 {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Clock {
     started: Instant,
-    wall: At,
+    wall: UnixNanos,
 }
 
 impl Clock {
@@ -30,39 +30,39 @@ impl Clock {
     }
 
     /// The wall-clock time at the start.
-    pub(super) fn start(&self) -> At {
+    pub(super) fn start(&self) -> UnixNanos {
         self.wall
     }
 
-    pub(super) fn at(&self, instant: Instant) -> At {
+    pub(super) fn at(&self, instant: Instant) -> UnixNanos {
         self.wall.saturating_add(nanos(instant.saturating_duration_since(self.started)))
     }
 
-    pub(super) fn instant(&self, at: At) -> Instant {
+    pub(super) fn instant(&self, at: UnixNanos) -> Instant {
         let after = u64::try_from(at.saturating_sub(self.wall)).unwrap_or(0);
         self.started + Duration::from_nanos(after)
     }
 }
 
-fn date(at: At) -> OffsetDateTime {
+fn date(at: UnixNanos) -> OffsetDateTime {
     OffsetDateTime::from_unix_timestamp_nanos(at.into()).unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
 
-/// Formats a time like Incus in JSON: RFC 3339 with nine digits.
-pub(super) fn rfc3339(at: At) -> String {
+/// Formats a time as Incus does in JSON: RFC 3339 with nine fractional digits.
+pub(super) fn rfc3339(at: UnixNanos) -> String {
     let form = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z");
     date(at).format(form).unwrap_or_default()
 }
 
-/// Formats a time like Go's default.
-pub(super) fn go_time(at: At) -> String {
+/// Formats a time in Go's default format.
+pub(super) fn go_time(at: UnixNanos) -> String {
     let form =
         format_description!("[year]-[month]-[day] [hour]:[minute]:[second].[subsecond digits:9] +0000 UTC");
     date(at).format(form).unwrap_or_default()
 }
 
 /// Formats a time like Go with the layout `2006-01-02 15:04:05 -0700`.
-pub(super) fn go_time_in_seconds(at: At) -> String {
+pub(super) fn go_time_in_seconds(at: UnixNanos) -> String {
     let form = format_description!("[year]-[month]-[day] [hour]:[minute]:[second] +0000");
     date(at).format(form).unwrap_or_default()
 }

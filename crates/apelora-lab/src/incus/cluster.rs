@@ -13,17 +13,17 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
 
-use crate::https::{CertificatePlan, Identity, Life, PkiError, Seen, TlsVersion};
-use crate::ident::hex;
+use crate::https::{CertificatePlan, PkiError, ReceivedRequest, TlsIdentity, TlsVersion, Validity};
 use crate::incus::call::Caller;
-use crate::incus::clock::At;
-use crate::incus::endpoint::{Endpoint, Reaction, Shared};
+use crate::incus::clock::UnixNanos;
+use crate::incus::cluster_state::ClusterState;
+use crate::incus::endpoint::{MemberEndpoint, Reaction, SharedState};
 use crate::incus::event::InstanceName;
 use crate::incus::machine::Machine;
 use crate::incus::plan::ClusterPlan;
-use crate::incus::world::World;
+use crate::stable_ids::hex;
 
-/// Why a cluster cannot be simulated, or refuses a request.
+/// An error from starting or controlling a simulated cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// The cluster has no members.
@@ -32,7 +32,7 @@ pub enum ClusterError {
     /// Two members, pools or instances have the same name.
     #[error("`{0}` is there twice: give each member, pool and instance a name of its own")]
     Twice(String),
-    /// There is no member with this name.
+    /// There is no member with the given name.
     #[error("no member is called `{0}`")]
     UnknownMember(String),
     /// The pool of an instance does not exist.
@@ -61,8 +61,8 @@ pub enum ClusterError {
 
 /// A running simulated cluster. It stops listening when it is dropped.
 pub struct Cluster {
-    pub(super) shared: Arc<Shared>,
-    certificate: Identity,
+    pub(super) shared: Arc<SharedState>,
+    certificate: TlsIdentity,
     tls: Arc<ServerConfig>,
     members: Vec<String>,
     urls: Vec<String>,
@@ -74,15 +74,15 @@ impl Cluster {
     /// Starts a cluster.
     ///
     /// # Errors
-    /// The plan is invalid, or a member cannot listen.
+    /// Fails if the plan is invalid, or a member cannot listen.
     pub async fn start(plan: ClusterPlan) -> Result<Self, ClusterError> {
         check(&plan)?;
         // As in Incus, all members share one certificate, whose name matches none of their addresses.
-        let certificate = Identity::self_signed_p384(&CertificatePlan {
+        let certificate = TlsIdentity::self_signed_p384(&CertificatePlan {
             common_name: "root@vm0".to_owned(),
             dns_names: vec!["vm0".to_owned()],
             addresses: Vec::new(),
-            life: Life::Valid,
+            life: Validity::Valid,
             is_authority: false,
         })?;
         let tls = certificate.server_asking_clients(TlsVersion::V13)?;
@@ -100,9 +100,9 @@ impl Cluster {
             |name: &String| plan.sockets.as_ref().map(|folder| folder.join(format!("{name}.socket")));
         let sockets: Vec<PathBuf> = members.iter().filter_map(socket).collect();
         let fingerprint = hex(&Sha256::digest(certificate.der()));
-        let world = World::new(plan, &addresses, (certificate.pem().to_owned(), fingerprint));
-        let shared = Shared::new(world);
-        let door = |member, local| Endpoint { shared: Arc::clone(&shared), member, local };
+        let world = ClusterState::new(plan, &addresses, (certificate.pem().to_owned(), fingerprint));
+        let shared = SharedState::new(world);
+        let door = |member, local| MemberEndpoint { shared: Arc::clone(&shared), member, local };
         let mut listening = Vec::new();
         for (member, listener) in listeners.into_iter().enumerate() {
             listening.push(tokio::spawn(door(member, false).listen(listener, Arc::clone(&tls))));
@@ -119,19 +119,20 @@ impl Cluster {
         Ok(Self { shared, certificate, tls, members, urls, sockets, listening })
     }
 
-    /// The names of the members, in the order of the plan.
+    /// The names of the members, in the order given in the [`ClusterPlan`].
     #[must_use]
     pub fn members(&self) -> &[String] {
         &self.members
     }
 
-    /// The API address of each member, `https://ADDRESS:PORT`, in the order of the plan.
+    /// The API address of each member, `https://ADDRESS:PORT`, in the order given in the [`ClusterPlan`].
     #[must_use]
     pub fn urls(&self) -> &[String] {
         &self.urls
     }
 
-    /// The Unix sockets of the members, in the order of the plan. Empty if none were planned.
+    /// The paths of the members' Unix sockets, in member order. The list is empty if the [`ClusterPlan`]
+    /// asked for none.
     #[must_use]
     pub fn sockets(&self) -> &[PathBuf] {
         &self.sockets
@@ -157,19 +158,19 @@ impl Cluster {
     /// Serves an existing connection with TLS, for tests without a network.
     ///
     /// # Errors
-    /// No member has this name, the handshake fails or the connection breaks.
+    /// Fails if `member` is unknown, the handshake fails or the connection breaks.
     pub async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(&self, member: &str, io: IO) -> io::Result<()> {
         let member = self.index(member).map_err(|why| io::Error::new(io::ErrorKind::NotFound, why))?;
         self.door(member, false).serve_tls(io, Arc::clone(&self.tls)).await
     }
 
-    /// Sends a request as over the member's Unix socket. Returns HTTP status and body.
+    /// Simulates a request on the member's Unix socket. Returns the HTTP status and body.
     ///
-    /// No real socket is used. The result is `None` if the connection ends without an answer. The call waits
-    /// as long as the machine does not answer.
+    /// No real socket is used. The result is `None` if the connection ends without an answer. If the machine
+    /// is unresponsive, the call waits without a timeout.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub async fn ask(
         &self,
         member: &str,
@@ -178,7 +179,7 @@ impl Cluster {
         body: Option<&Value>,
     ) -> Result<Option<(u16, Value)>, ClusterError> {
         let door = self.door(self.index(member)?, true);
-        let seen = Seen {
+        let seen = ReceivedRequest {
             method: method.to_owned(),
             path: path.to_owned(),
             headers: Vec::new(),
@@ -193,8 +194,8 @@ impl Cluster {
         })
     }
 
-    fn door(&self, member: usize, local: bool) -> Endpoint {
-        Endpoint { shared: Arc::clone(&self.shared), member, local }
+    fn door(&self, member: usize, local: bool) -> MemberEndpoint {
+        MemberEndpoint { shared: Arc::clone(&self.shared), member, local }
     }
 
     fn index(&self, member: &str) -> Result<usize, ClusterError> {
@@ -205,14 +206,14 @@ impl Cluster {
     pub(super) fn change<T>(
         &self,
         member: &str,
-        change: impl FnOnce(&mut World, usize, At) -> T,
+        change: impl FnOnce(&mut ClusterState, usize, UnixNanos) -> T,
     ) -> Result<T, ClusterError> {
         let index = self.index(member)?;
         let (mut world, now) = self.shared.now();
         Ok(change(&mut world, index, now))
     }
 
-    /// Reads or changes a machine.
+    /// Runs a closure that reads or changes the state of a member's machine.
     pub(super) fn machine<T>(
         &self,
         member: &str,

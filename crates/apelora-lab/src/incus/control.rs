@@ -1,4 +1,4 @@
-//! Simulates failures of a cluster, and reads its real state.
+//! Injects failures into a simulated cluster, and lets tests inspect its actual state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,38 +7,38 @@ use tokio::time::Instant;
 
 use crate::incus::clock::nanos;
 use crate::incus::cluster::{Cluster, ClusterError};
-use crate::incus::event::{Event, InstanceName, What};
+use crate::incus::event::{ClusterEvent, EventKind, InstanceName};
 use crate::incus::instance::Instance;
 use crate::incus::machine::{ApiFault, Os};
-use crate::incus::plan::Lease;
+use crate::incus::plan::VolumeLocking;
 use crate::power::Switch;
 
-/// Fault injection. Each function returns an error if no member has the name.
+/// Fault injection. Methods that take a member name return an error if the name is unknown.
 impl Cluster {
-    /// The power of a member's machine, for the BMC that switches it.
+    /// Returns the power switch of a member's machine, so that a simulated BMC can be attached.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn switch(&self, member: &str) -> Result<Arc<Switch>, ClusterError> {
         self.machine(member, |machine| Arc::clone(&machine.switch))
     }
 
     /// Crashes the operating system and its instances. The power stays on.
     ///
-    /// A machine that is off stays unchanged.
+    /// Does nothing if the machine is off.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn crash(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| world.crash(now, index))
     }
 
-    /// Freezes the machine. It does not answer, loses nothing and keeps its leases.
+    /// Freezes the machine. It stops answering, but keeps its state and its storage leases.
     ///
-    /// A machine whose operating system does not run stays unchanged.
+    /// Does nothing if the operating system is not running.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn hang(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| world.set_frozen(now, index, true))
     }
@@ -48,15 +48,15 @@ impl Cluster {
     /// Its instances still run, and its API is still reachable from outside.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn cut(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| world.set_cut(now, index, true))
     }
 
-    /// Like [`cut`](Self::cut), but its API is not reachable from outside either.
+    /// Like [`cut`](Self::cut), but the member's API is not reachable from outside either.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn cut_off(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| {
             world.set_cut(now, index, true);
@@ -69,7 +69,7 @@ impl Cluster {
     /// Cuts the mains power of the machine.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn lose_power(&self, member: &str) -> Result<(), ClusterError> {
         self.switch(member)?.set_mains(Instant::now(), false);
         drop(self.shared.now());
@@ -79,7 +79,7 @@ impl Cluster {
     /// Restores the mains power and switches the machine on.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn restore_power(&self, member: &str) -> Result<(), ClusterError> {
         let switch = self.switch(member)?;
         switch.set_mains(Instant::now(), true);
@@ -91,18 +91,18 @@ impl Cluster {
     /// Kills the member's daemon. Its instances still run.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn kill_daemon(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| world.set_daemon(now, index, false))
     }
 
     /// Repairs the machine: mains power, networks, daemon and API.
     ///
-    /// It boots if it was off or crashed, and continues if it was frozen. Status overrides, clock skew and
-    /// other cluster settings are kept.
+    /// The machine boots if it was off or crashed, and resumes if it was frozen. Status overrides, clock skew
+    /// and other cluster settings are kept.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn heal(&self, member: &str) -> Result<(), ClusterError> {
         self.restore_power(member)?;
         self.change(member, |world, index, now| {
@@ -122,18 +122,18 @@ impl Cluster {
     /// Sets or clears a fault of a member's API.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn set_api_fault(&self, member: &str, fault: Option<ApiFault>) -> Result<(), ClusterError> {
         self.machine(member, |machine| machine.fault = fault)
     }
 
-    /// Sets or clears a status that does not come from heartbeats.
+    /// Overrides the status that the cluster reports for a member. `None` removes the override.
     ///
-    /// It can be `Evacuated`, `Blocked`, or a status of a newer version. `Blocked` is hidden while the member
-    /// is Offline; the others are always shown.
+    /// The override can be `Evacuated`, `Blocked`, or a status from a future Incus version. An Offline status
+    /// takes precedence over `Blocked`, but not over the other overrides.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn set_status(&self, member: &str, status: Option<&str>) -> Result<(), ClusterError> {
         let status = status.map(str::to_owned);
         self.change(member, |world, index, _| world.set_status(index, status))
@@ -142,7 +142,7 @@ impl Cluster {
     /// Sets how far a member's wall clock is ahead or behind.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn set_skew(&self, member: &str, ahead: bool, by: Duration) -> Result<(), ClusterError> {
         self.change(member, |world, index, _| world.set_skew(index, ahead, by))
     }
@@ -153,20 +153,21 @@ impl Cluster {
         self.shared.now().0.failing = path.map(str::to_owned);
     }
 
-    /// Removes a member like `incus cluster remove --force`. Its data in the database are deleted.
+    /// Removes a member and its data from the Incus database, like `incus cluster remove --force`.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn remove(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, _| world.remove_member(index))
     }
 
-    /// Sets whether a healthy member reports nothing about its instances.
+    /// Makes a healthy member stop or resume reporting the state of its instances.
     ///
-    /// If one instance hangs, Incus shows all instances of that member as unknown in the list with states.
+    /// This imitates real Incus: when one instance hangs, Incus lists all instances of that member with an
+    /// unknown state.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn set_mute(&self, member: &str, mute: bool) -> Result<(), ClusterError> {
         self.machine(member, |machine| machine.mute = mute)
     }
@@ -182,41 +183,42 @@ impl Cluster {
     }
 
     /// Sets how the shared storage protects its volumes.
-    pub fn set_lease(&self, lease: Lease) {
+    pub fn set_lease(&self, lease: VolumeLocking) {
         self.shared.now().0.plan.lease = lease;
     }
 
-    /// Sets the boot time of a machine.
+    /// Sets how long a machine takes to boot.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn set_boot_time_of(&self, member: &str, time: Duration) -> Result<(), ClusterError> {
         self.machine(member, |machine| machine.boot_time = nanos(time))
     }
 
-    /// Sets the hardware UUID that a member reports. Any text is allowed, also an empty one.
+    /// Sets the hardware UUID that a member reports. The value is not validated and may be empty.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn set_hardware_uuid(&self, member: &str, uuid: &str) -> Result<(), ClusterError> {
         self.machine(member, |machine| uuid.clone_into(&mut machine.uuid))
     }
 }
 
-/// The real state, whatever the API says.
+/// Accessors for the actual state of the simulation, which can differ from what the API reports.
 impl Cluster {
     /// Whether a machine has power.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn has_power(&self, member: &str) -> Result<bool, ClusterError> {
         Ok(self.switch(member)?.is_on(Instant::now()))
     }
 
-    /// Whether a machine's operating system runs. False if it is off, booting, crashed or frozen.
+    /// Whether a machine's operating system runs. Returns `false` if the machine is off, booting, crashed or
+    /// frozen.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn is_alive(&self, member: &str) -> Result<bool, ClusterError> {
         self.machine(member, |machine| machine.os == Os::Up)
     }
@@ -224,7 +226,7 @@ impl Cluster {
     /// Whether a machine is connected to the cluster's network.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn is_connected(&self, member: &str) -> Result<bool, ClusterError> {
         self.machine(member, |machine| machine.cut_since.is_none())
     }
@@ -232,7 +234,7 @@ impl Cluster {
     /// The number of boots of a machine, including the first one.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn boots(&self, member: &str) -> Result<u32, ClusterError> {
         self.machine(member, |machine| machine.boots)
     }
@@ -240,7 +242,7 @@ impl Cluster {
     /// The number of requests that a member has received.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn requests(&self, member: &str) -> Result<u64, ClusterError> {
         self.machine(member, |machine| machine.requests)
     }
@@ -252,7 +254,8 @@ impl Cluster {
         world.database.leader.map(|leader| world.name(leader))
     }
 
-    /// The machines on which an instance really runs. Empty if it does not exist.
+    /// Returns the machines on which an instance is actually running. The list is empty for an unknown
+    /// instance.
     #[must_use]
     pub fn running(&self, project: &str, instance: &str) -> Vec<String> {
         let (world, _) = self.shared.now();
@@ -262,7 +265,7 @@ impl Cluster {
         on.iter().map(|machine| world.name(*machine)).collect()
     }
 
-    /// The member of an instance according to the database.
+    /// Returns the member that hosts an instance according to the cluster database.
     #[must_use]
     pub fn location(&self, project: &str, instance: &str) -> Option<String> {
         let (world, _) = self.shared.now();
@@ -279,15 +282,16 @@ impl Cluster {
 
     /// All events so far.
     #[must_use]
-    pub fn happenings(&self) -> Vec<Event> {
-        self.shared.now().0.happenings.clone()
+    pub fn events(&self) -> Vec<ClusterEvent> {
+        self.shared.now().0.events.clone()
     }
 
-    /// The events in which an instance started on a second machine. This must never happen.
+    /// Returns the events in which an instance ran on two machines at once. Any such event is a safety
+    /// violation.
     #[must_use]
-    pub fn ran_twice(&self) -> Vec<Event> {
-        let mut all = self.happenings();
-        all.retain(|happening| matches!(happening.what, What::RanTwice { .. }));
+    pub fn ran_twice(&self) -> Vec<ClusterEvent> {
+        let mut all = self.events();
+        all.retain(|happening| matches!(happening.what, EventKind::RanTwice { .. }));
         all
     }
 }

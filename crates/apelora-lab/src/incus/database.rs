@@ -4,41 +4,43 @@
 
 use std::time::Duration;
 
-use crate::incus::clock::{At, MILLISECOND, SECOND, nanos};
-use crate::incus::event::What;
-use crate::incus::machine::{Machine, Role};
-use crate::incus::world::World;
+use crate::incus::clock::{MILLISECOND, SECOND, UnixNanos, nanos};
+use crate::incus::cluster_state::ClusterState;
+use crate::incus::event::EventKind;
+use crate::incus::machine::{DatabaseRole, Machine};
 
-/// The time to elect a new leader after the leader fails. Measured: 5.6 s.
+/// The time to elect a new Incus database leader after the old one fails. Real Incus took 5.6 s.
 const ELECTION: i64 = 5_600 * MILLISECOND;
-/// The time to elect a leader after quorum is restored. Measured: 1.35 s.
+/// The time to elect an Incus database leader after quorum is restored. Real Incus took 1.35 s.
 const RETURN: i64 = 1_350 * MILLISECOND;
-/// How long heartbeats remain stale after an election.
+/// How long heartbeats remain stale after the Incus database has elected a leader.
 ///
-/// Measured: 0.5 s after a change of the leader, 2.6 s after a lost quorum.
+/// Both values were measured: 0.5 s after a change of leader, and 2.6 s after a loss of quorum.
 const FALSE_PICTURE: (i64, i64) = (500 * MILLISECOND, 2_600 * MILLISECOND);
-/// For this long after a member loses the database, its queries are answered with a delay.
+/// How long the loss of a member's database connection counts as recent. Queries take longer to fail during
+/// that time.
 const FRESH_LOSS: i64 = 12 * SECOND;
 
 #[derive(Debug)]
 pub(super) struct Database {
     pub(super) leader: Option<usize>,
-    /// The leader in the member list. A new one is only shown after its first round of heartbeats.
+    /// The Incus database leader that the member list reports. A new leader appears there only after its
+    /// first heartbeat round.
     pub(super) shown_leader: usize,
     /// When the next leader is elected.
-    pub(super) election: Option<At>,
+    pub(super) election: Option<UnixNanos>,
     /// When the next round of heartbeats ends.
-    pub(super) next_round: At,
+    pub(super) next_round: UnixNanos,
     interval: i64,
     /// When the quorum was lost.
-    pub(super) no_quorum_since: Option<At>,
+    pub(super) no_quorum_since: Option<UnixNanos>,
     /// Whether the first answers after an election show healthy members as Offline.
     pub(super) false_pictures: bool,
 }
 
 /// The type of a query, which determines how long it waits for an unavailable database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Query {
+pub(super) enum QueryKind {
     Members,
     Instances,
     Other,
@@ -56,7 +58,7 @@ pub(super) enum QueryOutcome {
 }
 
 impl Database {
-    pub(super) fn new(now: At, interval: i64) -> Self {
+    pub(super) fn new(now: UnixNanos, interval: i64) -> Self {
         Self {
             leader: Some(0),
             shown_leader: 0,
@@ -74,9 +76,9 @@ impl Database {
     }
 }
 
-impl World {
+impl ClusterState {
     fn has_quorum(&self) -> bool {
-        let voters = self.machines.iter().filter(|machine| machine.role == Role::Voter);
+        let voters = self.machines.iter().filter(|machine| machine.role == DatabaseRole::Voter);
         let (mut all, mut connected) = (0, 0);
         for voter in voters {
             all += 1;
@@ -85,11 +87,12 @@ impl World {
         2 * connected > all
     }
 
-    /// Updates the leader after a change.
-    pub(super) fn reconsider(&mut self, at: At) {
+    /// Re-evaluates the quorum and the database leader after a machine has changed state.
+    pub(super) fn reconsider(&mut self, at: UnixNanos) {
         let quorum = self.has_quorum();
-        let leads =
-            |index: usize| self.machines.get(index).is_some_and(|m| m.connected() && m.role == Role::Voter);
+        let leads = |index: usize| {
+            self.machines.get(index).is_some_and(|m| m.connected() && m.role == DatabaseRole::Voter)
+        };
         let lost = self.database.leader.is_some_and(|leader| !quorum || !leads(leader));
         if lost {
             self.database.leader = None;
@@ -98,7 +101,7 @@ impl World {
             self.database.election = None;
             if self.database.no_quorum_since.is_none() {
                 self.database.no_quorum_since = Some(at);
-                self.note(at, What::QuorumLost);
+                self.note(at, EventKind::QuorumLost);
             }
         } else if self.database.leader.is_none() && self.database.election.is_none() {
             let wait = if self.database.no_quorum_since.is_some() { RETURN } else { ELECTION };
@@ -106,14 +109,16 @@ impl World {
         }
     }
 
-    pub(super) fn elect(&mut self, at: At) {
+    pub(super) fn elect(&mut self, at: UnixNanos) {
         self.database.election = None;
         let after_loss = self.database.no_quorum_since.take().is_some();
-        let next =
-            self.machines.iter().position(|machine| machine.role == Role::Voter && machine.connected());
+        let next = self
+            .machines
+            .iter()
+            .position(|machine| machine.role == DatabaseRole::Voter && machine.connected());
         let Some(leader) = next else { return };
         self.database.leader = Some(leader);
-        self.note(at, What::Leads(self.name(leader)));
+        self.note(at, EventKind::Leads(self.name(leader)));
         if !self.database.false_pictures {
             self.heartbeats(at);
             return;
@@ -129,8 +134,8 @@ impl World {
         }
     }
 
-    /// Ends a round of heartbeats. The leader updates the row of each member that answered.
-    pub(super) fn heartbeats(&mut self, at: At) {
+    /// Ends a round of heartbeats. The Incus database leader updates the row of each member that answered.
+    pub(super) fn heartbeats(&mut self, at: UnixNanos) {
         let Some(leader) = self.database.leader else { return };
         self.database.shown_leader = leader;
         self.database.next_round = at + self.database.interval;
@@ -143,32 +148,35 @@ impl World {
     }
 
     /// Transfers the voter role from an Offline member to a connected one.
-    fn replace_voter(&mut self, at: At, leader: usize) {
+    fn replace_voter(&mut self, at: UnixNanos, leader: usize) {
         let lost = (0..self.machines.len()).find(|index| {
-            self.machines.get(*index).is_some_and(|machine| machine.role == Role::Voter)
+            self.machines.get(*index).is_some_and(|machine| machine.role == DatabaseRole::Voter)
                 && self.is_offline(leader, *index, at)
         });
         let free =
             |role| self.machines.iter().position(|machine| machine.role == role && machine.connected());
-        let (Some(lost), Some(next)) = (lost, free(Role::StandBy).or_else(|| free(Role::Spare))) else {
+        let (Some(lost), Some(next)) =
+            (lost, free(DatabaseRole::StandBy).or_else(|| free(DatabaseRole::Spare)))
+        else {
             return;
         };
-        for (index, role) in [(lost, Role::Spare), (next, Role::Voter)] {
+        for (index, role) in [(lost, DatabaseRole::Spare), (next, DatabaseRole::Voter)] {
             if let Some(machine) = self.machines.get_mut(index) {
                 machine.role = role;
             }
         }
     }
 
-    /// The age and time of a member's heartbeat, by the clock of the answering member.
-    pub(super) fn heartbeat_age(&self, asked: usize, member: usize, now: At) -> (i64, At) {
+    /// Returns the age and the timestamp of the last heartbeat of `member`. The age is measured by the clock
+    /// of the member `asked`.
+    pub(super) fn heartbeat_age(&self, asked: usize, member: usize, now: UnixNanos) -> (i64, UnixNanos) {
         let clock = self.machines.get(asked).map_or(now, |machine| machine.clock(now));
         let heartbeat = self.machines.get(member).map_or(now, |machine| machine.heartbeat);
         (clock - heartbeat, heartbeat)
     }
 
     /// Whether member `asked` considers `member` Offline, ignoring any status override.
-    pub(super) fn is_offline(&self, asked: usize, member: usize, now: At) -> bool {
+    pub(super) fn is_offline(&self, asked: usize, member: usize, now: UnixNanos) -> bool {
         self.heartbeat_age(asked, member, now).0 > nanos(self.plan.offline_threshold)
     }
 
@@ -177,8 +185,16 @@ impl World {
         self.database.leader.is_some() && self.machines.get(member).is_some_and(Machine::connected)
     }
 
-    /// Whether a query reaches the database. The member received it at `asked`.
-    pub(super) fn find_database(&self, member: usize, query: Query, asked: At, now: At) -> QueryOutcome {
+    /// Returns the outcome of a database query at time `now`: success, failure or still waiting.
+    ///
+    /// `asked` is the time at which `member` received the query.
+    pub(super) fn find_database(
+        &self,
+        member: usize,
+        query: QueryKind,
+        asked: UnixNanos,
+        now: UnixNanos,
+    ) -> QueryOutcome {
         if self.has_database(member) {
             return QueryOutcome::Yes;
         }
@@ -187,16 +203,16 @@ impl World {
         let Some(lost) = cut.or(self.database.no_quorum_since) else { return QueryOutcome::NotYet };
         let fresh = asked - lost < FRESH_LOSS;
         let gives_up = match query {
-            Query::Members if fresh && cut.is_some() => (lost + 25 * SECOND).max(asked + 5 * SECOND),
-            Query::Members => asked + 5 * SECOND,
-            Query::Instances if fresh => asked + 24_700 * MILLISECOND,
-            Query::Instances => asked + 10_200 * MILLISECOND,
-            Query::Other if fresh => asked + 10_500 * MILLISECOND,
-            Query::Other => asked + 800 * MILLISECOND,
+            QueryKind::Members if fresh && cut.is_some() => (lost + 25 * SECOND).max(asked + 5 * SECOND),
+            QueryKind::Members => asked + 5 * SECOND,
+            QueryKind::Instances if fresh => asked + 24_700 * MILLISECOND,
+            QueryKind::Instances => asked + 10_200 * MILLISECOND,
+            QueryKind::Other if fresh => asked + 10_500 * MILLISECOND,
+            QueryKind::Other => asked + 800 * MILLISECOND,
         };
         if now < gives_up {
             QueryOutcome::NotYet
-        } else if query == Query::Members {
+        } else if query == QueryKind::Members {
             QueryOutcome::No { status: 500, error: "context deadline exceeded" }
         } else {
             QueryOutcome::No {

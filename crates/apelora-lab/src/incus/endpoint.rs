@@ -14,30 +14,30 @@ use tokio::time::{sleep, sleep_until};
 use tokio_rustls::TlsAcceptor;
 
 use crate::https::message::{read_request, write_reply};
-use crate::https::{Reply, Seen, Whole};
-use crate::ident::hex;
-use crate::incus::api::{PendingRequest, Step};
+use crate::https::{FullResponse, HttpReply, ReceivedRequest};
+use crate::incus::api::{PendingRequest, RequestStep};
 use crate::incus::call::{Call, Caller};
-use crate::incus::clock::At;
+use crate::incus::clock::UnixNanos;
+use crate::incus::cluster_state::ClusterState;
 use crate::incus::envelope::Answer;
 use crate::incus::machine::{ApiFault, Os};
-use crate::incus::world::World;
+use crate::stable_ids::hex;
 
 /// The poll interval of a request that waits for the database or for an operation.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// The poll interval for a machine that does not answer.
+/// How often a waiting connection checks whether an unresponsive machine has come back.
 const SILENCE: Duration = Duration::from_millis(200);
 
-/// The simulated world, shared by all listeners and by [`super::Cluster`].
-pub(super) struct Shared(Mutex<World>);
+/// The simulated cluster's state, shared by all listeners and by [`super::Cluster`].
+pub(super) struct SharedState(Mutex<ClusterState>);
 
-impl Shared {
-    pub(super) fn new(world: World) -> Arc<Self> {
+impl SharedState {
+    pub(super) fn new(world: ClusterState) -> Arc<Self> {
         Arc::new(Self(Mutex::new(world)))
     }
 
     /// Returns the current state and time.
-    pub(super) fn now(&self) -> (MutexGuard<'_, World>, At) {
+    pub(super) fn now(&self) -> (MutexGuard<'_, ClusterState>, UnixNanos) {
         let mut world = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = world.settle();
         (world, now)
@@ -48,25 +48,25 @@ impl Shared {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Availability {
     Open,
-    /// It does not answer now.
+    /// The member does not answer at the moment.
     Silent,
-    /// It closes the connection.
+    /// The member closes the connection.
     Shut,
 }
 
 /// An API endpoint of a member, reached over the network or locally.
 #[derive(Clone)]
-pub(super) struct Endpoint {
-    pub(super) shared: Arc<Shared>,
+pub(super) struct MemberEndpoint {
+    pub(super) shared: Arc<SharedState>,
     pub(super) member: usize,
     /// Whether the caller is on the machine itself, without a network in between.
     pub(super) local: bool,
 }
 
-impl Endpoint {
+impl MemberEndpoint {
     /// Checks whether the member answers now.
     ///
-    /// `boots` is the machine's number of boots when the connection started.
+    /// `boots` is the machine's boot count at the time when the connection was opened.
     fn gate(&self, boots: Option<u32>) -> (Availability, u32) {
         let (world, _) = self.shared.now();
         let Some(machine) = world.machines.get(self.member) else { return (Availability::Shut, 0) };
@@ -95,12 +95,12 @@ impl Endpoint {
     }
 
     /// Processes a request. Returns `None` if the connection ends without an answer.
-    pub(super) async fn answer(&self, caller: &Caller, seen: &Seen) -> Option<Reaction> {
+    pub(super) async fn answer(&self, caller: &Caller, seen: &ReceivedRequest) -> Option<Reaction> {
         let boots = self.pass(None).await?;
         self.react(caller, seen, boots).await
     }
 
-    async fn react(&self, caller: &Caller, seen: &Seen, boots: u32) -> Option<Reaction> {
+    async fn react(&self, caller: &Caller, seen: &ReceivedRequest, boots: u32) -> Option<Reaction> {
         let (at, fault) = {
             let (mut world, now) = self.shared.now();
             let machine = world.machines.get_mut(self.member)?;
@@ -123,18 +123,18 @@ impl Endpoint {
                 (world.advance(&asked, now), world.clock)
             };
             match step {
-                Step::Answer(answer) => {
-                    sleep(World::SOON).await;
+                RequestStep::Answer(answer) => {
+                    sleep(ClusterState::SOON).await;
                     self.pass(Some(boots)).await?;
                     return Some(Reaction::Whole(answer));
                 }
-                Step::At(at, answer) => {
+                RequestStep::At(at, answer) => {
                     sleep_until(clock.instant(at)).await;
                     self.pass(Some(boots)).await?;
                     return Some(Reaction::Whole(answer));
                 }
-                Step::Again => sleep(POLL_INTERVAL).await,
-                Step::Follow(operation, until) => {
+                RequestStep::Again => sleep(POLL_INTERVAL).await,
+                RequestStep::Follow(operation, until) => {
                     return Some(Reaction::Follow { call: Box::new(call), at, operation, until, boots });
                 }
             }
@@ -170,9 +170,9 @@ impl Endpoint {
             let Some(_) = self.pass(Some(boots)).await else { break };
             let Some(reaction) = self.react(caller, &seen, boots).await else { break };
             let whole = match &reaction {
-                Reaction::Whole(answer) => Whole::json(answer.status, &answer.body),
+                Reaction::Whole(answer) => FullResponse::json(answer.status, &answer.body),
                 Reaction::Garbage(status) => {
-                    Whole { body: b"<html>this is no JSON".to_vec(), ..Whole::empty(*status) }
+                    FullResponse { body: b"<html>this is no JSON".to_vec(), ..FullResponse::empty(*status) }
                 }
                 Reaction::Follow { .. } => {
                     let head = "HTTP/1.1 200 -\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
@@ -186,7 +186,7 @@ impl Endpoint {
                     continue;
                 }
             };
-            if !write_reply(&mut stream, &Reply::Whole(whole), &mut |_| {}).await? {
+            if !write_reply(&mut stream, &HttpReply::Whole(whole), &mut |_| {}).await? {
                 break;
             }
         }
@@ -232,10 +232,10 @@ impl Endpoint {
 
 /// The reaction to a request.
 pub(super) enum Reaction {
-    /// Send this answer.
+    /// Send the given answer.
     Whole(Answer),
     /// Send an answer that is not JSON.
     Garbage(u16),
-    /// Send the body when an operation has ended.
-    Follow { call: Box<Call>, at: At, operation: String, until: Option<At>, boots: u32 },
+    /// Send the response body once the awaited Incus operation has ended.
+    Follow { call: Box<Call>, at: UnixNanos, operation: String, until: Option<UnixNanos>, boots: u32 },
 }

@@ -6,21 +6,21 @@ use tokio::time::Instant;
 
 /// An event of a machine or an instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Event {
+pub struct ClusterEvent {
     /// When it happened, by tokio's clock.
     pub at: Instant,
     /// The event.
-    pub what: What,
+    pub what: EventKind,
 }
 
 /// The type of an event. `Display` formats it as a sentence.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum What {
+pub enum EventKind {
     /// A machine was switched on.
     PowerOn(String),
     /// A machine lost its power, and everything on it stopped.
     PowerOff(String),
-    /// A machine has booted, and its member answers.
+    /// A machine finished booting, and its Incus API is available.
     Booted(String),
     /// A machine's operating system crashed.
     Crashed(String),
@@ -40,7 +40,7 @@ pub enum What {
     Leads(String),
     /// The quorum was lost, so there is no database leader.
     QuorumLost,
-    /// An instance was moved in the database.
+    /// An instance was reassigned to another member in the cluster database.
     Moved {
         /// The instance.
         instance: InstanceName,
@@ -60,7 +60,7 @@ pub enum What {
     Locked {
         /// The instance.
         instance: InstanceName,
-        /// The machine on which it should start.
+        /// The machine on which the start was attempted.
         on: String,
         /// The machine that holds the lease of its volume.
         held_by: String,
@@ -96,7 +96,7 @@ impl fmt::Display for InstanceName {
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PowerOn(machine) => write!(f, "{machine} has power."),

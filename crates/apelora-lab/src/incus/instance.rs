@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use crate::ident::{digest, hex, uuid, uuid_text};
-use crate::incus::clock::{At, rfc3339};
+use crate::incus::clock::{UnixNanos, rfc3339};
 use crate::incus::event::InstanceName;
 use crate::incus::plan::InstancePlan;
+use crate::stable_ids::{digest, hex, uuid, uuid_text};
 
-/// The id map recorded from real Incus. It is the same for all instances of an image.
+/// The UID and GID map recorded from real Incus. It is the same for all instances of an image.
 const IDMAP: &str = r#"[{"Isuid":true,"Isgid":false,"Hostid":1000000,"Nsid":0,"Maprange":1000000000},{"Isuid":false,"Isgid":true,"Hostid":1000000,"Nsid":0,"Maprange":1000000000}]"#;
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
@@ -27,23 +27,23 @@ pub(super) enum ObservedState {
 #[derive(Debug)]
 pub(super) struct Instance {
     pub(super) plan: InstancePlan,
-    /// The member in the database.
+    /// The index of the member that hosts the instance according to the cluster database.
     pub(super) location: usize,
     /// Whether `volatile.last_state.power` is `RUNNING`.
     pub(super) last_ran: bool,
-    /// The machines on which it really runs.
+    /// The machines on which the instance is actually running.
     pub(super) runs_on: BTreeSet<usize>,
     /// The machine that holds the lease of its volume.
     pub(super) lease: Option<usize>,
     /// Whether an evacuation stopped it.
     pub(super) evacuated: bool,
-    pub(super) created: At,
-    pub(super) used: At,
+    pub(super) created: UnixNanos,
+    pub(super) used: UnixNanos,
 }
 
 impl Instance {
     /// Creates a stopped instance.
-    pub(super) fn new(plan: &InstancePlan, location: usize, created: At) -> Self {
+    pub(super) fn new(plan: &InstancePlan, location: usize, created: UnixNanos) -> Self {
         Self {
             plan: plan.clone(),
             location,
@@ -60,7 +60,7 @@ impl Instance {
         InstanceName { project: self.plan.project.clone(), name: self.plan.name.clone() }
     }
 
-    /// Its URL in operations.
+    /// The instance's URL, as it appears in Incus operations.
     pub(super) fn url(&self) -> String {
         match self.plan.project.as_str() {
             "default" => format!("/1.0/instances/{}", self.plan.name),
@@ -78,7 +78,7 @@ impl Instance {
         format!("{kind}_{}", name.replace('-', "--"))
     }
 
-    /// Whether Incus starts it when its member boots.
+    /// Whether Incus starts the instance automatically when its member boots.
     pub(super) fn starts_at_boot(&self) -> bool {
         self.plan.autostart.unwrap_or(self.last_ran)
     }
@@ -112,8 +112,9 @@ impl Instance {
         config
     }
 
-    /// Returns the instance's own devices, and its expanded devices including the profile's root disk on
-    /// `local`.
+    /// Returns the instance's `devices` and `expanded_devices`.
+    ///
+    /// The expanded devices include those from the profile, which has a root disk on the pool `local`.
     fn devices(&self) -> (Map<String, Value>, Map<String, Value>) {
         let mut own = Map::new();
         let root = json!({"path": "/", "pool": self.plan.pool, "type": "disk"});
@@ -128,7 +129,8 @@ impl Instance {
         (own, expanded)
     }
 
-    /// The instance in API answers. `whole` adds state, snapshots and backups.
+    /// Builds the instance's JSON for API responses. If `whole` is set, includes state, snapshots and
+    /// backups.
     pub(super) fn show(&self, location: &str, look: ObservedState, whole: bool) -> Value {
         let kind = if self.plan.virtual_machine { "virtual-machine" } else { "container" };
         let (status, code) = match look {

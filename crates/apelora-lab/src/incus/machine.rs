@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::ident::{machine_uuid, uuid_text};
-use crate::incus::clock::{At, SECOND, nanos};
+use crate::incus::clock::{SECOND, UnixNanos, nanos};
 use crate::incus::plan::ClusterPlan;
 use crate::power::Switch;
+use crate::stable_ids::{machine_uuid, uuid_text};
 
 /// The uptime of the machines at the start of the simulation.
 const UP_BEFORE: i64 = 86_400 * SECOND;
@@ -18,11 +18,11 @@ pub(super) enum Os {
     /// Booting.
     Booting {
         /// When the boot will finish.
-        ready: At,
+        ready: UnixNanos,
     },
     /// Running.
     Up,
-    /// Frozen. It does not answer but loses nothing.
+    /// Frozen: unresponsive, but able to resume with its state intact.
     Frozen,
     /// Crashed, with the power on.
     Crashed,
@@ -30,8 +30,8 @@ pub(super) enum Os {
 
 /// The role of a member in the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    /// It votes. The leader is a voter.
+pub(super) enum DatabaseRole {
+    /// The member votes in elections of the Incus database. The database leader also has this role.
     Voter,
     /// It replicates the data and can become a voter.
     StandBy,
@@ -39,14 +39,14 @@ pub(super) enum Role {
     Spare,
 }
 
-/// A fault of a member's API. There is at most one at a time.
+/// A fault of a member's API. Only one fault can be active at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ApiFault {
     /// It accepts connections but does not answer.
     Silent,
-    /// It delays each answer by this time.
+    /// The API delays each answer by the given duration.
     Slow(std::time::Duration),
-    /// It answers with this status and a body that is not JSON.
+    /// The API answers with the given HTTP status and a body that is not JSON.
     Garbage(u16),
 }
 
@@ -55,12 +55,12 @@ pub(super) struct Machine {
     pub(super) name: String,
     pub(super) switch: Arc<Switch>,
     pub(super) os: Os,
-    /// When it lost its power.
-    pub(super) off_since: Option<At>,
+    /// When the machine lost power.
+    pub(super) off_since: Option<UnixNanos>,
     /// Whether the Incus daemon runs while the operating system is up.
     pub(super) daemon: bool,
-    /// When it was disconnected from the cluster's network.
-    pub(super) cut_since: Option<At>,
+    /// When the machine was disconnected from the cluster's network.
+    pub(super) cut_since: Option<UnixNanos>,
     /// Whether its API is reachable from outside.
     pub(super) reachable: bool,
     /// How far its wall clock is ahead, in nanoseconds.
@@ -68,19 +68,19 @@ pub(super) struct Machine {
     /// The number of boots.
     pub(super) boots: u32,
     /// When its operating system started.
-    pub(super) up_since: At,
+    pub(super) up_since: UnixNanos,
     /// How long booting takes, in nanoseconds.
     pub(super) boot_time: i64,
     /// The UUID that its firmware reports.
     pub(super) uuid: String,
-    /// When its member starts its instances.
-    pub(super) starts_instances: Option<At>,
-    pub(super) role: Role,
-    /// The `heartbeat` in its database row, by the clock of the leader that wrote it.
-    pub(super) heartbeat: At,
-    /// Whether the other members have noticed that its daemon runs, in a round of heartbeats.
+    /// When the machine will auto-start its instances after a boot.
+    pub(super) starts_instances: Option<UnixNanos>,
+    pub(super) role: DatabaseRole,
+    /// The member's `heartbeat` timestamp in the cluster database, taken from the database leader's clock.
+    pub(super) heartbeat: UnixNanos,
+    /// Whether a heartbeat round has reached this member since its daemon started.
     pub(super) heard: bool,
-    /// Whether it reports nothing about its instances, as if one of them hangs.
+    /// Whether the member fails to report the state of its instances, as Incus does when one instance hangs.
     pub(super) mute: bool,
     /// Whether it was removed from the cluster.
     pub(super) removed: bool,
@@ -94,8 +94,8 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Creates a machine that has been running for a while, with a connected member.
-    pub(super) fn new(plan: &ClusterPlan, index: usize, name: &str, address: &str, now: At) -> Self {
+    /// Creates a healthy machine that has been up for a while and is connected to the cluster.
+    pub(super) fn new(plan: &ClusterPlan, index: usize, name: &str, address: &str, now: UnixNanos) -> Self {
         Self {
             name: name.to_owned(),
             switch: Arc::new(Switch::new(true)),
@@ -111,9 +111,9 @@ impl Machine {
             uuid: uuid_text(machine_uuid(plan.seed, name)),
             starts_instances: None,
             role: match index {
-                0..3 => Role::Voter,
-                3..5 => Role::StandBy,
-                _ => Role::Spare,
+                0..3 => DatabaseRole::Voter,
+                3..5 => DatabaseRole::StandBy,
+                _ => DatabaseRole::Spare,
             },
             heartbeat: now,
             heard: true,
@@ -136,15 +136,15 @@ impl Machine {
         self.serves() && self.cut_since.is_none()
     }
 
-    /// Whether the other members can reach its daemon and have noticed that it runs.
+    /// Whether the other members can reach this member's daemon and know that it is running.
     ///
-    /// They notice it in the first round of heartbeats after it starts.
+    /// They learn of a newly started daemon in the next heartbeat round.
     pub(super) fn known(&self) -> bool {
         self.connected() && self.heard
     }
 
     /// The time on its wall clock.
-    pub(super) fn clock(&self, now: At) -> At {
+    pub(super) fn clock(&self, now: UnixNanos) -> UnixNanos {
         now.saturating_add(self.skew)
     }
 }

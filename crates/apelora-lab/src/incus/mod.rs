@@ -6,17 +6,18 @@
 //!   state.
 //! * It uses tokio's clock, so tests may pause the time. There are no background tasks: each access first
 //!   processes all events that are due.
-//! * It answers like the recorded cluster while members fail, including wrong answers. A member is Offline by
-//!   the clock of the answering member, or wrongly Offline after an election. Calls hang, a move ignores
-//!   locks, and an instance may still run where nobody sees it.
+//! * It reproduces how real Incus behaves during failures, including misleading answers. Each member uses its
+//!   own clock to decide who is Offline, and healthy members can appear Offline after an election. Calls can
+//!   hang, moving an instance ignores storage locks, and an instance can keep running on an unreachable member.
 //!
-//! It does not simulate virtual networks, images, snapshots, events and Incus' own healing. It only shows the
-//! healing setting.
+//! Virtual networks, images, snapshots, events and Incus' automatic healing are not simulated. The API reports
+//! `cluster.healing_threshold`, but the setting has no effect.
 
 mod api;
 mod call;
 mod clock;
 mod cluster;
+mod cluster_state;
 mod control;
 mod database;
 mod endpoint;
@@ -28,12 +29,11 @@ mod operation;
 mod operator;
 mod plan;
 mod resources;
-mod show;
+mod responses;
 #[cfg(test)]
 mod tests;
-mod world;
 
 pub use cluster::{Cluster, ClusterError};
-pub use event::{Event, InstanceName, What};
+pub use event::{ClusterEvent, EventKind, InstanceName};
 pub use machine::ApiFault;
-pub use plan::{ClusterPlan, InstancePlan, Lease, OfflineMessage, PoolPlan};
+pub use plan::{ClusterPlan, InstancePlan, OfflineMessage, PoolPlan, VolumeLocking};

@@ -2,19 +2,19 @@
 
 use serde_json::{Value, json};
 
-use crate::ident::{uuid, uuid_text};
-use crate::incus::clock::{At, SECOND, rfc3339};
-use crate::incus::event::{InstanceName, What};
+use crate::incus::clock::{SECOND, UnixNanos, rfc3339};
+use crate::incus::cluster_state::ClusterState;
+use crate::incus::event::{EventKind, InstanceName};
 use crate::incus::instance::Instance;
 use crate::incus::machine::Machine;
-use crate::incus::world::World;
+use crate::stable_ids::{uuid, uuid_text};
 
 /// How long a finished operation can still be queried.
 const REMEMBERED: i64 = 5 * SECOND;
 
 /// The action of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum OperationKind {
     Move { instance: InstanceName, to: usize },
     Start { instance: InstanceName },
     Stop { instance: InstanceName },
@@ -22,7 +22,7 @@ pub(super) enum Action {
     Restore,
 }
 
-impl Action {
+impl OperationKind {
     fn description(&self) -> &'static str {
         match self {
             Self::Move { .. } => "Migrating instance",
@@ -35,16 +35,16 @@ impl Action {
 
     fn takes(&self) -> i64 {
         match self {
-            Self::Move { .. } => World::MOVE,
-            Self::Start { .. } | Self::Stop { .. } => World::START,
-            Self::Evacuate { .. } | Self::Restore => 2 * World::START,
+            Self::Move { .. } => ClusterState::MOVE,
+            Self::Start { .. } | Self::Stop { .. } => ClusterState::START,
+            Self::Evacuate { .. } | Self::Restore => 2 * ClusterState::START,
         }
     }
 }
 
 /// Why an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Failure {
+pub(super) struct OperationFailure {
     pub(super) code: u16,
     pub(super) error: String,
 }
@@ -52,22 +52,22 @@ pub(super) struct Failure {
 #[derive(Debug)]
 pub(super) struct Operation {
     pub(super) id: String,
-    action: Action,
+    action: OperationKind,
     resources: Vec<String>,
     /// The member that runs it.
     pub(super) location: usize,
-    created: At,
-    pub(super) ends: At,
-    pub(super) outcome: Option<Result<(), Failure>>,
+    created: UnixNanos,
+    pub(super) ends: UnixNanos,
+    pub(super) outcome: Option<Result<(), OperationFailure>>,
     progress: Option<String>,
 }
 
 impl Operation {
-    pub(super) fn is_forgotten(&self, now: At) -> bool {
+    pub(super) fn is_forgotten(&self, now: UnixNanos) -> bool {
         self.outcome.is_some() && now > self.ends + REMEMBERED
     }
 
-    /// The operation in API answers.
+    /// Builds the operation's JSON for API responses.
     pub(super) fn show(&self, location: &str) -> Value {
         let (status, code, error) = match &self.outcome {
             None => ("Running", 103, ""),
@@ -87,9 +87,9 @@ impl Operation {
     }
 }
 
-impl World {
-    /// Starts an operation and returns its API form.
-    pub(super) fn begin(&mut self, now: At, location: usize, action: Action) -> Value {
+impl ClusterState {
+    /// Starts an operation and returns its JSON for the API response.
+    pub(super) fn begin(&mut self, now: UnixNanos, location: usize, action: OperationKind) -> Value {
         self.made_operations += 1;
         let id = uuid_text(uuid(&[
             b"operation",
@@ -97,15 +97,17 @@ impl World {
             &self.made_operations.to_be_bytes(),
         ]));
         let resources = match &action {
-            Action::Move { instance, .. } | Action::Start { instance } | Action::Stop { instance } => self
+            OperationKind::Move { instance, .. }
+            | OperationKind::Start { instance }
+            | OperationKind::Stop { instance } => self
                 .find(instance)
                 .and_then(|number| self.instances.get(number))
                 .map(Instance::url)
                 .into_iter()
                 .collect(),
-            Action::Evacuate { .. } | Action::Restore => Vec::new(),
+            OperationKind::Evacuate { .. } | OperationKind::Restore => Vec::new(),
         };
-        if matches!(action, Action::Evacuate { .. }) {
+        if matches!(action, OperationKind::Evacuate { .. }) {
             // The status is Evacuated as soon as the evacuation starts.
             self.set_status(location, Some("Evacuated".to_owned()));
         }
@@ -128,7 +130,7 @@ impl World {
         }
     }
 
-    pub(super) fn end_operation(&mut self, at: At, index: usize) {
+    pub(super) fn end_operation(&mut self, at: UnixNanos, index: usize) {
         let Some(operation) = self.operations.get(index) else { return };
         let (action, location) = (operation.action.clone(), operation.location);
         let mut progress = None;
@@ -141,14 +143,14 @@ impl World {
             return;
         }
         let outcome = match action {
-            Action::Move { instance, to } => self.move_instance(at, &instance, to),
-            Action::Start { instance } => self.start(at, &instance, location),
-            Action::Stop { instance } => self.stop(at, &instance, location),
-            Action::Evacuate { migrate } => {
+            OperationKind::Move { instance, to } => self.move_instance(at, &instance, to),
+            OperationKind::Start { instance } => self.start(at, &instance, location),
+            OperationKind::Stop { instance } => self.stop(at, &instance, location),
+            OperationKind::Evacuate { migrate } => {
                 progress = self.evacuate(at, location, migrate);
                 Ok(())
             }
-            Action::Restore => {
+            OperationKind::Restore => {
                 progress = self.restore(at, location);
                 Ok(())
             }
@@ -160,13 +162,18 @@ impl World {
         }
     }
 
-    fn move_instance(&mut self, at: At, name: &InstanceName, to: usize) -> Result<(), Failure> {
+    fn move_instance(
+        &mut self,
+        at: UnixNanos,
+        name: &InstanceName,
+        to: usize,
+    ) -> Result<(), OperationFailure> {
         let number = self.existing(name)?;
         let source = self.instances.get(number).map_or(to, |instance| instance.location);
         let pool = self.instances.get(number).map(|instance| instance.plan.pool.clone()).unwrap_or_default();
         // Data on a local pool can only be copied if the old member is reachable.
         if !self.is_shared(&pool) && !self.machines.get(source).is_some_and(Machine::connected) {
-            return Err(Failure {
+            return Err(OperationFailure {
                 code: 404,
                 error:
                     "Failed loading instance storage pool: Failed getting instance storage pool name: Failed \
@@ -178,36 +185,36 @@ impl World {
             instance.location = to;
         }
         let (from, to) = (self.name(source), self.name(to));
-        self.note(at, What::Moved { instance: name.clone(), from, to });
+        self.note(at, EventKind::Moved { instance: name.clone(), from, to });
         Ok(())
     }
 
-    fn existing(&self, name: &InstanceName) -> Result<usize, Failure> {
-        self.find(name).ok_or_else(|| Failure { code: 404, error: "Instance not found".to_owned() })
+    fn existing(&self, name: &InstanceName) -> Result<usize, OperationFailure> {
+        self.find(name).ok_or_else(|| OperationFailure { code: 404, error: "Instance not found".to_owned() })
     }
 
-    fn start(&mut self, at: At, name: &InstanceName, on: usize) -> Result<(), Failure> {
+    fn start(&mut self, at: UnixNanos, name: &InstanceName, on: usize) -> Result<(), OperationFailure> {
         let number = self.existing(name)?;
         // The error messages for start and stop do not come from a recording of real Incus.
         if self.instances.get(number).is_some_and(|instance| instance.runs_on.contains(&on)) {
-            return Err(Failure { code: 400, error: "The instance is already running".to_owned() });
+            return Err(OperationFailure { code: 400, error: "The instance is already running".to_owned() });
         }
-        self.start_instance(at, number, on).map_err(|error| Failure { code: 500, error })
+        self.start_instance(at, number, on).map_err(|error| OperationFailure { code: 500, error })
     }
 
-    fn stop(&mut self, at: At, name: &InstanceName, on: usize) -> Result<(), Failure> {
+    fn stop(&mut self, at: UnixNanos, name: &InstanceName, on: usize) -> Result<(), OperationFailure> {
         let number = self.existing(name)?;
         if !self.instances.get(number).is_some_and(|instance| instance.runs_on.contains(&on)) {
-            return Err(Failure { code: 400, error: "The instance is already stopped".to_owned() });
+            return Err(OperationFailure { code: 400, error: "The instance is already stopped".to_owned() });
         }
         self.stop_instance(at, number, on);
         Ok(())
     }
 
-    /// Stops the instances of a member. With `migrate`, starts them on other members if possible.
+    /// Stops the instances of `member`, and returns the operation's last progress message.
     ///
-    /// Returns the last progress message.
-    fn evacuate(&mut self, at: At, member: usize, migrate: bool) -> Option<String> {
+    /// If `migrate` is set, the instances that can move are then started on other members.
+    fn evacuate(&mut self, at: UnixNanos, member: usize, migrate: bool) -> Option<String> {
         let running: Vec<InstanceName> = self
             .instances
             .iter()
@@ -248,8 +255,9 @@ impl World {
         progress
     }
 
-    /// Ends an evacuation and starts the instances that it stopped on this member.
-    fn restore(&mut self, at: At, member: usize) -> Option<String> {
+    /// Restores an evacuated member, and restarts the instances that were stopped there during the
+    /// evacuation.
+    fn restore(&mut self, at: UnixNanos, member: usize) -> Option<String> {
         self.set_status(member, None);
         let stopped: Vec<InstanceName> = self
             .instances

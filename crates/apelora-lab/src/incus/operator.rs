@@ -1,22 +1,22 @@
-//! Manual operations of an operator. They follow the cluster's rules.
+//! Simulates an operator who creates, moves, starts or stops instances. The cluster's usual checks apply.
 
 use serde_json::{Value, json};
 
-use crate::incus::clock::At;
+use crate::incus::clock::UnixNanos;
 use crate::incus::cluster::{Cluster, ClusterError};
+use crate::incus::cluster_state::ClusterState;
 use crate::incus::instance::Instance;
 use crate::incus::plan::InstancePlan;
-use crate::incus::world::World;
 
 /// Each function sends its requests to the database leader and waits for the result.
 impl Cluster {
     /// Moves an instance to another member.
     ///
-    /// If it runs on a reachable member, it is stopped before and started afterwards. If its member is gone,
-    /// it is only moved in the database.
+    /// An instance that is running on a reachable member is stopped, moved and started again. If the member
+    /// is unreachable, only the instance's location in the database changes.
     ///
     /// # Errors
-    /// The cluster refuses a step. The steps before it are not undone.
+    /// Fails if the cluster refuses a step. Earlier steps are not undone.
     pub async fn move_instance(&self, project: &str, instance: &str, to: &str) -> Result<(), ClusterError> {
         let from = self.location(project, instance).unwrap_or_default();
         let runs = self.is_known(&from) && self.running(project, instance).contains(&from);
@@ -31,7 +31,7 @@ impl Cluster {
     /// Starts an instance on its current member.
     ///
     /// # Errors
-    /// The cluster refuses it.
+    /// Fails if the cluster refuses the request.
     pub async fn start_instance(&self, project: &str, instance: &str) -> Result<(), ClusterError> {
         self.set_state(project, instance, "start").await
     }
@@ -39,16 +39,16 @@ impl Cluster {
     /// Stops an instance.
     ///
     /// # Errors
-    /// The cluster refuses it.
+    /// Fails if the cluster refuses the request.
     pub async fn stop_instance(&self, project: &str, instance: &str) -> Result<(), ClusterError> {
         self.set_state(project, instance, "stop").await
     }
 
-    /// Creates an instance on its member, and starts it if the plan says so.
+    /// Creates the instance that `plan` describes, and starts it if `plan` marks it as running.
     ///
     /// # Errors
-    /// The member or pool does not exist, the name is in use, the member is not reachable, or the instance
-    /// does not start.
+    /// Fails if the member or pool does not exist, the name is in use, the member is not reachable, or the
+    /// instance does not start.
     pub fn create_instance(&self, plan: &InstancePlan) -> Result<(), ClusterError> {
         self.change(&plan.member, |world, index, now| world.create(now, index, plan))?
     }
@@ -86,8 +86,8 @@ impl Cluster {
     }
 }
 
-impl World {
-    fn create(&mut self, now: At, location: usize, plan: &InstancePlan) -> Result<(), ClusterError> {
+impl ClusterState {
+    fn create(&mut self, now: UnixNanos, location: usize, plan: &InstancePlan) -> Result<(), ClusterError> {
         let instance = Instance::new(plan, location, now);
         let refused = |why: &str| Err(ClusterError::Refused(why.to_owned()));
         if self.find(&instance.name()).is_some() {

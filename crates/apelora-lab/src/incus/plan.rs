@@ -11,21 +11,22 @@ pub struct ClusterPlan {
     pub address: IpAddr,
     /// The members in the order in which they joined. The first one is the first database leader.
     pub members: Vec<String>,
-    /// `cluster.offline_threshold`. Incus requires more than 10 s. The heartbeat interval is half of it.
+    /// The Incus setting `cluster.offline_threshold`, which must exceed 10 s. The heartbeat interval is half
+    /// the threshold.
     pub offline_threshold: Duration,
-    /// `cluster.healing_threshold` in seconds. The simulation only shows it.
+    /// `cluster.healing_threshold` in seconds. The API reports this value, but healing is not simulated.
     pub healing_threshold: Option<u64>,
     /// Its storage pools.
     pub pools: Vec<PoolPlan>,
     /// Its instances.
     pub instances: Vec<InstancePlan>,
-    /// The time from switching a machine on until its member answers.
+    /// The time between powering a machine on and its Incus API becoming available.
     pub boot_time: Duration,
     /// How the shared storage protects its volumes.
-    pub lease: Lease,
+    pub lease: VolumeLocking,
     /// The wall-clock time at the start, since the Unix epoch.
     pub wall_clock: Duration,
-    /// The folder for Unix sockets named `MEMBER.socket`. It must exist.
+    /// The folder for Unix sockets named `MEMBER.socket`. The folder must exist.
     pub sockets: Option<PathBuf>,
     /// The seed for all ids. Each cluster needs a different seed.
     pub seed: u64,
@@ -34,10 +35,11 @@ pub struct ClusterPlan {
 }
 
 impl ClusterPlan {
-    /// Describes a cluster with these members and Incus' defaults.
+    /// Describes a cluster with the given `members` and Incus' defaults.
     ///
     /// It has an offline threshold of 20 s, no healing, a local pool `local`, a shared pool `shared`, and no
-    /// instances. Machines boot in 20 s. Leases are exclusive and expire as soon as their holder loses power.
+    /// instances. Machines boot in 20 s. Storage leases are exclusive and expire as soon as their holder
+    /// loses power.
     #[must_use]
     pub fn new(members: &[&str]) -> Self {
         Self {
@@ -48,7 +50,7 @@ impl ClusterPlan {
             pools: vec![PoolPlan::new("local", "dir"), PoolPlan::new("shared", "lvmcluster")],
             instances: Vec::new(),
             boot_time: Duration::from_secs(20),
-            lease: Lease::Exclusive(Duration::ZERO),
+            lease: VolumeLocking::Exclusive(Duration::ZERO),
             // 2026-11-30T00:00:00Z
             wall_clock: Duration::from_secs(1_795_996_800),
             sockets: None,
@@ -74,7 +76,7 @@ pub enum OfflineMessage {
 pub struct PoolPlan {
     /// Its name.
     pub name: String,
-    /// Its driver. `lvmcluster` and `ceph` are shared by all members.
+    /// The pool's storage driver. Pools that use `lvmcluster` or `ceph` are shared by all members.
     pub driver: String,
 }
 
@@ -92,41 +94,42 @@ impl PoolPlan {
     }
 }
 
-/// How shared storage protects a volume from being used twice.
+/// Whether shared storage prevents two hosts from using a volume at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lease {
-    /// Only one host at a time can use a volume. A host without power keeps its leases for this time.
+pub enum VolumeLocking {
+    /// Only one host at a time can use a volume. When a host loses power, its storage leases expire after the
+    /// given delay.
     Exclusive(Duration),
     /// Several hosts can use a volume at the same time, so an instance can run twice.
     Shared,
 }
 
-/// The description of an instance. By default it runs at the start.
+/// Describes an instance. By default, the instance is running when the simulation starts.
 #[derive(Debug, Clone)]
 pub struct InstancePlan {
     /// Its project.
     pub project: String,
     /// Its name, unique in the project.
     pub name: String,
-    /// Its member.
+    /// The member that hosts the instance.
     pub member: String,
     /// The pool of its root disk.
     pub pool: String,
     /// Whether it is a virtual machine.
     pub virtual_machine: bool,
-    /// `boot.autostart`.
+    /// The value of the Incus setting `boot.autostart`, if set.
     pub autostart: Option<bool>,
-    /// `cluster.evacuate`.
+    /// The value of the Incus setting `cluster.evacuate`, if set.
     pub evacuate: Option<String>,
-    /// Whether Incus deletes it when it stops.
+    /// Whether the instance is ephemeral, that is, deleted when it stops.
     pub ephemeral: bool,
-    /// Whether it uses a USB device of its member.
+    /// Whether the instance uses a USB device attached to its host.
     pub local_device: bool,
     /// Whether it has a backup.
     pub backup: bool,
     /// `limits.memory` in MiB.
     pub memory: Option<u32>,
-    /// Whether it runs at the start.
+    /// Whether the instance is running when the simulation starts.
     pub running: bool,
 }
 
@@ -150,7 +153,7 @@ impl InstancePlan {
         }
     }
 
-    /// Puts the root disk on this pool.
+    /// Puts the root disk on `pool`.
     #[must_use]
     pub fn on_pool(self, pool: &str) -> Self {
         Self { pool: pool.to_owned(), ..self }
@@ -174,13 +177,13 @@ impl InstancePlan {
         Self { evacuate: Some(word.to_owned()), ..self }
     }
 
-    /// Makes Incus delete it when it stops.
+    /// Makes the instance ephemeral, so that it is deleted when it stops.
     #[must_use]
     pub fn ephemeral(self) -> Self {
         Self { ephemeral: true, ..self }
     }
 
-    /// Adds a device that binds it to its member.
+    /// Adds a host USB device, which ties the instance to its member.
     #[must_use]
     pub fn with_local_device(self) -> Self {
         Self { local_device: true, ..self }
@@ -198,7 +201,7 @@ impl InstancePlan {
         Self { memory: Some(mebibytes), ..self }
     }
 
-    /// Makes it stopped at the start.
+    /// Leaves the instance stopped when the simulation starts.
     #[must_use]
     pub fn stopped(self) -> Self {
         Self { running: false, ..self }

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::incus::show::MEMORY;
-use crate::incus::world::World;
+use crate::incus::cluster_state::ClusterState;
+use crate::incus::responses::MEMORY;
 
-impl World {
+impl ClusterState {
     /// The hardware of a small server in the format of Incus' `api.Resources`.
     pub(super) fn show_resources(&self, member: usize) -> Value {
         let Some(machine) = self.machines.get(member) else { return Value::Null };

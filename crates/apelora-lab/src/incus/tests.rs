@@ -1,4 +1,4 @@
-//! Random failures in random order. The simulated world must always stay consistent.
+//! Injects random sequences of failures, and checks that the simulated cluster stays consistent.
 
 use std::time::Duration;
 
@@ -6,23 +6,23 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use tokio::time::{Instant, advance};
 
-use crate::https::Seen;
-use crate::incus::api::{PendingRequest, Step};
+use crate::https::ReceivedRequest;
+use crate::incus::api::{PendingRequest, RequestStep};
 use crate::incus::call::{Call, Caller};
-use crate::incus::clock::At;
-use crate::incus::event::What;
+use crate::incus::clock::UnixNanos;
+use crate::incus::cluster_state::ClusterState;
+use crate::incus::event::EventKind;
 use crate::incus::machine::Os;
-use crate::incus::plan::{ClusterPlan, InstancePlan, Lease};
-use crate::incus::world::World;
+use crate::incus::plan::{ClusterPlan, InstancePlan, VolumeLocking};
 
 const MEMBERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
 const INSTANCES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// An action or failure.
+/// A randomly chosen operator action or failure.
 ///
-/// Requests to move and start instances go to the leader, or to the first member if there is none.
+/// Move and start requests are sent to the database leader, or to the first member if there is no leader.
 #[derive(Debug, Clone)]
-enum Act {
+enum RandomAction {
     Crash(usize),
     Freeze(usize, bool),
     Cut(usize, bool),
@@ -35,24 +35,24 @@ enum Act {
     Stop(usize),
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = RandomAction> {
     let machine = || 0..MEMBERS.len();
     let instance = || 0..INSTANCES.len();
     prop_oneof![
-        2 => machine().prop_map(Act::Crash),
-        2 => (machine(), any::<bool>()).prop_map(|(machine, yes)| Act::Freeze(machine, yes)),
-        3 => (machine(), any::<bool>()).prop_map(|(machine, yes)| Act::Cut(machine, yes)),
-        2 => (machine(), any::<bool>()).prop_map(|(machine, yes)| Act::Daemon(machine, yes)),
-        2 => (machine(), 0..20_u64).prop_map(|(machine, after)| Act::Off(machine, after)),
-        3 => machine().prop_map(Act::On),
-        2 => machine().prop_map(Act::Reset),
-        8 => (instance(), machine()).prop_map(|(instance, to)| Act::Move { instance, to }),
-        8 => instance().prop_map(Act::Start),
-        1 => instance().prop_map(Act::Stop),
+        2 => machine().prop_map(RandomAction::Crash),
+        2 => (machine(), any::<bool>()).prop_map(|(machine, yes)| RandomAction::Freeze(machine, yes)),
+        3 => (machine(), any::<bool>()).prop_map(|(machine, yes)| RandomAction::Cut(machine, yes)),
+        2 => (machine(), any::<bool>()).prop_map(|(machine, yes)| RandomAction::Daemon(machine, yes)),
+        2 => (machine(), 0..20_u64).prop_map(|(machine, after)| RandomAction::Off(machine, after)),
+        3 => machine().prop_map(RandomAction::On),
+        2 => machine().prop_map(RandomAction::Reset),
+        8 => (instance(), machine()).prop_map(|(instance, to)| RandomAction::Move { instance, to }),
+        8 => instance().prop_map(RandomAction::Start),
+        1 => instance().prop_map(RandomAction::Stop),
     ]
 }
 
-fn world(lease: Lease) -> World {
+fn world(lease: VolumeLocking) -> ClusterState {
     let mut plan = ClusterPlan::new(&MEMBERS);
     plan.offline_threshold = Duration::from_secs(11);
     plan.boot_time = Duration::from_secs(3);
@@ -64,16 +64,16 @@ fn world(lease: Lease) -> World {
         .collect();
     plan.instances[3] = plan.instances[3].clone().on_pool("local");
     let addresses = MEMBERS.map(|name| format!("{name}:8443"));
-    World::new(plan, &addresses, (String::new(), String::new()))
+    ClusterState::new(plan, &addresses, (String::new(), String::new()))
 }
 
-fn ask(world: &mut World, now: At, method: &str, path: &str, body: &Value) {
+fn ask(world: &mut ClusterState, now: UnixNanos, method: &str, path: &str, body: &Value) {
     let member = world.database.leader.unwrap_or_default();
     // A machine that does not answer gets no request.
     if !world.machines[member].serves() {
         return;
     }
-    let seen = Seen {
+    let seen = ReceivedRequest {
         method: method.to_owned(),
         path: path.to_owned(),
         headers: Vec::new(),
@@ -82,37 +82,39 @@ fn ask(world: &mut World, now: At, method: &str, path: &str, body: &Value) {
     };
     let call = Call::read(&seen).unwrap();
     let step = world.advance(&PendingRequest { member, caller: &Caller::Socket, call: &call, at: now }, now);
-    assert!(!matches!(step, Step::Follow(..)));
+    assert!(!matches!(step, RequestStep::Follow(..)));
 }
 
-fn perform(world: &mut World, act: &Act) {
+fn perform(world: &mut ClusterState, act: &RandomAction) {
     let now = world.settle();
     let state = |name: usize| format!("/1.0/instances/{}/state", INSTANCES[name]);
     match *act {
-        Act::Crash(machine) => world.crash(now, machine),
-        Act::Freeze(machine, yes) => world.set_frozen(now, machine, yes),
-        Act::Cut(machine, yes) => world.set_cut(now, machine, yes),
-        Act::Daemon(machine, yes) => world.set_daemon(now, machine, yes),
-        Act::Off(machine, after) => {
+        RandomAction::Crash(machine) => world.crash(now, machine),
+        RandomAction::Freeze(machine, yes) => world.set_frozen(now, machine, yes),
+        RandomAction::Cut(machine, yes) => world.set_cut(now, machine, yes),
+        RandomAction::Daemon(machine, yes) => world.set_daemon(now, machine, yes),
+        RandomAction::Off(machine, after) => {
             world.machines[machine].switch.off(Instant::now(), Duration::from_secs(after));
         }
-        Act::On(machine) => world.machines[machine].switch.on(Instant::now()),
-        Act::Reset(machine) if world.machines[machine].os == Os::Crashed => world.reset(now, machine),
-        Act::Reset(_) => {}
-        Act::Move { instance, to } => {
+        RandomAction::On(machine) => world.machines[machine].switch.on(Instant::now()),
+        RandomAction::Reset(machine) if world.machines[machine].os == Os::Crashed => {
+            world.reset(now, machine)
+        }
+        RandomAction::Reset(_) => {}
+        RandomAction::Move { instance, to } => {
             let path = format!("/1.0/instances/{}?target={}", INSTANCES[instance], MEMBERS[to]);
             ask(world, now, "POST", &path, &json!({"migration": true}));
         }
-        Act::Start(instance) => {
+        RandomAction::Start(instance) => {
             ask(world, now, "PUT", &state(instance), &json!({"action": "start"}));
         }
-        Act::Stop(instance) => {
+        RandomAction::Stop(instance) => {
             ask(world, now, "PUT", &state(instance), &json!({"action": "stop"}));
         }
     }
 }
 
-fn check(world: &World, exclusive: bool) {
+fn check(world: &ClusterState, exclusive: bool) {
     for instance in &world.instances {
         for on in &instance.runs_on {
             let os = world.machines[*on].os;
@@ -133,28 +135,30 @@ fn check(world: &World, exclusive: bool) {
         assert!(world.machines[leader].connected(), "a leader that nobody reaches");
     }
     if exclusive {
-        assert!(!world.happenings.iter().any(|happening| matches!(happening.what, What::RanTwice { .. })));
+        assert!(!world.events.iter().any(|happening| matches!(happening.what, EventKind::RanTwice { .. })));
     }
 }
 
-/// Runs a series of actions. Checks the world after each action and `looks` times in between.
-async fn night(acts: &[(u64, Act)], lease: Lease, looks: u32) -> Vec<(Duration, What)> {
+/// Runs `acts` and checks the cluster's invariants after each action.
+///
+/// `looks` is the number of additional checks during the pause that follows an action.
+async fn night(acts: &[(u64, RandomAction)], lease: VolumeLocking, looks: u32) -> Vec<(Duration, EventKind)> {
     let begun = Instant::now();
     let mut world = world(lease);
     for (pause, act) in acts {
         perform(&mut world, act);
-        check(&world, lease != Lease::Shared);
+        check(&world, lease != VolumeLocking::Shared);
         let pause = Duration::from_millis(*pause);
         for _ in 0..looks {
             advance(pause / (looks + 1)).await;
             world.settle();
-            check(&world, lease != Lease::Shared);
+            check(&world, lease != VolumeLocking::Shared);
         }
         advance(pause - pause / (looks + 1) * looks).await;
     }
     advance(Duration::from_secs(60)).await;
     world.settle();
-    world.happenings.into_iter().map(|happening| (happening.at - begun, happening.what)).collect()
+    world.events.into_iter().map(|happening| (happening.at - begun, happening.what)).collect()
 }
 
 proptest! {
@@ -166,7 +170,7 @@ proptest! {
         outlives in 0..60_u64,
         shared in any::<bool>(),
     ) {
-        let lease = if shared { Lease::Shared } else { Lease::Exclusive(Duration::from_secs(outlives)) };
+        let lease = if shared { VolumeLocking::Shared } else { VolumeLocking::Exclusive(Duration::from_secs(outlives)) };
         let runtime = || {
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
         };

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::commands;
 use super::crypto::{Keys, Suite, hmac};
+use super::handshake::{self, HandshakeValues};
 use super::packet::{self, Packet, Request, SECURED};
-use super::setup::{self, Opened};
 use crate::power::Switch;
 
 /// Maximum number of concurrent sessions, as in small BMCs.
@@ -23,7 +23,7 @@ const WINDOW: u32 = 16;
 
 /// The power state of a simulated server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Power {
+pub enum IpmiPower {
     /// Running.
     On,
     /// Off.
@@ -90,34 +90,35 @@ pub struct Account {
     pub level: Level,
 }
 
-/// A fault of a BMC. There is at most one at a time.
+/// A fault of a BMC. Only one fault can be active at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fault {
-    /// Delays each answer by this time.
+pub enum IpmiFault {
+    /// Delays each answer by the given duration.
     Slow(Duration),
     /// Does not answer.
     Silent,
     /// Drops the first of every `n` received datagrams, where `n` is the given number.
     Lossy(u32),
-    /// Refuses every suite with this status.
+    /// Refuses every cipher suite with the given RMCP+ status code.
     RefusesSuites(u8),
-    /// Answers every proposal with suite 0: no authentication, integrity or encryption.
+    /// Answers every Open Session Request with cipher suite 0: no authentication, integrity or encryption.
     OffersSuiteZero,
     /// Has no free session slot.
     NoSlot,
-    /// Sends answers in a session without authentication and encryption.
+    /// Sends in-session responses unauthenticated and unencrypted.
     Unprotected,
     /// Answers the given number of in-session requests with "busy".
     Busy(u32),
-    /// Reports this power state, whatever it really is.
-    Lying(Power),
-    /// Like [`Lying`](Self::Lying), but only until this time.
-    LyingUntil(Power, Instant),
-    /// Reports off as soon as it accepts a power-off. The power goes off this much later.
+    /// Always reports the given power state, regardless of the actual state.
+    Lying(IpmiPower),
+    /// Like [`Lying`](Self::Lying), but only until the given instant.
+    LyingUntil(IpmiPower, Instant),
+    /// Reports Off as soon as a power-off is accepted, but actually cuts the power only after the given
+    /// delay.
     Early(Duration),
-    /// Reports off with the power control fault bit.
+    /// Reports Off, with the "power control fault" bit set in the chassis status.
     ControlFault,
-    /// Refuses power-offs with this completion code.
+    /// Refuses power-offs with the given completion code.
     Rejects(u8),
     /// Like [`Rejects`](Self::Rejects), but only while the server is off.
     RejectsWhenOff(u8),
@@ -125,7 +126,7 @@ pub enum Fault {
     Ignores,
     /// Carries out power-offs but does not answer.
     Hangs,
-    /// Reports this system GUID (in RFC 4122 byte order).
+    /// Reports the given system GUID (in RFC 4122 byte order).
     Impostor([u8; 16]),
     /// Reports no system GUID.
     NoGuid,
@@ -137,13 +138,13 @@ struct Session {
     id: [u8; 4],
     from: SocketAddr,
     suite: Suite,
-    opened: Opened,
-    established: Option<Established>,
+    opened: HandshakeValues,
+    established: Option<ActiveSession>,
     used: Instant,
 }
 
 #[derive(Debug)]
-struct Established {
+struct ActiveSession {
     keys: Keys,
     level: Level,
     limit: Level,
@@ -152,10 +153,10 @@ struct Established {
 }
 
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct IpmiState {
     pub(super) switch: Arc<Switch>,
     pub(super) delay: Duration,
-    pub(super) fault: Option<Fault>,
+    pub(super) fault: Option<IpmiFault>,
     pub(super) power_offs: u32,
     pub(super) asked: u32,
     /// Whether the BMC itself has no power.
@@ -165,25 +166,25 @@ pub(super) struct State {
     drawn: u64,
 }
 
-/// A simulated BMC. The caller provides the time.
-pub struct Bmc {
+/// A simulated IPMI BMC. It has no clock: callers pass in the current time.
+pub struct IpmiBmc {
     account: Account,
     bmc_key: Option<Vec<u8>>,
     uuid: [u8; 16],
     order: ByteOrder,
     suites: Vec<Suite>,
     seed: [u8; 32],
-    state: Mutex<State>,
+    state: Mutex<IpmiState>,
 }
 
-impl Bmc {
-    /// Creates the BMC of a running server with this UUID (in RFC 4122 byte order).
+impl IpmiBmc {
+    /// Creates the BMC of a running machine. `uuid` is the machine's UUID in RFC 4122 byte order.
     ///
-    /// It supports suites 17 and 3, uses the SMBIOS byte order and has no BMC key. All ids and random numbers
-    /// are derived from `seed`, so each BMC needs a different seed.
+    /// The BMC supports cipher suites 17 and 3, uses the SMBIOS byte order and has no BMC key. All ids and
+    /// random numbers are derived from `seed`, so each BMC needs a different seed.
     #[must_use]
     pub fn new(uuid: [u8; 16], account: Account, seed: [u8; 32]) -> Self {
-        let state = State {
+        let state = IpmiState {
             switch: Arc::new(Switch::new(true)),
             delay: Duration::ZERO,
             fault: None,
@@ -223,14 +224,14 @@ impl Bmc {
         Self { bmc_key: Some(key.to_vec()), ..self }
     }
 
-    /// Connects the BMC to the power of a machine.
+    /// Connects the BMC to a machine's power switch.
     #[must_use]
     pub fn wired_to(self, switch: Arc<Switch>) -> Self {
         self.wire(switch);
         self
     }
 
-    /// Connects the BMC to the power of another machine.
+    /// Rewires the BMC to a different machine's power switch.
     pub fn wire(&self, switch: Arc<Switch>) {
         self.lock().switch = switch;
     }
@@ -241,26 +242,26 @@ impl Bmc {
     }
 
     /// Sets or clears a fault.
-    pub fn set_fault(&self, fault: Option<Fault>) {
+    pub fn set_fault(&self, fault: Option<IpmiFault>) {
         self.lock().fault = fault;
     }
 
-    /// Sets whether the BMC itself is without power. Then it never answers.
+    /// Cuts or restores the BMC's own power. An unpowered BMC never answers.
     pub fn set_dark(&self, dark: bool) {
         self.lock().dark = dark;
     }
 
     /// Sets the server's power state directly, bypassing the BMC.
-    pub fn set_power(&self, power: Power) {
+    pub fn set_power(&self, power: IpmiPower) {
         let state = self.lock();
         match power {
-            Power::On => state.switch.on(Instant::now()),
-            Power::Off => state.switch.off(Instant::now(), Duration::ZERO),
+            IpmiPower::On => state.switch.on(Instant::now()),
+            IpmiPower::Off => state.switch.off(Instant::now(), Duration::ZERO),
         }
     }
 
     /// The real power state, whatever the BMC reports.
-    pub fn power(&self, now: Instant) -> Power {
+    pub fn power(&self, now: Instant) -> IpmiPower {
         self.lock().power(now)
     }
 
@@ -287,7 +288,7 @@ impl Bmc {
     /// The delay of each answer.
     pub(super) fn pause(&self) -> Duration {
         match self.lock().fault {
-            Some(Fault::Slow(pause)) => pause,
+            Some(IpmiFault::Slow(pause)) => pause,
             _ => Duration::ZERO,
         }
     }
@@ -300,8 +301,8 @@ impl Bmc {
             return None;
         }
         match state.fault {
-            Some(Fault::Silent) => return None,
-            Some(Fault::Lossy(of)) if state.received % of.max(1) == 1 % of.max(1) => return None,
+            Some(IpmiFault::Silent) => return None,
+            Some(IpmiFault::Lossy(of)) if state.received % of.max(1) == 1 % of.max(1) => return None,
             _ => {}
         }
         state.sessions.retain(|session| {
@@ -313,26 +314,26 @@ impl Bmc {
         }
         let packet = Packet::parse(datagram, 0)?;
         match packet.kind {
-            setup::OPEN_REQUEST => self.open(&mut state, now, from, packet.payload),
-            setup::RAKP1 => self.rakp1(&mut state, now, packet.payload),
-            setup::RAKP3 => self.rakp3(&mut state, now, packet.payload),
+            handshake::OPEN_REQUEST => self.open(&mut state, now, from, packet.payload),
+            handshake::RAKP1 => self.rakp1(&mut state, now, packet.payload),
+            handshake::RAKP3 => self.rakp3(&mut state, now, packet.payload),
             SECURED => self.in_session(&mut state, now, from, datagram),
             _ => None,
         }
     }
 
-    fn open(&self, state: &mut State, now: Instant, from: SocketAddr, payload: &[u8]) -> Option<Vec<u8>> {
-        let request = setup::OpenRequest::parse(payload)?;
+    fn open(&self, state: &mut IpmiState, now: Instant, from: SocketAddr, payload: &[u8]) -> Option<Vec<u8>> {
+        let request = handshake::OpenRequest::parse(payload)?;
         match state.fault {
-            Some(Fault::RefusesSuites(status)) => return Some(request.refusal(status)),
-            Some(Fault::OffersSuiteZero) => return Some(request.acceptance([1, 2, 3, 4], [0, 0, 0])),
+            Some(IpmiFault::RefusesSuites(status)) => return Some(request.refusal(status)),
+            Some(IpmiFault::OffersSuiteZero) => return Some(request.acceptance([1, 2, 3, 4], [0, 0, 0])),
             _ => {}
         }
         let Some(suite) = self.suites.iter().copied().find(|suite| suite.numbers() == request.numbers) else {
-            return Some(request.refusal(setup::NO_MATCHING_SUITE));
+            return Some(request.refusal(handshake::NO_MATCHING_SUITE));
         };
-        if state.fault == Some(Fault::NoSlot) || state.sessions.len() >= SLOTS {
-            return Some(request.refusal(setup::NO_SLOT));
+        if state.fault == Some(IpmiFault::NoSlot) || state.sessions.len() >= SLOTS {
+            return Some(request.refusal(handshake::NO_SLOT));
         }
         let mut id = self.draw::<4>(state);
         // 0 is not a valid session id.
@@ -342,30 +343,30 @@ impl Bmc {
             id,
             from,
             suite,
-            opened: Opened::default(),
+            opened: HandshakeValues::default(),
             established: None,
             used: now,
         });
         Some(request.acceptance(id, suite.numbers()))
     }
 
-    fn rakp1(&self, state: &mut State, now: Instant, payload: &[u8]) -> Option<Vec<u8>> {
+    fn rakp1(&self, state: &mut IpmiState, now: Instant, payload: &[u8]) -> Option<Vec<u8>> {
         let random = self.draw::<16>(state);
-        let request = setup::Rakp1::parse(payload)?;
+        let request = handshake::Rakp1::parse(payload)?;
         let Some(session) = state.sessions.iter_mut().find(|session| session.id == request.session) else {
-            return Some(request.refusal([0; 4], setup::INVALID_SESSION));
+            return Some(request.refusal([0; 4], handshake::INVALID_SESSION));
         };
         session.used = now;
         let console = session.console;
         if request.name != self.account.name.as_bytes() {
-            return Some(request.refusal(console, setup::UNKNOWN_NAME));
+            return Some(request.refusal(console, handshake::UNKNOWN_NAME));
         }
         // The low bits of the role request a privilege level. Bit 4 means that only the name selects the
         // account.
         if request.role & 0x0f > self.account.level as u8 {
-            return Some(request.refusal(console, setup::ROLE_NOT_ALLOWED));
+            return Some(request.refusal(console, handshake::ROLE_NOT_ALLOWED));
         }
-        session.opened = Opened {
+        session.opened = HandshakeValues {
             console_random: request.random,
             bmc_random: random,
             guid: self.order.write(self.uuid),
@@ -377,8 +378,8 @@ impl Bmc {
         Some(request.acceptance(console, &session.opened, &code))
     }
 
-    fn rakp3(&self, state: &mut State, now: Instant, payload: &[u8]) -> Option<Vec<u8>> {
-        let request = setup::Rakp3::parse(payload)?;
+    fn rakp3(&self, state: &mut IpmiState, now: Instant, payload: &[u8]) -> Option<Vec<u8>> {
+        let request = handshake::Rakp3::parse(payload)?;
         let session = state.sessions.iter_mut().find(|session| session.id == request.session)?;
         if request.status != 0 || session.established.is_some() {
             return None;
@@ -386,12 +387,12 @@ impl Bmc {
         session.used = now;
         let (suite, password) = (session.suite, self.account.password.as_bytes());
         if hmac(suite, password, &session.opened.rakp3_covers(session.console)) != request.code {
-            return Some(request.refusal(session.console, setup::INVALID_CHECK_VALUE));
+            return Some(request.refusal(session.console, handshake::INVALID_CHECK_VALUE));
         }
         let key = self.bmc_key.as_deref().unwrap_or(password);
         let sik = hmac(suite, key, &session.opened.sik_covers());
         let limit = Level::from_number(session.opened.role & 0x0f).unwrap_or(Level::User);
-        session.established = Some(Established {
+        session.established = Some(ActiveSession {
             keys: Keys::from_sik(suite, &sik),
             level: Level::User,
             limit: limit.min(self.account.level),
@@ -404,7 +405,7 @@ impl Bmc {
 
     fn in_session(
         &self,
-        state: &mut State,
+        state: &mut IpmiState,
         now: Instant,
         from: SocketAddr,
         datagram: &[u8],
@@ -412,7 +413,7 @@ impl Bmc {
         let id = Packet::parse(datagram, 0)?.session;
         let iv = self.draw::<16>(state);
         let guid = self.order.write(match state.fault {
-            Some(Fault::Impostor(uuid)) => uuid,
+            Some(IpmiFault::Impostor(uuid)) => uuid,
             _ => self.uuid,
         });
         let index = state.sessions.iter().position(|session| session.id == id && session.from == from)?;
@@ -436,7 +437,7 @@ impl Bmc {
         established.sent += 1;
         let (completion, data) = reply.answer?;
         let answer = request.answer(completion, &data);
-        let sealed = if state.fault == Some(Fault::Unprotected) {
+        let sealed = if state.fault == Some(IpmiFault::Unprotected) {
             packet::plain(packet::PLAIN, console, established.sent, &answer)
         } else {
             packet::secured(&established.keys, console, established.sent, iv, &answer)
@@ -448,19 +449,19 @@ impl Bmc {
     }
 
     /// Returns the next pseudo-random bytes. They cannot be predicted without the seed.
-    fn draw<const N: usize>(&self, state: &mut State) -> [u8; N] {
+    fn draw<const N: usize>(&self, state: &mut IpmiState) -> [u8; N] {
         state.drawn += 1;
         let drawn = hmac(Suite::Seventeen, &self.seed, &state.drawn.to_be_bytes());
         std::array::from_fn(|at| drawn.get(at).copied().unwrap_or(0))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, IpmiState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
-    pub(super) fn power(&self, now: Instant) -> Power {
-        if self.switch.is_on(now) { Power::On } else { Power::Off }
+impl IpmiState {
+    pub(super) fn power(&self, now: Instant) -> IpmiPower {
+        if self.switch.is_on(now) { IpmiPower::On } else { IpmiPower::Off }
     }
 }

@@ -34,7 +34,7 @@ impl Suite {
     }
 }
 
-/// Computes the suite's HMAC. Keys have at most 64 bytes.
+/// Computes the HMAC that the cipher `suite` specifies. `key` must not be longer than 64 bytes.
 pub(super) fn hmac(suite: Suite, key: &[u8], data: &[u8]) -> Vec<u8> {
     let mut block = [0; 64];
     for (to, from) in block.iter_mut().zip(key) {

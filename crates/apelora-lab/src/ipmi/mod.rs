@@ -1,25 +1,26 @@
 //! A simulated BMC with IPMI 2.0 over the LAN (RMCP+, UDP).
 //!
-//! It has suites 17 and 3, one account, a power switch, and the faults of real BMCs.
+//! It has cipher suites 17 and 3, one account, a power switch, and the faults of real BMCs.
 //!
-//! * [`Bmc`] is the BMC without I/O. It gets datagrams, the time and the sender's address, and returns
+//! * [`IpmiBmc`] is the BMC without I/O. It gets datagrams, the time and the sender's address, and returns
 //!   answers.
-//! * [`Server`] runs it on a UDP socket.
-//! * [`Fault`] is a simulated fault.
+//! * [`IpmiServer`] runs it on a UDP socket.
+//! * [`IpmiFault`] is a simulated fault.
 //!
-//! It shares no code with the client, so that a mistake in one is not hidden by the same mistake in the
-//! other. Recorded exchanges between other clients and BMCs verify it.
+//! The simulator shares no code with Apelora's IPMI client, so that a mistake in one is not hidden by the
+//! same mistake in the other. Tests check the simulator against recorded exchanges between other clients and
+//! BMCs.
 
 mod bmc;
 mod commands;
 mod crypto;
+mod handshake;
 mod packet;
 mod server;
-mod setup;
 #[cfg(test)]
 mod tests;
 
-pub use crate::listening::Listening;
-pub use bmc::{Account, Bmc, ByteOrder, Fault, Level, Power};
+pub use crate::listener::ListenerHandle;
+pub use bmc::{Account, ByteOrder, IpmiBmc, IpmiFault, IpmiPower, Level};
 pub use crypto::Suite;
-pub use server::Server;
+pub use server::IpmiServer;

@@ -16,14 +16,14 @@ pub(super) struct Packet<'a> {
     pub(super) session: [u8; 4],
     pub(super) sequence: u32,
     pub(super) payload: &'a [u8],
-    /// The authenticated bytes: from the Auth Type field through the Next Header field. Empty if the packet
-    /// has no trailer.
+    /// The authenticated bytes: from the Auth Type field through the Next Header field. The slice is empty if
+    /// the packet has no trailer.
     covered: &'a [u8],
     code: &'a [u8],
 }
 
 impl<'a> Packet<'a> {
-    /// Parses an RMCP+ packet. Returns `None` for others.
+    /// Parses an RMCP+ packet. Returns `None` if the datagram is anything else.
     pub(super) fn parse(datagram: &'a [u8], code_len: usize) -> Option<Self> {
         if datagram.len() > 1024 || datagram.get(0..1)? != [0x06] || datagram.get(3..5)? != [0x07, 0x06] {
             return None;
@@ -40,7 +40,7 @@ impl<'a> Packet<'a> {
         })
     }
 
-    /// Verifies and decrypts the message with these keys.
+    /// Verifies and decrypts the message with `keys`.
     pub(super) fn open(&self, keys: &Keys) -> Option<Vec<u8>> {
         let whole = self.covered.len() == 12 + self.payload.len() + 4;
         if self.kind != SECURED || !whole || keys.code(self.covered) != self.code {
@@ -110,7 +110,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Answers Get Channel Authentication Capabilities: only RMCP+ is supported.
+/// Answers Get Channel Authentication Capabilities, announcing that only RMCP+ is supported.
 ///
 /// Tools send this request in IPMI 1.5 format before they open a session.
 pub(super) fn channel_capabilities(datagram: &[u8]) -> Option<Vec<u8>> {

@@ -7,17 +7,18 @@ use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep};
 
-use super::bmc::Bmc;
-use crate::listening::{Listening, require_test_address};
+use super::bmc::IpmiBmc;
+use crate::listener::{ListenerHandle, require_test_address};
 
 /// A UDP server for a simulated BMC.
-pub struct Server;
+pub struct IpmiServer;
 
-impl Server {
-    /// Listens on `address` until the result is dropped. Port 0 selects a free port.
+impl IpmiServer {
+    /// Listens on `address` until the returned handle is dropped. Port 0 selects a free port.
     ///
-    /// # Errors The address cannot be used, or is neither loopback nor in a test network.
-    pub async fn listen(bmc: Arc<Bmc>, address: SocketAddr) -> io::Result<Listening> {
+    /// # Errors
+    /// Fails if the address cannot be used, or is neither loopback nor in a test network.
+    pub async fn listen(bmc: Arc<IpmiBmc>, address: SocketAddr) -> io::Result<ListenerHandle> {
         require_test_address(address)?;
         let socket = Arc::new(UdpSocket::bind(address).await?);
         let address = socket.local_addr()?;
@@ -43,6 +44,6 @@ impl Server {
                 }
             }
         });
-        Ok(Listening { address, serving })
+        Ok(ListenerHandle { address, serving })
     }
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::crypto::{Keys, Suite, hmac, short_hmac};
+use super::handshake::{HandshakeValues, OpenRequest, Rakp1, Rakp3};
 use super::packet::{Packet, Request, secured};
-use super::setup::{OpenRequest, Opened, Rakp1, Rakp3};
 
 #[expect(
     clippy::disallowed_methods,
@@ -57,7 +57,7 @@ fn contract_ipmi_vectors_from_the_bmc_s_side() {
         let rakp1 = sent("rakp1");
         let rakp1 = Rakp1::parse(&rakp1[16..]).unwrap();
         assert_eq!(rakp1.session, bmc, "{name}");
-        let opened = Opened {
+        let opened = HandshakeValues {
             console_random: rakp1.random,
             bmc_random: array(&session["rc"]),
             guid: array(&session["rakp_guid"]),

@@ -1,16 +1,16 @@
 //! A simulated Redfish BMC: HTTPS, the recorded answers of real vendors, and the faults of real BMCs.
 //!
-//! * [`Authority`] and [`CertificatePlan`] create valid and invalid certificates.
-//! * [`Server`] is an HTTP/1.1 server with TLS and counters. A [`Service`] provides its answers.
-//! * [`Bmc`] is a service with power states, an account and [`Fault`]s. Its answers look like those of a
+//! * [`CertificateAuthority`] and [`CertificatePlan`] create valid and invalid certificates.
+//! * [`HttpsServer`] is an HTTP/1.1 server with TLS and counters. A [`Handler`] provides its answers.
+//! * [`RedfishBmc`] is a service with power states, an account and [`RedfishFault`]s. Its answers look like those of a
 //!   [`Personality`].
 
 mod bmc;
 mod personality;
 
 pub use crate::https::{
-    After, Authority, CertificatePlan, Framing, Identity, Life, Listening, PkiError, Reply, Seen, Server,
-    Service, Stats, TlsVersion, Whole,
+    AfterResponse, CertificateAuthority, CertificatePlan, Framing, FullResponse, Handler, HttpReply,
+    HttpsServer, ListenerHandle, PkiError, ReceivedRequest, Stats, TlsIdentity, TlsVersion, Validity,
 };
-pub use bmc::{Bmc, Fault, Power};
+pub use bmc::{RedfishBmc, RedfishFault, RedfishPower};
 pub use personality::{Personality, PersonalityError};

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// The built-in recordings of complete servers: name and text.
+/// The built-in vendor recordings, as pairs of name and JSON text.
 const RECORDED: [(&str, &str); 9] = [
     ("dell-idrac9-r750", include_str!("../../../../tests/data/redfish/vendors/dell-idrac9-r750.json")),
     (
@@ -24,10 +24,10 @@ const RECORDED: [(&str, &str); 9] = [
 /// Why a recording cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PersonalityError {
-    /// There is no built-in recording with this name.
+    /// There is no built-in recording with the given name.
     #[error("no recorded BMC is called `{name}`; there are {known}", name = .0, known = known())]
     Unknown(String),
-    /// The text is not a recording with at least one system that has a path.
+    /// The recording is not valid JSON, or contains no Redfish system with a resource path.
     #[error("this is no recording of a BMC: {0}")]
     Recording(String),
 }
@@ -58,7 +58,7 @@ impl Personality {
     /// Returns a built-in recording.
     ///
     /// # Errors
-    /// There is no recording with this name.
+    /// Fails if there is no recording called `name`.
     pub fn named(name: &str) -> Result<Self, PersonalityError> {
         let (_, text) = RECORDED
             .iter()
@@ -70,7 +70,7 @@ impl Personality {
     /// Parses a recording in the format of `tests/data/redfish/vendors`.
     ///
     /// # Errors
-    /// The text is not JSON, or has no system with a path.
+    /// Fails if the text is not JSON, or has no system with a path.
     pub fn read(text: &str) -> Result<Self, PersonalityError> {
         let recording: Value =
             serde_json::from_str(text).map_err(|why| PersonalityError::Recording(why.to_string()))?;

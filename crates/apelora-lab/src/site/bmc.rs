@@ -7,34 +7,37 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::https;
-use crate::ident::uuid_text;
 use crate::ipmi;
-use crate::listening::Listening;
+use crate::listener::ListenerHandle;
 use crate::maas;
 use crate::power::Switch;
 use crate::redfish;
+use crate::stable_ids::uuid_text;
 
 /// Completion code "not supported in the present state" (IPMI 2.0, table 5-2).
 const NOT_NOW: u8 = 0xd5;
 
-/// A fault that all kinds of BMC can have. Each kind has more faults of its own.
+/// A fault that can be injected into any simulated BMC, regardless of protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Trouble {
+pub enum BmcFault {
     /// Does not answer.
     Unreachable,
-    /// Delays each answer by this time.
+    /// Delays each answer by the given duration.
     Slow(Duration),
-    /// Reports that the power is on (`true`) or off, whatever it really is.
+    /// Always reports On (`true`) or Off (`false`), regardless of the actual power state.
     Reads(bool),
-    /// Reports off for this time, then the real power state. Restarted BMCs do that.
+    /// Reports Off for the given duration, then the actual power state, like a real BMC after a restart.
     ReadsOffFor(Duration),
-    /// Reports off as soon as it accepts a power-off. The power goes off this much later.
+    /// Reports Off as soon as a power-off is accepted, but actually cuts the power only after the given
+    /// delay.
     OffEarly(Duration),
-    /// Reports this text as the power state, or null. An IPMI BMC reports a power control fault instead.
+    /// Reports the given string as the power state, or null for `None`. An IPMI BMC reports a power control
+    /// fault instead.
     Says(Option<String>),
     /// Refuses power-offs.
     Rejects,
-    /// Refuses power-offs with this HTTP status and message. An IPMI BMC gives no reason.
+    /// Refuses power-offs with the given HTTP status and message. An IPMI BMC also refuses, but uses neither
+    /// value.
     Refuses(u16, String),
     /// Refuses power-offs while the machine is off.
     RefusesWhenOff,
@@ -48,50 +51,50 @@ pub enum Trouble {
 
 /// The BMC of a member.
 pub struct MemberBmc {
-    pub(super) kind: Kind,
-    pub(super) listening: Listening,
+    pub(super) kind: BmcBackend,
+    pub(super) listening: ListenerHandle,
     pub(super) needs_mains: bool,
     pub(super) uuid: String,
 }
 
-pub(super) enum Kind {
-    Redfish(Arc<https::Server<redfish::Bmc>>),
-    Ipmi(Arc<ipmi::Bmc>),
-    Maas(Arc<https::Server<maas::Maas>>),
+pub(super) enum BmcBackend {
+    Redfish(Arc<https::HttpsServer<redfish::RedfishBmc>>),
+    Ipmi(Arc<ipmi::IpmiBmc>),
+    Maas(Arc<https::HttpsServer<maas::Maas>>),
 }
 
 impl MemberBmc {
     /// Sets or clears a fault.
-    pub fn set_trouble(&self, trouble: Option<&Trouble>) {
+    pub fn set_trouble(&self, trouble: Option<&BmcFault>) {
         match &self.kind {
-            Kind::Redfish(server) => server.service().set_fault(trouble.map(redfish_fault)),
-            Kind::Ipmi(bmc) => bmc.set_fault(trouble.map(ipmi_fault)),
-            Kind::Maas(server) => server.service().set_fault(trouble.map(maas_fault)),
+            BmcBackend::Redfish(server) => server.service().set_fault(trouble.map(redfish_fault)),
+            BmcBackend::Ipmi(bmc) => bmc.set_fault(trouble.map(ipmi_fault)),
+            BmcBackend::Maas(server) => server.service().set_fault(trouble.map(maas_fault)),
         }
     }
 
     /// Sets how long a power-off takes.
     pub fn set_delay(&self, delay: Duration) {
         match &self.kind {
-            Kind::Redfish(server) => server.service().set_delay(delay),
-            Kind::Ipmi(bmc) => bmc.set_delay(delay),
-            Kind::Maas(server) => server.service().set_delay(delay),
+            BmcBackend::Redfish(server) => server.service().set_delay(delay),
+            BmcBackend::Ipmi(bmc) => bmc.set_delay(delay),
+            BmcBackend::Maas(server) => server.service().set_delay(delay),
         }
     }
 
     pub(super) fn wire(&self, switch: Arc<Switch>) {
         match &self.kind {
-            Kind::Redfish(server) => server.service().wire(0, switch),
-            Kind::Ipmi(bmc) => bmc.wire(switch),
-            Kind::Maas(server) => server.service().wire(&switch),
+            BmcBackend::Redfish(server) => server.service().wire(0, switch),
+            BmcBackend::Ipmi(bmc) => bmc.wire(switch),
+            BmcBackend::Maas(server) => server.service().wire(&switch),
         }
     }
 
     pub(super) fn set_dark(&self, dark: bool) {
         match &self.kind {
-            Kind::Redfish(server) => server.service().set_dark(dark),
-            Kind::Ipmi(bmc) => bmc.set_dark(dark),
-            Kind::Maas(server) => server.service().set_dark(dark),
+            BmcBackend::Redfish(server) => server.service().set_dark(dark),
+            BmcBackend::Ipmi(bmc) => bmc.set_dark(dark),
+            BmcBackend::Maas(server) => server.service().set_dark(dark),
         }
     }
 
@@ -101,9 +104,9 @@ impl MemberBmc {
     #[must_use]
     pub fn power_offs(&self) -> u32 {
         match &self.kind {
-            Kind::Redfish(server) => server.service().power_offs(),
-            Kind::Ipmi(bmc) => bmc.power_offs(),
-            Kind::Maas(server) => server.service().power_offs(),
+            BmcBackend::Redfish(server) => server.service().power_offs(),
+            BmcBackend::Ipmi(bmc) => bmc.power_offs(),
+            BmcBackend::Maas(server) => server.service().power_offs(),
         }
     }
 
@@ -111,9 +114,9 @@ impl MemberBmc {
     #[must_use]
     pub fn power_offs_asked(&self) -> u32 {
         match &self.kind {
-            Kind::Redfish(server) => server.service().resets(),
-            Kind::Ipmi(bmc) => bmc.power_offs_asked(),
-            Kind::Maas(server) => server.service().power_offs_asked(),
+            BmcBackend::Redfish(server) => server.service().resets(),
+            BmcBackend::Ipmi(bmc) => bmc.power_offs_asked(),
+            BmcBackend::Maas(server) => server.service().power_offs_asked(),
         }
     }
 
@@ -121,9 +124,9 @@ impl MemberBmc {
     #[must_use]
     pub fn requests(&self) -> u64 {
         match &self.kind {
-            Kind::Redfish(server) => server.stats().requests(),
-            Kind::Ipmi(bmc) => bmc.received().into(),
-            Kind::Maas(server) => server.stats().requests(),
+            BmcBackend::Redfish(server) => server.stats().requests(),
+            BmcBackend::Ipmi(bmc) => bmc.received().into(),
+            BmcBackend::Maas(server) => server.stats().requests(),
         }
     }
 
@@ -141,75 +144,75 @@ impl MemberBmc {
 
     /// The simulated BMC, if it uses Redfish.
     #[must_use]
-    pub fn redfish(&self) -> Option<&redfish::Bmc> {
+    pub fn redfish(&self) -> Option<&redfish::RedfishBmc> {
         match &self.kind {
-            Kind::Redfish(server) => Some(server.service()),
-            Kind::Ipmi(..) | Kind::Maas(..) => None,
+            BmcBackend::Redfish(server) => Some(server.service()),
+            BmcBackend::Ipmi(..) | BmcBackend::Maas(..) => None,
         }
     }
 
     /// The simulated BMC, if it uses IPMI.
     #[must_use]
-    pub fn ipmi(&self) -> Option<&ipmi::Bmc> {
+    pub fn ipmi(&self) -> Option<&ipmi::IpmiBmc> {
         match &self.kind {
-            Kind::Redfish(..) | Kind::Maas(..) => None,
-            Kind::Ipmi(bmc) => Some(bmc),
+            BmcBackend::Redfish(..) | BmcBackend::Maas(..) => None,
+            BmcBackend::Ipmi(bmc) => Some(bmc),
         }
     }
 }
 
-fn redfish_fault(trouble: &Trouble) -> redfish::Fault {
-    use redfish::{Fault, Power};
+fn redfish_fault(trouble: &BmcFault) -> redfish::RedfishFault {
+    use redfish::{RedfishFault, RedfishPower};
     match trouble {
-        Trouble::Unreachable => Fault::Gone,
-        Trouble::Slow(wait) => Fault::Slow(*wait),
-        Trouble::Reads(true) => Fault::Lying(Power::On),
-        Trouble::Reads(false) => Fault::Lying(Power::Off),
-        Trouble::ReadsOffFor(time) => Fault::LyingUntil(Power::Off, Instant::now() + *time),
-        Trouble::OffEarly(late) => Fault::Early(*late),
-        Trouble::Says(word) => Fault::Says(word.clone()),
-        Trouble::Rejects => Fault::Rejects(503),
-        Trouble::Refuses(status, why) => Fault::Refuses(*status, why.clone()),
-        Trouble::RefusesWhenOff => Fault::RefusesWhenOff,
-        Trouble::Ignores => Fault::Ignores,
-        Trouble::LosesAnswer => Fault::Hangs,
-        Trouble::Impostor(uuid) => Fault::Impostor(uuid_text(*uuid)),
+        BmcFault::Unreachable => RedfishFault::Gone,
+        BmcFault::Slow(wait) => RedfishFault::Slow(*wait),
+        BmcFault::Reads(true) => RedfishFault::Lying(RedfishPower::On),
+        BmcFault::Reads(false) => RedfishFault::Lying(RedfishPower::Off),
+        BmcFault::ReadsOffFor(time) => RedfishFault::LyingUntil(RedfishPower::Off, Instant::now() + *time),
+        BmcFault::OffEarly(late) => RedfishFault::Early(*late),
+        BmcFault::Says(word) => RedfishFault::Says(word.clone()),
+        BmcFault::Rejects => RedfishFault::Rejects(503),
+        BmcFault::Refuses(status, why) => RedfishFault::Refuses(*status, why.clone()),
+        BmcFault::RefusesWhenOff => RedfishFault::RefusesWhenOff,
+        BmcFault::Ignores => RedfishFault::Ignores,
+        BmcFault::LosesAnswer => RedfishFault::Hangs,
+        BmcFault::Impostor(uuid) => RedfishFault::Impostor(uuid_text(*uuid)),
     }
 }
 
-fn ipmi_fault(trouble: &Trouble) -> ipmi::Fault {
-    use ipmi::{Fault, Power};
+fn ipmi_fault(trouble: &BmcFault) -> ipmi::IpmiFault {
+    use ipmi::{IpmiFault, IpmiPower};
     match trouble {
-        Trouble::Unreachable => Fault::Silent,
-        Trouble::Slow(wait) => Fault::Slow(*wait),
-        Trouble::Reads(true) => Fault::Lying(Power::On),
-        Trouble::Reads(false) => Fault::Lying(Power::Off),
-        Trouble::ReadsOffFor(time) => Fault::LyingUntil(Power::Off, Instant::now() + *time),
-        Trouble::OffEarly(late) => Fault::Early(*late),
-        Trouble::Says(_) => Fault::ControlFault,
-        Trouble::Rejects | Trouble::Refuses(..) => Fault::Rejects(NOT_NOW),
-        Trouble::RefusesWhenOff => Fault::RejectsWhenOff(NOT_NOW),
-        Trouble::Ignores => Fault::Ignores,
-        Trouble::LosesAnswer => Fault::Hangs,
-        Trouble::Impostor(uuid) => Fault::Impostor(*uuid),
+        BmcFault::Unreachable => IpmiFault::Silent,
+        BmcFault::Slow(wait) => IpmiFault::Slow(*wait),
+        BmcFault::Reads(true) => IpmiFault::Lying(IpmiPower::On),
+        BmcFault::Reads(false) => IpmiFault::Lying(IpmiPower::Off),
+        BmcFault::ReadsOffFor(time) => IpmiFault::LyingUntil(IpmiPower::Off, Instant::now() + *time),
+        BmcFault::OffEarly(late) => IpmiFault::Early(*late),
+        BmcFault::Says(_) => IpmiFault::ControlFault,
+        BmcFault::Rejects | BmcFault::Refuses(..) => IpmiFault::Rejects(NOT_NOW),
+        BmcFault::RefusesWhenOff => IpmiFault::RejectsWhenOff(NOT_NOW),
+        BmcFault::Ignores => IpmiFault::Ignores,
+        BmcFault::LosesAnswer => IpmiFault::Hangs,
+        BmcFault::Impostor(uuid) => IpmiFault::Impostor(*uuid),
     }
 }
 
-fn maas_fault(trouble: &Trouble) -> maas::Fault {
-    use maas::Fault;
+fn maas_fault(trouble: &BmcFault) -> maas::MaasFault {
+    use maas::MaasFault;
     let word = |on: bool| if on { "on" } else { "off" }.to_owned();
     match trouble {
-        Trouble::Unreachable => Fault::Gone,
-        Trouble::Slow(wait) => Fault::Slow(*wait),
-        Trouble::Reads(on) => Fault::Says(word(*on)),
-        Trouble::ReadsOffFor(time) => Fault::SaysUntil(word(false), Instant::now() + *time),
-        Trouble::OffEarly(late) => Fault::Early(*late),
-        Trouble::Says(says) => Fault::Says(says.clone().unwrap_or_else(|| "unknown".to_owned())),
-        Trouble::Rejects => Fault::Refuses(500, "exit status 1".to_owned()),
-        Trouble::Refuses(status, why) => Fault::Refuses(*status, why.clone()),
-        Trouble::RefusesWhenOff => Fault::RefusesWhenOff,
-        Trouble::Ignores => Fault::Ignores,
-        Trouble::LosesAnswer => Fault::LosesAnswer,
-        Trouble::Impostor(uuid) => Fault::Impostor(uuid_text(*uuid)),
+        BmcFault::Unreachable => MaasFault::Gone,
+        BmcFault::Slow(wait) => MaasFault::Slow(*wait),
+        BmcFault::Reads(on) => MaasFault::Says(word(*on)),
+        BmcFault::ReadsOffFor(time) => MaasFault::SaysUntil(word(false), Instant::now() + *time),
+        BmcFault::OffEarly(late) => MaasFault::Early(*late),
+        BmcFault::Says(says) => MaasFault::Says(says.clone().unwrap_or_else(|| "unknown".to_owned())),
+        BmcFault::Rejects => MaasFault::Refuses(500, "exit status 1".to_owned()),
+        BmcFault::Refuses(status, why) => MaasFault::Refuses(*status, why.clone()),
+        BmcFault::RefusesWhenOff => MaasFault::RefusesWhenOff,
+        BmcFault::Ignores => MaasFault::Ignores,
+        BmcFault::LosesAnswer => MaasFault::LosesAnswer,
+        BmcFault::Impostor(uuid) => MaasFault::Impostor(uuid_text(*uuid)),
     }
 }

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use crate::ident::digest;
+use crate::stable_ids::digest;
 
 /// The user name of all BMCs of a site.
 pub(super) const USER: &str = "apelora";
@@ -25,7 +25,7 @@ pub(super) fn secret_name(member: &str) -> String {
     format!("APELORA_BMC_SECRET_{}", member.chars().map(letter).collect::<String>())
 }
 
-/// Derives 32 bytes for a member of a site.
+/// Derives 32 deterministic bytes from the site's seed, a purpose label and a member name.
 pub(super) fn derive(seed: u64, purpose: &str, member: &str) -> [u8; 32] {
     digest(&[purpose.as_bytes(), &seed.to_be_bytes(), member.as_bytes()])
 }

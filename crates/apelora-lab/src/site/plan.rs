@@ -8,16 +8,15 @@ use crate::incus::{ClusterPlan, InstancePlan};
 /// The description of a site.
 #[derive(Debug, Clone)]
 pub struct SitePlan {
-    /// The members. They replace those in `cluster`.
+    /// The site's members. This list overrides `cluster.members`.
     pub members: Vec<MemberPlan>,
-    /// The cluster: pools, instances, times and leases. Its `sockets` is used unchanged.
+    /// The Incus cluster's configuration: pools, instances, timings, storage leases and socket directory.
     pub cluster: ClusterPlan,
     /// The projects to which the worker's client certificate is restricted. `None` means no restriction.
     pub restricted_to: Option<Vec<String>>,
-    /// Members whose entries in the BMC map are rotated, including the UUIDs.
+    /// Members whose BMC map entries, including the UUIDs, are deliberately mixed up.
     ///
-    /// Each gets the entry of the next one, and the last one gets that of the first. With two members, they
-    /// are exchanged.
+    /// Each listed member gets the next member's entry, and the last member gets the first member's.
     pub rotated: Vec<String>,
     /// The folder for the worker's files. It is created if it does not exist.
     pub folder: PathBuf,
@@ -38,7 +37,7 @@ pub struct MemberPlan {
     ///
     /// If not, the BMC stays reachable and reports Off.
     pub bmc_needs_mains: bool,
-    /// The boot time, if it differs from the other machines.
+    /// How long this machine takes to boot. `None` uses the cluster's default.
     pub boot_time: Option<Duration>,
 }
 
@@ -68,7 +67,7 @@ pub enum BmcKind {
 }
 
 impl SitePlan {
-    /// Describes a site with these members and without instances.
+    /// Describes a site with the given `members` and no instances.
     ///
     /// The BMCs alternate between Redfish and IPMI. The offline threshold is 20 s.
     #[must_use]
@@ -85,9 +84,9 @@ impl SitePlan {
 
     /// Describes the site of the demo.
     ///
-    /// It has the members `s1` to `s4` and ten instances in two projects. They show every case in which an
-    /// instance can be restarted elsewhere or has to stay. The offline threshold is the shortest that Incus
-    /// accepts, so that users do not wait longer than necessary.
+    /// It has the members `s1` to `s4` and ten instances in two projects. The instances cover every reason
+    /// why an instance can or cannot be restarted on another member. The offline threshold is the shortest
+    /// that Incus accepts, so that users do not wait longer than necessary.
     #[must_use]
     pub fn demo(folder: &Path) -> Self {
         let mut plan = Self::new(&["s1", "s2", "s3", "s4"], folder);

@@ -8,17 +8,17 @@ use std::{fs, io};
 
 use serde_json::{Map, Value, json};
 
-use crate::https::{Authority, CertificatePlan, Identity, PkiError, Server, TlsVersion};
-use crate::ident::{hex, machine_uuid, uuid_text};
+use crate::https::{CertificateAuthority, CertificatePlan, HttpsServer, PkiError, TlsIdentity, TlsVersion};
 use crate::incus::{Cluster, ClusterError};
 use crate::ipmi::{self, Account, Level};
 use crate::maas::Maas;
 use crate::redfish::{self, Personality, PersonalityError};
-use crate::site::bmc::{Kind, MemberBmc};
+use crate::site::bmc::{BmcBackend, MemberBmc};
 use crate::site::files::{USER, derive, secret_name, write};
 use crate::site::plan::{BmcKind, SitePlan};
+use crate::stable_ids::{hex, machine_uuid, uuid_text};
 
-/// The recorded BMC whose answers the site's Redfish BMCs use.
+/// The name of the vendor recording that the site's Redfish BMCs imitate.
 const PERSONALITY: &str = "dell-idrac9-r750";
 
 /// Why a site cannot be simulated.
@@ -33,7 +33,7 @@ pub enum SiteError {
     /// The recorded BMC cannot be used.
     #[error(transparent)]
     Personality(#[from] PersonalityError),
-    /// Two members would have the same variable for their BMC's password.
+    /// Two member names map to the same environment variable name for the BMC password.
     #[error("two members have the variable {0}: give them names that differ in letters and digits")]
     Secret(String),
     /// A BMC cannot listen.
@@ -54,7 +54,7 @@ pub enum SiteError {
     },
 }
 
-/// A running site. It stops when it is dropped, but the files stay.
+/// A running site. It stops when it is dropped, but its files remain on disk.
 pub struct Site {
     cluster: Cluster,
     bmcs: BTreeMap<String, MemberBmc>,
@@ -66,7 +66,7 @@ impl Site {
     /// Starts a site and writes its files.
     ///
     /// # Errors
-    /// The plan is invalid, a listener cannot be created, or a file cannot be written.
+    /// Fails if the plan is invalid, a listener cannot be created, or a file cannot be written.
     pub async fn start(mut plan: SitePlan) -> Result<Self, SiteError> {
         let file = |path: &Path, why| SiteError::File { path: path.to_owned(), why };
         fs::create_dir_all(&plan.folder).map_err(|why| file(&plan.folder, why))?;
@@ -81,7 +81,7 @@ impl Site {
             }
         }
 
-        let authority = Authority::new("Simulated BMCs")?;
+        let authority = CertificateAuthority::new("Simulated BMCs")?;
         let ca_file = folder.join("bmc-ca.pem");
         let (mut bmcs, mut secrets, mut map) = (BTreeMap::new(), BTreeMap::new(), Map::new());
         for member in &plan.members {
@@ -97,37 +97,37 @@ impl Site {
             let switch = cluster.switch(name)?;
             let (kind, listening, entry) = match member.bmc {
                 BmcKind::Redfish => {
-                    let bmc = redfish::Bmc::new(Personality::named(PERSONALITY)?, USER, &password)
+                    let bmc = redfish::RedfishBmc::new(Personality::named(PERSONALITY)?, USER, &password)
                         .wired_to(0, switch);
                     bmc.set_uuid(0, &uuid_text(uuid));
                     let system = bmc.path(0).unwrap_or_default();
                     let (certificate, trust) = if member.factory_certificate {
-                        let certificate = Identity::self_signed(&CertificatePlan::factory())?;
+                        let certificate = TlsIdentity::self_signed(&CertificatePlan::factory())?;
                         let pin = certificate.sha256();
                         (certificate, ("certificate_sha256", pin))
                     } else {
                         let plan = CertificatePlan::for_address(address);
                         (authority.issue(&plan)?, ("ca_file", ca_file.display().to_string()))
                     };
-                    let server = Server::new(bmc, certificate.server(TlsVersion::V12)?);
+                    let server = HttpsServer::new(bmc, certificate.server(TlsVersion::V12)?);
                     let listening = server.listen(at).await.map_err(listen)?;
                     let mut entry = json!({
                         "provider": "redfish", "address": listening.address().to_string(), "system": system,
                         "user": USER, "secret": secret, "uuid": uuid_text(uuid),
                     });
                     entry[trust.0] = trust.1.into();
-                    (Kind::Redfish(server), listening, entry)
+                    (BmcBackend::Redfish(server), listening, entry)
                 }
                 BmcKind::Ipmi => {
                     let account = Account { name: USER.to_owned(), password, level: Level::Operator };
-                    let bmc = ipmi::Bmc::new(uuid, account, derive(seed, "ipmi", name)).wired_to(switch);
+                    let bmc = ipmi::IpmiBmc::new(uuid, account, derive(seed, "ipmi", name)).wired_to(switch);
                     let bmc = Arc::new(bmc);
-                    let listening = ipmi::Server::listen(Arc::clone(&bmc), at).await.map_err(listen)?;
+                    let listening = ipmi::IpmiServer::listen(Arc::clone(&bmc), at).await.map_err(listen)?;
                     let entry = json!({
                         "provider": "ipmi", "address": listening.address().to_string(), "user": USER,
                         "secret": secret, "cipher_suites": [17], "uuid": uuid_text(uuid),
                     });
-                    (Kind::Ipmi(bmc), listening, entry)
+                    (BmcBackend::Ipmi(bmc), listening, entry)
                 }
                 BmcKind::Maas => {
                     let key =
@@ -138,13 +138,13 @@ impl Site {
                     maas.add(&system, &uuid_text(uuid), switch);
                     secrets.insert(secret.clone(), key);
                     let plan = CertificatePlan::for_address(address);
-                    let server = Server::new(maas, authority.issue(&plan)?.server(TlsVersion::V13)?);
+                    let server = HttpsServer::new(maas, authority.issue(&plan)?.server(TlsVersion::V13)?);
                     let listening = server.listen(at).await.map_err(listen)?;
                     let entry = json!({
                         "provider": "maas", "address": listening.address().to_string(), "system": system,
                         "secret": secret, "ca_file": ca_file.display().to_string(), "uuid": uuid_text(uuid),
                     });
-                    (Kind::Maas(server), listening, entry)
+                    (BmcBackend::Maas(server), listening, entry)
                 }
             };
             map.insert(name.to_owned(), entry);
@@ -153,7 +153,7 @@ impl Site {
         }
 
         mix_up(&mut map, &plan.rotated)?;
-        let client = Identity::client("apelora")?;
+        let client = TlsIdentity::client("apelora")?;
         let projects: Option<Vec<&str>> =
             plan.restricted_to.as_ref().map(|all| all.iter().map(String::as_str).collect());
         cluster.trust(client.der(), projects.as_deref());
@@ -183,7 +183,7 @@ impl Site {
         self.folder.join("incus-client.crt")
     }
 
-    /// The path of its key, for `APELORA_INCUS_CLIENT_KEY`.
+    /// The path of the worker's private key, for `APELORA_INCUS_CLIENT_KEY`.
     #[must_use]
     pub fn client_key(&self) -> PathBuf {
         self.folder.join("incus-client.key")
@@ -207,7 +207,7 @@ impl Site {
         &self.secrets
     }
 
-    /// The cluster. It simulates all failures that do not concern the BMCs, and knows the real state.
+    /// Returns the simulated Incus cluster, for injecting non-BMC failures and inspecting the actual state.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
@@ -216,7 +216,7 @@ impl Site {
     /// The BMC of a member.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn bmc(&self, member: &str) -> Result<&MemberBmc, SiteError> {
         let unknown = || ClusterError::UnknownMember(member.to_owned());
         Ok(self.bmcs.get(member).ok_or_else(unknown)?)
@@ -224,38 +224,40 @@ impl Site {
 
     /// Cuts the mains power of a machine.
     ///
-    /// Its BMC reports off, or does not answer if it has no power of its own.
+    /// A BMC with an independent power supply then reports Off. Any other BMC stops answering.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn lose_power(&self, member: &str) -> Result<(), SiteError> {
         let bmc = self.bmc(member)?;
         bmc.set_dark(bmc.needs_mains);
         Ok(self.cluster.lose_power(member)?)
     }
 
-    /// Restores the mains power of a machine and switches it on. Other faults stay.
+    /// Restores the mains power of a machine and switches it on. Other injected faults remain active.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn restore_power(&self, member: &str) -> Result<(), SiteError> {
         self.bmc(member)?.set_dark(false);
         Ok(self.cluster.restore_power(member)?)
     }
 
-    /// Connects the BMC of a member to the power of another member. It still reports the same UUID.
+    /// Miswires the BMC of `member` so that it controls the power of `to`. The BMC still reports its original
+    /// UUID.
     ///
     /// # Errors
-    /// No member has one of the names.
+    /// Fails if either member does not exist.
     pub fn wire_bmc(&self, member: &str, to: &str) -> Result<(), SiteError> {
         self.bmc(member)?.wire(self.cluster.switch(to)?);
         Ok(())
     }
 
-    /// Repairs a machine and its BMC. It boots if it was off or crashed, and continues if it was frozen.
+    /// Repairs a machine and its BMC. The machine boots if it was off or crashed, and resumes if it was
+    /// frozen.
     ///
     /// # Errors
-    /// No member has this name.
+    /// Fails if `member` is unknown.
     pub fn heal(&self, member: &str) -> Result<(), SiteError> {
         let bmc = self.bmc(member)?;
         bmc.set_dark(false);
@@ -270,7 +272,7 @@ impl Site {
     }
 }
 
-/// Rotates the entries in the BMC map: each of these members gets the next one's.
+/// Mixes up the BMC map: each member in `members` gets the entry of the next member in that list.
 fn mix_up(map: &mut Map<String, Value>, members: &[String]) -> Result<(), SiteError> {
     let entries =
         members.iter().cycle().skip(1).map(|member| {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use apelora_lab::https::{Reply, Seen, Service as _};
-use apelora_lab::site::{BmcKind, MemberPlan, Site, SitePlan, Trouble};
-use apelora_redfish::{PowerWord, ResetAnswer, SendReport};
+use apelora_lab::https::{Handler as _, HttpReply, ReceivedRequest};
+use apelora_lab::site::{BmcFault, BmcKind, MemberPlan, Site, SitePlan};
+use apelora_redfish::{PowerState, ResetAnswer, SendReport};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
@@ -19,7 +19,7 @@ async fn site(folder: &tempfile::TempDir) -> Site {
     Site::start(plan).await.unwrap()
 }
 
-/// Whether a member's BMC reports On. `None` if it reports neither On nor Off.
+/// Whether a member's BMC reports On. Returns `None` if it reports neither On nor Off.
 async fn reads_on(site: &Site, member: &str) -> Option<bool> {
     if member == "i" {
         let mut conversation = ipmi(site, member).await.unwrap();
@@ -35,8 +35,8 @@ async fn reads_on(site: &Site, member: &str) -> Option<bool> {
     let power = conversation.read(soon()).await.unwrap().power;
     conversation.close(soon()).await;
     match power {
-        PowerWord::On => Some(true),
-        PowerWord::Off => Some(false),
+        PowerState::On => Some(true),
+        PowerState::Off => Some(false),
         _ => None,
     }
 }
@@ -57,7 +57,7 @@ async fn switch_off(site: &Site, member: &str) -> bool {
     matches!(report, SendReport::MaybeSent(ResetAnswer::Accepted { .. }))
 }
 
-fn trouble(site: &Site, member: &str, trouble: &Trouble) {
+fn trouble(site: &Site, member: &str, trouble: &BmcFault) {
     site.bmc(member).unwrap().set_trouble(Some(trouble));
 }
 
@@ -66,7 +66,7 @@ async fn a_bmc_that_has_just_restarted_reads_off_for_a_while() {
     let folder = tempfile::tempdir().unwrap();
     let site = site(&folder).await;
     for member in ["r", "i"] {
-        trouble(&site, member, &Trouble::ReadsOffFor(Duration::from_secs(2)));
+        trouble(&site, member, &BmcFault::ReadsOffFor(Duration::from_secs(2)));
         assert_eq!(reads_on(&site, member).await, Some(false), "{member}");
         sleep(Duration::from_secs(2)).await;
         assert_eq!(reads_on(&site, member).await, Some(true), "{member}");
@@ -79,7 +79,7 @@ async fn an_early_bmc_reads_off_while_the_server_still_runs() {
     let folder = tempfile::tempdir().unwrap();
     let site = site(&folder).await;
     for member in ["r", "i"] {
-        trouble(&site, member, &Trouble::OffEarly(Duration::from_secs(2)));
+        trouble(&site, member, &BmcFault::OffEarly(Duration::from_secs(2)));
         assert_eq!(reads_on(&site, member).await, Some(true), "{member}");
         assert!(switch_off(&site, member).await);
         assert_eq!(reads_on(&site, member).await, Some(false), "{member}");
@@ -117,15 +117,15 @@ async fn a_power_state_may_be_no_state_and_a_refusal_has_words() {
     let site = site(&folder).await;
     for word in [Some("Error".to_owned()), Some("Unknown".to_owned()), None] {
         for member in ["r", "i"] {
-            trouble(&site, member, &Trouble::Says(word.clone()));
+            trouble(&site, member, &BmcFault::Says(word.clone()));
             assert_eq!(reads_on(&site, member).await, None, "{member} {word:?}");
         }
     }
     for member in ["r", "i"] {
-        trouble(&site, member, &Trouble::Refuses(400, "A firmware update is in progress.".to_owned()));
+        trouble(&site, member, &BmcFault::Refuses(400, "A firmware update is in progress.".to_owned()));
         assert!(!switch_off(&site, member).await, "{member}");
         assert!(site.cluster().has_power(member).unwrap());
-        trouble(&site, member, &Trouble::RefusesWhenOff);
+        trouble(&site, member, &BmcFault::RefusesWhenOff);
         assert!(switch_off(&site, member).await, "{member}");
         assert!(!site.cluster().has_power(member).unwrap());
     }
@@ -136,7 +136,7 @@ async fn a_power_state_may_be_no_state_and_a_refusal_has_words() {
     // The response is the same without the fault, because the recorded vendor BMC behaves this way too.
     site.bmc("r").unwrap().set_trouble(None);
     assert_eq!(force_off(&site, "r"), (409, body));
-    trouble(&site, "r", &Trouble::Refuses(400, "A firmware update is in progress.".to_owned()));
+    trouble(&site, "r", &BmcFault::Refuses(400, "A firmware update is in progress.".to_owned()));
     let (status, body) = force_off(&site, "r");
     let info = &body["error"]["@Message.ExtendedInfo"][0];
     assert_eq!((status, info["Message"].as_str()), (400, Some("A firmware update is in progress.")));
@@ -147,7 +147,7 @@ fn force_off(site: &Site, member: &str) -> (u16, Value) {
     let bmc = site.bmc(member).unwrap().redfish().unwrap();
     let password = &site.secrets()[&format!("APELORA_BMC_SECRET_{}", member.to_uppercase())];
     let account = STANDARD.encode(format!("apelora:{password}"));
-    let reply = bmc.answer(&Seen {
+    let reply = bmc.answer(&ReceivedRequest {
         method: "POST".to_owned(),
         path: format!("{}/Actions/ComputerSystem.Reset", bmc.path(0).unwrap()),
         headers: vec![
@@ -157,7 +157,7 @@ fn force_off(site: &Site, member: &str) -> (u16, Value) {
         body: br#"{"ResetType": "ForceOff"}"#.to_vec(),
         connection: 0,
     });
-    let Reply::Whole(whole) = reply else { panic!("no whole answer") };
+    let HttpReply::Whole(whole) = reply else { panic!("no whole answer") };
     (whole.status, serde_json::from_slice(&whole.body).unwrap())
 }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use apelora_lab::incus::{ApiFault, Cluster, ClusterError, ClusterPlan, InstancePlan, Lease, PoolPlan, What};
+use apelora_lab::incus::{
+    ApiFault, Cluster, ClusterError, ClusterPlan, EventKind, InstancePlan, PoolPlan, VolumeLocking,
+};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -11,7 +13,7 @@ use crate::support::{
     timed, wait, with_lease,
 };
 
-const AT_ONCE: Lease = Lease::Exclusive(Duration::ZERO);
+const AT_ONCE: VolumeLocking = VolumeLocking::Exclusive(Duration::ZERO);
 
 fn locked(result: Result<(), (u64, String)>) {
     let (code, text) = result.unwrap_err();
@@ -42,14 +44,14 @@ async fn a_cut_member_runs_its_instances_on_and_its_leases_keep_them_from_a_seco
     start(&cluster, "m1", "s3").await.unwrap();
     assert_eq!(cluster.running("default", "s3"), ["m1"]);
     assert!(cluster.ran_twice().is_empty());
-    let locks = cluster.happenings().iter().filter(|h| matches!(h.what, What::Locked { .. })).count();
+    let locks = cluster.events().iter().filter(|h| matches!(h.what, EventKind::Locked { .. })).count();
     assert_eq!(locks, 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_exclusive_leases_a_second_start_is_recorded_as_what_it_is() {
     for cut in [true, false] {
-        let cluster = with_lease(Lease::Shared).await;
+        let cluster = with_lease(VolumeLocking::Shared).await;
         if cut { cluster.cut("m3") } else { cluster.hang("m3") }.unwrap();
         offline(&cluster, "m1", "m3").await;
         move_to(&cluster, "m1", "s3", "m1").await.unwrap();
@@ -68,7 +70,7 @@ async fn without_exclusive_leases_a_second_start_is_recorded_as_what_it_is() {
 #[tokio::test(start_paused = true)]
 async fn a_lease_outlives_the_power_for_as_long_as_it_is_told_and_no_other_failure_ends_it() {
     for hang in [true, false] {
-        let cluster = with_lease(Lease::Exclusive(Duration::from_secs(40))).await;
+        let cluster = with_lease(VolumeLocking::Exclusive(Duration::from_secs(40))).await;
         if hang { cluster.hang("m3") } else { cluster.crash("m3") }.unwrap();
         assert_eq!(cluster.running("default", "s3").is_empty(), !hang);
         offline(&cluster, "m1", "m3").await;
@@ -223,7 +225,7 @@ async fn moves_are_refused_as_incus_refuses_them() {
     let operation = begin(&cluster, "m1", "POST", path, &migrate).await;
     wait(&cluster, "m1", &operation).await.unwrap();
     assert_eq!(refused(path, &migrate).await, same);
-    cluster.set_lease(Lease::Exclusive(Duration::from_secs(3600)));
+    cluster.set_lease(VolumeLocking::Exclusive(Duration::from_secs(3600)));
     let path = "/1.0/instances/db-1/state?project=shop";
     let operation = begin(&cluster, "m1", "PUT", path, &json!({"action": "start", "timeout": -1})).await;
     let (_, text) = wait(&cluster, "m1", &operation).await.unwrap_err();

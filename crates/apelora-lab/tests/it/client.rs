@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_incus::{
-    Client, Ended, HealingSetting, IncusError, OperationId, Pool, Problem, Refusal, endpoint,
+    Client, HealingSetting, IncusError, OperationId, OperationOutcome, Pool, Problem, Refusal, endpoint,
 };
-use apelora_lab::https::Identity;
-use apelora_lab::incus::{Cluster, InstancePlan, Lease};
+use apelora_lab::https::TlsIdentity;
+use apelora_lab::incus::{Cluster, InstancePlan, VolumeLocking};
 use apelora_lab::site::{Site, SitePlan};
 use tokio::io::duplex;
 use tokio::time::Instant;
@@ -35,7 +35,7 @@ impl Dial for Pipe {
 }
 
 /// Creates a client for one member. `shown` is the client certificate.
-fn client(cluster: &Arc<Cluster>, member: &str, shown: &Identity) -> Client {
+fn client(cluster: &Arc<Cluster>, member: &str, shown: &TlsIdentity) -> Client {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cluster.crt");
     std::fs::write(&file, cluster.certificate_pem()).unwrap();
@@ -56,18 +56,18 @@ async fn wait_offline(client: &Client, member: &str) {
     }
 }
 
-async fn ended(client: &Client, operation: Result<OperationId, IncusError>) -> Ended {
+async fn ended(client: &Client, operation: Result<OperationId, IncusError>) -> OperationOutcome {
     client.wait(&operation.unwrap(), within(60)).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_recovery_as_the_product_does_it() {
     let mut plan = recorded_plan();
-    plan.lease = Lease::Exclusive(Duration::from_secs(20));
+    plan.lease = VolumeLocking::Exclusive(Duration::from_secs(20));
     plan.instances.push(InstancePlan::new("shop", "db-1", "m3").with_local_device().memory(512));
     plan.instances.push(InstancePlan::new("default", "saved", "m3").with_backup());
     let cluster = Arc::new(Cluster::start(plan).await.unwrap());
-    let us = Identity::client("us").unwrap();
+    let us = TlsIdentity::client("us").unwrap();
     cluster.trust(us.der(), None);
     let (first, second) = (client(&cluster, "m1", &us), client(&cluster, "m2", &us));
     let view = second.view(within(5)).await.unwrap();
@@ -93,29 +93,29 @@ async fn a_recovery_as_the_product_does_it() {
     assert!(first.member_state("m3", within(5)).await.is_err());
     assert_eq!(
         ended(&first, first.move_instance("default", "s3", "m1", within(15)).await).await,
-        Ended::Success
+        OperationOutcome::Success
     );
     let moved = first.instance("default", "s3", within(5)).await.unwrap();
     assert_eq!((moved.location.as_str(), moved.status.as_str()), ("m1", "Stopped"));
     let mut refusals = 0;
     loop {
         match ended(&first, first.start_instance("default", "s3", within(15)).await).await {
-            Ended::Success => break,
-            Ended::Failed { code, text } => {
+            OperationOutcome::Success => break,
+            OperationOutcome::Failed { code, text } => {
                 assert_eq!(code, 500, "{text}");
                 refusals += 1;
                 seconds(3.0).await;
             }
-            Ended::Unknown => panic!("lost"),
+            OperationOutcome::Unknown => panic!("lost"),
         }
     }
     assert!(refusals > 0, "the lease has not held");
     assert_eq!(cluster.running("default", "s3"), ["m1"]);
     let local = ended(&first, first.move_instance("default", "d3", "m1", within(15)).await).await;
-    assert!(matches!(local, Ended::Failed { code: 404, .. }), "{local:?}");
+    assert!(matches!(local, OperationOutcome::Failed { code: 404, .. }), "{local:?}");
     assert_eq!(
         ended(&first, first.move_instance("shop", "db-1", "m2", within(15)).await).await,
-        Ended::Success
+        OperationOutcome::Success
     );
     assert_eq!(cluster.location("shop", "db-1").as_deref(), Some("m2"));
     assert!(first.move_instance("default", "saved", "m1", within(15)).await.is_err());
@@ -125,7 +125,7 @@ async fn a_recovery_as_the_product_does_it() {
 #[tokio::test(start_paused = true)]
 async fn a_member_without_quorum_and_one_that_is_dead_give_no_view() {
     let cluster = Arc::new(Cluster::start(recorded_plan()).await.unwrap());
-    let us = Identity::client("us").unwrap();
+    let us = TlsIdentity::client("us").unwrap();
     cluster.trust(us.der(), None);
     let clients = ["m1", "m2", "m3"].map(|member| client(&cluster, member, &us));
     cluster.cut("m3").unwrap();
@@ -142,7 +142,7 @@ async fn a_member_without_quorum_and_one_that_is_dead_give_no_view() {
 #[tokio::test(start_paused = true)]
 async fn what_a_certificate_may_not_see_is_told() {
     let cluster = Arc::new(Cluster::start(recorded_plan()).await.unwrap());
-    let us = Identity::client("us").unwrap();
+    let us = TlsIdentity::client("us").unwrap();
     let client = client(&cluster, "m1", &us);
     let kind = |error: IncusError| match error.problem {
         Problem::Refused { kind, .. } => kind,

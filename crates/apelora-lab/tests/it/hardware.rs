@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apelora_lab::incus::{Cluster, ClusterError, ClusterPlan, InstancePlan, Lease, OfflineMessage};
+use apelora_lab::incus::{Cluster, ClusterError, ClusterPlan, InstancePlan, OfflineMessage, VolumeLocking};
 use serde_json::Value;
 
 use crate::support::{LIST, get, offline, recorded, recorded_plan, seconds, timed};
@@ -134,7 +134,7 @@ async fn an_operator_moves_starts_and_makes_instances_by_the_cluster_s_rules() {
     assert!(why.starts_with("the cluster refuses: Failed to activate LVM"), "{why}");
     let why = cluster.create_instance(&InstancePlan::new("default", "late", "m3")).unwrap_err();
     assert_eq!(why.to_string(), "the cluster refuses: Target cluster member is offline");
-    cluster.set_lease(Lease::Shared);
+    cluster.set_lease(VolumeLocking::Shared);
     cluster.start_instance("default", "new").await.unwrap();
     assert_eq!(cluster.running("default", "new"), ["m2", "m3"]);
     assert_eq!(cluster.ran_twice().len(), 1);

@@ -1,4 +1,5 @@
-//! Tests the simulated cluster: compared with recordings of a real one, with failures, and as part of a whole site.
+//! Integration tests of the simulated cluster: fidelity to real Incus recordings, failure handling, and use
+//! within a simulated site.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests")]
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_lab::incus::{Cluster, ClusterPlan, InstancePlan, What};
+use apelora_lab::incus::{Cluster, ClusterPlan, EventKind, InstancePlan};
 use serde_json::json;
 
 use crate::support::{LIST, get, offline, seconds, status, statuses};
@@ -49,7 +49,7 @@ async fn a_voter_that_is_offline_is_replaced_so_that_a_second_one_can_go() {
     offline(&cluster, "s1", "s2").await;
     let lost = statuses(&cluster, "s4").await.iter().filter(|(_, status)| status == "Offline").count();
     assert_eq!(lost, 2);
-    assert!(!cluster.happenings().iter().any(|happening| happening.what == What::QuorumLost));
+    assert!(!cluster.events().iter().any(|happening| happening.what == EventKind::QuorumLost));
 }
 
 #[tokio::test(start_paused = true)]

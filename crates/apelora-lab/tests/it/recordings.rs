@@ -1,10 +1,11 @@
-//! Repeats each recorded request in the same situation, and compares the answers.
+//! Replays requests recorded from real Incus against a simulated cluster in the same state, and compares the
+//! responses.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
-use apelora_lab::incus::{Cluster, InstancePlan, Lease};
+use apelora_lab::incus::{Cluster, InstancePlan, VolumeLocking};
 use serde_json::{Value, json};
 
 use crate::likeness::unlike;
@@ -15,7 +16,8 @@ use crate::support::{
 const MIGRATE: &str = "/1.0/instances/s3?target=m1";
 const START: &str = "/1.0/instances/s3/state";
 
-/// A cluster in the situation of a recording, and the operation that the recorded request waits for.
+/// A simulated cluster set up to match a recording, plus the Incus operation that the request waits for, if
+/// any.
 struct Situation {
     cluster: Cluster,
     operation: Option<String>,
@@ -27,7 +29,7 @@ impl From<Cluster> for Situation {
     }
 }
 
-async fn dead_m3(lease: Lease) -> Cluster {
+async fn dead_m3(lease: VolumeLocking) -> Cluster {
     let cluster = with_lease(lease).await;
     cluster.kill_daemon("m3").unwrap();
     cluster.lose_power("m3").unwrap();
@@ -35,7 +37,7 @@ async fn dead_m3(lease: Lease) -> Cluster {
     cluster
 }
 
-async fn moved(lease: Lease) -> Cluster {
+async fn moved(lease: VolumeLocking) -> Cluster {
     let cluster = dead_m3(lease).await;
     move_to(&cluster, "m1", "s3", "m1").await.unwrap();
     cluster
@@ -48,8 +50,9 @@ async fn cut_m3() -> Cluster {
     cluster
 }
 
-/// Builds the cluster of the later recordings, with the instances `s1`, `s2`, `s3` and `s3n`.
-async fn second_half(lease: Lease) -> Cluster {
+/// Recreates the cluster from which the second half of the Incus recordings was taken, with the instances
+/// `s1`, `s2`, `s3` and `s3n`.
+async fn second_half(lease: VolumeLocking) -> Cluster {
     let mut plan = recorded_plan();
     plan.lease = lease;
     plan.instances = vec![
@@ -74,7 +77,7 @@ async fn m2_leads() -> Cluster {
 }
 
 async fn evacuation(action: &str) -> Situation {
-    let cluster = second_half(Lease::Shared).await;
+    let cluster = second_half(VolumeLocking::Shared).await;
     let path = "/1.0/cluster/members/m2/state";
     let mut operation =
         begin(&cluster, "m1", "POST", path, &json!({"action": "evacuate", "mode": "stop"})).await;
@@ -86,8 +89,8 @@ async fn evacuation(action: &str) -> Situation {
 }
 
 async fn situation(name: &str) -> Option<Situation> {
-    let now = Lease::Exclusive(Duration::ZERO);
-    let later = Lease::Exclusive(Duration::from_secs(8));
+    let now = VolumeLocking::Exclusive(Duration::ZERO);
+    let later = VolumeLocking::Exclusive(Duration::from_secs(8));
     Some(match name {
         "healthy-cluster"
         | "healthy-instances-r1"
@@ -132,7 +135,7 @@ async fn situation(name: &str) -> Option<Situation> {
         }
         "moved-instance" | "start-locked-accepted" => moved(later).await.into(),
         "start-locked-wait" => {
-            let cluster = moved(Lease::Exclusive(Duration::from_secs(600))).await;
+            let cluster = moved(VolumeLocking::Exclusive(Duration::from_secs(600))).await;
             let operation =
                 begin(&cluster, "m1", "PUT", START, &json!({"action": "start", "timeout": -1})).await;
             Situation { cluster, operation: Some(operation) }
@@ -172,7 +175,7 @@ async fn situation(name: &str) -> Option<Situation> {
         | "partition-members-from-majority"
         | "partition-server-info-from-isolated" => cut_m3().await.into(),
         "split-brain-instances" => {
-            let cluster = second_half(Lease::Shared).await;
+            let cluster = second_half(VolumeLocking::Shared).await;
             cluster.cut("m3").unwrap();
             offline(&cluster, "m1", "m3").await;
             move_to(&cluster, "m1", "s3", "m1").await.unwrap();
@@ -195,7 +198,7 @@ async fn situation(name: &str) -> Option<Situation> {
     })
 }
 
-/// Replaces the recorded operation in a path.
+/// Rewrites a recorded request path to refer to the simulated `operation` instead of the recorded one.
 fn asking_for(path: &str, operation: Option<&str>) -> String {
     match (path.strip_prefix("/1.0/operations/"), operation) {
         (Some(rest), Some(operation)) => {
@@ -255,11 +258,11 @@ async fn contract_incus_recordings() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// An operation is forgotten 5 s after it ends, or when its member dies (`tests/data/incus/README.md` section
-/// 1).
+/// Incus forgets an operation 5 s after it ends, or when the member that runs it dies
+/// (`tests/data/incus/README.md` section 1).
 #[tokio::test(start_paused = true)]
 async fn contract_incus_operations_are_forgotten() {
-    let cluster = dead_m3(Lease::Exclusive(Duration::ZERO)).await;
+    let cluster = dead_m3(VolumeLocking::Exclusive(Duration::ZERO)).await;
     let operation = begin(&cluster, "m1", "POST", MIGRATE, &json!({"migration": true})).await;
     let (status, body) = get(&cluster, "m2", &operation).await;
     assert_eq!((status, &body["metadata"]["status"]), (200, &json!("Running")));

@@ -10,8 +10,8 @@ use apelora_fencing::identity::{ByteOrder, SystemUuid};
 use apelora_fencing::map::BmcMap;
 use apelora_ipmi::{Completion, Credentials, SendReport, Suites, Timers};
 use apelora_lab::incus::InstancePlan;
-use apelora_lab::site::{BmcKind, Site, SiteError, SitePlan, Trouble};
-use apelora_redfish::{Endpoint, PowerWord, SystemChoice, SystemPath, Trust};
+use apelora_lab::site::{BmcFault, BmcKind, Site, SiteError, SitePlan};
+use apelora_redfish::{Endpoint, PowerState, SystemChoice, SystemPath, Trust};
 use serde_json::Value;
 use tokio::time::{Instant, advance, pause};
 
@@ -75,7 +75,7 @@ fn accepted(report: &SendReport) {
     assert_eq!(*report, SendReport::Answered(Completion::SUCCESS));
 }
 
-/// Reads the power state over IPMI, but only if the BMC reports this member's UUID.
+/// Reads the power state over IPMI, but only if the BMC reports the UUID of `member`.
 pub(crate) async fn read(
     site: &Site,
     member: &str,
@@ -87,7 +87,8 @@ pub(crate) async fn read(
     read.map(|read| read.power).map_err(|why| why.to_string())
 }
 
-/// Checks the cluster after `s3` was switched off: its instances stopped, `db` can move, and `s3` can return.
+/// Checks the cluster after `s3` was switched off: its instances stopped, the instance `db` can be moved, and
+/// `s3` can rejoin.
 async fn ends_and_comes_back(site: &Site) {
     assert!(!site.cluster().has_power("s3").unwrap() && !site.cluster().is_alive("s3").unwrap());
     assert!(
@@ -113,7 +114,7 @@ async fn ends_and_comes_back(site: &Site) {
     assert_eq!(site.cluster().running("default", "db"), ["s2"]);
     assert!(site.cluster().ran_twice().is_empty());
     let told: Vec<String> =
-        site.cluster().happenings().iter().map(|happening| happening.what.to_string()).collect();
+        site.cluster().events().iter().map(|happening| happening.what.to_string()).collect();
     assert!(told.contains(&"s3 has lost its power.".to_owned()), "{told:#?}");
     assert!(told.contains(&"default/db no longer runs on s3.".to_owned()), "{told:#?}");
 }
@@ -126,10 +127,10 @@ async fn a_power_off_through_redfish_ends_what_runs_on_the_machine() {
     assert_eq!(site.cluster().running("default", "db"), ["s3"]);
     let mut conversation = redfish(&site, "s3").await.unwrap();
     let read = conversation.read(soon()).await.unwrap();
-    assert_eq!(read.power, PowerWord::On);
+    assert_eq!(read.power, PowerState::On);
     assert_eq!(read.uuid.text(), Some(site.bmc("s3").unwrap().uuid()));
     conversation.force_off(&read, &mut || true, soon()).await;
-    assert_eq!(conversation.read(soon()).await.unwrap().power, PowerWord::Off);
+    assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off);
     conversation.close(soon()).await;
     ends_and_comes_back(&site).await;
 }
@@ -172,7 +173,7 @@ async fn a_switch_off_that_takes_time_leaves_the_machine_running_until_then() {
         // The event carries the time at which it was due, not the time at which it was observed.
         let off = site
             .cluster()
-            .happenings()
+            .events()
             .iter()
             .find(|h| h.what.to_string() == "s3 has lost its power.")
             .unwrap()
@@ -194,7 +195,7 @@ async fn a_bmc_without_mains_reads_off_or_is_gone() {
         site.lose_power(member).unwrap();
     }
     let a = redfish(&site, "a").await.unwrap().read(soon()).await.unwrap();
-    assert_eq!(a.power, PowerWord::Off);
+    assert_eq!(a.power, PowerState::Off);
     let mut b = ipmi(&site, "b").await.unwrap();
     assert_eq!(read(&site, "b", &mut b).await.unwrap(), apelora_ipmi::Power::Off);
     assert!(redfish(&site, "c").await.is_err());
@@ -206,7 +207,7 @@ async fn a_bmc_without_mains_reads_off_or_is_gone() {
         site.heal(member).unwrap();
         assert!(site.cluster().has_power(member).unwrap());
     }
-    assert_eq!(redfish(&site, "c").await.unwrap().read(soon()).await.unwrap().power, PowerWord::On);
+    assert_eq!(redfish(&site, "c").await.unwrap().read(soon()).await.unwrap().power, PowerState::On);
     let mut d = ipmi(&site, "d").await.unwrap();
     assert_eq!(read(&site, "d", &mut d).await.unwrap(), apelora_ipmi::Power::On);
 }
@@ -216,24 +217,24 @@ async fn troubles_are_the_same_for_both_kinds() {
     let folder = tempfile::tempdir().unwrap();
     let site = Site::start(SitePlan::new(&["r", "i"], folder.path())).await.unwrap();
     let other = [7; 16];
-    for trouble in [Trouble::Reads(false), Trouble::Impostor(other), Trouble::Rejects, Trouble::Ignores] {
+    for trouble in [BmcFault::Reads(false), BmcFault::Impostor(other), BmcFault::Rejects, BmcFault::Ignores] {
         for member in ["r", "i"] {
             site.bmc(member).unwrap().set_trouble(Some(&trouble));
         }
         let (mut r, mut i) = (redfish(&site, "r").await.unwrap(), ipmi(&site, "i").await.unwrap());
         let (seen, power) = (r.read(soon()).await.unwrap(), read(&site, "i", &mut i).await);
-        let off = trouble == Trouble::Reads(false);
-        assert_eq!(seen.power == PowerWord::Off, off);
-        let other_one = trouble == Trouble::Impostor(other);
+        let off = trouble == BmcFault::Reads(false);
+        assert_eq!(seen.power == PowerState::Off, off);
+        let other_one = trouble == BmcFault::Impostor(other);
         assert_eq!(seen.uuid.text() == Some("07070707-0707-0707-0707-070707070707"), other_one);
         assert_eq!(power.is_err(), other_one, "{power:?}");
         if let Ok(power) = power {
             assert_eq!(power == apelora_ipmi::Power::Off, off);
         }
-        if matches!(trouble, Trouble::Rejects | Trouble::Ignores) {
+        if matches!(trouble, BmcFault::Rejects | BmcFault::Ignores) {
             r.force_off(&seen, &mut || true, soon()).await;
             let report = i.force_off(soon(), soon()).await;
-            let rejected = trouble == Trouble::Rejects;
+            let rejected = trouble == BmcFault::Rejects;
             assert_eq!(report == SendReport::Answered(Completion::SUCCESS), !rejected, "{report:?}");
         }
         r.close(soon()).await;

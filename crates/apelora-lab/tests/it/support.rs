@@ -1,16 +1,17 @@
-//! Shared test helpers: recordings, a cluster like the recorded one, and requests to it.
+//! Shared test helpers that load Incus recordings, build a matching simulated cluster and send requests to
+//! it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use apelora_lab::incus::{Cluster, ClusterPlan, InstancePlan, Lease};
+use apelora_lab::incus::{Cluster, ClusterPlan, InstancePlan, VolumeLocking};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 pub(crate) const LIST: &str = "/1.0/cluster/members?recursion=1";
 pub(crate) const INSTANCES: &str = "/1.0/instances?recursion=1&all-projects=true";
 
-/// A file or folder of the recorded data: in the folder that `APELORA_TEST_DATA` names, or in the workspace.
+/// Returns the path of `name` in the test data directory. `APELORA_TEST_DATA` overrides that directory.
 pub(crate) fn data(name: &str) -> PathBuf {
     #[expect(clippy::disallowed_methods, reason = "the one place where these tests read the environment")]
     let named = std::env::var_os("APELORA_TEST_DATA").map(PathBuf::from);
@@ -19,7 +20,7 @@ pub(crate) fn data(name: &str) -> PathBuf {
     root.expect("tests/data/incus, or a folder that APELORA_TEST_DATA names").join("incus").join(name)
 }
 
-/// The recorded cluster: three members, offline threshold 11 s, the instances that it had at first.
+/// Describes the recorded cluster in its initial state, with three members and an offline threshold of 11 s.
 pub(crate) fn recorded_plan() -> ClusterPlan {
     let mut plan = ClusterPlan::new(&["m1", "m2", "m3"]);
     plan.offline_threshold = Duration::from_secs(11);
@@ -39,7 +40,7 @@ pub(crate) async fn recorded() -> Cluster {
 }
 
 /// Like [`recorded`], but with the given storage lease behaviour.
-pub(crate) async fn with_lease(lease: Lease) -> Cluster {
+pub(crate) async fn with_lease(lease: VolumeLocking) -> Cluster {
     Cluster::start(ClusterPlan { lease, ..recorded_plan() }).await.unwrap()
 }
 
@@ -65,7 +66,7 @@ pub(crate) async fn get(cluster: &Cluster, member: &str, path: &str) -> (u16, Va
     (status, body)
 }
 
-/// Name and status of each member, as a member sees them.
+/// Returns the name and status of every member, as reported by member `asked`.
 pub(crate) async fn statuses(cluster: &Cluster, asked: &str) -> Vec<(String, String)> {
     let (status, body) = get(cluster, asked, LIST).await;
     assert_eq!(status, 200, "{body}");
@@ -74,7 +75,7 @@ pub(crate) async fn statuses(cluster: &Cluster, asked: &str) -> Vec<(String, Str
     members.iter().map(|member| (text(&member["server_name"]), text(&member["status"]))).collect()
 }
 
-/// The status of one member as another one sees it.
+/// Returns the status of `member`, as reported by member `asked`.
 pub(crate) async fn status(cluster: &Cluster, asked: &str, member: &str) -> String {
     let all = statuses(cluster, asked).await;
     all.into_iter().find(|(name, _)| name == member).unwrap().1

@@ -1,4 +1,5 @@
-//! Compares the order and rough times of a member's states with the recorded ones.
+//! Checks that simulated members change status in the same order as in the recordings, and at about the same
+//! times.
 
 use std::fs;
 
@@ -23,8 +24,8 @@ fn picture(event: &Value) -> Value {
     members.iter().map(|member| json!([member["name"], member["status"], member["roles"]])).collect()
 }
 
-/// Polls the member list for `end` seconds, as the recording script did. Returns each changed result with its
-/// time in seconds.
+/// Polls the member list for `end` seconds, as the recording script did. Returns every result that differs
+/// from the previous one, with the elapsed seconds.
 async fn watch(cluster: &Cluster, asked: &str, end: f64) -> Vec<(f64, Value)> {
     let begun = Instant::now();
     let mut seen: Vec<(f64, Value)> = Vec::new();

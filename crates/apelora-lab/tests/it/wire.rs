@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_lab::https::Identity;
+use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::Cluster;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::default_provider;
@@ -130,13 +130,13 @@ pub(crate) async fn exchange<IO: AsyncRead + AsyncWrite + Unpin>(
 async fn ask(
     cluster: &Arc<Cluster>,
     member: &'static str,
-    shown: Option<&Identity>,
+    shown: Option<&TlsIdentity>,
     path: &str,
 ) -> Option<(u16, Value)> {
     let (ours, theirs) = duplex(64 * 1024);
     let serving = Arc::clone(cluster);
     tokio::spawn(async move { drop(serving.serve(member, theirs).await) });
-    let key = shown.map(Identity::key_pem);
+    let key = shown.map(TlsIdentity::key_pem);
     let shown = shown.zip(key.as_deref()).map(|(identity, key)| (identity.pem(), key));
     let connector = client(cluster.certificate_pem(), shown, V13);
     let mut stream = connector.connect(ServerName::try_from("other.example").unwrap(), ours).await.ok()?;
@@ -148,7 +148,7 @@ async fn only_trusted_certificates_see_the_cluster_and_restricted_ones_see_their
     let mut plan = recorded_plan();
     plan.instances.push(apelora_lab::incus::InstancePlan::new("shop", "db", "m2"));
     let cluster = Arc::new(Cluster::start(plan).await.unwrap());
-    let (ours, theirs) = (Identity::client("ours").unwrap(), Identity::client("theirs").unwrap());
+    let (ours, theirs) = (TlsIdentity::client("ours").unwrap(), TlsIdentity::client("theirs").unwrap());
     for shown in [None, Some(&theirs)] {
         let (status, body) = ask(&cluster, "m1", shown, "/1.0").await.unwrap();
         assert_eq!((status, &body["metadata"]["auth"]), (200, &json!("untrusted")));
@@ -206,13 +206,13 @@ async fn tls_is_1_3_only() {
 async fn a_wait_begins_to_answer_at_once_and_says_later_how_it_ended() {
     let cluster = Arc::new(recorded().await);
     cluster.crash("m3").unwrap();
-    cluster.set_lease(apelora_lab::incus::Lease::Exclusive(Duration::from_secs(60)));
+    cluster.set_lease(apelora_lab::incus::VolumeLocking::Exclusive(Duration::from_secs(60)));
     offline(&cluster, "m1", "m3").await;
     let body = json!({"migration": true});
     let operation = begin(&cluster, "m1", "POST", "/1.0/instances/s3?target=m1", &body).await;
     let (mut ours, theirs) = duplex(64 * 1024);
     let serving = Arc::clone(&cluster);
-    let us = Identity::client("us").unwrap();
+    let us = TlsIdentity::client("us").unwrap();
     cluster.trust(us.der(), None);
     tokio::spawn(async move { drop(serving.serve("m2", theirs).await) });
     let key = us.key_pem();
@@ -242,7 +242,7 @@ async fn a_wait_begins_to_answer_at_once_and_says_later_how_it_ended() {
 #[tokio::test(start_paused = true)]
 async fn dead_machines_are_silent_and_dead_daemons_refuse() {
     let cluster = Arc::new(recorded().await);
-    let us = Identity::client("us").unwrap();
+    let us = TlsIdentity::client("us").unwrap();
     cluster.trust(us.der(), None);
     let minutes = Duration::from_secs(600);
     cluster.crash("m1").unwrap();

@@ -9,7 +9,7 @@ use super::{KEY, Lab, SYSTEM, soon};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/labs/maas-oauth.py");
 
-/// Runs the script with these arguments and this input, and returns its output.
+/// Runs the Python helper script with `arguments` and with `input` on stdin. Returns its output.
 #[expect(clippy::disallowed_methods, reason = "the suite names its Python")]
 async fn python(arguments: Vec<String>, input: String) -> String {
     let python = std::env::var_os("APELORA_MAAS_PYTHON")

@@ -10,7 +10,7 @@ mod switching;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_lab::https::{Authority, CertificatePlan, Listening, Server, TlsVersion};
+use apelora_lab::https::{CertificateAuthority, CertificatePlan, HttpsServer, ListenerHandle, TlsVersion};
 use apelora_lab::maas::Maas;
 use apelora_lab::power::Switch;
 use apelora_maas::{Conversation, Endpoint, MaasError, Target};
@@ -28,12 +28,12 @@ fn soon() -> Instant {
 
 /// A MAAS on loopback with two running machines.
 struct Lab {
-    server: Arc<Server<Maas>>,
+    server: Arc<HttpsServer<Maas>>,
     /// The power switch of the machine [`SYSTEM`].
     power: Arc<Switch>,
     target: Target,
     _folder: TempDir,
-    _listening: Listening,
+    _listening: ListenerHandle,
 }
 
 impl Lab {
@@ -41,15 +41,16 @@ impl Lab {
         Self::with(&CertificatePlan::for_address([127, 0, 0, 1].into())).await
     }
 
-    /// Starts a MAAS with this certificate.
+    /// Starts a simulated MAAS whose certificate is generated from `plan`.
     async fn with(plan: &CertificatePlan) -> Self {
-        let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("Test authority").unwrap());
+        let (folder, authority) =
+            (tempfile::tempdir().unwrap(), CertificateAuthority::new("Test authority").unwrap());
         let ca_file = folder.path().join("ca.pem");
         std::fs::write(&ca_file, authority.pem()).unwrap();
         let (maas, power) = (Maas::new(KEY), Arc::new(Switch::new(true)));
         maas.add(OTHER_SYSTEM, "61a39523-78f2-11e5-9862-e6402cfc3223", Arc::new(Switch::new(true)));
         maas.add(SYSTEM, UUID, Arc::clone(&power));
-        let server = Server::new(maas, authority.issue(plan).unwrap().server(TlsVersion::V13).unwrap());
+        let server = HttpsServer::new(maas, authority.issue(plan).unwrap().server(TlsVersion::V13).unwrap());
         let listening = server.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let endpoint = Endpoint::https(&listening.address().to_string()).unwrap();
         let target = Target { endpoint, ca_file: Some(ca_file), system: SYSTEM.to_owned() };

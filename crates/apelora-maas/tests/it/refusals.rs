@@ -1,17 +1,17 @@
-//! Tests the cases in which the client must refuse a server, an API key or a machine.
+//! Tests the cases in which the client must refuse a MAAS endpoint, an API key or a machine.
 
 use std::time::Duration;
 
-use apelora_lab::https::{CertificatePlan, Life, Reply, Whole};
-use apelora_lab::maas::Fault;
+use apelora_lab::https::{CertificatePlan, FullResponse, HttpReply, Validity};
+use apelora_lab::maas::MaasFault;
 use apelora_maas::{Conversation, MaasError, Power};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{KEY, Lab, SYSTEM, Target, soon};
 
-fn instead(answer: Whole) -> Fault {
-    Fault::Instead(Reply::Whole(answer))
+fn instead(answer: FullResponse) -> MaasFault {
+    MaasFault::Instead(HttpReply::Whole(answer))
 }
 
 #[tokio::test]
@@ -22,7 +22,7 @@ async fn a_wrong_key_is_refused_and_never_repeated() {
         let mut key = parts.clone();
         key[wrong] = "another0123456789";
         let refused = Conversation::open(&lab.target, &key.join(":").into(), soon()).await.unwrap_err();
-        assert!(matches!(refused, MaasError::Denied) && !refused.is_passing(), "{refused}");
+        assert!(matches!(refused, MaasError::Denied) && !refused.is_transient(), "{refused}");
         // MAAS's answer revealed the correct secret. The error must not contain it.
         assert!(!format!("{refused:?} {refused}").contains("tokensecret"));
     }
@@ -53,7 +53,7 @@ async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
         client.identity(soon()).await.unwrap();
         lab.maas().set(SYSTEM, field, value.clone());
         let refused = client.identity(soon()).await.unwrap_err();
-        assert!(refused.to_string().contains(said) && !refused.is_passing(), "{field} {value}: {refused}");
+        assert!(refused.to_string().contains(said) && !refused.is_transient(), "{field} {value}: {refused}");
         let usual = match field {
             "locked" | "is_dpu" => json!(false),
             "owner" => json!("apelora"),
@@ -70,7 +70,7 @@ async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
         lab.maas().set(SYSTEM, "hardware_uuid", missing);
         assert_eq!(client.identity(soon()).await.unwrap(), None);
     }
-    lab.maas().set_fault(Some(Fault::Neighbour));
+    lab.maas().set_fault(Some(MaasFault::Neighbour));
     assert!(matches!(client.identity(soon()).await.unwrap_err(), MaasError::OtherMachine));
 }
 
@@ -88,11 +88,11 @@ async fn only_on_and_off_are_power_states() {
     let lab = Lab::new().await;
     let mut client = lab.open().await.unwrap();
     for word in ["unknown", "error", "Off", "OFF", "off ", "", "running"] {
-        lab.maas().set_fault(Some(Fault::Says(word.to_owned())));
+        lab.maas().set_fault(Some(MaasFault::Says(word.to_owned())));
         assert_eq!(client.power(soon()).await.unwrap().0, Power::Unknown, "{word}");
     }
     for body in [json!("off"), json!({"state": null}), json!({"power": "off"}), json!(["off"]), Value::Null] {
-        lab.maas().set_fault(Some(instead(Whole::json(200, &body))));
+        lab.maas().set_fault(Some(instead(FullResponse::json(200, &body))));
         assert!(matches!(client.power(soon()).await.unwrap_err(), MaasError::BadJson(_)), "{body}");
     }
 }
@@ -100,36 +100,41 @@ async fn only_on_and_off_are_power_states() {
 #[tokio::test]
 async fn a_maas_in_trouble() {
     let lab = Lab::new().await;
-    let endless = |first: &[u8]| Fault::Instead(Reply::Endless(first.to_vec(), vec![b'['; 16 * 1024]));
+    let endless =
+        |first: &[u8]| MaasFault::Instead(HttpReply::Endless(first.to_vec(), vec![b'['; 16 * 1024]));
     let no_rack = "No rack controllers can access the BMC of node server1";
     for (fault, said, passing) in [
-        (Fault::Cut(503, no_rack.to_owned()), "HTTP 503 (No rack controllers can access", true),
-        (Fault::Cut(504, "<html>".to_owned()), "HTTP 504: no rack controller reaches the BMC", true),
+        (MaasFault::Cut(503, no_rack.to_owned()), "HTTP 503 (No rack controllers can access", true),
+        (MaasFault::Cut(504, "<html>".to_owned()), "HTTP 504: no rack controller reaches the BMC", true),
         (
-            Fault::Cut(500, "exit status 1".to_owned()),
+            MaasFault::Cut(500, "exit status 1".to_owned()),
             "HTTP 500 (exit status 1): it could not ask the BMC",
             true,
         ),
-        (Fault::Cut(409, String::new()), "HTTP 409: it is busy", true),
-        (Fault::Cut(403, String::new()), "HTTP 403", false),
-        (instead(Whole::empty(302).with_header("Location", "https://127.0.0.1/")), "never followed", false),
+        (MaasFault::Cut(409, String::new()), "HTTP 409: it is busy", true),
+        (MaasFault::Cut(403, String::new()), "HTTP 403", false),
+        (
+            instead(FullResponse::empty(302).with_header("Location", "https://127.0.0.1/")),
+            "never followed",
+            false,
+        ),
         (endless(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"), "larger than 65536 bytes", false),
         (endless(b"HTTP/1.1 200 OK\r\nX: "), "head is larger than", false),
-        (Fault::Instead(Reply::Drop), "may have failed together with the server", true),
+        (MaasFault::Instead(HttpReply::Drop), "may have failed together with the server", true),
         (
-            Fault::Instead(Reply::Raw(
+            MaasFault::Instead(HttpReply::Raw(
                 b"HTTP/1.1 200 OK\r\nContent-Length: 16\r\n\r\n{\"state\": \"off\"".to_vec(),
             )),
             "no complete answer",
             true,
         ),
-        (Fault::Slow(Duration::from_secs(60)), "too slow for switching the server off", true),
+        (MaasFault::Slow(Duration::from_secs(60)), "too slow for switching the server off", true),
     ] {
         let mut client = lab.open().await.unwrap();
         lab.maas().set_fault(Some(fault.clone()));
         let refused = client.power(Instant::now() + Duration::from_secs(2)).await.unwrap_err();
         assert!(refused.to_string().contains(said), "{fault:?}: {refused}");
-        assert_eq!(refused.is_passing(), passing, "{refused}");
+        assert_eq!(refused.is_transient(), passing, "{refused}");
         lab.maas().set_fault(None);
     }
 }
@@ -140,13 +145,13 @@ async fn the_key_goes_to_a_maas_only() {
     let lab = Lab::new().await;
     let version = json!({"version": "3.5"});
     for (answer, said) in [
-        (Whole::empty(404), "no MAAS answers"),
-        (Whole::empty(401), "no MAAS answers"),
-        (Whole::json(200, &json!({"name": "a BMC"})), "no MAAS answers"),
+        (FullResponse::empty(404), "no MAAS answers"),
+        (FullResponse::empty(401), "no MAAS answers"),
+        (FullResponse::json(200, &json!({"name": "a BMC"})), "no MAAS answers"),
         // Without a valid `Date` header, the client cannot learn MAAS's time.
-        (Whole::json(200, &version).with_header("Date", "yesterday"), "no MAAS answers"),
-        (Whole::empty(301).with_header("Location", "https://127.0.0.1/"), "redirects"),
-        (Whole::empty(502), "HTTP 502"),
+        (FullResponse::json(200, &version).with_header("Date", "yesterday"), "no MAAS answers"),
+        (FullResponse::empty(301).with_header("Location", "https://127.0.0.1/"), "redirects"),
+        (FullResponse::empty(502), "HTTP 502"),
     ] {
         lab.maas().set_fault(Some(instead(answer)));
         let before = lab.server.stats().requests();
@@ -160,7 +165,7 @@ async fn the_key_goes_to_a_maas_only() {
 #[tokio::test]
 async fn a_bad_certificate_is_refused_before_a_request() {
     let valid = CertificatePlan::for_address([127, 0, 0, 1].into());
-    let expired = Lab::with(&CertificatePlan { life: Life::Expired, ..valid }).await;
+    let expired = Lab::with(&CertificatePlan { life: Validity::Expired, ..valid }).await;
     let renamed = Lab::with(&CertificatePlan::for_address([127, 0, 0, 2].into())).await;
     let mut unknown = Lab::new().await;
     unknown.target.ca_file = expired.target.ca_file.clone();

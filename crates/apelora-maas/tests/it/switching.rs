@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_lab::https::{After, Reply, Whole};
-use apelora_lab::maas::Fault;
+use apelora_lab::https::{AfterResponse, FullResponse, HttpReply};
+use apelora_lab::maas::MaasFault;
 use apelora_maas::{NotSent, Power, PowerOffAnswer, SendReport};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -28,7 +28,7 @@ async fn a_machine_is_read_and_switched_off() {
     assert_eq!(lab.server.stats().connections(), 1);
 }
 
-/// The power state stored in MAAS dates from its last query and may be days old.
+/// The client ignores the power state that MAAS has stored, because that value may be days old.
 #[tokio::test]
 async fn the_stored_power_state_is_never_used() {
     let lab = Lab::new().await;
@@ -59,15 +59,15 @@ async fn a_power_off_needs_a_new_reading_and_the_callers_word() {
     assert_eq!(lab.maas().power_offs_asked(), 0);
 }
 
-/// MAAS and proxies close idle connections. A repeated request needs a new nonce.
+/// If MAAS or a proxy closes an idle connection, the client reconnects and retries with a new nonce.
 #[tokio::test]
 async fn a_closed_connection_is_replaced() {
     let lab = Lab::new().await;
     let mut client = lab.open().await.unwrap();
     let machine = serde_json::json!({"system_id": SYSTEM, "hardware_uuid": UUID, "power_type": "ipmi", "node_type": 0,
         "locked": false, "owner": null});
-    let last = Whole { after: After::Vanish, ..Whole::json(200, &machine) };
-    lab.maas().set_fault(Some(Fault::Instead(Reply::Whole(last))));
+    let last = FullResponse { after: AfterResponse::Vanish, ..FullResponse::json(200, &machine) };
+    lab.maas().set_fault(Some(MaasFault::Instead(HttpReply::Whole(last))));
     client.identity(soon()).await.unwrap();
     lab.maas().set_fault(None);
     let sent = client.power_off(RECORD, &mut || true, soon()).await;
@@ -77,22 +77,30 @@ async fn a_closed_connection_is_replaced() {
 
 #[tokio::test]
 async fn every_answer_to_a_power_off() {
-    let raw = |text: &str| Fault::Instead(Reply::Raw(text.as_bytes().to_vec()));
+    let raw = |text: &str| MaasFault::Instead(HttpReply::Raw(text.as_bytes().to_vec()));
     for (fault, said, off) in [
-        (Fault::LosesAnswer, "MAAS did not answer: the request may have been sent", true),
-        (Fault::Hangs, "MAAS did not answer: the deadline passed", true),
-        (Fault::Ignores, "MAAS took the order", false),
-        (Fault::Refuses(403, String::new()), "HTTP 403): the machine is locked", false),
+        (MaasFault::LosesAnswer, "MAAS did not answer: the request may have been sent", true),
+        (MaasFault::Hangs, "MAAS did not answer: the deadline passed", true),
+        (MaasFault::Ignores, "MAAS took the order", false),
+        (MaasFault::Refuses(403, String::new()), "HTTP 403): the machine is locked", false),
         (
-            Fault::Refuses(401, "Expected &tokensecret0123456789abcdefghijk".into()),
+            MaasFault::Refuses(401, "Expected &tokensecret0123456789abcdefghijk".into()),
             "refuses (HTTP 401)",
             false,
         ),
-        (Fault::Refuses(500, "exit status 1".into()), "HTTP 500 (exit status 1)", false),
-        (Fault::Refuses(503, "for tokensecret0123456789abcdefghijk".into()), "left out", false),
-        (Fault::Refuses(504, "<html>Gateway Time-out</html>".into()), "HTTP 504", false),
-        (Fault::Instead(Reply::Whole(Whole::json(200, &serde_json::Value::Null))), "it did nothing", false),
-        (Fault::Instead(Reply::Whole(Whole::empty(301).with_header("Location", "/"))), "HTTP 301", false),
+        (MaasFault::Refuses(500, "exit status 1".into()), "HTTP 500 (exit status 1)", false),
+        (MaasFault::Refuses(503, "for tokensecret0123456789abcdefghijk".into()), "left out", false),
+        (MaasFault::Refuses(504, "<html>Gateway Time-out</html>".into()), "HTTP 504", false),
+        (
+            MaasFault::Instead(HttpReply::Whole(FullResponse::json(200, &serde_json::Value::Null))),
+            "it did nothing",
+            false,
+        ),
+        (
+            MaasFault::Instead(HttpReply::Whole(FullResponse::empty(301).with_header("Location", "/"))),
+            "HTTP 301",
+            false,
+        ),
         (raw("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nnull"), "did not answer", false),
         (raw("HTTP/1.1 403 No\r\nContent-Length: 9\r\n\r\n"), "HTTP 403", false),
     ] {

@@ -1,4 +1,4 @@
-//! Tests power locks: only operators assert them, and only their author releases them without a note.
+//! Tests power locks: only operators may assert them, and releasing another user's lock requires a note.
 
 use apelora_maintenance::{
     AuditAction, Authority, Denial, NOTE_MAX_BYTES, Operation, Outcome, Scope, TextProblem,

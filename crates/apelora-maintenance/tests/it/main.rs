@@ -1,4 +1,4 @@
-//! Tests the rules of maintenance entries, one by one and in random sequences of changes.
+//! Tests the rules for maintenance entries, both individually and with random sequences of changes.
 
 // Helpers outside of `#[test]` functions are test code, too.
 #![allow(clippy::unwrap_used, clippy::panic)]

@@ -27,7 +27,7 @@ enum Step {
     },
 }
 
-/// A generated operation. Its target entry is picked later, from the entries that exist by then.
+/// A randomly generated operation. The entry that it acts on is chosen when the operation runs.
 #[derive(Debug, Clone)]
 enum Op {
     Whole(Operation),

@@ -1,4 +1,4 @@
-//! Tests how entries determine flag and reason.
+//! Tests how a node's entries determine its maintenance flag and `maintenance_reason`.
 
 use apelora_maintenance::{Authority, Denial, MIGRATION, Operation, Outcome, Scope};
 

@@ -1,4 +1,4 @@
-//! A node in memory. Plans are applied to it as the store applies them.
+//! An in-memory node for tests. It applies plans in the same way as the SQL store.
 
 use apelora_maintenance::{
     Authority, Denial, Entry, LockedNode, NodeFacts, Operation, Plan, Scope, Stamp, plan,
@@ -6,7 +6,7 @@ use apelora_maintenance::{
 use time::{Date, Duration, Month, PrimitiveDateTime, Time};
 use uuid::Uuid;
 
-/// A node with its rows as `(row number, entry)`, and a clock that the test moves.
+/// An in-memory node with a manually advanced clock. Its entries are stored as `(row number, entry)`.
 pub struct Node {
     pub locked: LockedNode,
     rows: Vec<(u64, Entry)>,
@@ -51,8 +51,8 @@ impl Node {
         }
     }
 
-    /// Plans a change and, unless it is denied, applies it: deletes, updates, inserts, then the node's
-    /// columns.
+    /// Plans a change and applies it, unless it is denied. Entries are deleted, updated and inserted in that
+    /// order, and the node's columns are written last.
     pub fn change(&mut self, operation: &Operation, by: &Authority) -> Result<Plan, Denial> {
         self.change_if(operation, by, &mut |_| true)
     }
@@ -95,7 +95,8 @@ impl Node {
         self.locked.node.maintenance_reason = reason.map(str::to_owned);
     }
 
-    /// Simulates `DELETE …/maintenance` as handled by Ironic, or its conductor's recovery from a fault.
+    /// Simulates Ironic clearing maintenance, either for `DELETE …/maintenance` or after recovery from a
+    /// fault.
     pub fn clear_by_ironic(&mut self) {
         self.locked.node.maintenance = false;
         self.locked.node.maintenance_reason = None;

@@ -1,27 +1,28 @@
-//! Checks against a recorded table: each caller's authority, what it may release, and which authors it sees.
+//! Tests authority against a recorded table: each caller's rank, which entries they may release, and whether
+//! they may see who created an entry.
 
 use apelora_maintenance::{Authority, Entry, FloorRefusal, Scope};
-use apelora_policy::{AuthoritySettings, Creds, Identity, Standing, authority};
+use apelora_policy::{AuthoritySettings, Creds, Identity, Rank, authority};
 use serde_json::Value;
 use time::macros::datetime;
 use uuid::Uuid;
 
 use crate::support::{creds, json, of_project, of_system};
 
-fn word(standing: Option<Standing>) -> &'static str {
+fn word(standing: Option<Rank>) -> &'static str {
     match standing {
-        Some(Standing::System) => "system",
-        Some(Standing::Owner) => "owner",
-        Some(Standing::Lessee) => "lessee",
+        Some(Rank::System) => "system",
+        Some(Rank::Owner) => "owner",
+        Some(Rank::Lessee) => "lessee",
         None => "none",
     }
 }
 
-fn scope(standing: Standing) -> Scope {
+fn scope(standing: Rank) -> Scope {
     match standing {
-        Standing::System => Scope::System,
-        Standing::Owner => Scope::Owner,
-        Standing::Lessee => Scope::Lessee,
+        Rank::System => Scope::System,
+        Rank::Owner => Scope::Owner,
+        Rank::Lessee => Scope::Lessee,
     }
 }
 
@@ -98,7 +99,7 @@ fn entry(values: &Value) -> Entry {
 fn one_trust_domain_makes_everybody_an_operator() {
     let settings = AuthoritySettings { one_trust_domain: true, ..AuthoritySettings::default() };
     let nobody = creds(&Identity::default());
-    assert_eq!(authority(&nobody, None, None, &settings), Some(Standing::System));
+    assert_eq!(authority(&nobody, None, None, &settings), Some(Rank::System));
 }
 
 #[test]
@@ -112,13 +113,13 @@ fn nothing_equals_nothing() {
             assert_eq!(authority(caller, owner, owner, &settings), None);
         }
     }
-    assert_eq!(authority(&named_none, Some("None"), None, &settings), Some(Standing::Owner));
+    assert_eq!(authority(&named_none, Some("None"), None, &settings), Some(Rank::Owner));
 }
 
 #[test]
 fn only_the_exact_system_scope_makes_an_operator() {
     let settings = AuthoritySettings::default();
-    for (scope, wanted) in [("all", Some(Standing::System)), ("ALL", None), ("", None), ("region", None)] {
+    for (scope, wanted) in [("all", Some(Rank::System)), ("ALL", None), ("", None), ("region", None)] {
         let who = Identity { system_scope: Some(scope.to_owned()), ..of_system(&["admin"]) };
         assert_eq!(authority(&creds(&who), Some("A"), None, &settings), wanted, "{scope}");
     }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use apelora_policy::{EvalSummary, Rules, Settings, Source, eval};
+use apelora_policy::{EvalSummary, RuleSettings, Rules, Source, eval};
 use serde_json::Value;
 
 use crate::support::json;
 
-/// The expected result of a case: oslo.policy's decision, unless the case recommends a deviation.
+/// Returns a test case's expected result. This is oslo.policy's decision, unless the case specifies a
+/// deliberate deviation.
 fn wanted(case: &Value) -> &'static str {
     match (case.get("recommend").and_then(Value::as_str), &case["expected"]) {
         (Some("reject_at_load" | "internal_error"), _) => "reject",
@@ -55,12 +56,13 @@ fn contract_policy_cases() {
     assert_eq!(allowed + denied + rejected, cases.len());
 }
 
-/// Cases in which oslo.policy short-circuits before it reaches a cycle or an invalid check. As preloaded
-/// rules, they give the recorded result. As a policy file they are rejected, because files are validated in
-/// full.
+/// Test cases with a cycle or an invalid check that oslo.policy never reaches, because it short-circuits.
+///
+/// Passed directly, their rules give the recorded result. In a policy file they are rejected, because files
+/// are validated in full.
 const MISTAKES_BEHIND_A_DECISION: [&str; 3] = ["cycle-be50110fac", "cycle-8fb58c5bc7", "fuzz-9005beb1f8"];
 
-/// Runs the cases with preloaded rules again, this time with the rules written to a policy file.
+/// Reruns the test cases that pass their rules directly, this time loading the rules from a policy file.
 #[test]
 fn contract_policy_cases_as_files() {
     let mut ran = 0;
@@ -73,7 +75,7 @@ fn contract_policy_cases_as_files() {
         ran += 1;
         let file = serde_json::to_string(rules).unwrap();
         let compiled =
-            Rules::compile_with(&[], &[Source { name: "rules", text: &file }], &Settings::default());
+            Rules::compile_with(&[], &[Source { name: "rules", text: &file }], &RuleSettings::default());
         let id = case["id"].as_str().unwrap();
         if MISTAKES_BEHIND_A_DECISION.contains(&id) || wanted(&case) == "reject" {
             assert!(compiled.is_err(), "{case}");
@@ -81,7 +83,7 @@ fn contract_policy_cases_as_files() {
         }
         let rules = compiled.unwrap_or_else(|error| panic!("{case}: {error}"));
         let creds = apelora_policy::Creds::from_map(case["creds"].as_object().unwrap().clone());
-        let target = apelora_policy::Target::values(case["target"].as_object().unwrap());
+        let target = apelora_policy::PolicyTarget::values(case["target"].as_object().unwrap());
         let name = case["rule"].as_str().unwrap();
         if let (Some(form), Some(recorded)) = (rules.normal_form(name), case["canonical"].as_str()) {
             assert_eq!(form, recorded, "{case}");

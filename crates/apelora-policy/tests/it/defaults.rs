@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_policy::{Rules, Settings, Source, Target, defaults, sample};
+use apelora_policy::{PolicyTarget, RuleSettings, Rules, Source, defaults, sample};
 use granit_parser::{Event, Parser};
 
 use crate::support::{built_in, creds, data, of_project, of_system, with_file};
@@ -154,17 +154,17 @@ fn the_sample_is_the_defaults() {
 
 #[test]
 fn older_deployments_keep_their_administrators() {
-    let legacy = Settings { enforce_new_defaults: false, ..Settings::default() };
+    let legacy = RuleSettings { enforce_new_defaults: false, ..RuleSettings::default() };
     let legacy = Rules::compile(&[], &legacy).unwrap();
     let current = built_in();
     let admin = creds(&of_project("elsewhere", &["admin", "member", "reader"]));
-    let target = Target::node(&admin, Some("owner"), None);
+    let target = PolicyTarget::node(&admin, Some("owner"), None);
     for name in ["baremetal:node:get", "baremetal:node:set_maintenance", "baremetal:node:maintenance:add"] {
         assert!(legacy.enforce(name, &admin, &target).allowed, "{name}");
         assert!(!current.enforce(name, &admin, &target).allowed, "{name}");
     }
     // An override in a file replaces the rule completely, including its deprecated default.
-    let settings = Settings { enforce_new_defaults: false, ..Settings::default() };
+    let settings = RuleSettings { enforce_new_defaults: false, ..RuleSettings::default() };
     let file =
         Source { name: "policy.yaml", text: "'baremetal:node:get': role:reader and system_scope:all\n" };
     let pinned = Rules::compile(&[file], &settings).unwrap();
@@ -177,7 +177,7 @@ fn older_deployments_keep_their_administrators() {
 fn an_older_name_in_a_file_changes_the_rules_that_came_from_it() {
     let rules = with_file("'baremetal:node:update': role:gardener\n").unwrap();
     let gardener = creds(&of_project("p", &["gardener"]));
-    let target = Target::node(&gardener, None, None);
+    let target = PolicyTarget::node(&gardener, None, None);
     assert!(rules.enforce("baremetal:node:update:name", &gardener, &target).allowed);
     assert!(!rules.enforce("baremetal:node:update:shard", &gardener, &target).allowed);
     let warning = rules.warnings().first().expect("a warning").to_string();

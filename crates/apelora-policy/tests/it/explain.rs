@@ -1,6 +1,6 @@
 //! Tests the explanation of a decision.
 
-use apelora_policy::{Creds, EntryTarget, Identity, Reason, Rules, Target, TokenScope};
+use apelora_policy::{Creds, DecidedBy, EntryTarget, Identity, PolicyTarget, Rules, TokenScope};
 use serde_json::json;
 
 use crate::support::{built_in, creds, of_project, of_system, with_file};
@@ -14,19 +14,19 @@ fn a_decision_names_the_check_that_made_the_difference() {
     let rules = built_in();
     is_shared(&rules);
     let member = creds(&of_project("p1", &["member", "reader"]));
-    let own = Target::node(&member, Some("p1"), None);
+    let own = PolicyTarget::node(&member, Some("p1"), None);
     let decision = rules.enforce(SET, &member, &own);
     assert!(decision.allowed);
-    let Reason::Check { text, holds: true } = decision.because.reason() else { panic!("{decision:?}") };
+    let DecidedBy::Check { text, holds: true } = decision.because.reason() else { panic!("{decision:?}") };
     assert_eq!(text, "project_id:%(node.owner)s");
     assert_eq!(
         decision.because.to_string(),
         format!("rule '{SET}' (built-in default): the check 'project_id:%(node.owner)s' holds")
     );
-    let foreign = Target::node(&member, Some("p2"), None);
+    let foreign = PolicyTarget::node(&member, Some("p2"), None);
     assert!(!rules.enforce(SET, &member, &foreign).allowed);
     let constant = rules.enforce("show_password", &member, &own);
-    assert!(matches!((constant.allowed, constant.because.reason()), (false, Reason::Constant)));
+    assert!(matches!((constant.allowed, constant.because.reason()), (false, DecidedBy::Constant)));
     let unknown = rules.enforce("no:such:rule", &member, &own);
     assert_eq!(unknown.because.to_string(), "rule 'no:such:rule' does not exist");
     assert!(rules.authorize("no:such:rule", &member, &own).is_err());
@@ -41,9 +41,9 @@ fn a_domain_token_is_refused_for_its_scope() {
     };
     let caller = creds(&who);
     let rules = built_in();
-    let decision = rules.enforce("baremetal:node:list", &caller, &Target::caller(&caller));
+    let decision = rules.enforce("baremetal:node:list", &caller, &PolicyTarget::caller(&caller));
     assert!(!decision.allowed);
-    assert!(matches!(decision.because.reason(), Reason::Scope { token: TokenScope::Domain, .. }));
+    assert!(matches!(decision.because.reason(), DecidedBy::Scope { token: TokenScope::Domain, .. }));
     let said = decision.because.to_string();
     assert!(said.ends_with("it is for system or project scope, and the token has domain scope"), "{said}");
 }
@@ -54,11 +54,11 @@ fn what_cannot_be_judged_is_refused_also_below_a_not() {
     let hostile =
         Creds::from_map(json!({"roles": [1], "user": "u", "project_id": "p"}).as_object().unwrap().clone());
     let values = json!({"n": "p"});
-    let target = Target::values(values.as_object().unwrap());
+    let target = PolicyTarget::values(values.as_object().unwrap());
     for name in ["a", "b", "c"] {
         let decision = rules.enforce(name, &hostile, &target);
         assert!(!decision.allowed, "{name}");
-        assert!(matches!(decision.because.reason(), Reason::Undecided { .. }), "{name}");
+        assert!(matches!(decision.because.reason(), DecidedBy::Undecided { .. }), "{name}");
     }
 }
 
@@ -68,7 +68,7 @@ fn an_explanation_shows_each_check_with_what_it_compared() {
         with_file("'baremetal:node:get': rule:mine or role:auditor\nmine: project_id:%(node.owner)s\n")
             .unwrap();
     let caller = creds(&of_project("p1", &["auditor"]));
-    let target = Target::node(&caller, Some("p2"), None);
+    let target = PolicyTarget::node(&caller, Some("p2"), None);
     let explanation = rules.explain("baremetal:node:get", &caller, &target);
     assert_eq!(
         explanation.to_string(),
@@ -78,7 +78,7 @@ fn an_explanation_shows_each_check_with_what_it_compared() {
          \x20 no    project_id:%(node.owner)s  (the caller has p1, wanted is 'p2')\n\
          \x20 yes role:auditor  ('auditor' in ['auditor'])\n"
     );
-    let missing = rules.explain("mine", &caller, &Target::caller(&caller));
+    let missing = rules.explain("mine", &caller, &PolicyTarget::caller(&caller));
     assert_eq!(
         missing.steps[0].note,
         "the caller has p1, wanted is nothing, because there is no 'node.owner'"
@@ -90,7 +90,7 @@ fn an_explanation_shows_each_check_with_what_it_compared() {
 fn an_unknown_name_is_judged_by_the_default_rule_without_its_scope() {
     let rules = with_file("default: role:admin\n").unwrap();
     let admin = creds(&of_project("p1", &["admin"]));
-    let decision = rules.enforce("no:such:rule", &admin, &Target::caller(&admin));
+    let decision = rules.enforce("no:such:rule", &admin, &PolicyTarget::caller(&admin));
     assert!(decision.allowed);
     let said = decision.because.to_string();
     assert!(
@@ -115,7 +115,7 @@ fn release_can_be_tightened_to_the_asserter() {
             asserted_by,
             asserted_by_project: "p1",
         };
-        let target = Target::node(&creds, Some("p1"), None).with_entry(entry);
+        let target = PolicyTarget::node(&creds, Some("p1"), None).with_entry(entry);
         rules.enforce("baremetal:node:maintenance:remove", &creds, &target).allowed
     };
     let member = of_project("p1", &["member", "reader"]);
@@ -134,7 +134,7 @@ fn services_of_the_trusted_project_count_only_while_elevated() {
     let who = Identity { project_name: Some("service".to_owned()), ..of_project("s", &["service"]) };
     for (elevated, wanted) in [(None, false), (Some("service"), true), (Some("other"), false)] {
         let creds = Creds::of(&who, elevated);
-        let target = Target::node(&creds, Some("p1"), None);
+        let target = PolicyTarget::node(&creds, Some("p1"), None);
         assert_eq!(rules.enforce(SET, &creds, &target).allowed, wanted, "{elevated:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! Tests refused policy files, and warnings about accepted ones.
 
-use apelora_policy::{Rules, Settings, Source, Target, eval};
+use apelora_policy::{PolicyTarget, RuleSettings, Rules, Source, eval};
 use serde_json::json;
 
 use crate::support::{built_in, creds, of_project, with_file, workspace};
@@ -25,7 +25,7 @@ fn a_refusal_names_file_line_rule_and_remedy() {
         ),
         (
             "a: not typo\n",
-            "policy.yaml:1: rule 'a': the check 'typo' is malformed and stands below a 'not', where it would let everybody pass; write it as 'kind:match'",
+            "policy.yaml:1: rule 'a': the check 'typo' is malformed and is inside a 'not', where it would let everybody pass; write it as 'kind:match'",
         ),
         (
             "a: http:example\n",
@@ -81,7 +81,7 @@ fn a_mistake_is_refused_where_a_reference_inverts_it() {
         "a: not role:%s\n",
         "'is_admin': typo\na: not rule:is_member\n'is_member': rule:is_admin\n",
     ] {
-        assert!(refusal(text).contains("below a 'not'"), "{text}: {}", refusal(text));
+        assert!(refusal(text).contains("inside a 'not'"), "{text}: {}", refusal(text));
     }
     // Outside a `not`, a mistake can only deny access, so the file is accepted with warnings.
     let rules = with_file("a: typo or role:x\nb: role:x and\n").unwrap();
@@ -118,14 +118,14 @@ fn the_limits_fit_a_small_stack() {
         text.push_str("a190: role:x\n");
         let rules = with_file(&text).unwrap();
         let caller = creds(&of_project("p", &["x"]));
-        assert!(rules.enforce("r", &caller, &Target::caller(&caller)).allowed);
-        assert!(rules.explain("r", &caller, &Target::caller(&caller)).allowed);
+        assert!(rules.enforce("r", &caller, &PolicyTarget::caller(&caller)).allowed);
+        assert!(rules.explain("r", &caller, &PolicyTarget::caller(&caller)).allowed);
         drop(rules.clone());
     };
     std::thread::Builder::new().stack_size(1024 * 1024).spawn(work).unwrap().join().unwrap();
 }
 
-/// Preloaded rules may contain cycles. Evaluating a cycle fails without overflowing the stack.
+/// Rules passed directly (not in a file) may contain cycles. Evaluation then fails without a stack overflow.
 #[test]
 fn endless_bare_rules_are_rejected() {
     let work = || {
@@ -157,7 +157,7 @@ fn remarks_point_out_what_is_probably_not_meant() {
         "policy.yaml:3: rule 'baremetal:node:list': the rule can never hold, because an operator or a parenthesis lacks its check",
         "policy.yaml:4: rule 'baremetal:node:list_all': the check 'rule:nope' names a rule that does not exist",
         "policy.yaml:4: rule 'baremetal:node:list_all': the check 'is_admim:True' reads the credential 'is_admim'",
-        "policy.yaml:5: rule 'helper': the name stands here and on line 6",
+        "policy.yaml:5: rule 'helper': the name appears here and on line 6",
         "policy.yaml:6: rule 'helper': the check 'typo' is malformed",
     ] {
         assert!(said.iter().any(|line| line.starts_with(wanted)), "{wanted} is not in {said:#?}");
@@ -173,8 +173,8 @@ fn remarks_point_out_what_is_probably_not_meant() {
 fn later_files_win_and_a_broken_one_refuses_all() {
     let member = creds(&of_project("p", &["member"]));
     let judge = |sources: &[Source<'_>]| {
-        Rules::compile(sources, &Settings::default())
-            .map(|rules| rules.enforce("show_password", &member, &Target::caller(&member)).allowed)
+        Rules::compile(sources, &RuleSettings::default())
+            .map(|rules| rules.enforce("show_password", &member, &PolicyTarget::caller(&member)).allowed)
     };
     let main = Source { name: "policy.yaml", text: "show_password: role:member\n" };
     let shut = Source { name: "policy.d/10.yaml", text: "show_password: '!'\n" };

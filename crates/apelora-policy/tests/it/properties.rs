@@ -1,12 +1,12 @@
 //! Tests the rule language with random texts, credentials and targets.
 
-use apelora_policy::{Creds, PolicyError, Rules, Settings, Source, Target, eval};
+use apelora_policy::{Creds, PolicyError, PolicyTarget, RuleSettings, Rules, Source, eval};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 
 /// Compiles a policy file without the built-in rules, which would dominate the test's run time.
 fn load(text: &str) -> Result<Rules, PolicyError> {
-    Rules::compile_with(&[], &[Source { name: "f", text }], &Settings::default())
+    Rules::compile_with(&[], &[Source { name: "f", text }], &RuleSettings::default())
 }
 
 /// Generates tokens of the rule language, so that random rules cover all of its syntax.
@@ -62,7 +62,7 @@ proptest! {
         let file = json!({"a": a, "b": b, "n": format!("not ({a})")}).to_string();
         if let Ok(rules) = load(&file) {
             let creds = Creds::from_map(creds.clone());
-            let target = Target::values(&target);
+            let target = PolicyTarget::values(&target);
             for name in rules.names() {
                 let decision = rules.enforce(name, &creds, &target);
                 let explanation = rules.explain(name, &creds, &target);
@@ -102,7 +102,7 @@ proptest! {
             let two = json!({"a": form}).to_string();
             let again = load(&two).unwrap();
             let creds = Creds::from_map(creds);
-            let target = Target::values(&target);
+            let target = PolicyTarget::values(&target);
             let (first, second) = (rules.enforce("a", &creds, &target), again.enforce("a", &creds, &target));
             prop_assert_eq!(first.allowed, second.allowed);
             prop_assert_eq!(again.normal_form("a").unwrap(), form);
@@ -121,7 +121,7 @@ proptest! {
         let rules = load("r: project_id:%(node.owner)s\n").unwrap();
         let creds = json!({"project_id": project, "roles": ["member"]});
         let creds = Creds::from_map(creds.as_object().unwrap().clone());
-        let target = Target::node(&creds, Some(&owner), None);
+        let target = PolicyTarget::node(&creds, Some(&owner), None);
         let same = if owner.is_empty() { project == "None" } else { owner == project };
         prop_assert_eq!(rules.enforce("r", &creds, &target).allowed, same);
     }

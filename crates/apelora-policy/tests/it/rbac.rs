@@ -1,15 +1,17 @@
-//! Compares decisions with Ironic's recorded answers, as far as they depend on the rules alone.
+//! Compares policy decisions with Ironic's recorded responses, for requests whose outcome depends only on
+//! policy.
 
 use std::collections::BTreeMap;
 
-use apelora_policy::{Creds, Identity, Rules, Settings, Target};
+use apelora_policy::{Creds, Identity, PolicyTarget, RuleSettings, Rules};
 use serde_json::Value;
 
 use crate::support::{built_in, json};
 
 const GET: &str = "baremetal:node:get";
 
-/// The rules checked for a request on a node that the caller may see. At least one of them must pass.
+/// Returns the rules that can allow a request, assuming that the caller may see the node. One passing rule is
+/// enough.
 ///
 /// Returns `None` if the outcome of the request depends on more than policy rules.
 fn asked(method: &str, path: &str, body: &Value) -> Option<Vec<&'static str>> {
@@ -64,7 +66,7 @@ fn judged(rules: &Rules, row: &Value, names: &[&str]) -> u16 {
         "same" => (Some("OWNER"), Some("OWNER")),
         _ => return 404,
     };
-    let target = Target::node(&creds, owner, lessee);
+    let target = PolicyTarget::node(&creds, owner, lessee);
     if !rules.enforce(GET, &creds, &target).allowed {
         return 404;
     }
@@ -76,7 +78,7 @@ fn judged(rules: &Rules, row: &Value, names: &[&str]) -> u16 {
 fn judged_list(rules: &Rules, row: &Value) -> u16 {
     let elevated = row["config"]["rbac_service_role_elevated_access"] == true;
     let creds = Creds::of(&caller(row), elevated.then_some("service"));
-    let passes = |name| rules.enforce(name, &creds, &Target::caller(&creds)).allowed;
+    let passes = |name| rules.enforce(name, &creds, &PolicyTarget::caller(&creds)).allowed;
     let own = creds.text("project_id").is_some() && passes("baremetal:node:list");
     if passes("baremetal:node:list_all") || own { 200 } else { 403 }
 }
@@ -85,7 +87,8 @@ fn judged_list(rules: &Rules, row: &Value) -> u16 {
 fn contract_rbac_rows_by_rules() {
     let current = built_in();
     let legacy =
-        Rules::compile(&[], &Settings { enforce_new_defaults: false, ..Settings::default() }).unwrap();
+        Rules::compile(&[], &RuleSettings { enforce_new_defaults: false, ..RuleSettings::default() })
+            .unwrap();
     let data = json("rbac-matrix.json");
     let mut ran: BTreeMap<String, usize> = BTreeMap::new();
     let mut wrong = Vec::new();

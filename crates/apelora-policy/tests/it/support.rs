@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use apelora_policy::{Creds, Identity, PolicyError, Rules, Settings, Source};
+use apelora_policy::{Creds, Identity, PolicyError, RuleSettings, Rules, Source};
 use serde_json::Value;
 
 /// Reads recorded data from `APELORA_TEST_DATA` if that is set, otherwise from the workspace's `tests/data`.
@@ -26,11 +26,11 @@ pub fn json(path: &str) -> Value {
 
 /// Compiles the built-in rules together with one policy file.
 pub fn with_file(text: &str) -> Result<Rules, PolicyError> {
-    Rules::compile(&[Source { name: "policy.yaml", text }], &Settings::default())
+    Rules::compile(&[Source { name: "policy.yaml", text }], &RuleSettings::default())
 }
 
 pub fn built_in() -> Rules {
-    Rules::compile(&[], &Settings::default()).expect("the built-in rules can be loaded")
+    Rules::compile(&[], &RuleSettings::default()).expect("the built-in rules can be loaded")
 }
 
 /// A caller with a project-scoped token.

@@ -1,8 +1,9 @@
-//! Runs all recorded cases with the real state machine: outcome, reason, and number of resets.
+//! Runs each case in `cases.json` through the fencing state machine, and checks the outcome, the reason code
+//! and the number of reset requests.
 
 use std::path::Path;
 
-use apelora_fencing::write::Outcome;
+use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{Limits, ReasonCode};
 use apelora_lab::redfish::TlsVersion;
 use serde_json::{Value, json};
@@ -84,9 +85,9 @@ fn judge(ended: &Ended, case: &Value, script: &Script) -> Result<(), String> {
     let (seen_outcome, seen_reason, proven) = match ended {
         Ended::Record(last) => {
             let outcome = match last.outcome {
-                Outcome::Success => "off",
-                Outcome::Failed => "failed",
-                Outcome::Refused => "refused",
+                RecordOutcome::Success => "off",
+                RecordOutcome::Failed => "failed",
+                RecordOutcome::Refused => "refused",
             };
             if last.sent != (script.posts() > 0) {
                 return Err(format!(

@@ -1,20 +1,21 @@
-//! Reads the recorded bodies of all vendors: identity, power and reset target, or the expected refusal.
+//! Replays recorded answers of each vendor's BMC. Checks that the client extracts the right UUID, power state
+//! and reset URI, or fails with the expected error.
 
 use std::fs;
 use std::path::PathBuf;
 
-use apelora_lab::redfish::{Reply, Seen, Service, TlsVersion, Whole};
+use apelora_lab::redfish::{FullResponse, Handler, HttpReply, ReceivedRequest, TlsVersion};
 use apelora_redfish::{
-    NoReset, NotSent, PowerWord, RedfishError, ReportedUuid, ResetAnswer, SendReport, SystemChoice,
+    NoReset, NotSent, PowerState, RedfishError, ReportedUuid, ResetAnswer, SendReport, SystemChoice,
 };
 use serde_json::{Value, json};
 
 use crate::support::{data, json as read_json, open, path, server, soon, target};
 
 use NoReset::NotOffered;
-use PowerWord::{Off, On, Unknown};
+use PowerState::{Off, On, Unknown};
 
-type Row = (&'static str, &'static str, Option<&'static str>, PowerWord, Result<(), NoReset>);
+type Row = (&'static str, &'static str, Option<&'static str>, PowerState, Result<(), NoReset>);
 
 /// The expected values, transcribed by hand from the recordings: file, system, UUID, power state, reset.
 const SYSTEMS: [Row; 41] = [
@@ -62,32 +63,32 @@ const SYSTEMS: [Row; 41] = [
 ];
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
-/// The UUID given to systems whose partial recording has none.
+/// A made-up UUID for recorded systems whose recording is an excerpt without a UUID.
 const ADDED_UUID: &str = "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b28";
 
 /// A stub BMC that replays one recording: its collection, its systems, and one answer to a reset.
 struct Recording {
     body: Value,
-    reset: Whole,
+    reset: FullResponse,
 }
 
-impl Service for Recording {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Recording {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let systems = self.body["system"].as_array().unwrap();
         let asked = |system: &&Value| system["@odata.id"] == request.path.as_str();
-        Reply::Whole(match (request.method.as_str(), request.path.as_str()) {
+        HttpReply::Whole(match (request.method.as_str(), request.path.as_str()) {
             ("POST", _) => self.reset.clone(),
             (_, "/redfish/v1/Systems") if self.body["systems"].is_object() => {
-                Whole::json(200, &self.body["systems"])
+                FullResponse::json(200, &self.body["systems"])
             }
             (_, "/redfish/v1/Systems") => {
                 let members: Vec<Value> =
                     systems.iter().map(|system| json!({"@odata.id": system["@odata.id"]})).collect();
-                Whole::json(200, &json!({"Members": members}))
+                FullResponse::json(200, &json!({"Members": members}))
             }
             _ => match systems.iter().find(asked) {
-                Some(system) => Whole::json(200, system),
-                None => Whole::json(404, &self.body["not_found"]["body"]),
+                Some(system) => FullResponse::json(200, system),
+                None => FullResponse::json(404, &self.body["not_found"]["body"]),
             },
         })
     }
@@ -130,7 +131,7 @@ fn complete(name: &str, body: Value) -> Vec<(String, Value)> {
 struct Expected {
     id: String,
     uuid: Option<String>,
-    power: PowerWord,
+    power: PowerState,
     reset: Result<(), NoReset>,
 }
 
@@ -148,7 +149,7 @@ fn expected(name: &str, body: &Value) -> Vec<Expected> {
             })
             .collect();
     };
-    let words = [On, Off, PowerWord::PoweringOn, PowerWord::PoweringOff, PowerWord::Paused];
+    let words = [On, Off, PowerState::PoweringOn, PowerState::PoweringOff, PowerState::Paused];
     let one = |(system, expected): (&Value, &Value)| Expected {
         id: system["@odata.id"]
             .as_str()
@@ -182,12 +183,12 @@ async fn contract_redfish_vendors() {
     assert!(files > 0 && systems >= SYSTEMS.len() && resets > 0);
 }
 
-/// Reads and switches off each system of a recording. Returns their number.
+/// Reads and switches off each system of a recording. Returns the number of systems.
 pub(crate) async fn replay(name: &str, body: &Value) -> usize {
     let all = expected(name, body);
     assert_eq!(all.len(), body["system"].as_array().unwrap().len(), "{name}: a system without expectation");
     for Expected { id, uuid, power, reset } in &all {
-        let recording = Recording { body: body.clone(), reset: Whole::empty(204) };
+        let recording = Recording { body: body.clone(), reset: FullResponse::empty(204) };
         let server = server(recording, TlsVersion::V12);
         let at = path(&format!("/redfish/v1/Systems/{id}"));
         let mut conversation = open(&server, &target(at)).await.unwrap();
@@ -213,7 +214,7 @@ pub(crate) async fn replay(name: &str, body: &Value) -> usize {
 
 /// Checks discovery by UUID. It must fail if the system has no UUID, or if any listed system is unreadable.
 async fn discovered(name: &str, body: &Value, id: &str, uuid: Option<&str>) {
-    let server = server(Recording { body: body.clone(), reset: Whole::empty(204) }, TlsVersion::V12);
+    let server = server(Recording { body: body.clone(), reset: FullResponse::empty(204) }, TlsVersion::V12);
     let wanted = uuid.unwrap_or("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27").parse().unwrap();
     let listed = body["systems"]["Members"].as_array().map_or(0, Vec::len);
     let unreadable = listed > body["system"].as_array().unwrap().len();
@@ -229,7 +230,7 @@ async fn discovered(name: &str, body: &Value, id: &str, uuid: Option<&str>) {
     }
 }
 
-/// Replays each recorded answer to a reset. The answer determines the result variant, never the power state.
+/// Replays each recorded answer to a reset request, and checks how the client classifies it.
 async fn recorded_resets(name: &str, body: &Value) -> usize {
     let running = json!({
         "@odata.id": SYSTEM, "PowerState": "On",
@@ -240,9 +241,9 @@ async fn recorded_resets(name: &str, body: &Value) -> usize {
     for answer in &answers {
         let status = u16::try_from(answer["status"].as_u64().unwrap()).unwrap();
         let reset = if answer["body"].is_object() {
-            Whole::json(status, &answer["body"])
+            FullResponse::json(status, &answer["body"])
         } else {
-            Whole::empty(status)
+            FullResponse::empty(status)
         };
         let server = server(Recording { body: json!({"system": [running]}), reset }, TlsVersion::V12);
         let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
@@ -269,7 +270,7 @@ async fn recorded_resets(name: &str, body: &Value) -> usize {
 #[tokio::test]
 async fn a_missing_resource_is_told_in_the_bmc_s_own_words() {
     let (_, body) = recordings().into_iter().find(|(name, _)| name == "openbmc-multihost").unwrap();
-    let server = server(Recording { body, reset: Whole::empty(204) }, TlsVersion::V12);
+    let server = server(Recording { body, reset: FullResponse::empty(204) }, TlsVersion::V12);
     let mut conversation = open(&server, &target(path("/redfish/v1/Systems/sysem0"))).await.unwrap();
     let why = conversation.read(soon()).await.unwrap_err();
     assert_eq!(why.reason(), "http_status");
@@ -290,11 +291,11 @@ async fn a_refused_account_is_told_in_the_bmc_s_own_words() {
     assert!(why.to_string().contains("Base.1.14.AccessDenied"), "{why}");
 }
 
-/// A BMC that answers every request with this status and body.
+/// A BMC that answers every request with the given status and body.
 struct Refusing(u16, Value);
 
-impl Service for Refusing {
-    fn answer(&self, _request: &Seen) -> Reply {
-        Reply::Whole(Whole::json(self.0, &self.1))
+impl Handler for Refusing {
+    fn answer(&self, _request: &ReceivedRequest) -> HttpReply {
+        HttpReply::Whole(FullResponse::json(self.0, &self.1))
     }
 }

@@ -1,4 +1,5 @@
-//! Tests a conversation with a BMC: each reading permits one reset, and a flag says whether one may have been sent.
+//! Tests two rules of the client: each reset request needs a new reading, and `may_have_sent` reports whether
+//! a reset may have reached the BMC.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -8,17 +9,18 @@ use std::task::Poll;
 use std::time::Duration;
 
 use apelora_lab::redfish::{
-    After, Bmc, Fault, Personality, Power, Reply, Seen, Server, Service, TlsVersion, Whole,
+    AfterResponse, FullResponse, Handler, HttpReply, HttpsServer, Personality, ReceivedRequest, RedfishBmc,
+    RedfishFault, RedfishPower, TlsVersion,
 };
-use apelora_redfish::{Conversation, NotSent, PowerWord, ResetAnswer, SendReport, SystemChoice};
+use apelora_redfish::{Conversation, NotSent, PowerState, ResetAnswer, SendReport, SystemChoice};
 use serde_json::{Value, json};
 
 use crate::support::{PASSWORD, USER, Wire, open, path, server, soon, target, within};
 
 const DELL: &str = "/redfish/v1/Systems/System.Embedded.1";
 
-fn bmc(name: &str) -> Arc<Server<Bmc>> {
-    server(Bmc::new(Personality::named(name).unwrap(), USER, PASSWORD), TlsVersion::V13)
+fn bmc(name: &str) -> Arc<HttpsServer<RedfishBmc>> {
+    server(RedfishBmc::new(Personality::named(name).unwrap(), USER, PASSWORD), TlsVersion::V13)
 }
 
 #[tokio::test(start_paused = true)]
@@ -27,16 +29,16 @@ async fn each_personality_is_switched_off_and_read_back() {
         let server = bmc(name);
         let bmc = server.service();
         let mut conversation = open(&server, &target(path(&bmc.path(0).unwrap()))).await.unwrap();
-        bmc.set_power(0, Power::On);
+        bmc.set_power(0, RedfishPower::On);
         bmc.set_delay(Duration::from_secs(3));
         let reported = conversation.read(soon()).await.unwrap();
-        assert_eq!(reported.power, PowerWord::On, "{name}");
+        assert_eq!(reported.power, PowerState::On, "{name}");
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
         assert!(matches!(report, SendReport::MaybeSent(ResetAnswer::Accepted { .. })), "{name}: {report:?}");
-        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerWord::On, "{name}");
+        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::On, "{name}");
         tokio::time::sleep(Duration::from_secs(3)).await;
-        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerWord::Off, "{name}");
-        assert_eq!((bmc.power(0), bmc.resets()), (Some(Power::Off), 1), "{name}");
+        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off, "{name}");
+        assert_eq!((bmc.power(0), bmc.resets()), (Some(RedfishPower::Off), 1), "{name}");
         let traffic = conversation.traffic();
         // A BMC that requires a trailing slash causes only one redirect per conversation.
         let redirects = u32::from(name.starts_with("hpe"));
@@ -48,7 +50,7 @@ async fn each_personality_is_switched_off_and_read_back() {
 #[tokio::test]
 async fn a_reading_allows_one_send_and_only_the_latest_does() {
     let server = bmc("dell-idrac9-r750");
-    server.service().set_fault(Some(Fault::Ignores));
+    server.service().set_fault(Some(RedfishFault::Ignores));
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let old = conversation.read(soon()).await.unwrap();
     let latest = conversation.read(soon()).await.unwrap();
@@ -75,7 +77,7 @@ async fn a_failed_reading_takes_the_permission_of_the_one_before() {
     let server = bmc("dell-idrac9-r750");
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
-    server.service().set_fault(Some(Fault::Redirect("/elsewhere".to_owned())));
+    server.service().set_fault(Some(RedfishFault::Redirect("/elsewhere".to_owned())));
     conversation.read(soon()).await.unwrap_err();
     let report = conversation.force_off(&reported, &mut || true, soon()).await;
     assert!(matches!(report, SendReport::NotSent(NotSent::NotFresh)), "{report:?}");
@@ -100,7 +102,7 @@ async fn the_caller_has_the_last_word() {
 #[tokio::test]
 async fn a_system_that_reads_off_is_switched_off_all_the_same() {
     let server = bmc("dell-idrac9-r750");
-    server.service().set_power(0, Power::Off);
+    server.service().set_power(0, RedfishPower::Off);
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
     let report = conversation.force_off(&reported, &mut || true, soon()).await;
@@ -108,12 +110,12 @@ async fn a_system_that_reads_off_is_switched_off_all_the_same() {
     assert_eq!(server.service().resets(), 1);
 }
 
-/// The report includes the BMC's own error message, here for a system that is already off.
+/// When the BMC refuses a reset because the system is already off, the report quotes the BMC's error message.
 #[tokio::test]
 async fn a_refusal_is_told_with_the_bmc_s_own_words() {
     let server = bmc("dell-idrac9-r750");
-    server.service().set_power(0, Power::Off);
-    server.service().set_fault(Some(Fault::Rejects(409)));
+    server.service().set_power(0, RedfishPower::Off);
+    server.service().set_fault(Some(RedfishFault::Rejects(409)));
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
     let report = conversation.force_off(&reported, &mut || true, soon()).await;
@@ -129,7 +131,7 @@ async fn a_system_without_a_known_power_state_is_never_sent_anything() {
         let server = server(FixedPowerState(state), TlsVersion::V13);
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
-        assert_eq!((reported.power, reported.power_state.as_str()), (PowerWord::Unknown, said));
+        assert_eq!((reported.power, reported.power_state.as_str()), (PowerState::Unknown, said));
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
         assert!(matches!(&report, SendReport::NotSent(NotSent::UnknownPower(state)) if state == said));
         assert!(report.to_string().contains(&format!("PowerState is {said},")), "{report}");
@@ -140,10 +142,10 @@ async fn a_system_without_a_known_power_state_is_never_sent_anything() {
 /// A stub BMC that reports the given `PowerState`.
 struct FixedPowerState(Value);
 
-impl Service for FixedPowerState {
-    fn answer(&self, _request: &Seen) -> Reply {
+impl Handler for FixedPowerState {
+    fn answer(&self, _request: &ReceivedRequest) -> HttpReply {
         let target = format!("{DELL}/Actions/ComputerSystem.Reset");
-        Reply::Whole(Whole::json(
+        HttpReply::Whole(FullResponse::json(
             200,
             &json!({"@odata.id": DELL, "PowerState": self.0, "Actions": {"#ComputerSystem.Reset": {"target": target}}}),
         ))
@@ -177,13 +179,15 @@ async fn giving_up_half_way_leaves_the_flag_up() {
     // The cancelled call's connection is discarded. The next read opens a new one.
     let again = conversation.read(soon()).await.unwrap();
     assert_eq!(conversation.traffic().connections, 2);
-    assert!(again.power == PowerWord::On || again.power == PowerWord::Off);
+    assert!(again.power == PowerState::On || again.power == PowerState::Off);
     assert!(conversation.may_have_sent());
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_answer_to_a_reset_is_maybe_sent() {
-    for (fault, what) in [(Fault::Hangs, "closed"), (Fault::Bomb, "bomb"), (Fault::HeaderBomb, "headers")] {
+    for (fault, what) in
+        [(RedfishFault::Hangs, "closed"), (RedfishFault::Bomb, "bomb"), (RedfishFault::HeaderBomb, "headers")]
+    {
         let server = bmc("dell-idrac9-r750");
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
@@ -205,14 +209,14 @@ async fn no_answer_to_a_reset_is_maybe_sent() {
 async fn a_bmc_that_is_gone_is_proven_to_have_been_sent_nothing() {
     let server = bmc("dell-idrac9-r750");
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
-    server.service().set_fault(Some(Fault::Restarts(Duration::from_secs(60))));
+    server.service().set_fault(Some(RedfishFault::Restarts(Duration::from_secs(60))));
     let reported = conversation.read(soon()).await.unwrap();
     assert!(conversation.force_off(&reported, &mut || true, soon()).await.may_have_been_sent());
     // The BMC is now restarting.
     let why = conversation.read(soon()).await.unwrap_err();
-    assert!(why.reason() == "bmc_unreachable" && why.is_passing(), "{why}");
+    assert!(why.reason() == "bmc_unreachable" && why.is_transient(), "{why}");
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(conversation.read(soon()).await.unwrap().power, PowerWord::Off);
+    assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off);
 }
 
 #[tokio::test]
@@ -227,7 +231,7 @@ async fn several_systems_behind_one_bmc() {
     let reported = conversation.read(soon()).await.unwrap();
     assert_eq!(reported.uuid.text(), Some(right.to_uppercase().as_str()));
     conversation.force_off(&reported, &mut || true, soon()).await;
-    assert_eq!((bmc.power(0), bmc.power(1)), (Some(Power::On), Some(Power::Off)));
+    assert_eq!((bmc.power(0), bmc.power(1)), (Some(RedfishPower::On), Some(RedfishPower::Off)));
 
     bmc.set_uuid(0, right);
     let why = open(&server, &target(SystemChoice::Carrying(right.parse().unwrap()))).await.unwrap_err();
@@ -235,12 +239,12 @@ async fn several_systems_behind_one_bmc() {
 }
 
 /// A BMC that closes its connections: with `Connection: close`, silently, or HTTP/1.0 style.
-pub(crate) struct Closing(pub(crate) Bmc, pub(crate) After);
+pub(crate) struct Closing(pub(crate) RedfishBmc, pub(crate) AfterResponse);
 
-impl Service for Closing {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Closing {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         match self.0.answer(request) {
-            Reply::Whole(whole) => Reply::Whole(Whole { after: self.1, ..whole }),
+            HttpReply::Whole(whole) => HttpReply::Whole(FullResponse { after: self.1, ..whole }),
             other => other,
         }
     }
@@ -248,14 +252,14 @@ impl Service for Closing {
 
 #[tokio::test]
 async fn a_bmc_that_closes_each_connection_works() {
-    for after in [After::Close, After::Vanish] {
-        let bmc = Bmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
+    for after in [AfterResponse::Close, AfterResponse::Vanish] {
+        let bmc = RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
         let server = server(Closing(bmc, after), TlsVersion::V12);
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
         assert!(report.may_have_been_sent(), "{after:?}: {report:?}");
-        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerWord::Off, "{after:?}");
+        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off, "{after:?}");
         assert_eq!(server.service().0.resets(), 1, "{after:?}");
         assert_eq!(conversation.traffic().connections, 3, "{after:?}");
     }
@@ -268,17 +272,17 @@ async fn a_wrong_password_is_one_request() {
     let mut conversation =
         Conversation::open_through(wire, &target(path(DELL)), &"wrong".into(), soon()).await.unwrap();
     let why = conversation.read(soon()).await.unwrap_err();
-    assert!(why.reason() == "http_auth" && !why.is_passing(), "{why}");
+    assert!(why.reason() == "http_auth" && !why.is_transient(), "{why}");
     assert!(why.to_string().contains("Operator role") && why.to_string().contains("lock"), "{why}");
     assert_eq!(server.stats().requests(), 1);
 }
 
-/// Answers everything with one status.
+/// A stub BMC that answers every request with the given HTTP status.
 struct Always(u16);
 
-impl Service for Always {
-    fn answer(&self, _request: &Seen) -> Reply {
-        Reply::Whole(Whole::empty(self.0))
+impl Handler for Always {
+    fn answer(&self, _request: &ReceivedRequest) -> HttpReply {
+        HttpReply::Whole(FullResponse::empty(self.0))
     }
 }
 
@@ -288,7 +292,7 @@ async fn a_refused_account_ends_the_reading_at_once() {
         let server = server(Always(status), TlsVersion::V13);
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
         let why = conversation.read(soon()).await.unwrap_err();
-        assert!(why.reason() == "http_auth" && !why.is_passing(), "{status}: {why}");
+        assert!(why.reason() == "http_auth" && !why.is_transient(), "{status}: {why}");
         assert_eq!(server.stats().requests(), 1);
     }
 }
@@ -297,8 +301,8 @@ async fn a_refused_account_ends_the_reading_at_once() {
 async fn a_slow_bmc_is_waited_for_until_the_deadline() {
     let server = bmc("dell-idrac9-r750");
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
-    server.service().set_fault(Some(Fault::Slow(Duration::from_secs(9))));
+    server.service().set_fault(Some(RedfishFault::Slow(Duration::from_secs(9))));
     assert!(conversation.read(within(Duration::from_secs(10))).await.is_ok());
     let why = conversation.read(within(Duration::from_secs(8))).await.unwrap_err();
-    assert!(why.reason() == "deadline" && why.is_passing(), "{why}");
+    assert!(why.reason() == "deadline" && why.is_transient(), "{why}");
 }

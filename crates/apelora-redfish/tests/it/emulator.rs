@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use apelora_fencing::Limits;
-use apelora_fencing::write::Outcome;
+use apelora_fencing::write::RecordOutcome;
 use apelora_redfish::{
-    Conversation, Dial, Dialing, Endpoint, Network, PowerWord, RedfishError, ResetAnswer, SendReport,
+    Conversation, Dial, Dialing, Endpoint, Network, PowerState, RedfishError, ResetAnswer, SendReport,
     SystemChoice, Target, Trust,
 };
 use secrecy::SecretString;
@@ -77,13 +77,14 @@ impl Emulated<'_> {
         self.target(path(&format!("/redfish/v1/Systems/{}", self.uuid(system))))
     }
 
-    async fn power(&self, system: usize) -> PowerWord {
+    async fn power(&self, system: usize) -> PowerState {
         let mut conversation =
             Conversation::open(&self.at(system), &self.lab.password(), soon()).await.unwrap();
         conversation.read(soon()).await.unwrap().power
     }
 
-    /// The BMC map entry for the emulator's `system`th system, with or without the system's path.
+    /// Builds the BMC map entry for the emulated system with index `system`. Includes the Redfish path if
+    /// `with_path` is set.
     fn mapped(&self, system: usize, with_path: bool) -> Value {
         let mut entry = json!({"provider": "redfish", "address": self.entry()["address"], "user": self.lab.0["user"],
             "secret": "APELORA_BMC_SECRET_S1", "ca_file": self.lab.0["ca"], "uuid": self.uuid(system)});
@@ -95,10 +96,10 @@ impl Emulated<'_> {
 }
 
 /// Runs the fencing state machine to switch off the system in the BMC map entry `entry`.
-async fn switch_off(lab: &Lab, entry: &Value, dial: Arc<dyn Dial>) -> (Outcome, &'static str) {
+async fn switch_off(lab: &Lab, entry: &Value, dial: Arc<dyn Dial>) -> (RecordOutcome, &'static str) {
     match fence(entry, dial, lab.0["password"].as_str().unwrap(), limits()).await {
         Ended::Record(last) => {
-            assert_eq!(last.proof.is_some(), last.outcome == Outcome::Success);
+            assert_eq!(last.proof.is_some(), last.outcome == RecordOutcome::Success);
             (last.outcome, last.reason.as_str())
         }
         Ended::NoRecord(reasons) => panic!("{reasons:?}"),
@@ -110,10 +111,10 @@ async fn switch_off(lab: &Lab, entry: &Value, dial: Arc<dyn Dial>) -> (Outcome, 
 async fn a_running_system_is_switched_off_and_off_is_proven() {
     let lab = Lab::started();
     let bmc = lab.bmc("1");
-    assert_eq!(bmc.power(0).await, PowerWord::On);
+    assert_eq!(bmc.power(0).await, PowerState::On);
     let ended = switch_off(&lab, &bmc.mapped(0, true), Arc::new(Network)).await;
-    assert_eq!(ended, (Outcome::Success, "powered_off"));
-    assert_eq!(bmc.power(0).await, PowerWord::Off);
+    assert_eq!(ended, (RecordOutcome::Success, "powered_off"));
+    assert_eq!(bmc.power(0).await, PowerState::Off);
 }
 
 #[tokio::test]
@@ -126,7 +127,7 @@ async fn a_kept_connection_costs_one_handshake() {
     let report = conversation.force_off(&reported, &mut || true, soon()).await;
     assert!(matches!(report, SendReport::MaybeSent(ResetAnswer::Accepted { status: 204 })), "{report:?}");
     let by = within(Duration::from_secs(20));
-    while conversation.read(by).await.unwrap().power != PowerWord::Off {
+    while conversation.read(by).await.unwrap().power != PowerState::Off {
         sleep(Duration::from_millis(250)).await;
     }
     assert_eq!(conversation.traffic().connections, 1);
@@ -139,7 +140,7 @@ async fn a_system_that_is_off_is_switched_off_all_the_same() {
     let lab = Lab::started();
     let bmc = lab.bmc("2");
     let ended = switch_off(&lab, &bmc.mapped(0, true), Arc::new(Network)).await;
-    assert_eq!(ended, (Outcome::Success, "already_off"));
+    assert_eq!(ended, (RecordOutcome::Success, "already_off"));
 }
 
 #[tokio::test]
@@ -147,7 +148,7 @@ async fn a_system_that_is_off_is_switched_off_all_the_same() {
 async fn the_wrong_server_is_refused() {
     let lab = Lab::started();
     let (mapped, other) = (lab.bmc("3"), lab.bmc("4"));
-    let refused = |reason| (Outcome::Refused, reason);
+    let refused = |reason| (RecordOutcome::Refused, reason);
     // The BMC map wrongly gives another server's UUID. Test this with a configured path and with discovery.
     let mut entry = mapped.mapped(0, true);
     entry["uuid"] = other.uuid(0).into();
@@ -161,7 +162,7 @@ async fn the_wrong_server_is_refused() {
     let mut by_name = mapped.mapped(0, true);
     by_name["system"] = "/redfish/v1/Systems/bmc3-system1".into();
     assert_eq!(switch_off(&lab, &by_name, Arc::new(Network)).await, refused("redirect"));
-    assert_eq!((mapped.power(0).await, other.power(0).await), (PowerWord::On, PowerWord::On));
+    assert_eq!((mapped.power(0).await, other.power(0).await), (PowerState::On, PowerState::On));
 }
 
 #[tokio::test]
@@ -171,7 +172,7 @@ async fn a_wrong_password_is_refused_once() {
     let bmc = lab.bmc("3");
     let mut conversation = Conversation::open(&bmc.at(0), &"wrong".into(), soon()).await.unwrap();
     let why = conversation.read(soon()).await.unwrap_err();
-    assert!(matches!(why, RedfishError::Auth { status: 401, .. }) && !why.is_passing(), "{why}");
+    assert!(matches!(why, RedfishError::Auth { status: 401, .. }) && !why.is_transient(), "{why}");
     assert_eq!(conversation.traffic().requests, 1);
 }
 
@@ -181,13 +182,14 @@ async fn of_two_systems_behind_one_bmc_the_right_one_goes_off() {
     let lab = Lab::started();
     let bmc = lab.bmc("5");
     let ended = switch_off(&lab, &bmc.mapped(1, false), Arc::new(Network)).await;
-    assert_eq!(ended, (Outcome::Success, "powered_off"));
-    assert_eq!((bmc.power(0).await, bmc.power(1).await), (PowerWord::On, PowerWord::Off));
+    assert_eq!(ended, (RecordOutcome::Success, "powered_off"));
+    assert_eq!((bmc.power(0).await, bmc.power(1).await), (PowerState::On, PowerState::Off));
 }
 
-/// Kills the BMC at the third connection attempt, which would verify the power-off.
+/// A dialler that kills the BMC emulator just before the client verifies the power-off.
 ///
-/// The emulator closes each connection, so the initial reading and the reset use the first two.
+/// The emulator closes the connection after each request. The verification is therefore the third connection,
+/// after the initial reading and the reset.
 struct Killing {
     pid: String,
     dials: AtomicU32,
@@ -209,7 +211,7 @@ async fn a_bmc_that_dies_mid_way_proves_nothing() {
     let bmc = lab.bmc("6");
     let killing = Killing { pid: bmc.entry()["pid"].to_string(), dials: AtomicU32::new(0) };
     let ended = switch_off(&lab, &bmc.mapped(0, true), Arc::new(killing)).await;
-    assert_eq!(ended, (Outcome::Failed, "readback_timeout"));
+    assert_eq!(ended, (RecordOutcome::Failed, "readback_timeout"));
 }
 
 #[tokio::test]
@@ -233,7 +235,7 @@ async fn bad_certificates_are_refused() {
             target.trust = Trust::OnlyFile(Path::new(lab.0["pki"].as_str().unwrap()).join("vendorself.pem"));
         }
         let why = Conversation::open(&target, &lab.password(), soon()).await.expect_err(name);
-        assert!(why.to_string().contains(defect) && !why.is_passing(), "{name}: {why}");
+        assert!(why.to_string().contains(defect) && !why.is_transient(), "{name}: {why}");
         println!("{name}: {why}");
     }
     let own = lab.bmc("bad-selfsigned");

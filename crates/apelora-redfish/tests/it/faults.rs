@@ -1,19 +1,19 @@
-//! Tests all faults of the simulated BMC with the real state machine.
+//! Runs the fencing state machine against every fault that the simulated BMC can inject.
 
 use std::time::Duration;
 
 use apelora_fencing::Limits;
-use apelora_fencing::write::Outcome;
-use apelora_lab::redfish::{Bmc, Fault, Personality, Power, TlsVersion};
+use apelora_fencing::write::RecordOutcome;
+use apelora_lab::redfish::{Personality, RedfishBmc, RedfishFault, RedfishPower, TlsVersion};
 use serde_json::json;
 
 use crate::machine::{Ended, fence};
 use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, server};
 
-use Outcome::{Failed, Refused, Success};
+use RecordOutcome::{Failed, Refused, Success};
 
 /// The injected fault, the expected outcome and reason of the power-off, and the expected number of resets.
-type Case = (Option<Fault>, Outcome, &'static str, u32);
+type Case = (Option<RedfishFault>, RecordOutcome, &'static str, u32);
 
 fn cases() -> Vec<Case> {
     let seconds = Duration::from_secs;
@@ -21,28 +21,28 @@ fn cases() -> Vec<Case> {
     let neighbour = || "7f9e2a10-88c4-4f5d-b3d6-51a0c2e4f788".to_owned();
     vec![
         (None, Success, "powered_off", 1),
-        (Some(Fault::Slow(seconds(3))), Success, "powered_off", 1),
-        (Some(Fault::Slow(seconds(11))), Refused, "deadline", 0),
-        (Some(Fault::Drip(seconds(1))), Refused, "deadline", 0),
-        (Some(Fault::Bomb), Refused, "body_too_large", 0),
-        (Some(Fault::HeaderBomb), Refused, "body_too_large", 0),
-        (Some(Fault::Redirect(elsewhere())), Refused, "redirect", 0),
-        (Some(Fault::Target(elsewhere())), Refused, "target_foreign", 0),
-        (Some(Fault::Impostor(neighbour())), Refused, "uuid_mismatch", 0),
-        (Some(Fault::Gone), Refused, "bmc_unreachable", 0),
-        (Some(Fault::Lying(Power::On)), Failed, "never_off", 1),
+        (Some(RedfishFault::Slow(seconds(3))), Success, "powered_off", 1),
+        (Some(RedfishFault::Slow(seconds(11))), Refused, "deadline", 0),
+        (Some(RedfishFault::Drip(seconds(1))), Refused, "deadline", 0),
+        (Some(RedfishFault::Bomb), Refused, "body_too_large", 0),
+        (Some(RedfishFault::HeaderBomb), Refused, "body_too_large", 0),
+        (Some(RedfishFault::Redirect(elsewhere())), Refused, "redirect", 0),
+        (Some(RedfishFault::Target(elsewhere())), Refused, "target_foreign", 0),
+        (Some(RedfishFault::Impostor(neighbour())), Refused, "uuid_mismatch", 0),
+        (Some(RedfishFault::Gone), Refused, "bmc_unreachable", 0),
+        (Some(RedfishFault::Lying(RedfishPower::On)), Failed, "never_off", 1),
         // The BMC always reports Off. `ForceOff` is sent anyway.
-        (Some(Fault::Lying(Power::Off)), Success, "already_off", 1),
-        (Some(Fault::Rejects(400)), Failed, "reset_rejected", 1),
-        (Some(Fault::Rejects(409)), Failed, "reset_rejected", 1),
-        (Some(Fault::Rejects(503)), Failed, "reset_rejected", 1),
-        (Some(Fault::Rejects(401)), Failed, "http_auth", 1),
-        (Some(Fault::Rejects(307)), Failed, "redirect", 1),
-        (Some(Fault::Ignores), Failed, "never_off", 1),
-        (Some(Fault::Tasks), Success, "powered_off", 1),
-        (Some(Fault::Hangs), Success, "powered_off", 1),
-        (Some(Fault::Restarts(seconds(20))), Success, "powered_off", 1),
-        (Some(Fault::Restarts(seconds(90))), Failed, "readback_timeout", 1),
+        (Some(RedfishFault::Lying(RedfishPower::Off)), Success, "already_off", 1),
+        (Some(RedfishFault::Rejects(400)), Failed, "reset_rejected", 1),
+        (Some(RedfishFault::Rejects(409)), Failed, "reset_rejected", 1),
+        (Some(RedfishFault::Rejects(503)), Failed, "reset_rejected", 1),
+        (Some(RedfishFault::Rejects(401)), Failed, "http_auth", 1),
+        (Some(RedfishFault::Rejects(307)), Failed, "redirect", 1),
+        (Some(RedfishFault::Ignores), Failed, "never_off", 1),
+        (Some(RedfishFault::Tasks), Success, "powered_off", 1),
+        (Some(RedfishFault::Hangs), Success, "powered_off", 1),
+        (Some(RedfishFault::Restarts(seconds(20))), Success, "powered_off", 1),
+        (Some(RedfishFault::Restarts(seconds(90))), Failed, "readback_timeout", 1),
     ]
 }
 
@@ -51,12 +51,16 @@ async fn each_fault_has_its_outcome() {
     let ca = ca_file(authority().pem());
     for (fault, outcome, reason, resets) in cases() {
         let server = server(
-            Bmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD),
+            RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD),
             TlsVersion::V13,
         );
         let bmc = server.service();
         bmc.set_fault(fault.clone());
-        bmc.set_delay(if fault == Some(Fault::Hangs) { Duration::ZERO } else { Duration::from_secs(3) });
+        bmc.set_delay(if fault == Some(RedfishFault::Hangs) {
+            Duration::ZERO
+        } else {
+            Duration::from_secs(3)
+        });
         let entry = json!({"provider": "redfish", "address": ADDRESS.to_string(), "user": USER,
             "secret": "APELORA_BMC_SECRET_S1", "ca_file": ca, "uuid": "4c4c4544-0053-3410-8032-c6c04f363838",
             "system": "/redfish/v1/Systems/System.Embedded.1"});

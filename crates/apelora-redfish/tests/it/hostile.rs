@@ -1,10 +1,14 @@
-//! Tests hostile BMCs: they send endless answers or redirect the client. Memory and traffic stay limited.
+//! Tests that the client's memory use and traffic stay bounded when a hostile BMC sends endless answers or
+//! redirects.
 
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_lab::redfish::{Bmc, Fault, Personality, Reply, Seen, Server, Service, TlsVersion, Whole};
+use apelora_lab::redfish::{
+    FullResponse, Handler, HttpReply, HttpsServer, Personality, ReceivedRequest, RedfishBmc, RedfishFault,
+    TlsVersion,
+};
 use apelora_redfish::{Conversation, Dial, Dialed, Dialing, Endpoint, NotSent, SendReport};
 use tokio::io::{AsyncWriteExt as _, duplex};
 use tokio::time::{Instant, sleep};
@@ -16,22 +20,24 @@ const SYSTEM: &str = "/redfish/v1/Systems/1";
 /// Maximum number of bytes that the client may read per answer: its head limit plus its body limit.
 const BUDGET: u64 = (64 << 10) + (1 << 20);
 
-/// Allowance for bytes in flight when the client hangs up: the pipe, two TLS records and the current write.
+/// Allowance for bytes that the server has written but the client has not read when it disconnects.
+///
+/// This covers the pipe's buffer, two TLS records and the write in progress.
 const IN_FLIGHT: u64 = 128 << 10;
 
-/// Answers everything with the same bytes.
+/// A stub BMC that sends the same oversized answer to every request.
 struct Bomb {
     first: Vec<u8>,
     again: Vec<u8>,
 }
 
-impl Service for Bomb {
-    fn answer(&self, _request: &Seen) -> Reply {
-        Reply::Endless(self.first.clone(), self.again.clone())
+impl Handler for Bomb {
+    fn answer(&self, _request: &ReceivedRequest) -> HttpReply {
+        HttpReply::Endless(self.first.clone(), self.again.clone())
     }
 }
 
-/// The oversized answers. Each has a name, a prefix and endlessly repeated bytes, and the expected reason
+/// Test cases with oversized answers: a name, the stub BMC that sends the answer, and the expected reason
 /// code.
 fn bombs() -> Vec<(&'static str, Bomb, &'static str)> {
     let bomb = |first: &str, again: &[u8]| Bomb { first: first.as_bytes().to_vec(), again: again.to_vec() };
@@ -102,10 +108,11 @@ async fn bombs_are_cut_off() {
     }
 }
 
-/// The environment variable that marks the child process in which a test runs alone.
+/// An environment variable that tells a test that it is running in its own child process.
 const ALONE: &str = "APELORA_TEST_ALONE";
 
-/// Peak memory is measured per process, so this test reruns itself alone in a child process.
+/// Oversized answers must not inflate the client's memory use. The test reruns itself in a child process,
+/// because peak memory is measured per process.
 #[test]
 fn bombs_do_not_fill_the_memory() {
     #[expect(clippy::disallowed_methods, reason = "how this test knows that it is the second one")]
@@ -158,8 +165,8 @@ fn peak_kib() -> u64 {
     line.trim().trim_end_matches("kB").trim().parse().unwrap()
 }
 
-fn dell() -> Bmc {
-    Bmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD)
+fn dell() -> RedfishBmc {
+    RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD)
 }
 
 fn at_dell() -> apelora_redfish::Target {
@@ -170,7 +177,7 @@ fn at_dell() -> apelora_redfish::Target {
 async fn a_byte_a_second_ends_at_the_deadline() {
     let slow = Duration::from_secs(1);
     let server = server(dell(), TlsVersion::V12);
-    server.service().set_fault(Some(Fault::Drip(slow)));
+    server.service().set_fault(Some(RedfishFault::Drip(slow)));
     let mut conversation = open(&server, &at_dell()).await.unwrap();
     let began = Instant::now();
     let why = conversation.read(within(Duration::from_secs(10))).await.unwrap_err();
@@ -252,13 +259,13 @@ async fn redirects_elsewhere_are_not_followed() {
         "\t",
     ] {
         let server = server(dell(), TlsVersion::V13);
-        server.service().set_fault(Some(Fault::Redirect(to.to_owned())));
+        server.service().set_fault(Some(RedfishFault::Redirect(to.to_owned())));
         let wire = Wire::to(&server);
         let dial = Arc::clone(&wire) as Arc<dyn Dial>;
         let mut conversation =
             Conversation::open_through(dial, &at_dell(), &PASSWORD.into(), soon()).await.unwrap();
         let why = conversation.read(soon()).await.unwrap_err();
-        assert_eq!((why.reason(), why.is_passing()), ("redirect", false), "{to}: {why}");
+        assert_eq!((why.reason(), why.is_transient()), ("redirect", false), "{to}: {why}");
         assert_eq!((wire.dials(), server.stats().requests()), (1, 1), "{to}");
     }
 }
@@ -266,10 +273,10 @@ async fn redirects_elsewhere_are_not_followed() {
 /// A BMC that answers every request with a redirect.
 struct RedirectLoop;
 
-impl Service for RedirectLoop {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for RedirectLoop {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let to = request.path.strip_suffix('/').map_or_else(|| format!("{}/", request.path), str::to_owned);
-        Reply::Whole(Whole::empty(308).with_header("Location", &to))
+        HttpReply::Whole(FullResponse::empty(308).with_header("Location", &to))
     }
 }
 
@@ -293,7 +300,7 @@ async fn a_reset_target_elsewhere_is_never_used() {
         "",
     ] {
         let server = server(dell(), TlsVersion::V13);
-        server.service().set_fault(Some(Fault::Target(to.to_owned())));
+        server.service().set_fault(Some(RedfishFault::Target(to.to_owned())));
         let mut conversation = open(&server, &at_dell()).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
@@ -310,7 +317,7 @@ async fn an_identity_that_changes_is_reported_as_it_is() {
     let before = conversation.read(soon()).await.unwrap();
     assert_eq!(before.uuid.text(), Some("4c4c4544-0053-3410-8032-c6c04f363838"));
     let impostor = "7f9e2a10-88c4-4f5d-b3d6-51a0c2e4f788";
-    server.service().set_fault(Some(Fault::Impostor(impostor.to_owned())));
+    server.service().set_fault(Some(RedfishFault::Impostor(impostor.to_owned())));
     let after = conversation.read(soon()).await.unwrap();
     assert_eq!(after.uuid.text(), Some(impostor));
 }
@@ -318,13 +325,15 @@ async fn an_identity_that_changes_is_reported_as_it_is() {
 /// A BMC that sends a gzip body although the client did not ask for compression.
 struct Gzip;
 
-impl Service for Gzip {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Gzip {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         assert_eq!(request.header("accept-encoding"), Some("identity"));
         // A gzip header (RFC 1952) and one deflate block. The decompressed content does not matter.
         let mut body = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03".to_vec();
         body.resize(64 << 10, 0);
-        Reply::Whole(Whole { body, ..Whole::empty(200) }.with_header("Content-Encoding", "gzip"))
+        HttpReply::Whole(
+            FullResponse { body, ..FullResponse::empty(200) }.with_header("Content-Encoding", "gzip"),
+        )
     }
 }
 
@@ -342,5 +351,5 @@ async fn compressed_bodies_are_not_unfolded() {
 fn a_conversation_can_be_sent_to_another_task() {
     fn is_send<T: Send>() {}
     is_send::<Conversation>();
-    is_send::<Server<Bmc>>();
+    is_send::<HttpsServer<RedfishBmc>>();
 }

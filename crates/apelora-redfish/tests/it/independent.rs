@@ -6,8 +6,8 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use apelora_lab::redfish::{
-    Bmc, CertificatePlan, Fault, Listening, Personality, Power, Reply, Seen, Server, Service, TlsVersion,
-    Whole,
+    CertificatePlan, FullResponse, Handler, HttpReply, HttpsServer, ListenerHandle, Personality,
+    ReceivedRequest, RedfishBmc, RedfishFault, RedfishPower, TlsVersion,
 };
 use apelora_redfish::{Conversation, Endpoint, shown_certificate};
 use serde_json::json;
@@ -17,13 +17,13 @@ use crate::support::{PASSWORD, USER, authority, ca_file, path, soon, target};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-fn bmc(name: &str) -> Bmc {
-    Bmc::new(Personality::named(name).unwrap(), USER, PASSWORD)
+fn bmc(name: &str) -> RedfishBmc {
+    RedfishBmc::new(Personality::named(name).unwrap(), USER, PASSWORD)
 }
 
-async fn listening<S: Service>(service: S) -> (Arc<Server<S>>, Listening) {
+async fn listening<S: Handler>(service: S) -> (Arc<HttpsServer<S>>, ListenerHandle) {
     let identity = authority().issue(&CertificatePlan::for_address(LOOPBACK)).unwrap();
-    let server = Server::new(service, identity.server(TlsVersion::V12).unwrap());
+    let server = HttpsServer::new(service, identity.server(TlsVersion::V12).unwrap());
     let listening = server.listen(SocketAddr::new(LOOPBACK, 0)).await.unwrap();
     (server, listening)
 }
@@ -55,34 +55,34 @@ async fn each_personality_is_a_redfish_service() {
     for name in Personality::names() {
         let (server, listening) = listening(bmc(name)).await;
         let bmc = server.service();
-        bmc.set_power(0, Power::On);
+        bmc.set_power(0, RedfishPower::On);
         let system = bmc.path(0).unwrap();
         let status = fence_redfish(listening.address(), system.clone(), "status", ca.clone()).await;
         assert!(String::from_utf8_lossy(&status.stdout).contains("Status: ON"), "{name}: {status:?}");
         let off = fence_redfish(listening.address(), system, "off", ca.clone()).await;
         assert!(off.status.success(), "{name}: {off:?}");
-        assert_eq!(bmc.power(0), Some(Power::Off), "{name}");
+        assert_eq!(bmc.power(0), Some(RedfishPower::Off), "{name}");
     }
 }
 
 /// A server that reports Off in answer to every request.
 struct Liar;
 
-impl Service for Liar {
-    fn answer(&self, _request: &Seen) -> Reply {
-        Reply::Whole(Whole::json(200, &json!({"PowerState": "Off"})))
+impl Handler for Liar {
+    fn answer(&self, _request: &ReceivedRequest) -> HttpReply {
+        HttpReply::Whole(FullResponse::json(200, &json!({"PowerState": "Off"})))
     }
 }
 
-/// The BMC redirects to another origin that reports Off. `fence_redfish` then reports a running server as
-/// off.
+/// If the BMC redirects to another origin that reports Off, `fence_redfish` reports a running server as off.
+/// Our client refuses the redirect.
 #[tokio::test]
 #[ignore = "needs fence-agents: scripts/suites/redfish"]
 async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
     let ca = ca_file(authority().pem());
     let ((mapped, here), (liar, there)) = (listening(bmc("lenovo-xcc-sr670v2")).await, listening(Liar).await);
     let system = mapped.service().path(0).unwrap();
-    mapped.service().set_fault(Some(Fault::Redirect(format!("https://{}{system}", there.address()))));
+    mapped.service().set_fault(Some(RedfishFault::Redirect(format!("https://{}{system}", there.address()))));
 
     let status = fence_redfish(here.address(), system.clone(), "status", ca).await;
     assert!(String::from_utf8_lossy(&status.stdout).contains("Status: OFF"), "{status:?}");
@@ -93,7 +93,7 @@ async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
     let mut conversation = Conversation::open(&target, &PASSWORD.into(), soon()).await.unwrap();
     assert_eq!(conversation.read(soon()).await.unwrap_err().reason(), "redirect");
     assert_eq!(liar.stats().connections(), 1);
-    assert_eq!(mapped.service().power(0), Some(Power::On));
+    assert_eq!(mapped.service().power(0), Some(RedfishPower::On));
 }
 
 /// A recording made by `scripts/record-bmc` can be replayed and contains no private data.

@@ -1,21 +1,22 @@
-//! Runs the real state machine with the client, in a minimal worker.
+//! A minimal worker for tests, which connects the real fencing state machine to the Redfish client.
 //!
 //! One member of a three-member cluster, the victim, goes Offline. The store is in memory and the clock is
-//! tokio's. Everything from the guards to the final record is decided by the real fencing state machine.
+//! tokio's. Everything from the guards to the final fence record is decided by the real fencing state
+//! machine.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::event::{BmcError, Outcome, Pass, ReadDone, Target as Mapped};
+use apelora_fencing::event::{BmcError, EffectOutcome, Pass, ReadDone, Target as Mapped};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::map::{Access, BmcMap, MapState};
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::HolderId;
 use apelora_fencing::proof::{self, SendAnswer, SendPermit};
 use apelora_fencing::supervisor::{Leadership, Settings};
-use apelora_fencing::view::{ClusterView, Healing, Listed, SecondView, Status};
-use apelora_fencing::write::Final;
+use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
+use apelora_fencing::write::FinalRecord;
 use apelora_fencing::{
     BootTime, Effect, Event, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket, Write,
 };
@@ -31,22 +32,23 @@ use uuid::Uuid;
 
 const VICTIM: &str = "s1";
 
-/// The number of initial passes in which all members are Online, so that the victim becomes known.
+/// The number of initial passes in which all members are Online, including the member to be fenced.
 ///
-/// The victim then goes Offline. It is added to the BMC map only `SPARE_PASSES` passes after its grace
-/// period, so that only the power-off contacts the BMC.
+/// That member then goes Offline. The test keeps it out of the BMC map for the grace period plus
+/// `SPARE_PASSES` passes. As a result, the BMC receives only the requests that belong to the power-off.
 const ONLINE_PASSES: u32 = 3;
 const SPARE_PASSES: u32 = 3;
 
 /// The result of a fencing run.
 pub(crate) enum Ended {
     /// A power-off was attempted and its record was closed.
-    Record(Final),
-    /// No power-off was started. Holds the reason codes of the guards that prevented it.
+    Record(FinalRecord),
+    /// No power-off was started. The variant holds the reason codes of the guards that prevented it.
     NoRecord(Vec<ReasonCode>),
 }
 
-/// The open conversation, if any, and its latest reading. Shared with the task that talks to the BMC.
+/// The open conversation, if any, and its latest reading. They are shared with the task that talks to the
+/// BMC.
 type SharedConversation = Arc<Mutex<Option<(Conversation, Option<Reported>)>>>;
 
 struct Shell {
@@ -63,10 +65,11 @@ struct Shell {
     wake: Option<BootTime>,
     passes: u32,
     events: mpsc::UnboundedSender<Event>,
-    last: Option<Final>,
+    last: Option<FinalRecord>,
 }
 
-/// Runs the state machine until the victim's power-off ends. `entry` is the victim's entry in the BMC map.
+/// Runs the state machine until the attempt to fence the Offline member ends. `entry` is that member's BMC
+/// map entry.
 pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, limits: Limits) -> Ended {
     let zero = Instant::now();
     let mut store = MemoryStore::new(&limits);
@@ -136,7 +139,7 @@ impl Shell {
         ONLINE_PASSES + grace.ceil() as u32 + SPARE_PASSES
     }
 
-    /// The reason codes of the guards that block the victim's power-off.
+    /// The reason codes of the guards that block the power-off of the Offline member.
     fn said(&self) -> Vec<ReasonCode> {
         let verdicts = self.machine.decision().map(|decision| &decision.verdicts);
         let mine = verdicts.into_iter().flatten().find(|verdict| verdict.member == MemberName::from(VICTIM));
@@ -163,7 +166,7 @@ impl Shell {
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::Look(ticket) => {
+            Effect::StartPass(ticket) => {
                 let pass = self.pass(ticket);
                 self.tell(Event::Pass(Box::new(pass)));
             }
@@ -197,7 +200,7 @@ impl Shell {
         if let (Write::Final(last), Ok(_)) = (write, &answer) {
             self.last = Some(last.clone());
         }
-        self.tell(Event::Done(ticket, Outcome::Committed(answer)));
+        self.tell(Event::Done(ticket, EffectOutcome::Committed(answer)));
     }
 
     fn pass(&mut self, ticket: Ticket) -> Pass {
@@ -205,7 +208,8 @@ impl Shell {
         let victim = if self.passes <= ONLINE_PASSES { "Online" } else { "Offline" };
         let view = |responder: &str| {
             let members = [(VICTIM, victim), ("s2", "Online"), ("s3", "Online")];
-            let listed = members.map(|(name, word)| Listed::new(name.into(), Status::from_word(word)));
+            let listed =
+                members.map(|(name, word)| ListedMember::new(name.into(), ListedStatus::from_word(word)));
             ClusterView::new(self.now(), responder.into(), Some("s2".into()), listed.into()).unwrap()
         };
         Pass {
@@ -236,7 +240,7 @@ impl Shell {
                 }
                 Err(why) => Err(bmc_error(&why)),
             };
-            drop(events.send(Event::Done(ticket, Outcome::Opened(result))));
+            drop(events.send(Event::Done(ticket, EffectOutcome::Opened(result))));
         });
     }
 
@@ -251,7 +255,7 @@ impl Shell {
             let ended = BootTime::new(zero.elapsed());
             let result = read.as_ref().map(report).map_err(bmc_error);
             *latest = read.ok();
-            drop(events.send(Event::Done(ticket, Outcome::Read(ReadDone { began, ended, result }))));
+            drop(events.send(Event::Done(ticket, EffectOutcome::Read(ReadDone { began, ended, result }))));
         });
     }
 
@@ -271,7 +275,7 @@ impl Shell {
             let ended = BootTime::new(zero.elapsed());
             let report = proof::SendReport { began, ended, answer: answer(&sent), detail: String::new() };
             assert_eq!(report.may_have_been_sent(), sent.may_have_been_sent());
-            drop(events.send(Event::Done(ticket, Outcome::Sent(report))));
+            drop(events.send(Event::Done(ticket, EffectOutcome::Sent(report))));
         });
     }
 }
@@ -298,7 +302,7 @@ fn reason(word: &str) -> ReasonCode {
 }
 
 fn bmc_error(why: &RedfishError) -> BmcError {
-    BmcError { reason: reason(why.reason()), transient: why.is_passing(), detail: why.to_string() }
+    BmcError { reason: reason(why.reason()), transient: why.is_transient(), detail: why.to_string() }
 }
 
 fn report(reported: &Reported) -> proof::Reported {
@@ -307,7 +311,7 @@ fn report(reported: &Reported) -> proof::Reported {
         ReportedUuid::Malformed => RawIdentity::Text("malformed".to_owned()),
         ReportedUuid::Text(text) => RawIdentity::Text(text.clone()),
     };
-    let power = proof::PowerWord::from_redfish(reported.power.word());
+    let power = proof::PowerState::from_redfish(reported.power.word());
     proof::Reported { identity, power, detail: String::new() }
 }
 

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use apelora_lab::redfish::{After, Framing, Reply, Seen, Service, Whole};
+use apelora_lab::redfish::{AfterResponse, Framing, FullResponse, Handler, HttpReply, ReceivedRequest};
 use serde_json::Value;
 
-/// The steps of a case, in order.
+/// The requests that a test case expects and the BMC's answers to them, in order.
 ///
-/// The BMC's state does not change between steps. An unscripted read gets the same answer as the previous
+/// Only a scripted step changes the BMC's state. An unscripted read gets the same answer as the previous
 /// read, so a client may poll more often than the case expects. Any other unscripted request is recorded as
 /// unforeseen.
 pub(crate) struct Script {
@@ -18,9 +18,9 @@ pub(crate) struct Script {
 
 struct State {
     steps: Vec<Value>,
-    last: HashMap<String, Reply>,
+    last: HashMap<String, HttpReply>,
     refusals: i64,
-    seen: Vec<Seen>,
+    seen: Vec<ReceivedRequest>,
     unforeseen: Vec<String>,
 }
 
@@ -36,7 +36,7 @@ impl Script {
         self.state.lock().unwrap().seen.iter().filter(|request| request.method == "POST").count()
     }
 
-    pub(crate) fn seen(&self) -> Vec<Seen> {
+    pub(crate) fn seen(&self) -> Vec<ReceivedRequest> {
         self.state.lock().unwrap().seen.clone()
     }
 
@@ -45,8 +45,8 @@ impl Script {
     }
 }
 
-impl Service for Script {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Script {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let mut state = self.state.lock().unwrap();
         state.seen.push(request.clone());
         let what = format!("{} {}", request.method, request.path);
@@ -58,7 +58,7 @@ impl Service for Script {
             }
             let vanishes = state.next_breaks_the_connection();
             let reply = reply(&step, vanishes);
-            if request.method == "GET" && matches!(reply, Reply::Whole(_)) {
+            if request.method == "GET" && matches!(reply, HttpReply::Whole(_)) {
                 state.last.insert(what, reply.clone());
             }
             reply
@@ -66,7 +66,7 @@ impl Service for Script {
             last.clone()
         } else {
             state.unforeseen.push(what);
-            Reply::Whole(Whole::empty(500))
+            HttpReply::Whole(FullResponse::empty(500))
         }
     }
 
@@ -103,9 +103,9 @@ impl State {
     }
 }
 
-fn reply(step: &Value, vanishes: bool) -> Reply {
+fn reply(step: &Value, vanishes: bool) -> HttpReply {
     if step["drop"] == "after_request" {
-        return Reply::Drop;
+        return HttpReply::Drop;
     }
     let body = if let Some(raw) = step["raw"].as_str() {
         raw.as_bytes().to_vec()
@@ -127,12 +127,12 @@ fn reply(step: &Value, vanishes: bool) -> Reply {
     if !headers.iter().any(|(name, _)| name == "Content-Type") {
         headers.push(("Content-Type".to_owned(), "application/json".to_owned()));
     }
-    Reply::Whole(Whole {
+    HttpReply::Whole(FullResponse {
         status: u16::try_from(step["status"].as_u64().unwrap()).unwrap(),
         headers,
         body,
         framing,
         pace: step["drip_ms"].as_u64().map(Duration::from_millis),
-        after: if vanishes { After::Vanish } else { After::Keep },
+        after: if vanishes { AfterResponse::Vanish } else { AfterResponse::Keep },
     })
 }

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::fmt::Write as _;
 
-use apelora_lab::redfish::{Reply, Seen, Service, TlsVersion, Whole};
+use apelora_lab::redfish::{FullResponse, Handler, HttpReply, ReceivedRequest, TlsVersion};
 use apelora_redfish::SendReport;
 use serde_json::json;
 
@@ -33,17 +33,17 @@ struct Echo {
 /// User and password in base64, as sent for basic authentication but without padding.
 const ENCODED: &str = "YXBlbG9yYTpTM2NyM3QtIm1hcmtlciI";
 
-impl Service for Echo {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Echo {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let sent = request.header("authorization").unwrap();
         assert_eq!(sent.trim_end_matches('='), format!("Basic {ENCODED}"));
         let error = json!({"error": {"code": sent, "message": sent, "@Message.ExtendedInfo": [
             {"MessageId": ENCODED, "Message": sent, "MessageArgs": [sent, PASSWORD]}]}});
         if request.method == "POST" {
-            return Reply::Whole(Whole::json(self.reset, &error).with_header("Location", sent));
+            return HttpReply::Whole(FullResponse::json(self.reset, &error).with_header("Location", sent));
         }
         if self.status != 200 {
-            return Reply::Whole(Whole::json(self.status, &error).with_header("Location", sent));
+            return HttpReply::Whole(FullResponse::json(self.status, &error).with_header("Location", sent));
         }
         let target = format!("{SYSTEM}/Actions/ComputerSystem.Reset");
         let mut body = json!({"@odata.id": SYSTEM, "UUID": "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27", "PowerState": "On",
@@ -56,10 +56,13 @@ impl Service for Echo {
             Place::Type => body["UUID"] = json!([sent]),
             Place::Location | Place::Nowhere => {}
             Place::Body => {
-                return Reply::Whole(Whole { body: sent.as_bytes().to_vec(), ..Whole::empty(200) });
+                return HttpReply::Whole(FullResponse {
+                    body: sent.as_bytes().to_vec(),
+                    ..FullResponse::empty(200)
+                });
             }
         }
-        Reply::Whole(Whole::json(200, &body).with_header("Location", ENCODED))
+        HttpReply::Whole(FullResponse::json(200, &body).with_header("Location", ENCODED))
     }
 }
 

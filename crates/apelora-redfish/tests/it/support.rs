@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fs, io};
 
-use apelora_lab::redfish::{Authority, CertificatePlan, Server, Service, TlsVersion};
+use apelora_lab::redfish::{CertificateAuthority, CertificatePlan, Handler, HttpsServer, TlsVersion};
 use apelora_redfish::{
     Conversation, Dial, Dialed, Dialing, Endpoint, RedfishError, SystemChoice, SystemPath, Target, Trust,
 };
@@ -37,9 +37,9 @@ pub(crate) fn json(path: &Path) -> Value {
 }
 
 /// The CA that the tests trust.
-pub(crate) fn authority() -> &'static Authority {
-    static AUTHORITY: OnceLock<Authority> = OnceLock::new();
-    AUTHORITY.get_or_init(|| Authority::new("Test authority").unwrap())
+pub(crate) fn authority() -> &'static CertificateAuthority {
+    static AUTHORITY: OnceLock<CertificateAuthority> = OnceLock::new();
+    AUTHORITY.get_or_init(|| CertificateAuthority::new("Test authority").unwrap())
 }
 
 /// Writes `pem` to a new CA file and returns its path.
@@ -52,22 +52,22 @@ pub(crate) fn ca_file(pem: &str) -> PathBuf {
 }
 
 /// A server with a good certificate.
-pub(crate) fn server<S: Service>(service: S, version: TlsVersion) -> Arc<Server<S>> {
+pub(crate) fn server<S: Handler>(service: S, version: TlsVersion) -> Arc<HttpsServer<S>> {
     let identity = authority().issue(&CertificatePlan::for_address(ADDRESS)).unwrap();
-    Server::new(service, identity.server(version).unwrap())
+    HttpsServer::new(service, identity.server(version).unwrap())
 }
 
 /// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
 /// idle.
 pub(crate) struct Wire<S> {
-    server: Arc<Server<S>>,
+    server: Arc<HttpsServer<S>>,
     /// Everything that clients have written, as an eavesdropper sees it.
     tap: Arc<Mutex<Vec<u8>>>,
     dials: AtomicU32,
 }
 
-impl<S: Service> Wire<S> {
-    pub(crate) fn to(server: &Arc<Server<S>>) -> Arc<Self> {
+impl<S: Handler> Wire<S> {
+    pub(crate) fn to(server: &Arc<HttpsServer<S>>) -> Arc<Self> {
         Arc::new(Self { server: Arc::clone(server), tap: Arc::default(), dials: AtomicU32::new(0) })
     }
 
@@ -75,7 +75,8 @@ impl<S: Service> Wire<S> {
         self.dials.load(Ordering::Relaxed)
     }
 
-    /// The lengths of the application data records (RFC 8446 section 5.1: type 23) that clients have written.
+    /// The lengths of the TLS application data records (RFC 8446 section 5.1: type 23) that clients have
+    /// written.
     pub(crate) fn application_data(&self) -> Vec<usize> {
         let tap = self.tap.lock().unwrap();
         let (mut rest, mut lengths) = (tap.as_slice(), Vec::new());
@@ -90,7 +91,7 @@ impl<S: Service> Wire<S> {
     }
 }
 
-impl<S: Service> Dial for Wire<S> {
+impl<S: Handler> Dial for Wire<S> {
     fn dial<'a>(&'a self, to: &'a Endpoint, _by: Instant) -> Dialing<'a> {
         Box::pin(async move {
             self.dials.fetch_add(1, Ordering::Relaxed);
@@ -162,8 +163,8 @@ pub(crate) fn soon() -> Instant {
     within(Duration::from_secs(10))
 }
 
-pub(crate) async fn open<S: Service>(
-    server: &Arc<Server<S>>,
+pub(crate) async fn open<S: Handler>(
+    server: &Arc<HttpsServer<S>>,
     target: &Target,
 ) -> Result<Conversation, RedfishError> {
     Conversation::open_through(Wire::to(server), target, &PASSWORD.into(), soon()).await

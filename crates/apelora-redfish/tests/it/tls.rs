@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use apelora_http::CertificateSummary;
 use apelora_lab::redfish::{
-    After, Authority, Bmc, CertificatePlan, Identity, Life, Personality, Server, TlsVersion,
+    AfterResponse, CertificateAuthority, CertificatePlan, HttpsServer, Personality, RedfishBmc, TlsIdentity,
+    TlsVersion, Validity,
 };
 use apelora_redfish::{
     Conversation, Dial, Dialing, Endpoint, RedfishError, SendReport, Target, Trust, shown_through,
@@ -20,11 +21,12 @@ use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, path, se
 
 /// The length of an encrypted TLS 1.3 alert: 2 bytes, plus 1 for the type and 16 for the tag.
 ///
-/// A client that rejects the certificate sends no longer record. A request with credentials is much longer.
+/// A client that rejects the certificate must not send any encrypted record larger than this. A request with
+/// credentials is much longer.
 const ALERT: usize = 19;
 
-fn bmc() -> Bmc {
-    Bmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD)
+fn bmc() -> RedfishBmc {
+    RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD)
 }
 
 fn at_system() -> Target {
@@ -35,17 +37,17 @@ fn good() -> CertificatePlan {
     CertificatePlan::for_address(ADDRESS)
 }
 
-fn issued(plan: &CertificatePlan) -> Identity {
+fn issued(plan: &CertificatePlan) -> TlsIdentity {
     authority().issue(plan).unwrap()
 }
 
-/// Tries to read a system from a BMC with this certificate, and to switch it off.
+/// Tries to read a system from a BMC that presents `identity`, and to switch that system off.
 async fn attempt(
-    identity: &Identity,
+    identity: &TlsIdentity,
     target: &Target,
     version: TlsVersion,
-) -> (Result<(), RedfishError>, Arc<Wire<Bmc>>) {
-    let server = Server::new(bmc(), identity.server(version).unwrap());
+) -> (Result<(), RedfishError>, Arc<Wire<RedfishBmc>>) {
+    let server = HttpsServer::new(bmc(), identity.server(version).unwrap());
     let wire = Wire::to(&server);
     let opened =
         Conversation::open_through(Arc::clone(&wire) as Arc<dyn Dial>, target, &PASSWORD.into(), soon())
@@ -62,16 +64,21 @@ async fn attempt(
 async fn bad_certificates_are_refused_before_credentials_leave() {
     let neighbour: IpAddr = "192.0.2.11".parse().unwrap();
     let plain = CertificatePlan { addresses: Vec::new(), ..good() };
-    let other = Authority::new("Some other authority").unwrap();
-    let factory = Identity::self_signed(&CertificatePlan { is_authority: true, ..good() }).unwrap();
+    let other = CertificateAuthority::new("Some other authority").unwrap();
+    let factory = TlsIdentity::self_signed(&CertificatePlan { is_authority: true, ..good() }).unwrap();
     let trusting = |pem: &str| Target { trust: Trust::OnlyFile(ca_file(pem)), ..at_system() };
     let factory_trusted = trusting(factory.pem());
 
-    let cases: Vec<(&str, Identity, Target, &str)> = vec![
-        ("expired", issued(&CertificatePlan { life: Life::Expired, ..good() }), at_system(), "expired on"),
+    let cases: Vec<(&str, TlsIdentity, Target, &str)> = vec![
+        (
+            "expired",
+            issued(&CertificatePlan { life: Validity::Expired, ..good() }),
+            at_system(),
+            "expired on",
+        ),
         (
             "not yet valid",
-            issued(&CertificatePlan { life: Life::NotYet, ..good() }),
+            issued(&CertificatePlan { life: Validity::NotYet, ..good() }),
             at_system(),
             "not valid before",
         ),
@@ -105,7 +112,7 @@ async fn bad_certificates_are_refused_before_credentials_leave() {
         ),
         (
             "self-signed",
-            Identity::self_signed(&good()).unwrap(),
+            TlsIdentity::self_signed(&good()).unwrap(),
             at_system(),
             "not issued by a trusted authority",
         ),
@@ -133,7 +140,7 @@ async fn bad_certificates_are_refused_before_credentials_leave() {
             let (result, wire) = attempt(identity, target, version).await;
             let why = result.expect_err(name);
             assert!(why.to_string().contains(defect), "{name}, {version:?}: {why}");
-            assert!(why.reason().starts_with("tls_") && !why.is_passing(), "{name}");
+            assert!(why.reason().starts_with("tls_") && !why.is_transient(), "{name}");
             let longest = wire.application_data().into_iter().max().unwrap_or(0);
             assert!(longest <= ALERT, "{name}, {version:?}: {longest} bytes left after the refusal");
         }
@@ -143,7 +150,7 @@ async fn bad_certificates_are_refused_before_credentials_leave() {
 
 #[tokio::test]
 async fn good_certificates_are_believed() {
-    let own = Identity::self_signed(&good()).unwrap();
+    let own = TlsIdentity::self_signed(&good()).unwrap();
     let trusted = Target { trust: Trust::OnlyFile(ca_file(own.pem())), ..at_system() };
     for version in [TlsVersion::V12, TlsVersion::V13] {
         for (identity, target) in [(&issued(&good()), &at_system()), (&own, &trusted)] {
@@ -173,7 +180,7 @@ async fn a_name_is_checked_as_a_name() {
 
 #[tokio::test]
 async fn refusals_name_the_remedy() {
-    let expired = issued(&CertificatePlan { life: Life::Expired, ..good() });
+    let expired = issued(&CertificatePlan { life: Validity::Expired, ..good() });
     let (result, _) = attempt(&expired, &at_system(), TlsVersion::V13).await;
     let said = result.unwrap_err().to_string();
     assert!(said.contains("expired on 2021-01-01") && said.contains("install a new certificate"), "{said}");
@@ -206,7 +213,7 @@ async fn a_ca_file_that_cannot_be_used_is_a_refusal_and_nobody_is_dialled() {
 
 #[tokio::test]
 async fn a_renewed_authority_needs_no_restart() {
-    let renewed = Authority::new("Renewed authority").unwrap();
+    let renewed = CertificateAuthority::new("Renewed authority").unwrap();
     let target = at_system();
     let (result, _) = attempt(&renewed.issue(&good()).unwrap(), &target, TlsVersion::V13).await;
     assert_eq!(result.unwrap_err().reason(), "tls_issuer");
@@ -217,7 +224,8 @@ async fn a_renewed_authority_needs_no_restart() {
     result.unwrap();
 }
 
-/// A BMC that is replaced during a conversation. Address and CA stay the same, but the certificate changes.
+/// A BMC that is replaced during a conversation. The address and the CA stay the same, but the certificate
+/// changes.
 struct Swapped {
     first: Arc<dyn Dial>,
     second: Arc<dyn Dial>,
@@ -233,7 +241,7 @@ impl Dial for Swapped {
 
 #[tokio::test]
 async fn a_peer_that_changes_during_a_conversation_is_sent_nothing() {
-    let one = server(Closing(bmc(), After::Close), TlsVersion::V13);
+    let one = server(Closing(bmc(), AfterResponse::Close), TlsVersion::V13);
     let two = server(bmc(), TlsVersion::V13);
     let (first, second) = (Wire::to(&one), Wire::to(&two));
     let now = AtomicBool::new(false);
@@ -246,7 +254,7 @@ async fn a_peer_that_changes_during_a_conversation_is_sent_nothing() {
     swapped.now.store(true, Ordering::Relaxed);
     match conversation.force_off(&reported, &mut || true, soon()).await {
         SendReport::NotSent(why) => {
-            assert!(why.to_string().contains("another certificate than before"), "{why}");
+            assert!(why.to_string().contains("a different certificate than before"), "{why}");
         }
         other => panic!("{other:?}"),
     }
@@ -294,34 +302,34 @@ async fn a_peer_without_usable_tls_is_told_apart() {
 }
 
 /// A target that pins the given certificates.
-fn pinning(pins: &[&Identity]) -> Target {
+fn pinning(pins: &[&TlsIdentity]) -> Target {
     let pins = pins.iter().map(|identity| CertificateSummary::of(identity.der()).sha256).collect();
     Target { trust: Trust::PinnedLeaf(pins), ..at_system() }
 }
 
 /// The certificates with which BMCs leave the factory (`tests/data/redfish/certificates.md`).
-fn factory_certificates() -> Vec<(&'static str, Identity)> {
+fn factory_certificates() -> Vec<(&'static str, TlsIdentity)> {
     let elsewhere = || CertificatePlan { addresses: Vec::new(), ..good() };
-    let self_signed = |plan| Identity::self_signed(&plan).unwrap();
+    let self_signed = |plan| TlsIdentity::self_signed(&plan).unwrap();
     let named = |name: &str| CertificatePlan { dns_names: vec![name.to_owned()], ..elsewhere() };
-    let unknown = Authority::new("Default Issuer (Do not trust)").unwrap();
+    let unknown = CertificateAuthority::new("Default Issuer (Do not trust)").unwrap();
     vec![
         ("OpenBMC", self_signed(CertificatePlan { is_authority: true, ..named("testhost") })),
         ("Cisco", self_signed(elsewhere())),
         ("Supermicro", self_signed(CertificatePlan { is_authority: true, ..elsewhere() })),
         (
             "BlueField",
-            self_signed(CertificatePlan { life: Life::NoClock, is_authority: true, ..named("dpu-bmc") }),
+            self_signed(CertificatePlan { life: Validity::NoClock, is_authority: true, ..named("dpu-bmc") }),
         ),
         ("iLO", unknown.issue(&named("ILOCZ12345678")).unwrap()),
         ("Lenovo", self_signed(named("XCC-7D76-J1234567"))),
-        ("expired", self_signed(CertificatePlan { life: Life::Expired, ..elsewhere() })),
+        ("expired", self_signed(CertificatePlan { life: Validity::Expired, ..elsewhere() })),
     ]
 }
 
 #[tokio::test]
 async fn a_pinned_factory_certificate_is_believed_and_no_other() {
-    let other = Identity::self_signed(&good()).unwrap();
+    let other = TlsIdentity::self_signed(&good()).unwrap();
     for (maker, factory) in factory_certificates() {
         for version in [TlsVersion::V12, TlsVersion::V13] {
             for pins in [&[&factory][..], &[&other, &factory]] {
@@ -335,7 +343,7 @@ async fn a_pinned_factory_certificate_is_believed_and_no_other() {
             ] {
                 let (result, wire) = attempt(shown, &target, version).await;
                 let why = result.expect_err(maker);
-                assert!(why.reason().starts_with(reason) && !why.is_passing(), "{maker}: {why}");
+                assert!(why.reason().starts_with(reason) && !why.is_transient(), "{maker}: {why}");
                 let longest = wire.application_data().into_iter().max().unwrap_or(0);
                 assert!(longest <= ALERT, "{maker}, {version:?}: {longest} bytes left after the refusal");
             }
@@ -345,7 +353,8 @@ async fn a_pinned_factory_certificate_is_believed_and_no_other() {
 
 #[tokio::test]
 async fn only_the_servers_own_certificate_counts() {
-    let (own, pinned) = (|| Identity::self_signed(&good()).unwrap(), Identity::self_signed(&good()).unwrap());
+    let (own, pinned) =
+        (|| TlsIdentity::self_signed(&good()).unwrap(), TlsIdentity::self_signed(&good()).unwrap());
     let (result, _) = attempt(&own().followed_by(&pinned), &pinning(&[&pinned]), TlsVersion::V13).await;
     assert_eq!(result.unwrap_err().reason(), "tls_pin");
     let first = own();
@@ -353,10 +362,11 @@ async fn only_the_servers_own_certificate_counts() {
     attempt(&first.followed_by(&pinned), &target, TlsVersion::V13).await.0.unwrap();
 }
 
-/// The private key is in public firmware images, so the certificate is refused even if pinned or CA-signed.
+/// A certificate whose private key is published in firmware images is refused, even if it is pinned or
+/// CA-signed.
 #[tokio::test]
 async fn a_factory_key_that_many_devices_share_is_refused() {
-    let shared = Identity::with_shared_key(&good()).unwrap();
+    let shared = TlsIdentity::with_shared_key(&good()).unwrap();
     let trusted = Target { trust: Trust::OnlyFile(ca_file(shared.pem())), ..at_system() };
     for target in [pinning(&[&shared]), trusted] {
         let (result, wire) = attempt(&shared, &target, TlsVersion::V13).await;
@@ -375,8 +385,8 @@ async fn a_factory_key_that_many_devices_share_is_refused() {
 #[tokio::test]
 async fn the_certificate_is_shown_without_sending_anything() {
     let (_, factory) = factory_certificates().remove(0);
-    let show = async |identity: &Identity| {
-        let server = Server::new(bmc(), identity.server(TlsVersion::V13).unwrap());
+    let show = async |identity: &TlsIdentity| {
+        let server = HttpsServer::new(bmc(), identity.server(TlsVersion::V13).unwrap());
         let wire = Wire::to(&server);
         let shown = shown_through(Arc::clone(&wire) as Arc<dyn Dial>, &at_system().endpoint, soon()).await;
         assert_eq!(server.stats().requests(), 0);
@@ -385,6 +395,6 @@ async fn the_certificate_is_shown_without_sending_anything() {
     assert_eq!(show(&factory).await.unwrap(), CertificateSummary::of(factory.der()));
     let thief = show(&factory.with_another_key().unwrap()).await.unwrap_err();
     assert!(!thief.may_have_been_sent(), "{thief}");
-    let shared = show(&Identity::with_shared_key(&good()).unwrap()).await.unwrap_err();
-    assert!(shared.to_string().contains("everybody can have the private key"), "{shared}");
+    let shared = show(&TlsIdentity::with_shared_key(&good()).unwrap()).await.unwrap_err();
+    assert!(shared.to_string().contains("is publicly known"), "{shared}");
 }

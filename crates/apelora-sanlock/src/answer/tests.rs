@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::command::LockspaceName;
 
-/// Recorded answers of sanlock 3.8.5: two hosts of a lockspace, as the first one sees them.
+/// Answers recorded from sanlock 3.8.5 on the first host of a two-host lockspace.
 const LOCKSPACES: &[u8] = include_bytes!("../../tests/recorded/lockspaces.bin");
 const HOSTS: &[u8] = include_bytes!("../../tests/recorded/hosts.bin");
 const HOST_STATUS: &[u8] = include_bytes!("../../tests/recorded/host_status.bin");
@@ -55,7 +55,7 @@ fn recorded_answers() {
     assert_eq!(states, BTreeMap::from([(1, live), (2, live)]));
 
     let rows = host_status(&header(&Command::HostStatus(name()), HOST_STATUS).unwrap(), HOST_STATUS).unwrap();
-    let second = Host {
+    let second = LockspaceHost {
         host_id: 2,
         state: None,
         owner_id: 2,
@@ -68,7 +68,7 @@ fn recorded_answers() {
     };
     assert_eq!(rows[&2], second);
     let hosts = joined(&states, rows).unwrap();
-    assert_eq!(hosts[1], Host { state: Some(HostState::Live), ..second });
+    assert_eq!(hosts[1], LockspaceHost { state: Some(HostState::Live), ..second });
 
     let (daemon, spaces) = status(&header(&Command::Status, STATUS).unwrap(), STATUS, Some(7)).unwrap();
     let expected = DaemonStatus {
@@ -108,7 +108,8 @@ fn rows_that_are_lost_are_noticed() {
         fewer.remove(&lost);
         assert_eq!(joined(&fewer, all.clone()), None, "state {lost}");
     }
-    let changes: [fn(&mut Host); 3] = [|h| h.timestamp += 2, |h| h.generation += 1, |h| h.io_timeout = 10];
+    let changes: [fn(&mut LockspaceHost); 3] =
+        [|h| h.timestamp += 2, |h| h.generation += 1, |h| h.io_timeout = 10];
     for (i, change) in changes.iter().enumerate() {
         let mut rows = all.clone();
         change(rows.get_mut(&2).unwrap());
@@ -116,7 +117,7 @@ fn rows_that_are_lost_are_noticed() {
     }
     // A released lease appears in `host_status` but has no state in `get_hosts`.
     let mut rows = all;
-    rows.insert(3, Host { host_id: 3, timestamp: 0, ..rows[&2].clone() });
+    rows.insert(3, LockspaceHost { host_id: 3, timestamp: 0, ..rows[&2].clone() });
     let hosts = joined(&states, rows).unwrap();
     assert_eq!((hosts.len(), hosts[2].state), (3, None));
 }

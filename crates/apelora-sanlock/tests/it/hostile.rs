@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use apelora_sanlock::{
-    CALL_LIMIT, Command, Daemon, DecodeError, LockspaceName, Membership, Reading, SanlockError,
+    CALL_LIMIT, Command, Daemon, DaemonSnapshot, DecodeError, LockspaceName, Membership, SanlockError,
 };
 use tokio::time::Instant;
 
@@ -53,7 +53,7 @@ fn faulty(command: u32, act: Act) -> Peer {
     Peer::start(move |asked, _| if asked == command { act.clone() } else { Act::Say(healthy(asked)) })
 }
 
-async fn read(peer: &Peer) -> Result<Reading, SanlockError> {
+async fn read(peer: &Peer) -> Result<DaemonSnapshot, SanlockError> {
     Daemon::new(peer.socket()).read(Instant::now() + Duration::from_secs(60)).await
 }
 

@@ -1,4 +1,4 @@
-//! A scripted daemon on its own Unix socket. Also used by the worker's tests.
+//! A scripted daemon on its own Unix socket. The worker's tests also use this module.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -10,13 +10,13 @@ use tokio::net::{UnixListener, UnixStream};
 /// What a scripted daemon does with one request.
 #[derive(Clone, Debug)]
 pub(crate) enum Act {
-    /// Sends these bytes and closes the connection, as the real daemon does.
+    /// Sends the given bytes and closes the connection, as the real daemon does.
     Say(Vec<u8>),
-    /// Sends these bytes and keeps the connection open.
+    /// Sends the given bytes and keeps the connection open.
     SayAndHold(Vec<u8>),
-    /// Sends these bytes at one byte per second.
+    /// Sends the given bytes at one byte per second.
     Drip(Vec<u8>),
-    /// Sends these bytes, followed by an endless stream of zeros.
+    /// Sends the given bytes, followed by an endless stream of zeros.
     Endless(Vec<u8>),
 }
 

@@ -1,4 +1,5 @@
-//! Converts the recorded output of `sanlock client` back into the daemon's bytes. Also used by the worker's tests.
+//! Rebuilds the daemon's binary answers from recorded `sanlock client` output. The worker's tests also use
+//! this module.
 //!
 //! The recordings are in `tests/data/fencing/recordings`; see the accompanying README.md. `sanlock client`
 //! prints the daemon's text verbatim, so the conversion restores everything except padding.
@@ -31,7 +32,7 @@ fn named_folder() -> Option<PathBuf> {
     std::env::var("APELORA_TEST_DATA").ok().map(PathBuf::from)
 }
 
-/// What a daemon answered in one run, by command.
+/// The daemon's binary answers from one recorded run, keyed by command number.
 #[derive(Clone, Debug)]
 pub(crate) struct Answers(BTreeMap<u32, Vec<u8>>);
 
@@ -85,7 +86,8 @@ fn blocks(output: &str) -> Vec<(&str, String)> {
 
 type Row = (u64, u64, u64, u32);
 
-/// Parses the output of `gets` into lockspaces and, if available, hosts (id, generation, timestamp, state).
+/// Parses the output of `sanlock client gets` into lockspaces and, if available, hosts (id, generation,
+/// timestamp, state).
 fn gets(output: &str) -> (Vec<Vec<u8>>, Option<Vec<Row>>) {
     let mut spaces = Vec::new();
     let mut hosts = Some(Vec::new());

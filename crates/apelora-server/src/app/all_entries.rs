@@ -1,4 +1,4 @@
-//! Lists the maintenance entries of all nodes. This helps to check entries after nodes changed their owner.
+//! Lists the maintenance entries of all nodes, for example to find entries left behind by a former owner.
 
 use apelora_maintenance::NodeFacts;
 use apelora_store::{EntryNode, EntryQuery, PlacedEntry, StoreError};
@@ -9,10 +9,10 @@ use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, VisibleNodes};
 use crate::error::ApiError;
 
-/// Batch size of further reads, if filtering leaves too few entries of the first read to fill the page.
+/// The number of entries per follow-up query, used when filtering has left the page incomplete.
 const STEP: u32 = 1_000;
 
-/// A page of entries, filtered for the reader.
+/// A page of entries, limited to what the caller may see.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct EntryPage {
     pub(crate) entries: Vec<EntryWithNode>,
@@ -75,7 +75,7 @@ impl App {
     }
 }
 
-/// Filters an entry for the caller. `None` if the caller may not see it.
+/// Redacts an entry for the caller. Returns `None` if the caller may not see the entry at all.
 fn visible(caller: &Caller, placed: PlacedEntry) -> Option<EntryWithNode> {
     let PlacedEntry { node, entry } = placed;
     let facts = NodeFacts {

@@ -7,7 +7,7 @@ use crate::authorise;
 use crate::error::ApiError;
 use crate::route::Ident;
 
-/// History records of one node, filtered for the reader.
+/// The history records of one node, limited to what the caller may see.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct HistoryPage {
     pub(crate) node_uuid: String,
@@ -64,7 +64,8 @@ impl App {
     }
 }
 
-/// Hides the author of a record from readers who may not see it. No other code does this for the history.
+/// Removes the author from `record` if the caller may not see who wrote it. No other function redacts
+/// history.
 fn redact_record(mut record: HistoryRecord, reader: Option<apelora_maintenance::Scope>) -> RedactedRecord {
     if record.author_visible_from.is_some_and(|from| reader.is_none_or(|rank| rank < from)) {
         record.user = None;

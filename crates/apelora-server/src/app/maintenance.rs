@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{App, Context, check_access, store_error};
 use crate::Microversion;
 use crate::auth::{Caller, CallerKind};
-use crate::authorise::{self, Rule};
+use crate::authorise::{self, RuleName};
 use crate::error::ApiError;
 use crate::route::Ident;
 use crate::{machine_accounts, node_ident};
@@ -17,23 +17,23 @@ use crate::{machine_accounts, node_ident};
 pub(crate) struct NewEntry {
     pub(crate) entry_type: String,
     pub(crate) reason: Option<String>,
-    /// JSON text of an object.
+    /// Additional type-specific data: a JSON object, serialized as a string.
     pub(crate) extra: Option<String>,
 }
 
-/// Entries of one node, filtered for the reader.
+/// The entries of one node, limited to what the caller may see.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct NodeEntries {
     pub(crate) node_uuid: String,
     pub(crate) entries: Vec<RedactedEntry>,
 }
 
-/// An entry, filtered for one reader.
+/// An entry from which the details that the caller may not see have been removed.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct RedactedEntry {
     /// The entry. Its user and project are removed if the reader may not see them.
     pub(crate) entry: Entry,
-    /// Whether the reader may not see who asserted the entry.
+    /// Whether the user who created the entry is hidden from the caller.
     pub(crate) asserter_hidden: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct PermittedChanges {
 }
 
 impl App {
-    /// Returns which changes of the node's entries would be accepted from the caller. Changes nothing.
+    /// Returns which entry types the caller may add to the node, and which entries they may release.
     pub(crate) async fn permitted_changes(
         &self,
         caller: &Caller,
@@ -92,7 +92,7 @@ impl App {
         self.change_entries(cx, ident, cx.rule, &Operation::ReleaseAll).await.map(drop)
     }
 
-    /// POST …/maintenance: returns the entry, and whether it is new.
+    /// Adds an entry (POST …/maintenance). Returns the entry, and whether this request created it.
     pub(crate) async fn add_entry(
         &self,
         cx: Context<'_>,
@@ -131,7 +131,7 @@ impl App {
     /// Checks whether the caller may release all entries of the node now. It changes nothing and takes no lock.
     ///
     /// # Errors
-    /// The error that [`Self::clear_maintenance`] would return.
+    /// Returns the error that [`Self::clear_maintenance`] would return.
     pub(crate) async fn check_release(&self, cx: Context<'_>, ident: &Ident) -> Result<(), ApiError> {
         let row = self.find(cx, ident, cx.rule, &[]).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
@@ -173,7 +173,7 @@ impl App {
         &self,
         cx: Context<'_>,
         ident: &Ident,
-        rule: Rule,
+        rule: RuleName,
         operation: &Operation,
     ) -> Result<ChangedNode, ApiError> {
         let row = self.find(cx, ident, rule, &[]).await?;
@@ -201,9 +201,11 @@ impl App {
     }
 }
 
-/// Returns the policy rule for releasing legacy and fault entries. A release by id uses the rule for clearing
-/// the maintenance flag; other operations use their own `rule`.
-fn release_rule(operation: &Operation, rule: Rule) -> Rule {
+/// Returns the policy rule that `operation` needs in order to release `legacy` and `fault` entries.
+///
+/// Releasing one entry by id needs the rule for clearing the maintenance flag. Any other operation needs
+/// `rule`.
+fn release_rule(operation: &Operation, rule: RuleName) -> RuleName {
     match operation {
         Operation::Release { .. } => authorise::MAINTENANCE_CLEAR,
         _ => rule,
@@ -216,19 +218,19 @@ pub(super) fn plan_change(
     operation: &Operation,
     locked: &LockedRow,
     authority: &Authority,
-    governed_by: Rule,
+    governed_by: RuleName,
     stamp: &Stamp,
 ) -> Result<NodeChange, ApiError> {
     plan_operation(cx, operation, &locked.node, authority, governed_by, stamp).map(Into::into)
 }
 
-/// Plans the operation with the caller's policy.
+/// Plans the operation, using the policy rules to decide which entries the caller may release.
 fn plan_operation(
     cx: Context<'_>,
     operation: &Operation,
     on: &LockedNode,
     authority: &Authority,
-    governed_by: Rule,
+    governed_by: RuleName,
     stamp: &Stamp,
 ) -> Result<Plan, ApiError> {
     let mut may_release = |entry: &Entry| authorise::may_release(cx.caller, &on.node, entry, governed_by);
@@ -242,7 +244,8 @@ fn may_be_blocked(operation: &Operation) -> bool {
     matches!(operation, Operation::Release { .. } | Operation::ReleaseAll)
 }
 
-/// Hides an entry's asserter and fault details from readers who may not see them. No other code does this for entries.
+/// Removes an entry's creator and fault details if the caller may not see them. No other function redacts
+/// entries.
 pub(super) fn redact_entry(mut entry: Entry, reader: &Authority) -> RedactedEntry {
     let asserter_hidden = entry.hides_asserter_from(reader.scope);
     if asserter_hidden {

@@ -1,5 +1,6 @@
-//! Carries out requests with policy, the store and the maintenance planner. Apart from error texts, it contains no
-//! HTTP.
+//! The application layer: executes requests using the policy rules, the store and the maintenance planner.
+//!
+//! Its only HTTP-specific part is the errors that it returns.
 
 mod all_entries;
 mod history;
@@ -19,8 +20,8 @@ pub(crate) use history::RedactedRecord;
 pub(crate) use maintenance::{NewEntry, NodeEntries, PermittedChanges, RedactedEntry};
 
 use crate::auth::Caller;
-use crate::authorise::{self, RequiredRules, Rule};
-use crate::config::Sources;
+use crate::authorise::{self, RequiredRules, RuleName};
+use crate::config::ClockAndIds;
 use crate::error::ApiError;
 use crate::route::Ident;
 use crate::{Microversion, node_ident};
@@ -35,7 +36,7 @@ const FACTS: [NodeColumn; 4] = [NodeColumn::Uuid, NodeColumn::Name, NodeColumn::
 #[derive(Debug)]
 pub(crate) struct App {
     store: Store,
-    sources: Sources,
+    sources: ClockAndIds,
     host: String,
     settings: Vec<SettingStatus>,
     has_majority: bool,
@@ -45,12 +46,17 @@ pub(crate) struct App {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) caller: &'a Caller,
-    pub(crate) rule: Rule,
+    pub(crate) rule: RuleName,
     pub(crate) version: Microversion,
 }
 
 impl App {
-    pub(crate) fn new(store: Store, sources: Sources, host: String, settings: Vec<SettingStatus>) -> Self {
+    pub(crate) fn new(
+        store: Store,
+        sources: ClockAndIds,
+        host: String,
+        settings: Vec<SettingStatus>,
+    ) -> Self {
         Self { store, sources, host, settings, has_majority: true }
     }
 
@@ -62,7 +68,7 @@ impl App {
         Some(Self { store, sources, host, settings, has_majority: false })
     }
 
-    /// Whether the database accepts changes. Otherwise its data may be old.
+    /// Whether the database has quorum. Without quorum, it rejects writes and its data may be stale.
     pub(crate) const fn has_majority(&self) -> bool {
         self.has_majority
     }
@@ -91,9 +97,9 @@ impl App {
         self.sources.new_id()
     }
 
-    /// Creates the time and the ids of a change.
+    /// Generates the timestamp and the ids for one change.
     ///
-    /// This happens before the lock, so that a retried transaction writes the same rows.
+    /// They are generated before the node is locked, so that a retried transaction writes identical rows.
     pub(crate) fn stamp(&self) -> Stamp {
         Stamp::new(self.sources.new_id(), self.sources.new_id(), self.sources.now(), self.host.clone())
     }
@@ -130,7 +136,7 @@ impl App {
         self.store.node(&key, columns).await.map_err(store_error)
     }
 
-    /// Changes a node under its lock.
+    /// Locks a node's row and applies a change to it.
     ///
     /// `decide` gets the locked row and the caller's authority, which is computed from that row.
     async fn change(
@@ -172,10 +178,10 @@ fn check_access(
     needs.check(cx.caller, node)
 }
 
-/// Converts an ident to a store key. `None` if no node can have this ident.
+/// Converts a node's UUID or name to a lookup key. `None` if `ident` cannot match any node.
 ///
 /// # Errors
-/// 400 for a name that is invalid in this version.
+/// Returns 400 for a name that is invalid in `version`.
 fn key(ident: &str, version: Microversion) -> Result<Option<NodeKey>, ApiError> {
     if let Some(uuid) = node_ident::canonical_uuid(ident) {
         return Ok(Some(NodeKey::Uuid(uuid)));
@@ -189,7 +195,7 @@ fn key(ident: &str, version: Microversion) -> Result<Option<NodeKey>, ApiError> 
     Ok(Some(NodeKey::Name(ident.to_owned())))
 }
 
-/// Converts an error of a read.
+/// Converts the error from a failed database read to an API error.
 #[expect(clippy::needless_pass_by_value, reason = "handed to map_err")]
 pub(crate) fn store_error(failure: StoreError) -> ApiError {
     match &failure {
@@ -205,7 +211,7 @@ pub(crate) fn store_error(failure: StoreError) -> ApiError {
     }
 }
 
-/// Converts an error of a change to the node with this uuid.
+/// Converts the error from a failed update of node `uuid` to an API error.
 fn change_error<E>(failure: ChangeError<E>, uuid: &str) -> ApiError {
     match failure {
         ChangeError::Conflict(conflict) => conflict_error(&conflict, uuid),
@@ -219,7 +225,7 @@ fn change_error<E>(failure: ChangeError<E>, uuid: &str) -> ApiError {
             ApiError::resource(
                 http::StatusCode::SERVICE_UNAVAILABLE,
                 format!(
-                    "The database did not confirm the change. It may have been made, whole or not at all: read node \
+                    "The database did not confirm the change. It was made completely or not at all: read node \
                      {uuid} back before you retry"
                 ),
             )
@@ -229,7 +235,7 @@ fn change_error<E>(failure: ChangeError<E>, uuid: &str) -> ApiError {
             ApiError::internal()
         }
         ChangeError::NotFound | ChangeError::Reserved { .. } | ChangeError::Refused(_) => {
-            error!("an answer of the store that this change cannot have");
+            error!("the store returned an unexpected result for this change");
             ApiError::internal()
         }
     }

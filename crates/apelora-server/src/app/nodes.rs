@@ -131,10 +131,10 @@ impl App {
         .map(drop)
     }
 
-    /// Returns the filter for nodes of this conductor.
+    /// Returns the filter that selects the nodes managed by `conductor`.
     ///
-    /// This service manages all nodes. So its own name needs no filter (`None`), and any other name gets a
-    /// filter that matches nothing.
+    /// This service manages all nodes. If `conductor` is this service's name, no filter is needed (`None`).
+    /// Any other name gives a filter that matches nothing.
     pub(crate) fn conductor_filter(&self, conductor: &str) -> Option<NodeFilter> {
         (self.host != conductor).then(|| NodeFilter::Any(Vec::new()))
     }
@@ -152,7 +152,8 @@ impl App {
     }
 }
 
-/// Checks whether the node's owner may be changed. While an instance runs on the node, this needs its own rule.
+/// Checks whether the node's owner may be changed. A separate policy rule applies while the node has an
+/// instance.
 ///
 /// Source: Ironic's handler for PATCH of a node.
 fn check_new_owner(cx: Context<'_>, locked: &LockedRow) -> Result<(), ApiError> {

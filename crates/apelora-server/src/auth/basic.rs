@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 
 use super::LoginLimit;
 use super::htpasswd::{self, Users};
-use crate::config::Sources;
+use crate::config::ClockAndIds;
 use crate::config_files;
 use crate::error::ApiError;
 
@@ -51,7 +51,7 @@ struct Credentials {
 }
 
 impl BasicAuth {
-    pub(crate) fn open(path: &Path, sources: &Sources) -> Result<Self, String> {
+    pub(crate) fn open(path: &Path, sources: &ClockAndIds) -> Result<Self, String> {
         let key: Vec<u8> = (0..4).flat_map(|_| sources.new_id().into_bytes()).collect();
         Ok(Self {
             users: RwLock::new(Arc::new(read(path)?)),
@@ -72,7 +72,7 @@ impl BasicAuth {
         Ok(())
     }
 
-    /// Returns the user who sent this request.
+    /// Returns the user who sent the request.
     pub(crate) async fn authenticate(
         &self,
         parts: &request::Parts,
@@ -97,7 +97,7 @@ impl BasicAuth {
             let text = "Too many wrong passwords for this user. Please retry later";
             ApiError::too_many_requests(text, u16::try_from(wait.as_secs() + 1).unwrap_or(u16::MAX))
         })?;
-        let busy = || ApiError::unavailable("Too many passwords wait to be checked. Please retry", 2);
+        let busy = || ApiError::unavailable("Too many password checks are pending. Please retry", 2);
         let permit = tokio::time::timeout(CHECK_WAIT, self.checks.acquire()).await.map_err(|_| busy())?;
         let _permit = permit.map_err(|_| busy())?;
         let matches =
@@ -111,7 +111,8 @@ impl BasicAuth {
         Ok(user)
     }
 
-    /// Computes the cache key. It includes the hash, so that a password change invalidates the cached entry.
+    /// Computes the cache key. It includes the stored password hash, so that a password change invalidates
+    /// the cached entry.
     fn digest(&self, user: &str, hash: &str, password: &[u8]) -> [u8; 32] {
         let mut context = hmac::Context::with_key(&self.key);
         for part in [user.as_bytes(), hash.as_bytes(), password] {

@@ -12,10 +12,11 @@ pub(crate) type Users = HashMap<String, String>;
 /// Maximum length of a user name in characters. It must fit into `asserted_by`.
 const USER_MAX: usize = 255;
 
-/// Parses the text of the file.
+/// Parses the contents of an htpasswd file.
 ///
 /// # Errors
-/// The line number, the problem and what to do. Never the hash.
+/// Fails on an invalid line. The message gives the line number, the problem and a remedy, but never a
+/// password hash.
 pub(crate) fn parse(text: &str) -> Result<Users, String> {
     let mut users = Users::new();
     for (i, line) in text.lines().enumerate() {

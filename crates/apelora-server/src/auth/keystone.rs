@@ -3,7 +3,7 @@
 //! Keystone alone decides who sent an `X-Auth-Token`. Identity headers from clients are never read, and a service token
 //! adds neither roles nor scope. Source: tests/data/policy/README.md section 5.
 
-use apelora_keystone::{Credentials, Identity, Question, Refusal, Token, Validator};
+use apelora_keystone::{AuthRequest, Credentials, Identity, Refusal, Token, Validator};
 use http::header::HeaderName;
 use http::{HeaderMap, request};
 use time::OffsetDateTime;
@@ -14,7 +14,7 @@ use crate::error::ApiError;
 use crate::route;
 
 pub(crate) const TOKEN: HeaderName = HeaderName::from_static("x-auth-token");
-/// The header for tokens in object storage clients. Ironic accepts it too.
+/// An alternative token header, used by object storage clients. Ironic accepts it too.
 const STORAGE_TOKEN: HeaderName = HeaderName::from_static("x-storage-token");
 const SERVICE_TOKEN: HeaderName = HeaderName::from_static("x-service-token");
 
@@ -45,8 +45,8 @@ impl TokenAuth {
         Ok(Self { validator, public_url })
     }
 
-    /// Logs in to Keystone before the first request. This way, problems with the service account are logged at the
-    /// start.
+    /// Logs in to Keystone before the first request. Problems with the service account then appear in the log
+    /// at startup.
     pub(crate) async fn log_in(&self) {
         // The validator logs the error. Keystone may become available later.
         let _ = self.validator.log_in().await;
@@ -62,7 +62,7 @@ impl TokenAuth {
         let _ = self.validator.revoke(token, deadline()).await;
     }
 
-    /// 401 with the address for getting a token.
+    /// Returns a 401 error that tells the client where to get a token.
     pub(crate) fn refusal(&self) -> ApiError {
         ApiError::TokenRequired { uri: self.public_url.clone() }
     }
@@ -86,7 +86,7 @@ impl TokenAuth {
         };
         // Use the path that the router sees. Otherwise another spelling could bypass an access rule.
         let path = route::decoded(parts.uri.path());
-        let question = Question {
+        let question = AuthRequest {
             token: &token,
             service_token: service_token.as_ref(),
             method: parts.method.as_str(),
@@ -107,7 +107,7 @@ fn deadline() -> Instant {
     Instant::now() + std::time::Duration::from_secs(DECISION_SECS)
 }
 
-/// Returns the value of a header that occurs exactly once. With two values, it would be unclear which one counts.
+/// Returns the value of the header `name`, or `None` if the header is missing or repeated.
 fn header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a [u8]> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::request::Parts;
 use tokio::time::Instant;
 
-use crate::listener::Connection;
+use crate::listener::ConnectionInfo;
 
 /// Number of wrong passwords that a client may send for one user before it is throttled.
 const BURST: u32 = 10;
@@ -22,14 +22,14 @@ const COUNTERS: usize = 4_096;
 /// Including the address keeps an attacker on another host from locking a user out. Memory use is constant.
 #[derive(Debug)]
 pub(crate) struct LoginLimit {
-    /// Whether `X-Forwarded-For` of a proxy names the client.
+    /// Whether to take the client's address from the `X-Forwarded-For` header set by a proxy.
     proxy_headers: bool,
     hasher: RandomState,
     /// For each counter, the time at which it will have decayed to zero.
     forgotten_at: Mutex<Vec<Option<Instant>>>,
 }
 
-/// The header with which proxies name their client.
+/// The header in which a proxy passes on the client's address.
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
 impl LoginLimit {
@@ -40,7 +40,7 @@ impl LoginLimit {
 
     /// Returns the address of the client that sent a request.
     pub(crate) fn client(&self, parts: &Parts) -> Option<IpAddr> {
-        let peer = || parts.extensions.get::<Connection>().map(|connection| connection.peer);
+        let peer = || parts.extensions.get::<ConnectionInfo>().map(|connection| connection.peer);
         if !self.proxy_headers {
             return peer();
         }
@@ -53,7 +53,7 @@ impl LoginLimit {
     /// Checks whether a password may be tried now.
     ///
     /// # Errors
-    /// The time until the next attempt.
+    /// If the client is throttled, returns how long it must wait.
     pub(crate) fn check(&self, client: Option<IpAddr>, user: &str) -> Result<(), Duration> {
         let now = Instant::now();
         let left = self.with_counter(client, user, |at| at.map_or(Duration::ZERO, |at| at - now));

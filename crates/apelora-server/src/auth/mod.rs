@@ -14,7 +14,7 @@ use apelora_policy::{AuthoritySettings, Creds, Identity, Rules};
 use http::request;
 use time::PrimitiveDateTime;
 
-use crate::config::{AuthStrategy, Sources, StartError};
+use crate::config::{AuthStrategy, ClockAndIds, StartError};
 use crate::error::ApiError;
 use crate::policy::Policy;
 pub(crate) use keystone::{AuthFailure, TOKEN, TokenAuth};
@@ -46,7 +46,7 @@ pub(crate) enum CallerKind {
     NoAuth,
     /// By user name and password: every user has system authority.
     HttpBasic,
-    /// By a Keystone token. Policy rules apply.
+    /// The caller sent a Keystone token. Policy rules apply.
     Keystone,
     /// Not authenticated, because the path is open to everybody.
     Public,
@@ -66,7 +66,7 @@ impl Caller {
         }
     }
 
-    /// Creates a caller in a trust domain where everybody may do everything.
+    /// Creates a caller with full access, for authentication modes that give all users the same rights.
     fn named(kind: CallerKind, user: &str, policy: &Policy) -> Self {
         Self::new(kind, &Identity { user_id: Some(user.to_owned()), ..Identity::default() }, policy)
     }
@@ -105,8 +105,8 @@ impl Authenticator {
     /// Creates the authenticator.
     ///
     /// # Errors
-    /// The user file or the Keystone address is unusable.
-    pub(crate) fn new(strategy: &AuthStrategy, sources: &Sources) -> Result<Self, StartError> {
+    /// Fails if the user file or the Keystone address is unusable.
+    pub(crate) fn new(strategy: &AuthStrategy, sources: &ClockAndIds) -> Result<Self, StartError> {
         match strategy {
             AuthStrategy::NoAuth => Ok(Self::NoAuth),
             AuthStrategy::HttpBasic { user_file } => {
@@ -117,7 +117,7 @@ impl Authenticator {
         }
     }
 
-    /// Whether all callers are in one trust domain, where everybody may do everything.
+    /// Whether this authentication mode gives every caller full access.
     pub(crate) fn is_one_trust_domain(&self) -> bool {
         matches!(self, Self::NoAuth | Self::HttpBasic(_))
     }
@@ -140,7 +140,8 @@ impl Authenticator {
     /// Authenticates the sender of a request and attaches the current policy rules. `now` is the time in UTC.
     ///
     /// # Errors
-    /// 401 and 400. 503 if the credentials could not be validated, with the reason.
+    /// Returns 401 or 400 for missing or invalid credentials. Returns 503, with the reason, if the
+    /// credentials could not be validated.
     pub(crate) async fn authenticate(
         &self,
         parts: &request::Parts,
@@ -177,7 +178,7 @@ impl Authenticator {
         }
     }
 
-    /// Returns the file to check for changes.
+    /// Returns the path of the htpasswd file, if one is used, so that it can be watched for changes.
     pub(crate) fn user_file(&self) -> Option<&Path> {
         match self {
             Self::NoAuth | Self::Keystone(_) => None,
@@ -188,7 +189,7 @@ impl Authenticator {
     /// Reads the user file again. After an error, the previous users stay in force.
     ///
     /// # Errors
-    /// The problem with the file.
+    /// Fails if the file is unreadable or invalid.
     pub(crate) fn reload(&self) -> Result<(), String> {
         match self {
             Self::NoAuth | Self::Keystone(_) => Ok(()),

@@ -15,7 +15,7 @@ use crate::error::ApiError;
 /// Token authentication is not at risk, because only programs send tokens.
 ///
 /// # Errors
-/// 403 for a cross-site request.
+/// Returns 403 for a cross-site request.
 pub(crate) fn check_origin(caller: &Caller, parts: &request::Parts) -> Result<(), ApiError> {
     // Another site can make its name resolve to 127.0.0.1 (DNS rebinding), and could then read all responses.
     if caller.kind == CallerKind::NoAuth && !has_safe_host(&parts.headers) {
@@ -32,7 +32,7 @@ pub(crate) fn check_origin(caller: &Caller, parts: &request::Parts) -> Result<()
     Err(ApiError::forbidden("A web page of another site may not change anything here."))
 }
 
-/// Whether the header `Origin` names this server's address, as the browser knows it.
+/// Whether the `Origin` header matches the address that the browser used to reach this server.
 pub(crate) fn has_own_origin(headers: &HeaderMap) -> bool {
     let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());
     origin.and_then(|origin| origin.split_once("://")).is_some_and(|(_, origin)| {
@@ -42,7 +42,8 @@ pub(crate) fn has_own_origin(headers: &HeaderMap) -> bool {
 
 /// Whether the `Host` header is safe from DNS rebinding.
 ///
-/// True for `localhost` and IP addresses. Also true without the header, which all browsers send.
+/// True for `localhost` and IP addresses. Also true if the header is missing, because such a request cannot
+/// come from a browser.
 fn has_safe_host(headers: &HeaderMap) -> bool {
     let Some(host) = headers.get(HOST) else { return true };
     let host = host.to_str().ok().and_then(|host| host.parse::<Authority>().ok());

@@ -1,8 +1,8 @@
-//! Handlers for maintenance: the flag in all versions, and the entries in newer ones.
+//! Handlers for the maintenance flag (all API versions) and for maintenance entries (newer versions only).
 //!
 //! Source: tests/data/ironic/README.md section 4; docs/maintenance.md, *Entries*.
 
-use apelora_api::{Link, MaintenanceEntries, MaintenanceEntry, Word};
+use apelora_api::{Link, MaintenanceEntries, MaintenanceEntry, OpenEnum};
 use apelora_maintenance::json;
 use http::StatusCode;
 use serde_json::{Map, Value};
@@ -115,7 +115,7 @@ pub(crate) fn entry_to_response(base: &str, node_uuid: &str, redacted: RedactedE
         uuid: entry.uuid.to_string(),
         entry_type: entry.entry_type,
         reason: entry.reason,
-        scope: Word::Known(entry.scope),
+        scope: OpenEnum::Known(entry.scope),
         asserted_by: asserter(entry.asserted_by),
         asserted_by_project: asserter(entry.asserted_by_project),
         asserted_at: json::iso(entry.asserted_at),

@@ -17,7 +17,7 @@ use http::StatusCode;
 pub(crate) use maintenance::entry_to_response;
 
 use crate::app::{App, Context};
-use crate::endpoints::{self, Endpoint, Operation};
+use crate::endpoints::{self, ApiEndpoint, ApiOperation};
 use crate::error::ApiError;
 use crate::node::render::RenderContext;
 use crate::request::{AuthenticatedRequest, Request};
@@ -25,11 +25,11 @@ use crate::response::Success;
 use crate::route::{self, Ident, NoRoute, Route};
 use crate::{Microversion, authorise, microversion};
 
-/// The path template of a request's route, as an extension of its response.
+/// The path template of the matched route. It is stored in the response's `http::Extensions`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RouteTemplate(pub(crate) &'static str);
 
-/// Handles a request that no other route matches, with Ironic's rules for paths, methods and versions.
+/// The fallback handler. It routes a request by Ironic's rules for paths, methods and versions.
 pub(crate) async fn dispatch(
     State(app): State<Arc<App>>,
     Extension(sent): Extension<Arc<AuthenticatedRequest>>,
@@ -104,7 +104,7 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the last variable part of the path, after the ident.
+    /// Returns the path parameter that follows the node identifier, such as the UUID of an entry.
     fn tail(&self) -> &str {
         match self.route {
             Route::MaintenanceEntry(_, tail)
@@ -117,29 +117,29 @@ impl Call<'_> {
     }
 
     /// Runs the endpoint.
-    pub(crate) async fn answer(&self, endpoint: Option<&Endpoint>) -> Result<Success, ApiError> {
+    pub(crate) async fn answer(&self, endpoint: Option<&ApiEndpoint>) -> Result<Success, ApiError> {
         let Some(endpoint) = endpoint else { return nodes::refuse(self).await };
         match endpoint.operation {
-            Operation::ShowRoot => Ok(root::root(self)),
-            Operation::ShowVersion => root::version(self),
-            Operation::ListNodes => node_list::list(self).await,
-            Operation::ListNodesInDetail => node_list::list_in_detail(self).await,
-            Operation::CreateNode => nodes::create(self).await,
-            Operation::ShowNode => nodes::show(self).await,
-            Operation::UpdateNode => nodes::update(self).await,
-            Operation::DeleteNode => nodes::delete(self).await,
-            Operation::SetMaintenance => maintenance::set(self).await,
-            Operation::ClearMaintenance => maintenance::clear(self).await,
-            Operation::ListEntries => maintenance::list(self).await,
-            Operation::AddEntry => maintenance::add(self).await,
-            Operation::ShowEntry => maintenance::show(self).await,
-            Operation::ReleaseEntry => maintenance::release(self).await,
-            Operation::ListHistory => history::list(self).await,
-            Operation::ShowHistoryRecord => history::show(self).await,
-            Operation::ShowStates => nodes::states(self).await,
-            Operation::ChangeState => nodes::refuse_state(self).await,
-            Operation::ListDrivers => drivers::list(self),
-            Operation::ShowDriver => drivers::show(self),
+            ApiOperation::ShowRoot => Ok(root::root(self)),
+            ApiOperation::ShowVersion => root::version(self),
+            ApiOperation::ListNodes => node_list::list(self).await,
+            ApiOperation::ListNodesInDetail => node_list::list_in_detail(self).await,
+            ApiOperation::CreateNode => nodes::create(self).await,
+            ApiOperation::ShowNode => nodes::show(self).await,
+            ApiOperation::UpdateNode => nodes::update(self).await,
+            ApiOperation::DeleteNode => nodes::delete(self).await,
+            ApiOperation::SetMaintenance => maintenance::set(self).await,
+            ApiOperation::ClearMaintenance => maintenance::clear(self).await,
+            ApiOperation::ListEntries => maintenance::list(self).await,
+            ApiOperation::AddEntry => maintenance::add(self).await,
+            ApiOperation::ShowEntry => maintenance::show(self).await,
+            ApiOperation::ReleaseEntry => maintenance::release(self).await,
+            ApiOperation::ListHistory => history::list(self).await,
+            ApiOperation::ShowHistoryRecord => history::show(self).await,
+            ApiOperation::ShowStates => nodes::states(self).await,
+            ApiOperation::ChangeState => nodes::refuse_state(self).await,
+            ApiOperation::ListDrivers => drivers::list(self),
+            ApiOperation::ShowDriver => drivers::show(self),
         }
     }
 }

@@ -42,7 +42,7 @@ const FIELDS_SINCE: Microversion = Microversion::new(8);
 const DETAIL_SINCE: Microversion = Microversion::new(43);
 const INSTANCE_NAME_SINCE: Microversion = Microversion::new(104);
 
-/// All arguments of the list. `/v1/nodes/detail` has neither `fields` nor `detail`.
+/// All query arguments of `GET /v1/nodes`. `/v1/nodes/detail` accepts the same, except `fields` and `detail`.
 const ARGUMENTS: [&str; 26] = [
     "associated",
     "chassis_uuid",
@@ -116,10 +116,11 @@ pub(super) async fn list_in_detail(call: &Call<'_>) -> Result<Success, ApiError>
         .await
 }
 
-/// Finds the fields that `fields=` names.
+/// Looks up the node fields requested with `fields=`.
 ///
 /// # Errors
-/// 406 if the version lacks a field or the argument itself, 400 for unknown fields.
+/// Returns 406 if the API version is too old for `fields=` or for a requested field. Returns 400 for an
+/// unknown field.
 pub(super) fn selected(names: &[String], version: Microversion) -> Result<Vec<&'static Field>, ApiError> {
     if version < FIELDS_SINCE {
         return Err(ApiError::version_too_low());
@@ -137,7 +138,7 @@ pub(super) fn selected(names: &[String], version: Microversion) -> Result<Vec<&'
     Ok(selected)
 }
 
-/// The arguments whose types are checked first.
+/// The arguments of a node list request that are type-checked before the other arguments.
 struct ListArguments {
     associated: Option<bool>,
     maintenance: Option<bool>,
@@ -345,7 +346,9 @@ async fn page(
     Ok(Success::json(out))
 }
 
-/// Builds the link to the next page. The arguments have Ironic's order. Like Ironic, it omits the other filters.
+/// Builds the link to the next page with Ironic's choice and order of arguments.
+///
+/// Like Ironic's link, it omits some of the request's filters.
 fn next_link(base: &str, arguments: &ListArguments, next: &NextLink, marker: &str) -> String {
     let mut link = format!(
         "{base}/v1/{}?sort_key={}&sort_dir={}",

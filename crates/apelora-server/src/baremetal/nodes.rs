@@ -5,7 +5,7 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 
 use super::{Call, node_list};
-use crate::authorise::Rule;
+use crate::authorise::RuleName;
 use crate::error::ApiError;
 use crate::node::render::{self, RenderContext, Selection};
 use crate::node::{create as creation, patch};
@@ -75,8 +75,8 @@ pub(super) async fn refuse_state(call: &Call<'_>) -> Result<Success, ApiError> {
     )))
 }
 
-/// Returns the policy rule for changing this kind of state, if it has its own.
-fn rule_of_state(state: &str) -> Option<Rule> {
+/// Returns the policy rule for `PUT …/states/{state}`. `None` if `state` has no rule of its own.
+fn rule_of_state(state: &str) -> Option<RuleName> {
     Some(match state {
         "provision" | "service" => "baremetal:node:set_provision_state",
         "raid" => "baremetal:node:set_raid_state",
@@ -88,7 +88,7 @@ fn rule_of_state(state: &str) -> Option<Rule> {
     })
 }
 
-/// Returns the error of a route that is always refused. Ironic's text is used if there is one.
+/// Handles an unsupported operation by returning an error, with Ironic's message if Ironic has one.
 pub(super) async fn refuse(call: &Call<'_>) -> Result<Success, ApiError> {
     match call.route {
         Route::Nodes | Route::MissingIdent => {
@@ -112,7 +112,7 @@ pub(super) async fn refuse(call: &Call<'_>) -> Result<Success, ApiError> {
     }
 }
 
-/// Returns a 404 that refers the client to the service that has this resource.
+/// Returns a 404 that refers the client to the service that provides `resource`.
 fn elsewhere(resource: &str) -> ApiError {
     ApiError::not_found(format!(
         "This service, Apelora, keeps nodes, their maintenance and their history, and no {resource}: ask the service \
@@ -120,7 +120,7 @@ fn elsewhere(resource: &str) -> ApiError {
     ))
 }
 
-/// Refuses arguments outside the body.
+/// Returns an error if the request has query or form arguments.
 fn no_arguments(call: &Call<'_>) -> Result<(), ApiError> {
     call.request.form_arguments().only(&[])
 }

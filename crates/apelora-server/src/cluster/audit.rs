@@ -82,7 +82,7 @@ fn write_csv(row: &AuditRow, out: &mut String) {
     csv::write_row(out, cells.iter().map(String::as_str));
 }
 
-/// The format of a page.
+/// The output format of the audit trail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AuditFormat {
     Json,
@@ -91,7 +91,8 @@ enum AuditFormat {
 }
 
 impl AuditFormat {
-    /// Returns the format in the argument `format`, or else the one that the client prefers.
+    /// Returns the format named by the query argument `format`. Without that argument, the `Accept` header
+    /// decides.
     fn of(args: &Args, accept: &Accept) -> Result<Self, ApiError> {
         if let Some(format) = args.text("format")? {
             return match format {
@@ -117,7 +118,7 @@ impl AuditFormat {
     }
 }
 
-/// Parses the filters and the page.
+/// Parses the filter and pagination arguments.
 fn query(args: &Args) -> Result<AuditQuery, ApiError> {
     let text = |name: &str| Ok::<_, ApiError>(args.text(name)?.map(str::to_owned));
     let (mut node_uuid, mut node_name) = (None, None);
@@ -177,7 +178,7 @@ fn time(args: &Args, name: &str) -> Result<Option<PrimitiveDateTime>, ApiError> 
         ("sort_dir" = Option<String>, Query, description = "`asc`: from the oldest row on, the default; `desc`: from the newest"),
         ("limit" = Option<String>, Query, description = "Rows on a page, 1 to 1000"),
         ("marker" = Option<String>, Query, description = "The seq of the last row of the page before"),
-        ("format" = Option<String>, Query, description = "`json`, `jsonl` or `csv`; otherwise what the Accept header wants most"),
+        ("format" = Option<String>, Query, description = "`json`, `jsonl` or `csv`; otherwise the format that the Accept header prefers"),
     ),
     responses(
         (

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::name::MemberName;
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::ProofKind;
 use apelora_fencing::time::in_words;
 
@@ -35,19 +35,19 @@ const fn is_off(state: MemberState) -> bool {
     matches!(state, MemberState::ProvenOff | MemberState::RestartingElsewhere)
 }
 
-/// Whether a member is proven off, but its restarts wait for a person.
+/// Whether a member is proven off, but its instances cannot restart until an operator acts.
 pub(super) fn restarts_wait(condition: &Condition) -> bool {
     is_off(condition.state) && condition.needs_person
 }
 
-/// Returns the evidence that the server runs: its own answer or a BMC reading.
+/// Describes any evidence that the member is running: a response from the member, or a BMC reading.
 pub(super) fn evidence_of_running(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<String> {
     let verdict = snapshot.verdict(name)?;
     if verdict.answers && snapshot.is_current() {
         return Some("it answers at its own address".to_owned());
     }
     let read = verdict.power.as_ref()?;
-    let power = PowerWord::from_redfish(Some(&read.state));
+    let power = PowerState::from_redfish(Some(&read.state));
     let age = snapshot.report_age()?.saturating_add(Duration::from_millis(read.age_ms));
     power.is_running().then(|| format!("its BMC read {} {} ago", power.as_str(), in_words(age)))
 }

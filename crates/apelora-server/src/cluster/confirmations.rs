@@ -3,7 +3,7 @@
 //! An operator can confirm that a member is off, that it hangs and does not boot, or that its entry in the BMC map is
 //! correct again.
 
-use apelora_api::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, TrustAgain, Trusted, Word};
+use apelora_api::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, OpenEnum, TrustAgain, Trusted};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::name::{Incarnation, MemberName};
 use apelora_fencing::record::ProofKind;
@@ -73,14 +73,14 @@ pub(super) async fn confirm_off(
     Ok(Json(ConfirmedOff {
         member: confirmation.member.to_string(),
         incarnation: shown.0,
-        proof: Word::Known(ProofKind::Person),
+        proof: OpenEnum::Known(ProofKind::Person),
         warnings,
     }))
 }
 
-/// Returns a 409 if the member or its BMC shows that the server runs.
+/// Returns a 409 if the member or its BMC shows that the machine is running.
 ///
-/// The store refuses confirmations for another incarnation, or for a member that is Online.
+/// The store detects two other conflicts: a wrong incarnation, and a member that is Online.
 fn conflict_if_running(
     snapshot: &ClusterSnapshot,
     member: &MemberName,
@@ -156,12 +156,12 @@ pub(super) async fn trust(call: AllowedRequest, Path(name): Path<String>) -> Res
     Ok(Json(Trusted { member: member.to_string(), was_distrusted }))
 }
 
-/// Returns the caller's authority. A member is not a node, so the caller has system authority or none.
+/// Returns the caller's authority, which is `system` or none. Unlike nodes, members have no owner or lessee.
 fn authority(call: &AllowedRequest) -> Authority {
     authorise::authority(&call.caller, &NodeFacts::default())
 }
 
-/// Parses the body, which must be a JSON object with only these fields.
+/// Parses the body, which must be a JSON object with only the fields in `known`.
 fn body(call: &AllowedRequest, known: &[&str]) -> Result<Map<String, Value>, ApiError> {
     let members = call.request.strict_object()?;
     match members.keys().find(|name| !known.contains(&name.as_str())) {
@@ -190,7 +190,7 @@ fn flag(body: &Map<String, Value>, name: &str) -> Result<bool, ApiError> {
     }
 }
 
-/// Returns the incarnation that the operator saw.
+/// Parses the body's `incarnation` field: the member's incarnation as it was shown to the operator.
 fn incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError> {
     let value = body
         .get("incarnation")
@@ -222,7 +222,8 @@ fn reason(body: &Map<String, Value>) -> Result<String, ApiError> {
     Ok(text.to_owned())
 }
 
-/// 409 for a confirmation that the store refused. The text starts with the reason code, for programs.
+/// Creates the 409 for a confirmation that the store refused. The message starts with the reason code, so
+/// that programs can parse it.
 fn refused(member: &MemberName, shown: Incarnation, why: ReasonCode) -> ApiError {
     let sentence = match why {
         ReasonCode::BackOnline => format!(

@@ -17,7 +17,7 @@ pub(super) fn write_row<'a>(out: &mut String, cells: impl IntoIterator<Item = &'
     out.push_str("\r\n");
 }
 
-/// Appends a cell. An apostrophe in front prevents a spreadsheet from evaluating it as a formula.
+/// Appends a cell. If a spreadsheet could read `text` as a formula, an apostrophe is put in front.
 fn write_cell(out: &mut String, text: &str) {
     let guard = text.starts_with(FORMULA);
     if !guard && !text.contains(['"', ',', '\r', '\n']) {

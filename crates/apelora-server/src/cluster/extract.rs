@@ -19,9 +19,9 @@ use crate::response::{Success, json_text};
 /// Maximum length of a member's name in characters.
 const NAME_MAX: usize = 255;
 
-/// A request that the policy rule of its route allows.
+/// A request that has passed the policy check for its route.
 pub(super) struct AllowedRequest {
-    /// The application. It shows the last known data while the database has no majority.
+    /// The application layer. It serves the last known data while the database has no quorum.
     pub(super) app: Arc<App>,
     /// The nodes whose data the response may contain.
     pub(super) visible_nodes: VisibleNodes,
@@ -53,7 +53,7 @@ impl FromRequestParts<Arc<App>> for AllowedRequest {
     }
 }
 
-/// 200 with this value as JSON.
+/// A 200 response with the wrapped value as its JSON body.
 pub(super) struct Json<T>(pub(super) T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
@@ -65,7 +65,7 @@ impl<T: Serialize> IntoResponse for Json<T> {
 /// Parses the name of a member.
 ///
 /// # Errors
-/// 400 for an invalid name.
+/// Returns 400 for an invalid name.
 pub(super) fn member_name(text: &str) -> Result<MemberName, ApiError> {
     if (1..=NAME_MAX).contains(&text.chars().count()) && !text.chars().any(char::is_control) {
         return Ok(MemberName::from(text));

@@ -1,6 +1,6 @@
-//! Handlers for fence records: `GET /apelora/v1/fence/records`, and a single record.
+//! Handlers that list fence records (`GET /apelora/v1/fence/records`) and show one record.
 
-use apelora_api::{Evidence, FenceRecord, FenceRecords, Reason, Word};
+use apelora_api::{Evidence, FenceRecord, FenceRecords, OpenEnum, Reason};
 use apelora_fencing::name::RecordId;
 use apelora_maintenance::json::iso;
 use apelora_store::{EvidenceRow, FenceRecord as Row, RecordQuery};
@@ -15,7 +15,7 @@ use crate::error::ApiError;
 
 const RECORDS: &str = "/apelora/v1/fence/records";
 
-/// Converts a record for the response. `evidence` is `None` in lists.
+/// Converts a fence record for the response. `evidence` is `None` in lists.
 pub(super) fn to_response(row: Row, evidence: Option<Vec<EvidenceRow>>) -> FenceRecord {
     let (epoch, holder) = row.made_by;
     FenceRecord {
@@ -24,7 +24,7 @@ pub(super) fn to_response(row: Row, evidence: Option<Vec<EvidenceRow>>) -> Fence
         member: row.member.to_string(),
         incarnation: row.incarnation.0,
         hardware_uuid: row.hardware_uuid,
-        status: Word::Known(row.status),
+        status: OpenEnum::Known(row.status),
         reason: row.reason.as_deref().map(Reason::from),
         sent: row.sent,
         provider: row.provider,

@@ -1,4 +1,4 @@
-//! The maintenance entries of all nodes, and whether a caller may release those of one node.
+//! Handlers that list the entries of all nodes, and that check whether a caller may release a node's entries.
 
 use apelora_api::{MaintainedNode, PlacedMaintenanceEntries, PlacedMaintenanceEntry};
 use apelora_store::EntryNode;

@@ -4,8 +4,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use apelora_api::{
-    BmcMap, Check, Explanation, Guard, Instance, InstanceCounts, Judged, MapEntry, Member, MemberDetail,
-    Members, OpenFenceRecord, Power, PowerLock, Proof, Reason, Recovery, StoredProof, VoidReason, Word,
+    BmcMap, Check, Explanation, Guard, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
+    MemberVerdict, Members, OpenEnum, OpenFenceRecord, Power, PowerLock, Proof, Reason, Recovery,
+    StoredProof, VoidReason,
 };
 use apelora_fencing::name::MemberName;
 use apelora_fencing::status::MemberStatus;
@@ -48,7 +49,7 @@ impl App {
     /// Returns a fingerprint of the members' state. The mere passing of time does not change it.
     ///
     /// # Errors
-    /// Database errors.
+    /// Fails only on a database error.
     pub(crate) async fn members_fingerprint(&self) -> Result<u64, ApiError> {
         let snapshot = self.snapshot().await?;
         let mut hasher = DefaultHasher::new();
@@ -128,7 +129,7 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
         last_online_secs: row.last_online.map(secs),
         fenced: row.is_fenced(),
         proof: row.proof.as_ref().map(|proof| Proof {
-            kind: Word::Known(proof.kind),
+            kind: OpenEnum::Known(proof.kind),
             incarnation: proof.incarnation.0,
             age_secs: secs(proof.age),
             stands: row.is_fenced(),
@@ -136,7 +137,7 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
         }),
         in_progress: snapshot
             .open(name)
-            .map(|open| OpenFenceRecord { id: open.id.0.to_string(), status: Word::Known(open.status) }),
+            .map(|open| OpenFenceRecord { id: open.id.0.to_string(), status: OpenEnum::Known(open.status) }),
         provider: snapshot.mapped(name).map(|entry| entry.provider.clone()),
         check: check(snapshot, verdict),
         power: power(snapshot, verdict),
@@ -200,15 +201,15 @@ fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {
     counts
 }
 
-fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<Judged> {
+fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberVerdict> {
     let verdict = snapshot.verdict(name)?;
     let mut reasons = Vec::new();
-    for reason in verdict.guards.iter().filter_map(|guard| guard.reason.as_deref()).map(Word::from) {
+    for reason in verdict.guards.iter().filter_map(|guard| guard.reason.as_deref()).map(OpenEnum::from) {
         if !reasons.contains(&reason) {
             reasons.push(reason);
         }
     }
-    Some(Judged {
+    Some(MemberVerdict {
         age_secs: secs(snapshot.pass_age()?),
         status: snapshot.cluster_status(name).map(str::to_owned),
         action: verdict.action.as_str().into(),
@@ -256,7 +257,7 @@ async fn member_detail(
 fn proof(row: &ProofDetails) -> StoredProof {
     StoredProof {
         id: row.id.to_string(),
-        kind: Word::Known(row.kind),
+        kind: OpenEnum::Known(row.kind),
         incarnation: row.incarnation.0,
         at: iso(row.at),
         age_secs: secs(row.age),
@@ -264,7 +265,7 @@ fn proof(row: &ProofDetails) -> StoredProof {
         evidence: serde_json::from_str::<Value>(&row.evidence).ok(),
         recovery_started: row.recovery_started,
         voided: row.voided.map(|why| {
-            Word::Known(match why {
+            OpenEnum::Known(match why {
                 StoredVoidReason::Withdrawn => VoidReason::Withdrawn,
                 StoredVoidReason::Replaced => VoidReason::Replaced,
             })
@@ -272,10 +273,10 @@ fn proof(row: &ProofDetails) -> StoredProof {
     }
 }
 
-/// Lists the member's instances from three sources.
+/// Lists the member's instances, merged from three sources.
 ///
-/// First those in the leader's plan, then restarts that the leader no longer reports, then instances that only the
-/// stored inventory contains.
+/// Instances in the leader's recovery plan come first. Next are instances with a stored restart that the
+/// leader no longer reports. Last are instances found only in the stored inventory.
 fn instances(
     snapshot: &ClusterSnapshot,
     name: &MemberName,
@@ -299,7 +300,7 @@ fn instances(
         let row = &stored.row;
         let recovery = Recovery {
             incarnation: row.incarnation.0,
-            step: Word::Known(row.step),
+            step: OpenEnum::Known(row.step),
             attempts: row.attempts,
             target: row.target.as_ref().map(ToString::to_string),
             detail: row.detail.clone(),

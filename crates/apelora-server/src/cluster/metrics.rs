@@ -1,4 +1,6 @@
-//! Cluster metrics for alerts, read from the database. They contain only numbers, because everybody may read them.
+//! Cluster metrics for alerts, read from the database.
+//!
+//! The metrics endpoint needs no authentication, so the metrics contain numbers only and no names.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -18,7 +20,7 @@ impl App {
     /// Reads the cluster metrics.
     ///
     /// # Errors
-    /// Database errors.
+    /// Fails only on a database error.
     pub(crate) async fn cluster_metrics(&self) -> Result<ClusterMetrics, ApiError> {
         Ok(ClusterMetrics::of(&self.snapshot().await?))
     }
@@ -39,7 +41,10 @@ pub(crate) struct ClusterMetrics {
 }
 
 impl ClusterMetrics {
-    /// Counts the members. If the report is outdated, no member counts as Offline. The report's age has its own metric.
+    /// Computes the metrics from a snapshot.
+    ///
+    /// If the leader's report is stale, no member is counted as Offline. A separate metric shows the report's
+    /// age.
     fn of(snapshot: &ClusterSnapshot) -> Self {
         let names = snapshot.names();
         let count = |holds: &dyn Fn(&apelora_fencing::MemberName) -> bool| {
@@ -77,7 +82,7 @@ impl ClusterMetrics {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct NoLabels {}
 
-/// The gauges.
+/// The Prometheus gauges for the cluster metrics.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterGauges {
     leads: Gauge,
@@ -117,7 +122,7 @@ impl ClusterGauges {
         );
         registry.register(
             "cluster_members_work_overdue",
-            "Members with a power lock whose planned end is over",
+            "Members with a power lock that is past its planned end",
             self.overdue.clone(),
         );
         registry.register("cluster_members_fenced", "Members that are proven off", self.fenced.clone());

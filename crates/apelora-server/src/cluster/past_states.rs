@@ -1,4 +1,4 @@
-//! The states that members had: `GET /apelora/v1/member-states`.
+//! The state history of the members: `GET /apelora/v1/member-states`.
 
 use std::time::Duration;
 

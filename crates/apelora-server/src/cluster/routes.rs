@@ -1,6 +1,6 @@
 //! The routes of the cluster API, each with its policy rule.
 //!
-//! Names in paths are matched before they are decoded, so they can contain any character.
+//! Routes are matched before the path is percent-decoded, so a name in a path can contain any character.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use utoipa_axum::routes;
 use super::{audit, confirmations, fence_records, maintenance, members, past_states, settings};
 use crate::app::App;
 use crate::auth::Caller;
-use crate::authorise::{self, Rule, VisibleNodes, authorise};
+use crate::authorise::{self, RuleName, VisibleNodes, authorise};
 use crate::error::ApiError;
 use crate::openapi;
 use crate::request::AuthenticatedRequest;
@@ -45,16 +45,17 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
 /// The policy rules of a route.
 #[derive(Debug, Clone, Copy)]
 enum RouteRules {
-    /// The caller needs this rule.
-    One(Rule),
-    /// The handler checks this rule for the node in the path.
-    OneNode(Rule),
-    /// The rule `all` grants the data of all nodes, and `own` that of nodes of the caller's project.
-    Nodes { all: Rule, own: Rule },
+    /// The caller needs the given rule.
+    One(RuleName),
+    /// The handler checks the given rule for the node in the path.
+    OneNode(RuleName),
+    /// A caller who passes the rule `all` sees every node. One who passes only `own` sees their project's
+    /// nodes.
+    Nodes { all: RuleName, own: RuleName },
 }
 
-impl From<Rule> for RouteRules {
-    fn from(rule: Rule) -> Self {
+impl From<RuleName> for RouteRules {
+    fn from(rule: RuleName) -> Self {
         Self::One(rule)
     }
 }
@@ -70,14 +71,14 @@ impl RouteRules {
     }
 
     /// The rule that the OpenAPI document names.
-    const fn documented(self) -> Rule {
+    const fn documented(self) -> RuleName {
         match self {
             Self::One(rule) | Self::OneNode(rule) | Self::Nodes { all: rule, .. } => rule,
         }
     }
 }
 
-/// A router that only accepts routes with policy rules.
+/// A router that requires a policy rule for every route that is added.
 #[derive(Default)]
 struct Routes(OpenApiRouter<Arc<App>>);
 
@@ -116,7 +117,7 @@ impl Routes {
     }
 }
 
-/// Returns the method of a path's only handler, and its description.
+/// Returns the HTTP method and the OpenAPI operation of a path that has a single handler.
 fn operation(item: &mut PathItem) -> Option<(&'static str, &mut Operation)> {
     let PathItem { delete, get, patch, post, put, .. } = item;
     [("DELETE", delete), ("GET", get), ("PATCH", patch), ("POST", post), ("PUT", put)]

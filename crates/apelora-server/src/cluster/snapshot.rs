@@ -1,14 +1,15 @@
 //! A snapshot of the cluster: database rows and the leader's last report.
 //!
-//! The report comes from another process, which may have another version or may have stopped. It counts as current only
-//! while its latest pass is recent. After that, it is shown as the last known state.
+//! The report comes from another process, which may have another version or may have stopped. The report
+//! counts as current only while the leader's latest pass is recent. An older report is shown as the last
+//! known state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::{Leader, LeaderState, Word};
+use apelora_api::{Leader, LeaderState, OpenEnum};
 use apelora_fencing::name::MemberName;
-use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, Status};
+use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument};
 use apelora_fencing::time::in_words;
 use apelora_store::{FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow};
 use serde_json::Value;
@@ -17,13 +18,13 @@ use time::PrimitiveDateTime;
 use crate::app::{App, store_error};
 use crate::error::ApiError;
 
-/// A report counts as current if the leader's latest pass over the members is at most this old.
+/// Maximum age of the leader's latest pass for its report to count as current.
 ///
-/// It equals the lifetime of the leader lease, after which another worker can take over.
+/// The value equals the lifetime of the leader lease, after which another worker can take over.
 const CURRENT: Duration = Duration::from_secs(30);
 
 /// The leader's report. The input of its decisions (the world) is kept as untyped JSON.
-type Report = Status<Value>;
+type Report = StatusDocument<Value>;
 
 /// The stored state of the cluster, with the leader's last report.
 pub(super) struct ClusterSnapshot {
@@ -38,7 +39,7 @@ pub(super) struct ClusterSnapshot {
     report: Option<Report>,
     /// Why the report cannot be parsed.
     problem: Option<String>,
-    /// Whether the database accepts changes. Otherwise this is its last known state.
+    /// Whether the database has quorum. If not, the snapshot contains the last known state.
     has_majority: bool,
 }
 
@@ -47,7 +48,7 @@ impl App {
     /// the leader.
     ///
     /// # Errors
-    /// Database errors.
+    /// Fails only on a database error.
     pub(super) async fn snapshot(&self) -> Result<ClusterSnapshot, ApiError> {
         let store = self.store();
         let row = store.leader_status().await.map_err(store_error)?;
@@ -98,7 +99,7 @@ impl ClusterSnapshot {
         self.report.as_ref()?.pass.as_ref()
     }
 
-    /// Returns the report's age. Ages inside the report are relative to it.
+    /// Returns the age of the leader's report. Ages stored in the report were measured when it was written.
     pub(super) fn report_age(&self) -> Option<Duration> {
         self.row.as_ref().map(|row| row.age)
     }
@@ -142,7 +143,7 @@ impl ClusterSnapshot {
         self.nodes.get(member)
     }
 
-    /// Whether this planned end of work has passed.
+    /// Whether `until`, the expected end of planned work, is in the past.
     pub(super) fn is_past(&self, until: PrimitiveDateTime) -> bool {
         self.now.is_some_and(|now| until < now)
     }
@@ -176,7 +177,7 @@ impl ClusterSnapshot {
             LeaderState::Unknown
         };
         Leader {
-            state: Word::Known(state),
+            state: OpenEnum::Known(state),
             holder: self.lease.holder.filter(|_| leads).map(|holder| holder.0.to_string()),
             epoch: leads.then_some(self.lease.epoch.0),
             lease_expires_in_secs: self.lease.expires_in.map(secs),
@@ -212,7 +213,7 @@ impl ClusterSnapshot {
         let Some(report) = &self.report else {
             let why = self.problem.as_deref().unwrap_or("no reason given");
             return format!(
-                "The report of the worker that leads cannot be read ({why}): bring server and worker to one version."
+                "The report of the worker that leads cannot be read ({why}): run the same version of server and worker."
             );
         };
         let worker = &report.worker;
@@ -267,7 +268,9 @@ mod tests {
 
     const HOLDER: HolderId = HolderId(Uuid::nil());
 
-    /// Creates a snapshot whose report has this age. `pass` is the age of its pass when it was written.
+    /// Creates a test snapshot with a report that is `age` old.
+    ///
+    /// `pass` is how old the leader's latest pass already was when the report was written.
     fn snapshot(age: Duration, pass: Option<u64>, leads: bool, report_epoch: u64) -> ClusterSnapshot {
         let world = json!({"members": [{"name": "s1", "status": "Online"}]});
         let pass = pass.map(|age_ms| {

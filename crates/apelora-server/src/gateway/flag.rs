@@ -1,4 +1,4 @@
-//! Requests to Ironic that can end a node's maintenance: deleting the node, and changing its flag.
+//! Handles the Ironic requests that can end a node's maintenance: deleting the node, and patching its flag.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ struct ShownNode {
 }
 
 impl Services {
-    /// Lets Ironic delete a node if the caller may release all its entries.
+    /// Forwards a node deletion to Ironic, provided that the caller may release all of the node's entries.
     pub(super) async fn delete_node(&self, request: &Request) -> Result<Response<Body>, Refused> {
         let node = self.node(request).await?;
         self.check_release(request, &node.shown.uuid).await?;
@@ -56,7 +56,7 @@ impl Services {
         }
     }
 
-    /// Takes a node out of service, then changes its other fields.
+    /// Sets the node's maintenance flag, then applies the rest of the patch.
     async fn set(
         &self,
         request: &Request,
@@ -75,7 +75,9 @@ impl Services {
         explain(changed, "The node is in maintenance now, but nothing else was changed").await
     }
 
-    /// Changes the other fields, then releases the node. Ironic changes some fields only in maintenance.
+    /// Applies the rest of the patch, then clears the node's maintenance flag.
+    ///
+    /// The order matters, because Ironic allows some changes only while the node is in maintenance.
     async fn release(
         &self,
         request: &Request,
@@ -131,7 +133,7 @@ impl Services {
         Ok(Node { shown, answer: Response::from_parts(parts, Body::from(body)) })
     }
 
-    /// Sends the changes of the other fields to Ironic.
+    /// Sends the patch to Ironic, without the operations on the maintenance flag.
     async fn change_others(&self, request: &Request, patch: &SplitPatch) -> Result<Response<Body>, Refused> {
         let body = serde_json::to_vec(&patch.others)
             .map_err(|_| failure(StatusCode::BAD_REQUEST, "The request body is not valid JSON."))?;
@@ -150,7 +152,8 @@ async fn read(body: Body) -> Result<bytes::Bytes, Refused> {
     collected.map(Collected::to_bytes).map_err(|_| broken())
 }
 
-/// Extends an error message to say which part of the request was carried out.
+/// Prefixes the error message in `outcome`, if any, with `done`. That text tells the client what has already
+/// been changed.
 async fn explain(outcome: Result<Response<Body>, Refused>, done: &str) -> Result<Response<Body>, Refused> {
     let refused = match outcome {
         Ok(answer) if answer.status().is_success() => return Ok(answer),

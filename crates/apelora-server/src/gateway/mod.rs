@@ -1,7 +1,8 @@
-//! A reverse proxy that adds typed maintenance to the API of an Ironic.
+//! A reverse proxy that adds typed maintenance to Ironic's API.
 //!
-//! Requests about maintenance go to Apelora, all others to Ironic. Before Ironic deletes a node or clears its flag, Apelora
-//! decides whether the caller may release the node's entries. Both services authenticate the caller themselves.
+//! Requests about maintenance go to Apelora, all others to Ironic. Before Ironic deletes a node or clears its
+//! flag, Apelora decides whether the caller may release the node's entries. Both services authenticate the
+//! caller themselves.
 
 mod flag;
 mod routing;
@@ -12,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_http::{Endpoint, Forwarder, HttpError, Limits as ConnectionLimits, Network, Peer, Trust};
+use apelora_http::{ConnectionLimits, Endpoint, Forwarder, HttpError, Network, Peer, Trust};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -25,7 +26,7 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use crate::config::{Limits, StartError, TlsFiles};
+use crate::config::{ServerLimits, StartError, TlsFiles};
 use crate::metrics::{self, GatewayMetrics};
 use crate::request::{self, BodyError};
 use crate::tls::Tls;
@@ -33,14 +34,14 @@ use crate::{app, listener, response};
 use routing::Destination;
 use upstream::{Upstream, remove_identity_headers};
 
-/// Timeout for Ironic's response. Its API waits a minute for a conductor by default, and large bodies need
-/// time.
+/// Timeout for Ironic's response. It is long because Ironic itself may wait a minute for a conductor, and
+/// large bodies take time to transfer.
 const IRONIC_WAIT: Duration = Duration::from_secs(600);
 /// Timeout for Apelora's response. Apelora may have to wait for a reserved node or a slow Keystone.
 const APELORA_WAIT: Duration = Duration::from_secs(20);
 /// Timeout for connecting to a service.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
-/// How long an unused connection is kept. Ironic closes it after 10 s.
+/// How long an idle connection is kept for reuse. It must be shorter than Ironic's idle timeout of 10 s.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 /// How long `/readyz` waits for Ironic.
 const READY_WAIT: Duration = Duration::from_secs(2);
@@ -56,16 +57,16 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 pub struct GatewayConfig {
     /// The address to listen on. Port 0 selects any free port.
     pub listen: SocketAddr,
-    /// Certificate and key for HTTPS. `None`: HTTP.
+    /// Certificate and key for HTTPS. If `None`, the gateway uses plain HTTP.
     pub tls: Option<TlsFiles>,
     /// The API of Ironic.
     pub ironic: ServiceAddress,
     /// The API of Apelora.
     pub apelora: ServiceAddress,
-    /// The trusted certificates of both services.
+    /// The certificates to trust when connecting to Ironic and Apelora.
     pub trust: Trust,
     /// Resource limits and timeouts for clients.
-    pub limits: Limits,
+    pub limits: ServerLimits,
 }
 
 /// The address of a service behind the gateway.
@@ -83,15 +84,16 @@ pub struct Gateway {
     listener: TcpListener,
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
-    limits: Limits,
+    limits: ServerLimits,
     services: Arc<Services>,
 }
 
 impl Gateway {
-    /// Binds the address and reads the certificate. It does not connect to the services yet.
+    /// Binds the address and reads the certificate. It does not connect to Ironic or Apelora yet.
     ///
     /// # Errors
-    /// Names the setting that is wrong and says what to do.
+    /// Fails if the gateway cannot start with `config`. The message names the wrong setting and says what to
+    /// do.
     pub async fn bind(config: GatewayConfig) -> Result<Self, StartError> {
         let GatewayConfig { listen, tls, ironic, apelora, trust, limits } = config;
         let tls = tls.as_ref().map(Tls::open).transpose().map_err(StartError::Tls)?.map(Arc::new);
@@ -149,7 +151,7 @@ struct Services {
     ironic: Upstream,
     apelora: Upstream,
     metrics: GatewayMetrics,
-    /// `http` or `https`, as clients reach the gateway.
+    /// The URL scheme that clients use to reach the gateway: `http` or `https`.
     scheme: HeaderValue,
     body_timeout: Duration,
 }
@@ -247,7 +249,9 @@ impl Services {
         }
     }
 
-    /// Lets Ironic set the flag, because Apelora does not answer. This is safe: it only takes the node out of service.
+    /// Fallback for when Apelora does not respond: asks Ironic to set the maintenance flag.
+    ///
+    /// This is safe, because setting the flag can only take the node out of service.
     async fn set_by_ironic(&self, request: &request::Request) -> Result<Response<Body>, Refused> {
         warn!(path = request.uri.path(), "Ironic sets maintenance itself, because Apelora does not answer");
         self.ask_ironic(with_path(request, &request.uri.to_string())?).await
@@ -305,7 +309,7 @@ fn with_path(client: &request::Request, path: &str) -> Result<Request<Body>, Ref
     Ok(request)
 }
 
-/// Returns a request with the client's headers and this JSON body.
+/// Returns a request with the client's headers and `body` as its JSON content.
 ///
 /// The client's content type is replaced, because its charset could make a service decode the body
 /// differently from the gateway.
@@ -344,7 +348,9 @@ fn unavailable(text: &str) -> Refused {
     response
 }
 
-/// Creates the 503 for an unavailable Apelora. `may_be_done` means that the request may have reached it.
+/// Creates the 503 returned when Apelora is unavailable.
+///
+/// `may_be_done` is true if Apelora may have received and executed the request.
 fn apelora_unavailable(may_be_done: bool) -> Refused {
     if may_be_done {
         return failure(
@@ -358,7 +364,7 @@ fn apelora_unavailable(may_be_done: bool) -> Refused {
     )
 }
 
-/// Whether Ironic answers.
+/// Handles `/readyz`. The gateway is ready if Ironic responds.
 async fn ready(State(services): State<Arc<Services>>) -> Response<Body> {
     let asked = services.ironic.send(Request::new(Body::empty()));
     match tokio::time::timeout(READY_WAIT, asked).await {

@@ -1,6 +1,6 @@
 //! Decides which service a request belongs to, and what a PATCH does to the maintenance flag.
 //!
-//! The rules and their cases are in tests/data/beside-ironic.
+//! The routing rules and their test cases are in tests/data/beside-ironic.
 
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::route::decoded;
 
-/// The name of the resource, also with the suffix that old clients append.
+/// The path segment of the maintenance resource, without and with the `.json` suffix that old clients append.
 const MAINTENANCE: [&str; 2] = ["maintenance", "maintenance.json"];
 /// The characters to encode: all except the unreserved ones of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -16,13 +16,15 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// The service that answers a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Destination {
-    /// Ironic, with the request as it is.
+    /// Forward the request to Ironic unchanged.
     Ironic,
-    /// Apelora, at this path.
+    /// Forward the request to the given path on Apelora.
     Apelora(String),
-    /// Ironic, after a check: a DELETE or PATCH of a node can end its maintenance.
+    /// A DELETE or PATCH of a node. It can end the node's maintenance, so the gateway checks it before
+    /// forwarding it to Ironic.
     Node,
-    /// Neither service: Ironic might read this unusual path as maintenance or as a node. No client uses it.
+    /// Reject the request. The path is one that no real client sends, and Ironic might interpret it as a node
+    /// or as a node's maintenance resource.
     Nowhere,
 }
 
@@ -78,7 +80,7 @@ pub(super) fn route(method: &Method, path: &str) -> Destination {
 /// What a PATCH of a node changes.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct SplitPatch {
-    /// The new value of the maintenance flag. `None`: the PATCH does not change it.
+    /// The new value of the maintenance flag, or `None` if the PATCH does not change it.
     pub(super) flag: Option<bool>,
     /// The operations on other fields.
     pub(super) others: Vec<Value>,
@@ -87,7 +89,8 @@ pub(super) struct SplitPatch {
 /// Separates the maintenance flag from the other changes of a PATCH.
 ///
 /// # Errors
-/// The text for a 400. Ironic would accept some of these bodies, but might interpret them differently.
+/// Fails if `body` is invalid, and returns the message for the 400 response. The gateway is stricter than
+/// Ironic, so that the two cannot interpret the same body differently.
 pub(super) fn split(body: &[u8]) -> Result<SplitPatch, String> {
     let body =
         serde_json::from_slice(body).map_err(|why| format!("The request body is not valid JSON: {why}"))?;
@@ -106,7 +109,7 @@ pub(super) fn split(body: &[u8]) -> Result<SplitPatch, String> {
     Ok(patch)
 }
 
-/// Returns the value of an operation on the flag. Accepts the same spellings of booleans as Ironic.
+/// Returns the value to which a patch operation sets the flag. Accepts the same boolean spellings as Ironic.
 fn flag(operation: &Value) -> Option<bool> {
     if !["add", "replace"].contains(&operation["op"].as_str()?) {
         return None;
@@ -164,7 +167,7 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// No spelling of a path to `maintenance` reaches Ironic, which would clear the flag.
+        /// No spelling of a maintenance path may be routed to Ironic, which would clear the flag unchecked.
         #[test]
         fn no_path_to_maintenance_reaches_ironic(
             before in "(/|//)(v1(/|//))?", between in "(/|//|///)", after in "(|/|//|/x)", encode in 0_usize..11,

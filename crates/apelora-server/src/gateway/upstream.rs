@@ -1,4 +1,5 @@
-//! The connection of the gateway to one service, and the headers that it does not pass on.
+//! Forwards requests from the gateway to one upstream service, and removes headers that must not be
+//! forwarded.
 
 use std::error::Error;
 use std::io;
@@ -33,7 +34,7 @@ impl Upstream {
         format!("{}{}", self.forwarder.peer().endpoint, self.prefix)
     }
 
-    /// Sends a request to the service. Both bodies are streamed.
+    /// Sends a request to the service. The request and response bodies are streamed.
     pub(super) async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, HttpError> {
         remove_connection_headers(request.headers_mut());
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
@@ -47,8 +48,8 @@ impl Upstream {
     }
 }
 
-/// A body that fails after [`PAUSE_MAX`] without data. Needed because a peer that loses power never closes
-/// its connections.
+/// A body that fails after [`PAUSE_MAX`] without data. The timeout is needed because a peer that loses power
+/// never closes its connections.
 struct TimeoutBody<B> {
     body: B,
     pause: Option<Pin<Box<Sleep>>>,
@@ -110,7 +111,8 @@ fn remove_connection_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes the identity headers that only authentication middleware may set. From a client, they are forged.
+/// Removes the identity headers that only authentication middleware may set. If a client sends them, they are
+/// forged.
 ///
 /// Ironic trusts these headers if it runs without Keystone. Source: keystonemiddleware, `auth_token`.
 pub(super) fn remove_identity_headers(headers: &mut HeaderMap) {

@@ -1,4 +1,4 @@
-//! Parses the body of POST /v1/nodes and completes the new node.
+//! Parses the body of POST /v1/nodes and fills in defaults for the new node.
 //!
 //! Source: tests/data/ironic/README.md section 3.1.
 
@@ -30,7 +30,8 @@ pub(crate) struct NewNode {
 /// Parses the body.
 ///
 /// # Errors
-/// 400 and 406. The checks run in Ironic's order: schema, version, values, name.
+/// Returns 400 for an invalid body, and 406 if the body needs a higher microversion. The checks run in
+/// Ironic's order: schema, version, values, name.
 pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiError> {
     let schema = |text: String| ApiError::bad_request(format!("Schema error for node: {text}"));
     let Value::Object(members) = body else {
@@ -89,7 +90,7 @@ pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiE
     })
 }
 
-/// Whether the client really uses a newer field. Older clients may send its empty value.
+/// Whether a field counts as set for the microversion check. Null and an empty `conductor_group` do not.
 fn is_given(name: &str, value: &Value) -> bool {
     match value {
         Value::Null => false,
@@ -110,7 +111,7 @@ impl NewNode {
     /// Returns all columns of the new node: the client's values, and defaults for the rest.
     ///
     /// # Errors
-    /// 400 for an unknown hardware type or interface.
+    /// Returns 400 for an unknown hardware type or interface.
     pub(crate) fn complete(
         &self,
         uuid: &str,

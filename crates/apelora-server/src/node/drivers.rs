@@ -1,7 +1,7 @@
 //! The supported hardware types and their interfaces.
 //!
-//! This service drives no hardware. It stores nodes for services that do, so it accepts their interfaces and
-//! computes the same defaults. The first name in each list is the default. Source:
+//! This server has no hardware drivers. It only stores nodes for services such as Ironic, so it accepts the
+//! same interface names and computes the same defaults. The first name in each list is the default. Source:
 //! tests/data/ironic/README.md sections 3.1, 3.2; Ironic's default configuration.
 
 use apelora_store::NodeColumn;
@@ -10,7 +10,7 @@ use apelora_store::NodeColumn;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Driver {
     pub(crate) name: &'static str,
-    /// The interfaces with their valid names.
+    /// The hardware type's interfaces, each with the names of its supported implementations.
     pub(crate) interfaces: &'static [Interface],
 }
 
@@ -20,7 +20,7 @@ pub(crate) struct Interface {
     /// `power`, `boot` and so on.
     pub(crate) kind: &'static str,
     pub(crate) column: NodeColumn,
-    /// The valid names, starting with the default.
+    /// The names of the supported implementations. The first is the default.
     pub(crate) valid: &'static [&'static str],
 }
 

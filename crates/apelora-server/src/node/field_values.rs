@@ -6,7 +6,7 @@ use apelora_maintenance::json;
 use apelora_store::Cell;
 use serde_json::Value;
 
-use super::fields::{Field, FieldFormat, TextLimit};
+use super::fields::{Field, FieldFormat, StringConstraint};
 use super::jsonpatch;
 use crate::error::ApiError;
 use crate::{Microversion, args, node_ident, python_format};
@@ -14,10 +14,10 @@ use crate::{Microversion, args, node_ident, python_format};
 /// Checks the type and the length of a value.
 ///
 /// # Errors
-/// The text of Ironic's schema validation.
+/// Fails if the type or the length is wrong. The message matches that of Ironic's schema validation.
 pub(crate) fn check(field: &Field, value: &Value) -> Result<(), String> {
     let types: &[&str] = match (field.format, field.limit) {
-        (FieldFormat::Text | FieldFormat::Computed, TextLimit::Required(_)) => &["string"],
+        (FieldFormat::Text | FieldFormat::Computed, StringConstraint::Required(_)) => &["string"],
         (FieldFormat::Bool | FieldFormat::OptionalBool, _) => &["string", "boolean", "null"],
         (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, _) => {
             &["object", "null"]
@@ -37,10 +37,12 @@ pub(crate) fn check(field: &Field, value: &Value) -> Result<(), String> {
         return Err(format!("{} is not of type {}", python_format::repr(value), types.join(", ")));
     }
     let Value::String(text) = value else { return Ok(()) };
-    if matches!(field.limit, TextLimit::NonEmpty(_)) && text.is_empty() {
+    if matches!(field.limit, StringConstraint::NonEmpty(_)) && text.is_empty() {
         return Err(format!("{} should be non-empty", python_format::repr(value)));
     }
-    let (TextLimit::MaxChars(max) | TextLimit::NonEmpty(max) | TextLimit::Required(max)) = field.limit else {
+    let (StringConstraint::MaxChars(max) | StringConstraint::NonEmpty(max) | StringConstraint::Required(max)) =
+        field.limit
+    else {
         return Ok(());
     };
     if text.chars().count() > max {
@@ -52,7 +54,7 @@ pub(crate) fn check(field: &Field, value: &Value) -> Result<(), String> {
 /// Converts a value that passed [`check`] to a database cell.
 ///
 /// # Errors
-/// 400 for a string in the wrong format.
+/// Returns 400 for a string in the wrong format.
 pub(crate) fn cell(field: &Field, value: &Value) -> Result<Cell, ApiError> {
     Ok(match (field.format, value) {
         (FieldFormat::Bool, Value::Null) if field.name == "maintenance" => {
@@ -75,7 +77,7 @@ pub(crate) fn cell(field: &Field, value: &Value) -> Result<Cell, ApiError> {
         (_, Value::Null) if field.name == "conductor_group" => Cell::from(""),
         (_, Value::Null) => Cell::Null,
         (_, Value::String(text)) if field.name == "conductor_group" => Cell::from(text.to_lowercase()),
-        (_, Value::String(text)) if field.limit == TextLimit::Uuid => {
+        (_, Value::String(text)) if field.limit == StringConstraint::Uuid => {
             if !node_ident::is_uuid_like(text) {
                 return Err(args::expected("UUID", field.name, value));
             }
@@ -86,7 +88,7 @@ pub(crate) fn cell(field: &Field, value: &Value) -> Result<Cell, ApiError> {
     })
 }
 
-/// An empty object, as it is stored.
+/// Returns the database value for an empty JSON object.
 pub(crate) fn empty_object() -> Cell {
     Cell::Json("{}".to_owned())
 }
@@ -94,7 +96,8 @@ pub(crate) fn empty_object() -> Cell {
 /// Checks the name of a node.
 ///
 /// # Errors
-/// 400. The message starts with the text in `invalid`, or lists the reserved names.
+/// Returns 400 for an invalid or reserved name. The message starts with the text in `invalid`, or lists the
+/// reserved names.
 pub(crate) fn check_name(name: &str, version: Microversion, invalid: &str) -> Result<(), ApiError> {
     if node_ident::RESERVED.contains(&name) {
         return Err(ApiError::bad_request(format!(

@@ -10,16 +10,16 @@ use crate::Microversion;
 
 /// The source of a field's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum FieldSource {
     /// A column of `nodes`.
     Column(NodeColumn),
     /// Links to the node itself.
     Links,
-    /// Links to the part of the node with this name.
+    /// Links to the named sub-resource of the node, such as `ports`.
     PartLinks(&'static str),
     /// The name of the service that manages the node.
     Conductor,
-    /// Always this JSON text, because Apelora's nodes never have a value for the field.
+    /// A fixed JSON value, used for fields that Apelora's nodes never have a value for.
     Absent(&'static str),
 }
 
@@ -38,18 +38,18 @@ pub(crate) enum FieldFormat {
     Object,
     /// An object whose password-like fields are masked.
     SecretObject,
-    /// An object with some masked fields.
+    /// The `instance_info` object, in which `configdrive` and `image_url` are masked.
     InstanceInfo,
     /// The provision state. Older versions have other names for some states.
     ProvisionState,
-    /// Not the value of a column.
+    /// A computed value that does not come from a database column.
     Computed,
 }
 
 /// Whether and when clients can set a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Write {
-    /// Never. Only the service sets it.
+pub(crate) enum Writability {
+    /// Clients can never set the field. Only the service sets it.
     Never,
     /// With POST only.
     Create,
@@ -61,7 +61,7 @@ pub(crate) enum Write {
 
 /// Additional limits for a string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TextLimit {
+pub(crate) enum StringConstraint {
     /// No limit.
     None,
     /// At most this many characters.
@@ -81,37 +81,37 @@ pub(crate) struct Field {
     pub(crate) name: &'static str,
     /// The first version with the field.
     pub(crate) since: Microversion,
-    pub(crate) source: Source,
+    pub(crate) source: FieldSource,
     pub(crate) format: FieldFormat,
-    pub(crate) write: Write,
-    pub(crate) limit: TextLimit,
+    pub(crate) write: Writability,
+    pub(crate) limit: StringConstraint,
 }
 
 use FieldFormat::{Bool, InstanceInfo, Object, OptionalBool, ProvisionState, SecretObject, Text, Time};
+use FieldSource::{Absent, PartLinks};
 use NodeColumn as C;
-use Source::{Absent, PartLinks};
-use TextLimit::{MaxChars, NonEmpty, Required};
-use Write::{Both, Create, Never, Patch};
+use StringConstraint::{MaxChars, NonEmpty, Required};
+use Writability::{Both, Create, Never, Patch};
 
 impl Field {
     /// Returns the field's column.
     pub(crate) fn column(&self) -> Option<NodeColumn> {
         match self.source {
-            Source::Column(column) => Some(column),
+            FieldSource::Column(column) => Some(column),
             _ => None,
         }
     }
 
     /// Whether the field comes after `links` in the JSON of a node.
     pub(crate) fn after_links(&self) -> bool {
-        matches!(self.source, Source::Conductor | PartLinks(_))
+        matches!(self.source, FieldSource::Conductor | PartLinks(_))
             || matches!(self.name, "allocation_uuid" | "chassis_uuid")
     }
 
     /// Whether `fields=` accepts the field. Timestamps and the node's own links cannot be selected.
     pub(crate) fn selectable(&self) -> bool {
         !matches!(self.name, "created_at" | "updated_at")
-            && !matches!(self.source, Source::Links | PartLinks(_))
+            && !matches!(self.source, FieldSource::Links | PartLinks(_))
     }
 
     /// Whether `sort_key=` accepts the field.
@@ -143,24 +143,24 @@ const fn column(
     since: u16,
     column: NodeColumn,
     format: FieldFormat,
-    write: Write,
-    limit: TextLimit,
+    write: Writability,
+    limit: StringConstraint,
 ) -> Field {
-    Field { name, since: Microversion::new(since), source: Source::Column(column), format, write, limit }
+    Field { name, since: Microversion::new(since), source: FieldSource::Column(column), format, write, limit }
 }
 
-const fn computed(name: &'static str, since: u16, source: Source) -> Field {
+const fn computed(name: &'static str, since: u16, source: FieldSource) -> Field {
     Field {
         name,
         since: Microversion::new(since),
         source,
         format: FieldFormat::Computed,
         write: Never,
-        limit: TextLimit::None,
+        limit: StringConstraint::None,
     }
 }
 
-/// A field for an interface of the hardware type.
+/// Defines a hardware interface field, such as `power_interface`.
 const fn interface(name: &'static str, since: u16, of: NodeColumn) -> Field {
     column(name, since, of, Text, Both, MaxChars(255))
 }
@@ -170,71 +170,71 @@ pub(crate) const DESCRIPTION_MAX: usize = 4_096;
 
 /// All fields, in the order of the response.
 pub(crate) static FIELDS: &[Field] = &[
-    column("uuid", 1, C::Uuid, Text, Create, TextLimit::Uuid),
-    column("created_at", 1, C::CreatedAt, Time, Never, TextLimit::None),
-    column("updated_at", 1, C::UpdatedAt, Time, Never, TextLimit::None),
-    column("automated_clean", 47, C::AutomatedClean, OptionalBool, Both, TextLimit::None),
+    column("uuid", 1, C::Uuid, Text, Create, StringConstraint::Uuid),
+    column("created_at", 1, C::CreatedAt, Time, Never, StringConstraint::None),
+    column("updated_at", 1, C::UpdatedAt, Time, Never, StringConstraint::None),
+    column("automated_clean", 47, C::AutomatedClean, OptionalBool, Both, StringConstraint::None),
     interface("bios_interface", 40, C::BiosInterface),
     interface("boot_interface", 31, C::BootInterface),
-    column("boot_mode", 75, C::BootMode, Text, Never, TextLimit::None),
-    column("clean_step", 7, C::CleanStep, Object, Never, TextLimit::None),
+    column("boot_mode", 75, C::BootMode, Text, Never, StringConstraint::None),
+    column("clean_step", 7, C::CleanStep, Object, Never, StringConstraint::None),
     column("conductor_group", 46, C::ConductorGroup, Text, Both, MaxChars(255)),
-    column("console_enabled", 1, C::ConsoleEnabled, Bool, Never, TextLimit::None),
+    column("console_enabled", 1, C::ConsoleEnabled, Bool, Never, StringConstraint::None),
     interface("console_interface", 31, C::ConsoleInterface),
-    column("disable_power_off", 95, C::DisablePowerOff, Bool, Both, TextLimit::None),
+    column("disable_power_off", 95, C::DisablePowerOff, Bool, Both, StringConstraint::None),
     interface("deploy_interface", 31, C::DeployInterface),
-    column("deploy_step", 44, C::DeployStep, Object, Never, TextLimit::None),
+    column("deploy_step", 44, C::DeployStep, Object, Never, StringConstraint::None),
     column("description", 51, C::Description, Text, Both, MaxChars(DESCRIPTION_MAX)),
     column("driver", 1, C::Driver, Text, Both, Required(255)),
-    column("driver_info", 1, C::DriverInfo, SecretObject, Both, TextLimit::None),
-    column("driver_internal_info", 3, C::DriverInternalInfo, SecretObject, Never, TextLimit::None),
-    column("extra", 1, C::Extra, Object, Both, TextLimit::None),
-    column("fault", 42, C::Fault, Text, Never, TextLimit::None),
+    column("driver_info", 1, C::DriverInfo, SecretObject, Both, StringConstraint::None),
+    column("driver_internal_info", 3, C::DriverInternalInfo, SecretObject, Never, StringConstraint::None),
+    column("extra", 1, C::Extra, Object, Both, StringConstraint::None),
+    column("fault", 42, C::Fault, Text, Never, StringConstraint::None),
     interface("firmware_interface", 86, C::FirmwareInterface),
-    column("health", 109, C::Health, Text, Never, TextLimit::None),
-    column("inspection_finished_at", 6, C::InspectionFinishedAt, Time, Never, TextLimit::None),
-    column("inspection_started_at", 6, C::InspectionStartedAt, Time, Never, TextLimit::None),
+    column("health", 109, C::Health, Text, Never, StringConstraint::None),
+    column("inspection_finished_at", 6, C::InspectionFinishedAt, Time, Never, StringConstraint::None),
+    column("inspection_started_at", 6, C::InspectionStartedAt, Time, Never, StringConstraint::None),
     interface("inspect_interface", 31, C::InspectInterface),
-    column("instance_info", 1, C::InstanceInfo, InstanceInfo, Both, TextLimit::None),
+    column("instance_info", 1, C::InstanceInfo, InstanceInfo, Both, StringConstraint::None),
     column("instance_name", 104, C::InstanceName, Text, Both, NonEmpty(255)),
-    column("instance_uuid", 1, C::InstanceUuid, Text, Both, TextLimit::Uuid),
-    column("last_error", 1, C::LastError, Text, Never, TextLimit::None),
+    column("instance_uuid", 1, C::InstanceUuid, Text, Both, StringConstraint::Uuid),
+    column("last_error", 1, C::LastError, Text, Never, StringConstraint::None),
     column("lessee", 65, C::Lessee, Text, Both, MaxChars(255)),
-    column("maintenance", 1, C::Maintenance, Bool, Both, TextLimit::None),
-    column("maintenance_reason", 1, C::MaintenanceReason, Text, Never, TextLimit::None),
+    column("maintenance", 1, C::Maintenance, Bool, Both, StringConstraint::None),
+    column("maintenance_reason", 1, C::MaintenanceReason, Text, Never, StringConstraint::None),
     interface("management_interface", 31, C::ManagementInterface),
-    column("name", 5, C::Name, Text, Both, TextLimit::None),
-    column("network_data", 66, C::NetworkData, Object, Both, TextLimit::None),
+    column("name", 5, C::Name, Text, Both, StringConstraint::None),
+    column("network_data", 66, C::NetworkData, Object, Both, StringConstraint::None),
     interface("network_interface", 20, C::NetworkInterface),
     column("owner", 50, C::Owner, Text, Both, MaxChars(255)),
     column("parent_node", 83, C::ParentNode, Text, Both, MaxChars(36)),
     interface("power_interface", 31, C::PowerInterface),
-    column("power_state", 1, C::PowerState, Text, Never, TextLimit::None),
-    column("properties", 1, C::Properties, Object, Both, TextLimit::None),
-    column("protected", 48, C::Protected, Bool, Patch, TextLimit::None),
-    column("protected_reason", 48, C::ProtectedReason, Text, Patch, TextLimit::None),
-    column("provision_state", 1, C::ProvisionState, ProvisionState, Never, TextLimit::None),
-    column("provision_updated_at", 1, C::ProvisionUpdatedAt, Time, Never, TextLimit::None),
-    column("raid_config", 12, C::RaidConfig, Object, Never, TextLimit::None),
+    column("power_state", 1, C::PowerState, Text, Never, StringConstraint::None),
+    column("properties", 1, C::Properties, Object, Both, StringConstraint::None),
+    column("protected", 48, C::Protected, Bool, Patch, StringConstraint::None),
+    column("protected_reason", 48, C::ProtectedReason, Text, Patch, StringConstraint::None),
+    column("provision_state", 1, C::ProvisionState, ProvisionState, Never, StringConstraint::None),
+    column("provision_updated_at", 1, C::ProvisionUpdatedAt, Time, Never, StringConstraint::None),
+    column("raid_config", 12, C::RaidConfig, Object, Never, StringConstraint::None),
     interface("raid_interface", 31, C::RaidInterface),
     interface("rescue_interface", 38, C::RescueInterface),
-    column("reservation", 1, C::Reservation, Text, Never, TextLimit::None),
+    column("reservation", 1, C::Reservation, Text, Never, StringConstraint::None),
     column("resource_class", 21, C::ResourceClass, Text, Both, MaxChars(80)),
-    column("retired", 61, C::Retired, Bool, Both, TextLimit::None),
-    column("retired_reason", 61, C::RetiredReason, Text, Both, TextLimit::None),
-    column("secure_boot", 75, C::SecureBoot, OptionalBool, Never, TextLimit::None),
-    column("service_step", 87, C::ServiceStep, Object, Never, TextLimit::None),
+    column("retired", 61, C::Retired, Bool, Both, StringConstraint::None),
+    column("retired_reason", 61, C::RetiredReason, Text, Both, StringConstraint::None),
+    column("secure_boot", 75, C::SecureBoot, OptionalBool, Never, StringConstraint::None),
+    column("service_step", 87, C::ServiceStep, Object, Never, StringConstraint::None),
     column("shard", 82, C::Shard, Text, Both, MaxChars(255)),
     interface("storage_interface", 33, C::StorageInterface),
-    column("target_power_state", 1, C::TargetPowerState, Text, Never, TextLimit::None),
-    column("target_provision_state", 1, C::TargetProvisionState, Text, Never, TextLimit::None),
-    column("target_raid_config", 12, C::TargetRaidConfig, Object, Never, TextLimit::None),
+    column("target_power_state", 1, C::TargetPowerState, Text, Never, StringConstraint::None),
+    column("target_provision_state", 1, C::TargetProvisionState, Text, Never, StringConstraint::None),
+    column("target_raid_config", 12, C::TargetRaidConfig, Object, Never, StringConstraint::None),
     computed("traits", 37, Absent("[]")),
     interface("vendor_interface", 31, C::VendorInterface),
-    computed("links", 1, Source::Links),
-    computed("conductor", 49, Source::Conductor),
+    computed("links", 1, FieldSource::Links),
+    computed("conductor", 49, FieldSource::Conductor),
     computed("allocation_uuid", 52, Absent("null")),
-    Field { write: Both, limit: TextLimit::Uuid, ..computed("chassis_uuid", 1, Absent("null")) },
+    Field { write: Both, limit: StringConstraint::Uuid, ..computed("chassis_uuid", 1, Absent("null")) },
     computed("ports", 1, PartLinks("ports")),
     computed("states", 14, PartLinks("states")),
     computed("portgroups", 24, PartLinks("portgroups")),
@@ -296,13 +296,13 @@ pub(crate) const STATES: [&str; 11] = [
     "secure_boot",
 ];
 
-/// The default fields of a list, in the order of its `next` link.
+/// The fields that a node list shows by default, in the order in which the `next` link names them.
 pub(crate) const LISTED: [&str; 6] =
     ["instance_uuid", "maintenance", "power_state", "provision_state", "uuid", "name"];
 
-/// Returns the names that PATCH accepts, in the order of its error message.
+/// Returns the field names that PATCH accepts, in the order in which the error message lists them.
 ///
-/// They are sorted by name, apart from two newer ones at the end.
+/// The order is alphabetical, except that two newer fields come last.
 pub(crate) fn patchable_names() -> Vec<&'static str> {
     let late = |name: &str| match name {
         "parent_node" => 1,

@@ -33,7 +33,7 @@ impl PatchOperation {
         self.path.split('/').nth(1).unwrap_or_default()
     }
 
-    /// Whether the path names this field as a whole.
+    /// Whether the operation targets `field` itself rather than a value nested inside it.
     pub(crate) fn is_whole(&self, field: &str) -> bool {
         self.path.strip_prefix('/') == Some(field)
     }
@@ -42,7 +42,7 @@ impl PatchOperation {
 /// Parses the body of a PATCH.
 ///
 /// # Errors
-/// The text of Ironic's schema validation.
+/// Fails if `body` is not a valid list of operations. The message matches that of Ironic's schema validation.
 pub(crate) fn parse(body: &Value) -> Result<Vec<PatchOperation>, String> {
     let Value::Array(items) = body else {
         return Err(format!("{} is not of type 'array'", python_format::repr(body)));
@@ -134,13 +134,13 @@ pub(crate) fn missing(name: &str) -> String {
     format!("{} is a required property", python_format::repr_text(name))
 }
 
-/// Maximum nesting depth of a stored document. Without it, repeated requests could nest it ever deeper.
+/// Maximum nesting depth of stored JSON. Without a limit, each patch could add further levels indefinitely.
 const DEPTH_MAX: usize = 100;
 
 /// Applies all operations to the document, or none.
 ///
 /// # Errors
-/// The error of the first operation that fails.
+/// Returns the error of the first operation that fails.
 pub(crate) fn apply(document: &mut Map<String, Value>, operations: &[PatchOperation]) -> Result<(), String> {
     let mut root = Value::Object(std::mem::take(document));
     for operation in operations {

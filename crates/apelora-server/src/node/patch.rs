@@ -10,7 +10,7 @@ use super::fields::{self, FIELDS, Field};
 use super::jsonpatch::{self, PatchAction, PatchOperation};
 use super::{field_values, rules};
 use crate::Microversion;
-use crate::authorise::Rule;
+use crate::authorise::RuleName;
 use crate::error::ApiError;
 
 /// The first version with the argument `reset_interfaces`.
@@ -28,8 +28,8 @@ pub(crate) struct Patch {
 
 /// The changes that a patch makes to a node.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Effect {
-    /// New column values, without those that depend on maintenance entries.
+pub(crate) struct PatchChanges {
+    /// The new column values, except for the columns that are derived from maintenance entries.
     pub(crate) fields: NodePatch,
     /// The new maintenance flag, if the patch sets it.
     pub(crate) maintenance: Option<bool>,
@@ -38,7 +38,7 @@ pub(crate) struct Effect {
 /// Parses the body.
 ///
 /// # Errors
-/// 400 for an invalid patch, 406 if it needs a higher microversion.
+/// Returns 400 for an invalid patch, and 406 if it needs a higher microversion.
 pub(crate) fn parse(
     body: &Value,
     reset_interfaces: Option<bool>,
@@ -87,10 +87,11 @@ pub(crate) fn parse(
 }
 
 impl Patch {
-    /// Returns the policy rules that the patch needs: for each field its own rule if it has one, else `rule`.
+    /// Returns the policy rules that the caller must pass to apply the patch.
     ///
-    /// They are evaluated for the node before the change. Source: Ironic's PATCH.
-    pub(crate) fn rules(&self, rule: Rule) -> Vec<Rule> {
+    /// Some fields have a dedicated rule, and all others need `rule`. The rules are evaluated against the
+    /// unpatched node. Source: Ironic's PATCH.
+    pub(crate) fn rules(&self, rule: RuleName) -> Vec<RuleName> {
         let mut rules = Vec::new();
         for operation in &self.operations {
             let rule = own_rule(operation).unwrap_or(rule);
@@ -107,8 +108,8 @@ impl Patch {
     /// Applies the patch to a node and returns the changes.
     ///
     /// # Errors
-    /// 400 or 409 if the patch cannot be applied to this node.
-    pub(crate) fn apply(&self, row: &NodeRow, ident: &str) -> Result<Effect, ApiError> {
+    /// Returns 400 or 409 if the patch cannot be applied to the node.
+    pub(crate) fn apply(&self, row: &NodeRow, ident: &str) -> Result<PatchChanges, ApiError> {
         rules::check_updatable(row, ident, self.only_frees_instance(), self.version)?;
         for name in self.operations.iter().filter(|o| o.action != PatchAction::Remove && o.is_whole("name")) {
             if let Some(Value::String(name)) = &name.value {
@@ -129,7 +130,7 @@ impl Patch {
         for field in &touched {
             field_values::check(field, document.get(field.name).unwrap_or(&Value::Null)).map_err(schema)?;
         }
-        let mut effect = Effect { fields: NodePatch::new(), maintenance: None };
+        let mut effect = PatchChanges { fields: NodePatch::new(), maintenance: None };
         for field in touched {
             let value = document.get(field.name).unwrap_or(&Value::Null);
             let cell = field_values::cell(field, value)?;
@@ -160,8 +161,8 @@ impl Patch {
     }
 }
 
-/// Returns the policy rule of the field that an operation changes, if it has its own.
-fn own_rule(operation: &PatchOperation) -> Option<Rule> {
+/// Returns the dedicated policy rule for the field that `operation` changes, if that field has one.
+fn own_rule(operation: &PatchOperation) -> Option<RuleName> {
     Some(match operation.field() {
         "chassis_uuid" => "baremetal:node:update:chassis_uuid",
         "conductor_group" => "baremetal:node:update:conductor_group",
@@ -210,7 +211,7 @@ fn document(row: &NodeRow, fields: &[&'static Field]) -> Map<String, Value> {
     fields.iter().map(|field| (field.name.to_owned(), value(field))).collect()
 }
 
-/// Whether the new value differs from the stored one. Some empty values equal null.
+/// Whether the new value differs from the stored one. Replacing null with `false` or `{}` is not a change.
 fn is_change(row: &NodeRow, column: NodeColumn, new: &Cell) -> bool {
     match (row.get(column), new) {
         (Cell::Null, Cell::Bool(false)) => false,
@@ -238,7 +239,7 @@ mod tests {
         NodeRow::from_cells(base.into_iter().chain(cells.iter().cloned()))
     }
 
-    fn effect_at(minor: u16, on: &NodeRow, body: &Value) -> Result<Effect, (u16, String)> {
+    fn effect_at(minor: u16, on: &NodeRow, body: &Value) -> Result<PatchChanges, (u16, String)> {
         parse(body, None, Microversion::new(minor)).and_then(|patch| patch.apply(on, "n1")).map_err(|e| {
             match e {
                 ApiError::Resource(refusal) => (refusal.status.as_u16(), refusal.text),
@@ -277,7 +278,7 @@ mod tests {
         );
         assert_eq!(
             effect_at(115, &on, &json!([])).unwrap(),
-            Effect { fields: NodePatch::new(), maintenance: None }
+            PatchChanges { fields: NodePatch::new(), maintenance: None }
         );
     }
 

@@ -6,7 +6,7 @@ use apelora_maintenance::json;
 use apelora_store::{Cell, NodeColumn, NodeRow};
 use serde::de::IgnoredAny;
 
-use super::fields::{self, FIELDS, Field, FieldFormat, Source};
+use super::fields::{self, FIELDS, Field, FieldFormat, FieldSource};
 use super::secret_mask;
 use crate::Microversion;
 use crate::auth::Caller;
@@ -15,7 +15,7 @@ use crate::authorise::{self, FieldVisibility};
 /// The request's properties that affect how a node is rendered.
 #[derive(Debug, Clone)]
 pub(crate) struct RenderContext<'a> {
-    /// The reader.
+    /// The caller, whose permissions determine which fields are visible.
     pub(crate) caller: &'a Caller,
     pub(crate) version: Microversion,
     /// `http://host:port`, as the client addressed the service.
@@ -24,7 +24,7 @@ pub(crate) struct RenderContext<'a> {
     pub(crate) host: &'a str,
     /// Whether to show this service's name as the `reservation`.
     ///
-    /// Ironic responds to a PATCH before it releases its own reservation.
+    /// This mimics Ironic, whose response to a PATCH still shows the reservation taken for that request.
     pub(crate) show_own_reservation: bool,
 }
 
@@ -38,10 +38,10 @@ impl Selection {
         Self(FIELDS.iter().filter(|f| f.since <= version).collect())
     }
 
-    /// Selects these fields and the links.
+    /// Selects the fields in `asked`, plus `links`.
     ///
-    /// The uuid comes first, then the other fields in the given order, then the links, then the fields that follow the
-    /// links.
+    /// `uuid` comes first and most fields keep the requested order. `links` is next, followed by any fields
+    /// for which `Field::after_links` is true.
     pub(crate) fn of(asked: &[&'static Field], version: Microversion) -> Self {
         let asked = || asked.iter().copied().filter(|f| f.since <= version);
         let mut fields: Vec<&'static Field> = asked().filter(|f| f.name == "uuid").collect();
@@ -98,16 +98,16 @@ pub(crate) fn write_node(
             continue;
         }
         match field.source {
-            Source::Column(NodeColumn::Reservation) if render_context.show_own_reservation => {
+            FieldSource::Column(NodeColumn::Reservation) if render_context.show_own_reservation => {
                 write_text(out, render_context.host);
             }
-            Source::Column(column) => {
+            FieldSource::Column(column) => {
                 write_cell(out, row.get(column), field.format, render_context.version, visibility.as_ref());
             }
-            Source::Links => write_links(out, render_context.base, &["nodes", uuid]),
-            Source::PartLinks(part) => write_links(out, render_context.base, &["nodes", uuid, part]),
-            Source::Conductor => write_text(out, render_context.host),
-            Source::Absent(value) => out.extend_from_slice(value.as_bytes()),
+            FieldSource::Links => write_links(out, render_context.base, &["nodes", uuid]),
+            FieldSource::PartLinks(part) => write_links(out, render_context.base, &["nodes", uuid, part]),
+            FieldSource::Conductor => write_text(out, render_context.host),
+            FieldSource::Absent(value) => out.extend_from_slice(value.as_bytes()),
         }
     }
     out.push(b'}');
@@ -164,7 +164,7 @@ fn write_cell(
     }
 }
 
-/// Returns the name of a provision state in this version.
+/// Returns the name that the provision state `state` has in `version`.
 fn provision_state(state: &str, version: Microversion) -> Option<&str> {
     match state {
         "available" if version < Microversion::new(2) => None,
@@ -173,7 +173,7 @@ fn provision_state(state: &str, version: Microversion) -> Option<&str> {
     }
 }
 
-/// Whether the text is a valid JSON object. Another service may have written something else.
+/// Whether a stored value is a valid JSON object. Other services that share the database may store anything.
 fn is_object(text: &str) -> bool {
     text.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }

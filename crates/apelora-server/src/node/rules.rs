@@ -9,7 +9,7 @@ use super::drivers::{self, Driver};
 use crate::error::ApiError;
 use crate::{Microversion, python_format};
 
-/// States in which a node can be updated during a state transition.
+/// Provision states in which a node can be updated even though a state transition is in progress.
 const UPDATE_ALLOWED: [&str; 8] = [
     "deploy failed",
     "inspecting",
@@ -21,16 +21,16 @@ const UPDATE_ALLOWED: [&str; 8] = [
     "adopt failed",
 ];
 
-/// States in which a node can be deleted without maintenance.
+/// Provision states in which a node can be deleted even if it is not in maintenance.
 const DELETE_ALLOWED: [&str; 4] = ["manageable", "enroll", "adopt failed", "available"];
 
-/// States in which driver and interfaces can be changed without maintenance.
+/// Provision states in which a node's driver and interfaces can be changed even if it is not in maintenance.
 const RECONFIGURE_ALLOWED: [&str; 5] = ["enroll", "inspecting", "inspect wait", "manageable", "available"];
 
 /// The state of a node that runs an instance.
 pub(crate) const IN_USE: &str = "active";
 
-/// All provision states, for the filter of lists.
+/// All provision states: the valid values for filtering a node list by `provision_state`.
 pub(crate) const PROVISION_STATES: [&str; 33] = [
     "active",
     "adopt failed",
@@ -73,10 +73,11 @@ pub(crate) const FAULTS: [&str; 4] =
 
 /// Checks whether a node can be updated now.
 ///
-/// `only_frees_instance`: the patch only removes the instance. This is always allowed in maintenance.
+/// `only_frees_instance` is true if the patch only removes the node's instance. Such a patch is always
+/// allowed while the node is in maintenance.
 ///
 /// # Errors
-/// 409 if the node's state forbids the update.
+/// Returns 409 if the node's state forbids the update.
 pub(crate) fn check_updatable(
     row: &NodeRow,
     ident: &str,
@@ -106,7 +107,7 @@ pub(crate) fn check_updatable(
 /// Checks whether a node can be deleted now. Its maintenance entries are checked elsewhere.
 ///
 /// # Errors
-/// 409 or 403 if the node's state forbids the deletion.
+/// Returns 409 or 403 if the node's state forbids the deletion.
 pub(crate) fn check_deletable(row: &NodeRow) -> Result<(), ApiError> {
     let uuid = uuid(row);
     if row.bool(NodeColumn::Protected) == Some(true) {
@@ -134,7 +135,7 @@ pub(crate) fn check_deletable(row: &NodeRow) -> Result<(), ApiError> {
 /// Checks new values against the node and each other, and adds dependent changes.
 ///
 /// # Errors
-/// 400 or 409 if a new value is not allowed.
+/// Returns 400 or 409 if a new value is not allowed.
 pub(crate) fn complete_update(
     row: &NodeRow,
     changes: &mut NodePatch,
@@ -198,8 +199,8 @@ fn check_retirement(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiErr
 
 /// Validates driver, conductor group and interfaces together, and fills in defaults.
 ///
-/// If none of these fields changes, nothing is validated. A node with an unknown hardware type therefore
-/// stays as it is.
+/// If none of these fields changes, nothing is validated. So the other fields of a node with an unknown
+/// hardware type can still be updated.
 fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: bool) -> Result<(), ApiError> {
     let columns = || changes.cells().iter().map(|(column, _)| *column);
     let hardware: Vec<_> = columns().filter(|c| *c == NodeColumn::Driver || is_interface(*c)).collect();
@@ -248,7 +249,7 @@ fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: b
 /// Finds the hardware type. Fails for any non-empty `group`, because this service has no conductor groups.
 ///
 /// # Errors
-/// 400 for an unknown hardware type or conductor group.
+/// Returns 400 for an unknown hardware type or conductor group.
 pub(crate) fn known_driver(name: &str, group: &str) -> Result<&'static Driver, ApiError> {
     drivers::find(name).filter(|_| group.is_empty()).ok_or_else(|| {
         ApiError::bad_request(format!(
@@ -258,10 +259,10 @@ pub(crate) fn known_driver(name: &str, group: &str) -> Result<&'static Driver, A
     })
 }
 
-/// Checks that the hardware type supports this interface.
+/// Checks that `value` is a supported implementation of `interface`.
 ///
 /// # Errors
-/// 400 for an unsupported interface.
+/// Returns 400 if it is not.
 pub(crate) fn check_interface(interface: &drivers::Interface, value: &str) -> Result<(), ApiError> {
     if interface.valid.contains(&value) {
         return Ok(());

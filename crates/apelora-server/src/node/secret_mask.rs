@@ -1,7 +1,8 @@
 //! Masks secrets in a node's fields.
 //!
-//! Source: tests/data/ironic/README.md section 3.3. By default, nobody sees a node's passwords. The list of words is
-//! Ironic's. Unlike Ironic, secrets inside lists are masked too.
+//! Source: tests/data/ironic/README.md section 3.3. By default, nobody sees a node's passwords. Secrets are
+//! recognized by the same keywords as in Ironic. Unlike Ironic, Apelora also masks secrets inside JSON
+//! arrays.
 
 use apelora_maintenance::json;
 use serde_json::{Map, Value};
@@ -49,7 +50,9 @@ pub(crate) fn instance_info(text: &str) -> String {
     })
 }
 
-/// Masks a JSON object. The text is returned unchanged if it cannot contain a secret, which is the usual case.
+/// Parses `text` as a JSON object and applies `mask` to it.
+///
+/// As a fast path, text that contains none of `words` and no escape sequence is returned unchanged.
 fn masked(text: &str, words: &[&str], mask: impl FnOnce(&mut Map<String, Value>)) -> String {
     let lower = text.to_ascii_lowercase();
     // JSON escape sequences could hide a keyword, so a text with a backslash is always parsed.

@@ -1,7 +1,7 @@
 //! Generates the document at `/openapi.json` from the routes of the cluster API and the table of endpoints.
 //!
-//! It describes maintenance entries and the cluster API completely. For the other endpoints of the Bare Metal API, which
-//! has its own documentation, it only lists version and policy rule.
+//! Maintenance entries and the cluster API are described in full. The other Bare Metal endpoints are
+//! documented by Ironic, so only their minimum version and policy rule are listed.
 
 mod schemas;
 
@@ -19,8 +19,8 @@ use utoipa::openapi::{
 };
 
 use crate::Microversion;
-use crate::authorise::Rule;
-use crate::endpoints::{self, ENDPOINTS, Endpoint};
+use crate::authorise::RuleName;
+use crate::endpoints::{self, ApiEndpoint, ENDPOINTS};
 use crate::microversion::LEGACY_HEADER;
 use schemas::{Error, MaintenanceReason};
 
@@ -100,7 +100,7 @@ const OWN_PAGES: &[(&str, &str, &[ResponseSpec])] = &[
     ),
 ];
 
-fn method(endpoint: &Endpoint) -> HttpMethod {
+fn method(endpoint: &ApiEndpoint) -> HttpMethod {
     match endpoint.method {
         "POST" => HttpMethod::Post,
         "PUT" => HttpMethod::Put,
@@ -110,7 +110,7 @@ fn method(endpoint: &Endpoint) -> HttpMethod {
     }
 }
 
-fn operation(endpoint: &Endpoint) -> Operation {
+fn operation(endpoint: &ApiEndpoint) -> Operation {
     let mut operation = OperationBuilder::new()
         .operation_id(Some(format!("{:?}", endpoint.operation)))
         .summary(Some(endpoint.summary))
@@ -160,12 +160,12 @@ fn json_content(schema: &str) -> Content {
     ContentBuilder::new().schema(Some(Ref::from_schema_name(schema))).build()
 }
 
-fn description(since: Microversion, rule: Option<Rule>) -> String {
+fn description(since: Microversion, rule: Option<RuleName>) -> String {
     let policy = rule.map_or_else(|| "open to all".to_owned(), |rule| format!("policy `{rule}`"));
     format!("From {since} on; {policy}.")
 }
 
-/// Returns the version header and the parameters in a path.
+/// Returns the OpenAPI parameters for the version header and for each placeholder in `template`.
 fn common_parameters(template: &str) -> Vec<Parameter> {
     let text = || Some(schema::ObjectBuilder::new().schema_type(schema::Type::String));
     let version = ParameterBuilder::new()
@@ -183,7 +183,7 @@ fn common_parameters(template: &str) -> Vec<Parameter> {
 }
 
 /// Completes the description of a cluster API operation with the parts that all operations share.
-pub(crate) fn complete(operation: &mut Operation, path: &str, rule: Rule) {
+pub(crate) fn complete(operation: &mut Operation, path: &str, rule: RuleName) {
     operation.description = Some(description(Microversion::MIN, Some(rule)));
     let own = operation.parameters.take().unwrap_or_default();
     operation.parameters = Some(common_parameters(path).into_iter().map(RefOr::T).chain(own).collect());
@@ -204,8 +204,8 @@ pub(crate) fn complete(operation: &mut Operation, path: &str, rule: Rule) {
     add_common_errors(operation);
 }
 
-/// Returns the query arguments of an endpoint that is described completely.
-fn arguments(endpoint: &Endpoint) -> &'static [(&'static str, &'static str)] {
+/// Returns the query arguments to document for an endpoint. Only fully documented endpoints list any.
+fn arguments(endpoint: &ApiEndpoint) -> &'static [(&'static str, &'static str)] {
     match endpoint.template {
         endpoints::MAINTENANCE_ENTRY if endpoint.method == "DELETE" => &[(
             "note",
@@ -264,7 +264,7 @@ const BODY_ERRORS: [ResponseSpec; 3] = [
     with_body("415", "The body is not sent as `application/json`", "Error"),
 ];
 
-const BAD: ResponseSpec = with_body("400", "A field that cannot be taken; the text names it", "Error");
+const BAD: ResponseSpec = with_body("400", "A field is invalid; the text names it", "Error");
 const FORBIDDEN: ResponseSpec =
     with_body("403", "Policy, or entries that the caller may not release; the text names every one", "Error");
 const NO_NODE: ResponseSpec = with_body("404", "No such node or entry, or an older version", "Error");
@@ -274,11 +274,11 @@ const LOCKED: ResponseSpec = with_body("409", "Another service holds the node's 
 const ENTRY: &str = "MaintenanceEntry";
 
 /// Returns the schema of the request body and the possible responses.
-fn body_and_responses(endpoint: &Endpoint) -> (Option<&'static str>, &'static [ResponseSpec]) {
+fn body_and_responses(endpoint: &ApiEndpoint) -> (Option<&'static str>, &'static [ResponseSpec]) {
     static LIST: [ResponseSpec; 3] =
         [with_body("200", "The entries", "MaintenanceEntries"), FORBIDDEN, NO_NODE];
     static ADD: [ResponseSpec; 6] = [
-        with_body("200", "The caller's own power lock, changed: what is not given stays", ENTRY),
+        with_body("200", "The caller's own power lock was updated; omitted fields are unchanged", ENTRY),
         with_body("201", "The entry", ENTRY),
         BAD,
         FORBIDDEN,

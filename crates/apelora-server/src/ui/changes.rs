@@ -5,7 +5,7 @@ use std::time::Duration;
 use apelora_api::{ConfirmedOff, MaintenanceEntry, MemberDetail, PlacedMaintenanceEntries};
 use apelora_fencing::record::RecordStatus;
 use apelora_maintenance::{json as maintenance_json, registry};
-use apelora_pages::{Action, Form, Notice};
+use apelora_pages::{FlashMessage, Form, FormAction};
 use http::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::{Map, Value, json};
@@ -19,8 +19,8 @@ use crate::response::Success;
 /// The longest planned work that the form accepts, in hours.
 const WORK_HOURS_MAX: i64 = 24 * 7;
 
-/// The result of a form's change. `Ok(Some(_))` is a success with a notice for the user.
-type FormResult = Result<Option<Notice>, ApiError>;
+/// The result of submitting a form. `Ok(Some(_))` is a success with a notice for the user.
+type FormResult = Result<Option<FlashMessage>, ApiError>;
 
 /// Handles the simulation form on the Servers page, which only the demo has.
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
@@ -55,7 +55,7 @@ pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
     let form = page.sent_form();
     let changed = release_chosen(&page, &form).await;
     if matches!(changed, Ok(None)) {
-        return Ok(Success::see_other(&format!("/ui/holds?done={}", Action::Release.word())));
+        return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Release.word())));
     }
     answer(page, form, changed, pages::release).await
 }
@@ -65,7 +65,7 @@ pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
     let form = page.sent_form();
     let changed = hold_chosen(&page, &form).await;
     if matches!(changed, Ok(None)) {
-        return Ok(Success::see_other(&format!("/ui/holds?done={}", Action::Add.word())));
+        return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Add.word())));
     }
     answer(page, form, changed, pages::add_holds).await
 }
@@ -83,7 +83,7 @@ where
 {
     match changed {
         Ok(None) => {
-            let done = form.action().map(Action::word).unwrap_or_default();
+            let done = form.action().map(FormAction::word).unwrap_or_default();
             Ok(Success::see_other(&format!("{}?done={done}", page.path())))
         }
         Ok(Some(notice)) => {
@@ -91,7 +91,7 @@ where
             show(page).await
         }
         Err(error) => {
-            page.notice = Some(Notice::warning(refusal(&error)));
+            page.notice = Some(FlashMessage::warning(refusal(&error)));
             page.form = form;
             Ok(show(page).await?.with_status(error.status()))
         }
@@ -123,9 +123,9 @@ impl PageRequest {
         Form::parse(self.request.request.body())
     }
 
-    /// Sends a change to a route of the API, for the same caller.
+    /// Sends a write request to the API on behalf of the page's user.
     ///
-    /// The change is retried while another service holds the node's reservation, like every other request.
+    /// It is retried while another service holds the node's reservation, like every other request.
     async fn change(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Success, ApiError> {
         for _ in 1..RESERVATION_TRIES {
             match self.call(method.clone(), path, body).await {
@@ -148,12 +148,14 @@ impl PageRequest {
 
 async fn change_node(page: &PageRequest, form: &Form) -> FormResult {
     match form.action() {
-        Some(Action::Add) => {
+        Some(FormAction::Add) => {
             let path = format!("/v1/nodes/{}/maintenance", page.name());
             let new = json!({"type": form.get("type"), "reason": form.get("reason")});
             page.change(Method::POST, &path, Some(&new)).await?;
         }
-        Some(Action::Release) => page.release_hold(page.name(), form.get("hold"), form.get("note")).await?,
+        Some(FormAction::Release) => {
+            page.release_hold(page.name(), form.get("hold"), form.get("note")).await?
+        }
         _ => return Err(unknown_action()),
     }
     Ok(None)
@@ -161,7 +163,7 @@ async fn change_node(page: &PageRequest, form: &Form) -> FormResult {
 
 /// Adds a hold to each node listed in the page's URL. An error on one node does not stop the others.
 async fn hold_chosen(page: &PageRequest, form: &Form) -> FormResult {
-    if form.action() != Some(Action::Add) {
+    if form.action() != Some(FormAction::Add) {
         return Err(unknown_action());
     }
     let new = json!({"type": form.get("type"), "reason": form.get("reason")});
@@ -185,7 +187,7 @@ async fn hold_chosen(page: &PageRequest, form: &Form) -> FormResult {
 
 /// Releases each hold listed in the page's URL. An error on one hold does not stop the others.
 async fn release_chosen(page: &PageRequest, form: &Form) -> FormResult {
-    if form.action() != Some(Action::Release) {
+    if form.action() != Some(FormAction::Release) {
         return Err(unknown_action());
     }
     let entries: PlacedMaintenanceEntries = page.holds().await?;
@@ -212,7 +214,7 @@ async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
     let address = format!("/apelora/v1/members/{}", page.name());
     let reason = json!({"reason": form.get("reason")});
     match form.action() {
-        Some(Action::ConfirmOff) => {
+        Some(FormAction::ConfirmOff) => {
             let (typed, name) = (form.get("member"), percent_decode_str(page.name()).decode_utf8_lossy());
             if typed != name {
                 return Err(ApiError::bad_request(format!(
@@ -231,17 +233,17 @@ async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
             let confirmed: ConfirmedOff = page.read(page.change(Method::POST, &path, Some(&word)).await?)?;
             if !confirmed.warnings.is_empty() {
                 let text = format!("The server counts as off. {}", confirmed.warnings.join(" "));
-                return Ok(Some(Notice::warning(text)));
+                return Ok(Some(FlashMessage::warning(text)));
             }
         }
-        Some(Action::Trust) => {
+        Some(FormAction::Trust) => {
             page.change(Method::POST, &format!("{address}/trust"), Some(&reason)).await?;
         }
-        Some(Action::EndBoot) => {
+        Some(FormAction::EndBoot) => {
             page.change(Method::POST, &format!("{address}/end-boot"), Some(&reason)).await?;
         }
-        Some(Action::StartWork) => return start_work(page, form, &address).await,
-        Some(Action::EndWork) => end_work(page, form, &address).await?,
+        Some(FormAction::StartWork) => return start_work(page, form, &address).await,
+        Some(FormAction::EndWork) => end_work(page, form, &address).await?,
         _ => return Err(unknown_action()),
     }
     Ok(None)
@@ -251,7 +253,7 @@ async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
 async fn start_work(page: &PageRequest, form: &Form, address: &str) -> FormResult {
     let reason = form.get("reason");
     if !reason.chars().any(char::is_alphanumeric) {
-        return Err(ApiError::bad_request("Describe the work. Others will read it at night."));
+        return Err(ApiError::bad_request("Describe the work. Whoever is on call will read it."));
     }
     let mut extra = Map::new();
     if let Ok(hours) = form.get("hours").parse::<i64>() {
@@ -278,7 +280,7 @@ async fn start_work(page: &PageRequest, form: &Form, address: &str) -> FormResul
     }
     let was_sent = now.in_progress.is_some_and(|open| open.status == RecordStatus::Sent);
     Ok(was_sent.then(|| {
-        Notice::warning(format!(
+        FlashMessage::warning(format!(
             "Wait: a power-off was sent before {name} was locked. It may go off at any moment."
         ))
     }))

@@ -1,4 +1,4 @@
-//! The documents below `/ui/docs/`. They need no authentication, so that people can read them when they cannot log in.
+//! Serves the documentation at `/ui/docs/`. It is public, so that users who cannot log in can still read it.
 
 use axum::Router;
 use axum::extract::Path;

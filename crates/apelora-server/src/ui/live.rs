@@ -19,11 +19,11 @@ use crate::api::Api;
 use crate::app::App;
 use crate::auth::check_origin;
 use crate::error::ApiError;
-use crate::listener::Connection;
+use crate::listener::ConnectionInfo;
 
 /// How often the database is checked while pages are open.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Open pages are updated at least this often, even if nothing has changed.
+/// The longest time that a page open in a browser goes without a refresh, even if nothing has changed.
 const QUIET_MAX: Duration = Duration::from_secs(60);
 /// The delay between notifying one page and the next. It limits the load if many pages are open.
 const PACE: Duration = Duration::from_millis(25);
@@ -34,7 +34,7 @@ const CHANGED: Bytes = Bytes::from_static(b"data: changed\n\n");
 /// The keep-alive event. It has dummy data, because browsers ignore events without any.
 const ALIVE: Bytes = Bytes::from_static(b"event: alive\ndata: -\n\n");
 
-/// The open pages of all readers.
+/// Broadcasts change notifications to all pages that are open in browsers.
 #[derive(Debug)]
 pub(crate) struct OpenPages {
     /// A counter that is incremented on every change.
@@ -72,7 +72,11 @@ impl OpenPages {
     }
 
     /// Sends events to one page until its connection ends.
-    async fn send_events(self: Arc<Self>, mut events: Sender<Bytes, Infallible>, mut connection: Connection) {
+    async fn send_events(
+        self: Arc<Self>,
+        mut events: Sender<Bytes, Infallible>,
+        mut connection: ConnectionInfo,
+    ) {
         let mut version = self.version.subscribe();
         // Send an event at once: something may have changed since the page was rendered.
         version.mark_changed();
@@ -93,14 +97,14 @@ impl OpenPages {
     }
 }
 
-/// `/ui/changes`: an event for each change.
+/// Handles `/ui/changes`, a stream with one server-sent event per change.
 pub(super) async fn events(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (parts, _) = request.into_parts();
     let caller = api.authenticate(&parts).await;
     if let Err(error) = caller.and_then(|caller| check_origin(&caller, &parts)) {
         return error.status().into_response();
     }
-    let Some(connection) = parts.extensions.get::<Connection>().cloned() else {
+    let Some(connection) = parts.extensions.get::<ConnectionInfo>().cloned() else {
         return ApiError::internal().status().into_response();
     };
     let (events, body) = Channel::new(1);

@@ -1,13 +1,14 @@
 //! Logs people in with their Keystone account.
 //!
-//! The session is the Keystone token itself, in a cookie that scripts cannot read. The server stores nothing. So all
-//! servers behind one address accept the session, and it ends with the token.
+//! The session is the Keystone token itself, in a cookie that scripts cannot read. The server stores nothing.
+//! The session therefore works on every Apelora server behind a load balancer, and ends when the token
+//! expires or is revoked.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_keystone::{Credentials, Token};
-use apelora_pages::{Form, LoginForm, Reader};
+use apelora_pages::{Form, LoginForm, Viewer};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
@@ -39,7 +40,7 @@ pub(super) fn routes(api: &Arc<Api>) -> Router {
         .with_state(Arc::clone(api))
 }
 
-/// Adds the token of the session to the request, unless it has one.
+/// Copies the token from the session cookie into `X-Auth-Token`, unless that header is already present.
 pub(super) fn add_token(headers: &mut HeaderMap) {
     if !headers.contains_key(TOKEN)
         && let Some(token) = session(headers)
@@ -56,9 +57,9 @@ fn session(headers: &HeaderMap) -> Option<Token> {
     Token::read(token.as_bytes()).ok()
 }
 
-/// Renders the page for logging in. `next` is the page that the reader wanted.
+/// Renders the login page. `next` is the URL to open after a successful login.
 pub(super) fn page(api: &Api, status: StatusCode, problem: &str, next: &str, typed: &Form) -> Response {
-    let reader = Reader::new("", Vec::new(), api.app.now());
+    let reader = Viewer::new("", Vec::new(), api.app.now());
     let page = apelora_pages::login(&reader, &LoginForm { problem, next, typed });
     (status, [(CONTENT_TYPE, "text/html; charset=utf-8")], Body::from(page)).into_response()
 }

@@ -28,9 +28,10 @@ pub(crate) const START: &str = "/ui/";
 /// How long browsers may keep the style sheet, the script and the icon.
 const ASSET_CACHE: HeaderValue = HeaderValue::from_static("max-age=60");
 
-/// Returns the routes of the pages.
+/// Returns the routes of the web UI.
 ///
-/// They get their data from `apis`, the API's routes without the authentication layer. `document` is the OpenAPI document.
+/// The pages fetch their data from `apis`, which is the API router without its authentication layer.
+/// `document` is the OpenAPI document.
 pub(crate) fn routes(api: &Arc<Api>, apis: Router, document: &[u8]) -> Router {
     let pages = pages::routes(api, apis, document).layer(from_fn_with_state(Arc::clone(api), api::serve));
     let asset = |content_type: &'static str, text: &'static str| {

@@ -7,8 +7,8 @@ use apelora_api::{
 };
 use apelora_maintenance::{NodeFacts, Scope, registry};
 use apelora_pages::{
-    Action, AuditFilter, Form, HoldChanges, HoldFilter, Node, NodeFilter, NodeList, Notice, Reader, Section,
-    ServerChanges,
+    AuditFilter, FlashMessage, Form, FormAction, HoldChanges, HoldFilter, Node, NodeFilter, NodeList,
+    Section, ServerChanges, Viewer,
 };
 use axum::Router;
 use axum::body::Body;
@@ -36,19 +36,19 @@ use crate::request::AuthenticatedRequest;
 use crate::response::Success;
 use crate::simulation::Simulation;
 
-/// The latest rows of the audit trail. The Servers page shows a few of them.
+/// The API URL for the latest audit rows, some of which the Servers page shows.
 const LATEST: &str = "/apelora/v1/audit?sort_dir=desc&limit=50";
 
-/// The states of the servers during the last 24 hours.
+/// The API URL for the servers' state history of the last 24 hours.
 const STATES: &str = "/apelora/v1/member-states";
-/// The holds, oldest first.
+/// The API URL that lists the holds of all nodes, oldest first.
 const HOLDS: &str = "/apelora/v1/maintenance";
 /// Maximum number of API requests for the Holds page. Each returns up to 1,000 holds.
 const HOLD_REQUESTS: usize = 5;
 
 /// Maximum number of API requests for a search in the nodes. Each returns up to 1,000 nodes.
 const NODE_REQUESTS: usize = 20;
-/// Maximum number of nodes that get a hold at once.
+/// Maximum number of nodes to which one form submission can add a hold.
 const CHOSEN_NODES: usize = 100;
 
 /// The state shared by all page handlers.
@@ -91,8 +91,8 @@ pub(super) fn routes(api: &Api, apis: Router, document: &[u8]) -> Router {
 pub(super) struct PageRequest {
     pub(super) pages: Pages,
     pub(super) request: Arc<AuthenticatedRequest>,
-    /// What the page says about the reader's last action.
-    pub(super) notice: Option<Notice>,
+    /// The message to show about the result of the user's last action.
+    pub(super) notice: Option<FlashMessage>,
     /// The refused form, which the page shows again.
     pub(super) form: Form,
 }
@@ -104,18 +104,18 @@ impl FromRequestParts<Pages> for PageRequest {
         let request: Arc<AuthenticatedRequest> =
             parts.extensions.get().cloned().ok_or_else(ApiError::internal)?;
         let query = Form::parse(request.request.uri.query().unwrap_or_default().as_bytes());
-        let notice = Action::parse(query.get("done")).map(Notice::done);
+        let notice = FormAction::parse(query.get("done")).map(FlashMessage::done);
         Ok(Self { pages: pages.clone(), request, notice, form: Form::default() })
     }
 }
 
 impl PageRequest {
-    /// Requests JSON from a route of the API, for the same caller.
+    /// Fetches JSON from the API on behalf of the page's user.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
         self.read(self.call(Method::GET, path, None).await?)
     }
 
-    /// Calls a route of the API, for the same caller.
+    /// Calls the API on behalf of the page's user.
     pub(super) async fn call(
         &self,
         method: Method,
@@ -157,7 +157,7 @@ impl PageRequest {
         Ok(entries)
     }
 
-    /// Returns the changes of a node's holds that the reader may make.
+    /// Returns which hold types the user may add to the node, and which holds they may release.
     async fn hold_changes(&self, node_uuid: &str) -> Result<HoldChanges, ApiError> {
         let permitted = self.pages.app.permitted_changes(&self.request.caller, node_uuid).await?;
         let PermittedChanges { add, release } = permitted;
@@ -188,7 +188,7 @@ impl PageRequest {
         self.path().rsplit('/').next().unwrap_or_default()
     }
 
-    fn reader(&self) -> Reader {
+    fn reader(&self) -> Viewer {
         let caller = &self.request.caller;
         let may_see = |section: &Section| match section {
             Section::Servers => authorise(caller, authorise::MEMBER_GET, None).is_ok(),
@@ -203,11 +203,11 @@ impl PageRequest {
             Section::Settings => authorise(caller, authorise::SETTINGS_GET, None).is_ok(),
         };
         let sections = Section::ALL.into_iter().filter(may_see).collect();
-        Reader {
+        Viewer {
             notice: self.notice.clone(),
             form: self.form.clone(),
             logged_in_as: (caller.kind == CallerKind::Keystone).then(|| caller.name.clone()),
-            ..Reader::new(&caller.user, sections, self.now())
+            ..Viewer::new(&caller.user, sections, self.now())
         }
     }
 }
@@ -331,7 +331,7 @@ async fn api_reference(page: PageRequest) -> Success {
     Success::html(apelora_pages::api_reference(&page.reader(), &page.pages.document))
 }
 
-/// Middleware that shows an error as a page, with its status.
+/// Middleware that renders an error as an HTML page and keeps its HTTP status.
 async fn show_errors(page: PageRequest, request: AxumRequest, next: Next) -> Response {
     let error = match api::outcome(next.run(request).await) {
         Ok(success) => return success.into_response(),

@@ -1,8 +1,8 @@
-//! Adds security headers to the web UI, and renders errors from before the page handler as HTML.
+//! Adds security headers to the web UI. Also renders HTML for errors that occur before a page handler runs.
 
 use std::sync::Arc;
 
-use apelora_pages::{Form, Reader};
+use apelora_pages::{Form, Viewer};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -58,8 +58,7 @@ pub(super) async fn protect(State(api): State<Arc<Api>>, mut request: Request, n
 
 /// Whether a state-changing request comes from the web UI itself (CSRF check).
 ///
-/// Browsers say so in `Sec-Fetch-Site`. They omit that header over plain HTTP, but send `Origin` with every
-/// form.
+/// The check uses `Sec-Fetch-Site`. Browsers omit that header over plain HTTP, so `Origin` is the fallback.
 fn comes_from_own_page(request: &Request) -> bool {
     let headers = request.headers();
     request.method().is_safe()
@@ -96,7 +95,9 @@ impl RequestedPage {
     }
 }
 
-/// Replaces the body of an error by a page. The headers stay, so that browsers ask for the password.
+/// Replaces the body of an error response with an HTML page.
+///
+/// The headers are kept, so that `WWW-Authenticate` still triggers the browser's password prompt.
 fn replace_error(api: &Api, response: Response, wanted: &RequestedPage) -> Response {
     let (mut parts, _) = response.into_parts();
     let page = if parts.status == StatusCode::UNAUTHORIZED && api.authenticator.tokens().is_some() {
@@ -115,12 +116,12 @@ fn replace_error(api: &Api, response: Response, wanted: &RequestedPage) -> Respo
 }
 
 fn message(api: &Api, status: StatusCode, title: &str, text: &str) -> Response {
-    let reader = Reader::new("", Vec::new(), api.app.now());
+    let reader = Viewer::new("", Vec::new(), api.app.now());
     let page = apelora_pages::message(&reader, title, text);
     (status, [(CONTENT_TYPE, "text/html; charset=utf-8")], Body::from(page)).into_response()
 }
 
-/// Middleware that redirects browsers from `/` to the pages. Programs get the root document.
+/// Middleware that redirects browsers from `/` to the web UI. API clients still get the JSON root document.
 pub(super) async fn redirect_browsers(request: Request, next: Next) -> Response {
     let accept = Accept::of(request.headers());
     let wants_html = accept.weight("text", "html") > accept.weight("application", "json");

@@ -1,4 +1,4 @@
-//! Tests a server whose database an Ironic uses too, and the setting `machine_accounts`.
+//! Tests a server that shares its database with Ironic. Also tests the setting `machine_accounts`.
 
 use apelora_store::AuditQuery;
 use serde_json::json;

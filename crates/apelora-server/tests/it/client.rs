@@ -1,4 +1,4 @@
-//! An HTTP client that sends any bytes that a test chooses.
+//! A minimal HTTP client that lets tests send arbitrary bytes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl Answer {
     }
 }
 
-/// Sends these bytes on a new connection and reads until the server closes it.
+/// Sends `bytes` on a new connection and reads until the server closes it.
 pub(crate) async fn raw(to: SocketAddr, bytes: &[u8]) -> Option<Answer> {
     let exchange = async {
         let mut stream = TcpStream::connect(to).await.unwrap();
@@ -104,7 +104,8 @@ pub(crate) async fn send(
     raw(to, &bytes).await.unwrap_or_else(|| panic!("no answer to {method} {path}"))
 }
 
-/// Like [`send`], without headers and body. The future is `'static`, so it can be spawned.
+/// Like [`send`], but at the latest microversion and without a body. The future is `'static`, so it can be
+/// spawned.
 pub(crate) async fn send_owned(to: SocketAddr, method: &'static str, path: &'static str) -> Answer {
     send(to, method, path, &[("X-OpenStack-Ironic-API-Version", "latest")], None).await
 }

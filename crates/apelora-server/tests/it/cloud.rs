@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use apelora_keystone::{Config, Credentials, Limits, Trust};
+use apelora_keystone::{Config, Credentials, Trust, ValidatorLimits};
 use apelora_lab::keystone::Keystone;
-use apelora_lab::redfish::{Authority, CertificatePlan, Listening, Server as Https, TlsVersion};
+use apelora_lab::redfish::{
+    CertificateAuthority, CertificatePlan, HttpsServer as Https, ListenerHandle, TlsVersion,
+};
 use apelora_server::{AuthStrategy, KeystoneAuth, ServerConfig};
 use serde_json::{Value, json};
 
@@ -22,7 +24,7 @@ pub(crate) struct Cloud {
     pub(crate) lab: Lab,
     pub(crate) keystone: Arc<Https<Keystone>>,
     pub(crate) url: String,
-    _listening: Listening,
+    _listening: ListenerHandle,
     _folder: tempfile::TempDir,
 }
 
@@ -40,12 +42,12 @@ pub(crate) fn recorded(persona: &str) -> Value {
     data(&format!("keystone/token-{persona}.json"))["validate"]["response"]["body"].clone()
 }
 
-/// The project of a recorded persona.
+/// Returns the project of a persona (a recorded test user).
 pub(crate) fn project(persona: &str) -> String {
     recorded(persona)["token"]["project"]["id"].as_str().expect("a project-scoped persona").to_owned()
 }
 
-/// The user of a recorded persona.
+/// Returns the user id of a persona (a recorded test user).
 pub(crate) fn user(persona: &str) -> String {
     recorded(persona)["token"]["user"]["id"].as_str().unwrap().to_owned()
 }
@@ -63,9 +65,9 @@ pub(crate) fn varied(persona: &str, user: &str, project: Option<(&str, &str)>, r
     body
 }
 
-fn authority() -> &'static Authority {
-    static AUTHORITY: OnceLock<Authority> = OnceLock::new();
-    AUTHORITY.get_or_init(|| Authority::new("Test authority").unwrap())
+fn authority() -> &'static CertificateAuthority {
+    static AUTHORITY: OnceLock<CertificateAuthority> = OnceLock::new();
+    AUTHORITY.get_or_init(|| CertificateAuthority::new("Test authority").unwrap())
 }
 
 impl Cloud {
@@ -76,7 +78,7 @@ impl Cloud {
 
     /// Starts the server and Keystone with custom token validation limits and server configuration.
     pub(crate) async fn configured(
-        limits: impl FnOnce(&mut Limits),
+        limits: impl FnOnce(&mut ValidatorLimits),
         change: impl FnOnce(&mut ServerConfig),
     ) -> Self {
         let identity = authority().issue(&CertificatePlan::for_address(LOOPBACK)).unwrap();
@@ -100,7 +102,7 @@ impl Cloud {
             },
             service_type: "baremetal".to_owned(),
             service_token_roles: vec!["service".to_owned()],
-            limits: Limits::default(),
+            limits: ValidatorLimits::default(),
         };
         limits(&mut validation.limits);
         let lab = Lab::configured(|config| {
@@ -111,7 +113,7 @@ impl Cloud {
         Self { lab, keystone, url, _listening: listening, _folder: folder }
     }
 
-    /// Registers a new token for which Keystone gives this response. Returns the token.
+    /// Creates and returns a token. The simulated Keystone responds with `body` when asked to validate it.
     pub(crate) fn know(&self, body: Value) -> String {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let token = format!("token-{}", NEXT.fetch_add(1, Ordering::Relaxed));
@@ -124,7 +126,7 @@ impl Cloud {
         self.know(recorded(name))
     }
 
-    /// Sends a request at microversion 1.116 with these headers.
+    /// Sends a request at microversion 1.116 with the given `headers`.
     pub(crate) async fn send(
         &self,
         headers: &[(&str, &str)],
@@ -149,7 +151,7 @@ impl Cloud {
         client::send(self.lab.address, method, path, &all, body.as_deref().map(str::as_bytes)).await
     }
 
-    /// Sends a request at microversion 1.116 with this token.
+    /// Sends a request at microversion 1.116 that is authenticated with `token`.
     pub(crate) async fn call(&self, token: &str, method: &str, path: &str, body: Option<Value>) -> Answer {
         self.send(&[("X-Auth-Token", token)], method, path, body.as_ref()).await
     }

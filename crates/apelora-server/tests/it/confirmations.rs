@@ -1,11 +1,12 @@
-//! Tests what people confirm over HTTP: a member is off or hangs, or its BMC can be trusted again.
+//! Tests operator confirmations over HTTP: that a member is off, that it is hung, or that its BMC can be
+//! trusted again.
 
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::record::BootSign;
 use apelora_fencing::status::PowerStatus;
-use apelora_fencing::write::{Details, Found, Seen, Write};
+use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
 use serde_json::{Value, json};
 
 use crate::client;
@@ -92,8 +93,8 @@ async fn a_persons_word_is_taken_once_it_is_whole() {
             assert!(figures.contains(&format!("{line}\n")), "{engine} {line} in {figures}");
         }
         // The member comes back. This ends the proof, and confirmations for the old incarnation are refused.
-        night.see(&["s2"], &Seen::Online(Details::default())).await;
-        night.see(&["s2"], &Seen::Away(None)).await;
+        night.see(&["s2"], &ObservedMember::Online(OnlineDetails::default())).await;
+        night.see(&["s2"], &ObservedMember::Away(None)).await;
         assert_eq!(named(&lab.get(MEMBERS).await, "s2")["fenced"], false, "{engine}");
         let fault = lab.call("POST", &path, Some(confirm(1))).await.expect(409).fault();
         assert!(fault.starts_with("back_online: "), "{engine} {fault}");
@@ -181,8 +182,8 @@ async fn a_word_comes_from_a_program_and_means_one_thing() {
     let lab = Lab::sqlite().await;
     let lab_address = lab.address;
     let night = night(&lab).await;
-    night.checked("s1", Found::Contradiction).await;
-    night.checked("s1", Found::Good).await;
+    night.checked("s1", CheckFinding::Contradiction).await;
+    night.checked("s1", CheckFinding::Good).await;
     for (path, word) in [
         (format!("{MEMBERS}/s2/confirm-off"), confirm(1).to_string()),
         (format!("{MEMBERS}/s1/trust"), json!({"reason": "r"}).to_string()),
@@ -245,14 +246,14 @@ async fn a_distrusted_bmc_is_trusted_again_by_a_person_when_it_stopped_contradic
         }
         let body = || Some(json!({"reason": "cables were swapped"}));
         lab.call("POST", &format!("{MEMBERS}/s9/trust"), body()).await.expect(404);
-        night.checked("s1", Found::Contradiction).await;
+        night.checked("s1", CheckFinding::Contradiction).await;
         assert_eq!(named(&lab.get(MEMBERS).await, "s1")["distrusted"], true, "{engine}");
         let figures = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
         assert!(figures.contains("apelora_cluster_members_distrusted 1\n"), "{engine}");
         let fault = lab.call("POST", &path, body()).await.expect(409).fault();
         assert!(fault.contains("stays distrusted"), "{engine} {fault}");
         assert_eq!(named(&lab.get(MEMBERS).await, "s1")["distrusted"], true, "{engine}");
-        night.checked("s1", Found::Good).await;
+        night.checked("s1", CheckFinding::Good).await;
         let done = lab.call("POST", &path, body()).await.expect(200).json();
         assert_eq!(done, json!({"member": "s1", "was_distrusted": true}), "{engine}");
         assert_eq!(named(&lab.get(MEMBERS).await, "s1")["distrusted"], false, "{engine}");

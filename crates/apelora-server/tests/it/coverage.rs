@@ -1,10 +1,11 @@
-//! Tests all endpoints in the OpenAPI document. Unless it is public, an endpoint must have a policy rule and
-//! refuse callers without permission. If it changes something, it must write an audit row and be listed in
-//! [`test_call`].
+//! Tests all endpoints in the OpenAPI document.
+//!
+//! Every non-public endpoint must have a policy rule and refuse callers without permission. Every endpoint
+//! that changes data must write an audit row and be listed in [`test_call`].
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::record::BootSign;
-use apelora_fencing::write::{Found, Write};
+use apelora_fencing::write::{CheckFinding, Write};
 use apelora_policy::defaults;
 use apelora_store::AuditQuery;
 use serde_json::{Value, json};
@@ -117,8 +118,8 @@ async fn scene(cloud: &Cloud) -> String {
     let night = FakeWorker::begin(&cloud.lab.store).await;
     night.lose(&["s2"]).await;
     let fenced = night.refuse("s2", ReasonCode::BmcUnreachable).await;
-    night.checked("s2", Found::Contradiction).await;
-    night.checked("s2", Found::Good).await;
+    night.checked("s2", CheckFinding::Contradiction).await;
+    night.checked("s2", CheckFinding::Good).await;
     night.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
     fenced
 }
@@ -181,7 +182,8 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
     }
 }
 
-/// The documented policy rule is the enforced one: if it denies, even an operator is refused.
+/// Each endpoint enforces its documented policy rule. If that rule denies access, even an operator is
+/// refused.
 #[tokio::test]
 async fn no_endpoint_runs_without_its_rule() {
     let folder = tempfile::tempdir().unwrap();

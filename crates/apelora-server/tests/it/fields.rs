@@ -1,4 +1,4 @@
-//! Generates requests for each node field: at each version, and with each PATCH operation.
+//! Tests every node field at every microversion and with every PATCH operation.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ const KEYS: &str = "uuid created_at updated_at automated_clean(47) bios_interfac
     target_raid_config(12) traits(37) vendor_interface(31) links conductor(49) allocation_uuid(52) chassis_uuid ports \
     states(14) portgroups(24) volume(32)";
 
-/// The fields that PATCH accepts. Source: Ironic's recorded error message for other fields.
+/// The fields that PATCH accepts, taken from the error message with which Ironic rejects any other field.
 const PATCHABLE: &str = "automated_clean, bios_interface, boot_interface, chassis_uuid, conductor_group, \
     console_interface, deploy_interface, description, disable_power_off, driver, driver_info, extra, inspect_interface, \
     instance_info, instance_name, instance_uuid, lessee, maintenance, management_interface, name, network_data, \
@@ -104,7 +104,8 @@ fn is_bool(name: &str) -> bool {
     ["automated_clean", "disable_power_off", "maintenance", "protected", "retired"].contains(&name)
 }
 
-/// Returns a valid value for a field. If a change would be refused, this is the test node's current value.
+/// Returns a valid value for a field. For a field that cannot be changed on the test node, returns its
+/// current value.
 fn value(name: &str) -> Value {
     match name {
         name if is_object(name) => json!({"a": 1}),

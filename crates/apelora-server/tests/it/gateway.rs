@@ -1,11 +1,11 @@
-//! Tests the gateway, with an Ironic and an Apelora that record their requests.
+//! Tests the gateway against Ironic and Apelora stubs that record the requests they receive.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use apelora_http::{Endpoint, Trust};
-use apelora_server::{Gateway, GatewayConfig, Limits, ServiceAddress};
+use apelora_server::{Gateway, GatewayConfig, ServerLimits, ServiceAddress};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -42,7 +42,7 @@ async fn door(ironic: ServiceAddress, apelora: ServiceAddress) -> TestGateway {
         ironic,
         apelora,
         trust: Trust::SystemRoots,
-        limits: Limits::default(),
+        limits: ServerLimits::default(),
     };
     let gateway = Gateway::bind(config).await.unwrap();
     let address = gateway.address();
@@ -53,7 +53,7 @@ async fn door(ironic: ServiceAddress, apelora: ServiceAddress) -> TestGateway {
     TestGateway { address, _stop: stop }
 }
 
-/// Serves every request with this function.
+/// Starts a stub server that handles every request with `answer`. Returns the server's address.
 async fn serve<F, R>(answer: F) -> SocketAddr
 where
     F: Fn(Request) -> R + Clone + Send + Sync + 'static,
@@ -191,7 +191,9 @@ async fn identities_of_clients_are_removed_and_credentials_are_not() {
     }
 }
 
-/// Answers each connection's requests with these bytes, and then closes it. Returns the address and the received bytes.
+/// Starts a stub server that answers one request per connection, using the next element of `answers`.
+///
+/// Returns the server's address and a log of the request headers that it receives.
 async fn raw(answers: Vec<&'static [u8]>) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -325,7 +327,8 @@ async fn a_request_that_comes_back_is_refused() {
     ask(&via).await.expect(508);
 }
 
-/// Ironic's web server closes a connection after some errors, without saying so in the answer.
+/// After some errors, Ironic closes the connection without sending `Connection: close`, so it must not be
+/// reused.
 #[tokio::test]
 async fn a_connection_is_not_used_again_after_an_error() {
     const FAILED: &[u8] = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\n\r\n";
@@ -389,8 +392,7 @@ async fn a_release_that_apelora_may_have_received_is_not_called_undone() {
     assert_eq!(seen.lock().unwrap().len(), 2);
 }
 
-/// Against a real Apelora server: a client that knows only the flag cannot release somebody else's power
-/// lock.
+/// A client that knows only the flag cannot release another user's power lock. Uses a real Apelora server.
 #[tokio::test]
 async fn a_hold_survives_the_deletion_of_its_node() {
     let lab = Lab::sqlite().await;

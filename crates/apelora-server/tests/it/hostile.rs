@@ -1,4 +1,4 @@
-//! Tests hostile input: no panic, no 500, and no SQL in an answer.
+//! Tests that malicious input causes no panic, no 500 and no SQL text in a response.
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;

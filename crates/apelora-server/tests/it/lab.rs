@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use apelora_server::{Server, ServerConfig, Sources};
+use apelora_server::{ClockAndIds, Server, ServerConfig};
 use apelora_store::{DatabaseUrl, Store, StoreConfig};
 use serde_json::Value;
 use sqlx::{Connection, MySqlConnection, PgConnection, SqliteConnection};
@@ -58,13 +58,13 @@ pub(crate) fn variable_of(name: &str) -> Option<String> {
 }
 
 /// Returns a clock that advances by one second on every read, and a generator of unique ids.
-pub(crate) fn sources() -> Sources {
+pub(crate) fn sources() -> ClockAndIds {
     let ticks = AtomicU64::new(0);
     let now = move || -> PrimitiveDateTime {
         let ticks = i64::try_from(ticks.fetch_add(1, Ordering::Relaxed)).unwrap();
         datetime!(2026-07-01 09:00:00) + Duration::seconds(ticks)
     };
-    Sources::new(now, new_id)
+    ClockAndIds::new(now, new_id)
 }
 
 /// Returns a unique id.
@@ -126,7 +126,7 @@ impl Lab {
     pub(crate) async fn start_with(
         listen: SocketAddr,
         store: Store,
-        sources: Sources,
+        sources: ClockAndIds,
         change: impl FnOnce(&mut ServerConfig),
     ) -> Self {
         let mut config = ServerConfig::new(listen, HOST);
@@ -146,7 +146,7 @@ impl Lab {
         self.serving.await.unwrap();
     }
 
-    /// Sends a request at this microversion, with an optional JSON body.
+    /// Sends a request at the microversion `version`, with an optional JSON body.
     pub(crate) async fn at(&self, version: &str, method: &str, path: &str, body: Option<Value>) -> Answer {
         let body = body.map(|b| b.to_string());
         let mut headers = vec![("X-OpenStack-Ironic-API-Version", version), ("Accept", "application/json")];
@@ -165,7 +165,7 @@ impl Lab {
         self.call("GET", path, None).await.expect(200).json()
     }
 
-    /// Creates a node with this name and returns its uuid.
+    /// Creates a node called `name` and returns its uuid.
     pub(crate) async fn node(&self, name: &str) -> String {
         let body = serde_json::json!({"driver": "fake-hardware", "name": name});
         let node = self.call("POST", "/v1/nodes", Some(body)).await.expect(201).json();

@@ -1,12 +1,12 @@
-//! Scale tests that print their resource use: lists of 100,000 nodes, the web UI of a large fleet, and many
-//! open pages.
+//! Scale tests that print their resource use. They cover lists of 100,000 nodes, the web UI for a large
+//! fleet, and many simultaneous browser sessions.
 
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use apelora_fencing::write::{Details, Seen};
+use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use tokio::time::sleep;
 
 use crate::client;
@@ -115,7 +115,7 @@ async fn a_hundred_thousand_nodes_on_mariadb() {
     hundred_thousand("MariaDB").await;
 }
 
-/// Creates 5,000 nodes, every tenth with a hold, and 200 servers with ten instances each.
+/// Creates 5,000 nodes, every tenth with a hold, and 200 cluster members with ten instances each.
 async fn fleet() -> (Lab, FakeWorker) {
     let lab = Lab::sqlite().await;
     lab.sql(
@@ -131,8 +131,8 @@ async fn fleet() -> (Lab, FakeWorker) {
     let names: Vec<String> = (1..=200).map(|i| format!("server-{i}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let night = FakeWorker::begin(&lab.store).await;
-    night.see(&names, &Seen::Online(Details::default())).await;
-    night.see(&names[..2], &Seen::Away(None)).await;
+    night.see(&names, &ObservedMember::Online(OnlineDetails::default())).await;
+    night.see(&names[..2], &ObservedMember::Away(None)).await;
     let status = |i| if i < 2 { "Offline" } else { "Online" };
     let members: Vec<_> = names.iter().enumerate().map(|(i, name)| (*name, status(i))).collect();
     let mut report = report(&members);

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use apelora_server::Sources;
+use apelora_server::ClockAndIds;
 
 use crate::client::{self, Answer};
 use crate::lab::{self, Lab};
@@ -76,7 +76,7 @@ async fn when_there_is_too_much_to_do_the_rest_is_told_to_come_again() {
     };
     let folder = tempfile::tempdir().unwrap();
     let store = lab::sqlite_store(&folder.path().join("a.db")).await;
-    let sources = Sources::new(clock, lab::new_id);
+    let sources = ClockAndIds::new(clock, lab::new_id);
     let lab = Lab::start_with("127.0.0.1:0".parse().unwrap(), store, sources, |config| {
         config.limits.in_flight = 1;
         config.limits.queued = 0;
@@ -96,7 +96,7 @@ async fn when_there_is_too_much_to_do_the_rest_is_told_to_come_again() {
     });
     let refused = refused.expect(503);
     assert_eq!(refused.header("retry-after"), Some("1"));
-    assert!(refused.fault().contains("too much to do"));
+    assert!(refused.fault().contains("overloaded"));
     held.expect(201);
     lab.call("GET", "/v1/nodes", None).await.expect(200);
 }
@@ -197,13 +197,13 @@ async fn idle_connections_lock_nobody_out() {
 async fn a_fault_of_the_service_ends_its_own_request_alone() {
     let folder = tempfile::tempdir().unwrap();
     let store = lab::sqlite_store(&folder.path().join("a.db")).await;
-    let broken_clock = Sources::new(|| panic!("the clock of this test has secrets"), lab::new_id);
+    let broken_clock = ClockAndIds::new(|| panic!("the clock of this test has secrets"), lab::new_id);
     let lab = Lab::start_with("127.0.0.1:0".parse().unwrap(), store, broken_clock, |_| {}).await;
     let body = json!({"driver": "fake-hardware", "name": "n1"});
     let failed = lab.call("POST", "/v1/nodes", Some(body)).await.expect(500);
     assert_eq!(
         failed.fault(),
-        "The service failed to answer this request. Its log tells more under the request id."
+        "The service failed to answer this request. Search its log for the request id."
     );
     assert!(failed.header("x-openstack-request-id").is_some());
     lab.call("GET", "/v1/nodes", None).await.expect(200);

@@ -1,4 +1,4 @@
-//! Tests power locks over the API, and what owners and lessees see of the cluster on their nodes.
+//! Tests power locks through the API. Also tests which cluster information a node's owner and lessee can see.
 
 use serde_json::{Value, json};
 
@@ -101,7 +101,7 @@ async fn a_locked_member_says_for_whom_and_until_when() {
     has(&silent, "work_overdue", 0);
 }
 
-/// The owner and the lessee of a member's node see that the server failed, but no cluster details.
+/// The owner and the lessee of a member's node see that the machine failed, but no cluster details.
 #[tokio::test]
 async fn tenants_see_nothing_of_the_fencing_of_their_server() {
     let cloud = Cloud::start().await;

@@ -1,10 +1,10 @@
-//! Tests the data about cluster members over HTTP.
+//! Tests the HTTP endpoints for cluster members.
 
 use std::time::Duration;
 
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::status::{GuardStatus, MapCondition, Status};
-use apelora_fencing::write::{Details, Seen};
+use apelora_fencing::status::{GuardStatus, MapCondition, StatusDocument};
+use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use apelora_fencing::{Limits, ReasonCode, World, decide};
 use serde_json::{Value, json};
 
@@ -19,8 +19,8 @@ pub const ONE_OF_THREE: [(&str, &str); 3] = [("s1", "Online"), ("s2", "Offline")
 
 pub async fn night(lab: &Lab) -> FakeWorker {
     let night = FakeWorker::begin(&lab.store).await;
-    night.see(&["s1", "s2", "s3"], &Seen::Online(Details::default())).await;
-    night.see(&["s2"], &Seen::Away(None)).await;
+    night.see(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    night.see(&["s2"], &ObservedMember::Away(None)).await;
     night.publish(&report(&ONE_OF_THREE)).await;
     night
 }
@@ -129,7 +129,7 @@ async fn a_leader_that_gives_up_is_told_apart_from_one_that_is_gone() {
     let leader = lab.get(MEMBERS).await["leader"].clone();
     assert_eq!((&leader["epoch"], &leader["status_epoch"]), (&json!(2), &json!(1)), "{leader}");
     assert!(leader["sentence"].as_str().unwrap().contains("has not reported yet"), "{leader}");
-    next.publish(&Status { dry_run: true, ..report(&ONE_OF_THREE) }).await;
+    next.publish(&StatusDocument { dry_run: true, ..report(&ONE_OF_THREE) }).await;
     let leader = lab.get(MEMBERS).await["leader"].clone();
     assert_eq!(leader["dry_run"], true);
     assert!(leader["sentence"].as_str().unwrap().contains("--dry-run"), "{leader}");

@@ -1,4 +1,4 @@
-//! Tests the access of every recorded persona to members, audit trail and settings.
+//! Tests which personas (recorded test users) may access members, the audit trail and the settings.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::cloud::{Cloud, project};
 use crate::lab;
 use crate::night::{FakeWorker, report};
 
-/// What a persona may do.
+/// The access level expected for a persona (a recorded test user).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Access {
     Nothing,
@@ -16,7 +16,7 @@ enum Access {
     Speak,
 }
 
-/// Every recorded persona.
+/// Every persona (recorded test user) with its expected access level.
 const PERSONAS: [(&str, Access); 24] = [
     ("system-admin", Access::Speak),
     ("system-manager", Access::Read),

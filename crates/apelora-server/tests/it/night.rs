@@ -6,19 +6,20 @@ use std::time::Duration;
 use apelora_fencing::condition::Situation;
 use apelora_fencing::map::{MapSha, Provider};
 use apelora_fencing::name::{HolderId, Incarnation, RecordId};
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::status::{
     CheckStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
-    SettingStatus, Status,
+    SettingStatus, StatusDocument,
 };
-use apelora_fencing::view::{Healing, Status as Word};
+use apelora_fencing::view::{Healing, ListedStatus};
 use apelora_fencing::world::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::write::{
-    Check, Details, Evidence, Final, Found, Intent, Numbers, Observation, Outcome, Saw, Seen,
+    Check, CheckFinding, Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, Observation,
+    ObservedMember, OnlineDetails, RecordOutcome,
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
-use apelora_store::{Leader, LeaderConfig, Store};
+use apelora_store::{LeaderConfig, LeaderHandle, Store};
 
 use crate::lab::new_id;
 
@@ -27,7 +28,7 @@ pub(crate) const WORKER: &str = "w1";
 
 /// A fake worker that holds the leader lease.
 pub(crate) struct FakeWorker {
-    leader: Leader,
+    leader: LeaderHandle,
 }
 
 /// A clock that never advances. These tests do not depend on elapsed time.
@@ -51,13 +52,13 @@ impl FakeWorker {
         self.leader.commit(write).await.result.unwrap();
     }
 
-    /// Records that these members were Online and then failed, each in its first incarnation.
+    /// Records that `members` were Online and then failed, each in its first incarnation.
     pub(crate) async fn lose(&self, members: &[&str]) {
-        self.see(members, &Seen::Online(Details::default())).await;
-        self.see(members, &Seen::Away(None)).await;
+        self.see(members, &ObservedMember::Online(OnlineDetails::default())).await;
+        self.see(members, &ObservedMember::Away(None)).await;
     }
 
-    pub(crate) async fn see(&self, members: &[&str], seen: &Seen) {
+    pub(crate) async fn see(&self, members: &[&str], seen: &ObservedMember) {
         let seen = members
             .iter()
             .map(|member| Observation { member: MemberName::from(*member), seen: seen.clone() })
@@ -65,33 +66,33 @@ impl FakeWorker {
         self.write(Write::Observed(seen)).await;
     }
 
-    pub(crate) async fn checked(&self, member: &str, found: Found) {
+    pub(crate) async fn checked(&self, member: &str, found: CheckFinding) {
         self.write(Write::Checked(vec![Check { member: member.into(), found }])).await;
     }
 
     /// Stores a fence record that was closed before a power-off was sent. Returns its id.
     pub(crate) async fn refuse(&self, member: &str, reason: ReasonCode) -> String {
         let record = self.intend(member).await;
-        self.write(Write::Final(Final {
+        self.write(Write::Final(FinalRecord {
             record,
-            outcome: Outcome::Refused,
+            outcome: RecordOutcome::Refused,
             reason,
             sent: false,
             proof: None,
             evidence: vec![
                 Evidence {
                     offset: Duration::from_millis(120),
-                    what: Saw::Opened,
+                    what: EvidenceKind::Opened,
                     detail: "redfish, TLS 1.3".to_owned(),
                 },
                 Evidence {
                     offset: Duration::from_millis(350),
-                    what: Saw::Power(PowerWord::On),
+                    what: EvidenceKind::Power(PowerState::On),
                     detail: "PowerState On".to_owned(),
                 },
                 Evidence {
                     offset: Duration::from_millis(900),
-                    what: Saw::Trouble(reason),
+                    what: EvidenceKind::Error(reason),
                     detail: "no answer".to_owned(),
                 },
             ],
@@ -111,7 +112,7 @@ impl FakeWorker {
             provider: Provider::Redfish,
             target: "10.0.0.11".to_owned(),
             map: MapSha::from_bytes([7; 32]),
-            numbers: Numbers {
+            numbers: GuardValues {
                 offline_for: Duration::from_secs(35),
                 members_total: 3,
                 members_offline: 1,
@@ -123,7 +124,7 @@ impl FakeWorker {
         record
     }
 
-    pub(crate) async fn publish(&self, report: &Status) {
+    pub(crate) async fn publish(&self, report: &StatusDocument) {
         self.publish_text(&serde_json::to_string(report).unwrap()).await;
     }
 
@@ -136,14 +137,14 @@ impl FakeWorker {
     }
 }
 
-/// Returns a decision input with these member statuses, and nothing else that could prevent a power-off.
+/// Returns a decision input with the statuses in `members`. Nothing else in the input prevents a power-off.
 pub(crate) fn world(members: &[(&str, &str)]) -> World {
     let facts = |(name, word): &(&str, &str)| MemberFacts {
         offline_for: (*word == "Offline").then_some(Duration::from_secs(65)),
         second_view_agrees: true,
         mapped: true,
         ever_online: true,
-        ..MemberFacts::new(MemberName::from(*name), Some(Word::from_word(word)))
+        ..MemberFacts::new(MemberName::from(*name), Some(ListedStatus::from_word(word)))
     };
     World {
         fence_after: Duration::from_secs(30),
@@ -164,8 +165,8 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
     }
 }
 
-/// Returns the report that a worker would publish for these member statuses.
-pub(crate) fn report(members: &[(&str, &str)]) -> Status {
+/// Returns the report that a worker would publish for the statuses in `members`.
+pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     let world = world(members);
     let decision = decide(&world, &Limits::PRODUCTION);
     let mut judged = MemberStatus::of(&decision);
@@ -204,7 +205,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> Status {
         uuid: Some("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27".to_owned()),
         secrets: vec!["APELORA_BMC_SECRET_X".to_owned()],
     };
-    Status {
+    StatusDocument {
         worker: WORKER.to_owned(),
         dry_run: false,
         pass: Some(PassStatus {

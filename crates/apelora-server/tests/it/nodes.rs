@@ -1,4 +1,4 @@
-//! Tests of nodes that the recorded requests do not cover.
+//! Tests node behaviour that the requests recorded from Ironic do not cover.
 
 use serde_json::{Value, json};
 

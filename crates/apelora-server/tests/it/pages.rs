@@ -1,4 +1,4 @@
-//! Tests the server's own documents, such as health and metrics, and the log.
+//! Tests the operational endpoints, such as health and metrics, and the server's log output.
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -141,7 +141,7 @@ async fn beside_an_ironic_typed_maintenance_has_only_its_own_version() {
 }
 
 thread_local! {
-    /// The log output of this test's thread, on which the server runs too.
+    /// The log output captured on the current thread. The test and its server share that thread.
     static LOGGED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 

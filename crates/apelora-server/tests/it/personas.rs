@@ -1,5 +1,7 @@
-//! Tests authority, the minimum authority for releases, and hidden authors on the running server, with a
-//! policy that permits everything.
+//! Tests the restrictions that still apply under an allow-all policy.
+//!
+//! These are the caller's authority, the minimum authority for releasing an entry, and the hiding of entry
+//! authors.
 
 use std::collections::BTreeMap;
 

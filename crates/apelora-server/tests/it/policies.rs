@@ -1,4 +1,4 @@
-//! Tests policy files: changed at run time, invalid, and stricter than the built-in rules.
+//! Tests reloading of policy files, invalid files, and files that are stricter than the built-in rules.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use crate::client;
 use crate::cloud::{Cloud, project, user, varied};
 use crate::lab;
 
-/// Starts a server with Keystone that polls this policy file at a short interval.
+/// Starts a server that uses Keystone authentication and checks `file` for policy changes at a short
+/// interval.
 pub(crate) async fn with_file(file: &Path) -> Cloud {
     Cloud::configured(
         |_| {},
@@ -29,7 +30,7 @@ async fn metric(cloud: &Cloud, name: &str) -> String {
     line.unwrap_or_else(|| panic!("no figure {name} in {figures}")).to_owned()
 }
 
-/// Waits until a metric has this value. The timeout only keeps the test from hanging.
+/// Waits until the metric `name` equals `value`. The timeout only keeps the test from hanging.
 pub(crate) async fn until(cloud: &Cloud, name: &str, value: &str) {
     for _ in 0..12_000 {
         if metric(cloud, name).await == value {

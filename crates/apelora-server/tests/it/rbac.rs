@@ -9,12 +9,12 @@ use crate::cloud::{Cloud, data, recorded, varied};
 const OWNER: &str = "70e5e25a-2ca2-4cb1-8ae8-7d8739cee205";
 const LESSEE: &str = "f11853c7-fa9c-4db3-a477-c9d8e0dbbf13";
 const OTHER: &str = "ae64129e-b188-4662-b014-4127f4366ee6";
-/// The project that owns the node to which no persona is related.
+/// A project to which no test user belongs. It owns one of the test nodes.
 const STRANGER: &str = "0b1c39c3f4e64f0ba5a1b9c4d7f0a911";
 const MISSING: &str = "00000000-0000-4000-8000-00000000dead";
 const NODES: [&str; 5] = ["unowned", "owned", "leased", "same", "other"];
 
-/// Returns the expected status and the reason, if Apelora intentionally deviates from this recording.
+/// Returns the expected status and the reason, if Apelora intentionally deviates from the recording `row`.
 fn deviation(row: &Value) -> Option<(u16, &'static str)> {
     let (method, path) = (row["method"].as_str()?, row["path"].as_str()?);
     let status = row["expected_status"].as_u64()?;

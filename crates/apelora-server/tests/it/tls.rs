@@ -23,7 +23,7 @@ fn certificate(files: &TlsFiles) -> CertificateDer<'static> {
     made.cert.der().clone()
 }
 
-/// Requests the root document, trusting only this certificate.
+/// Requests the root document, trusting only the certificate `trusted`.
 async fn ask(lab: &Lab, trusted: &CertificateDer<'static>) -> Option<Answer> {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();

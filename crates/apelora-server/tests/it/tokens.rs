@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_lab::keystone::Call;
-use apelora_lab::redfish::{Reply, Whole};
+use apelora_lab::keystone::KeystoneCall;
+use apelora_lab::redfish::{FullResponse, HttpReply};
 use serde_json::{Value, json};
 
 use crate::client::{self, Answer};
@@ -88,7 +88,11 @@ async fn the_documents_are_open_to_all_and_nothing_else_is() {
             cloud.send(&headers, "GET", path, None).await.expect(200);
         }
     }
-    assert_eq!(cloud.keystone.service().count(Call::Validate), 0, "Keystone was asked about an open path");
+    assert_eq!(
+        cloud.keystone.service().count(KeystoneCall::Validate),
+        0,
+        "Keystone was asked about an open path"
+    );
     for path in
         ["/v1/nodes", "/nodes", "/v1/heartbeat/ABC", "/v1%2F", "/v1/nodes/..%2f..%2fv1", "/v1/drivers"]
     {
@@ -206,11 +210,11 @@ async fn without_a_decision_the_answer_is_503_and_the_next_one_a_decision() {
     let token = cloud.persona("system-admin");
     cloud.call(&token, "GET", "/v1/nodes", None).await.expect(200);
     let keystone = cloud.keystone.service();
-    let page = |status| Reply::Whole(Whole::json(status, &json!({"error": {"message": token}})));
-    let hung = Reply::Later(Duration::from_secs(3_600), Box::new(Reply::Drop));
-    let nonsense = Reply::Whole(Whole::json(200, &json!({})));
-    for instead in [hung, Reply::Drop, page(500), page(503), page(403), nonsense] {
-        keystone.set_instead(Call::Validate, Some(instead));
+    let page = |status| HttpReply::Whole(FullResponse::json(status, &json!({"error": {"message": token}})));
+    let hung = HttpReply::Later(Duration::from_secs(3_600), Box::new(HttpReply::Drop));
+    let nonsense = HttpReply::Whole(FullResponse::json(200, &json!({})));
+    for instead in [hung, HttpReply::Drop, page(500), page(503), page(403), nonsense] {
+        keystone.set_instead(KeystoneCall::Validate, Some(instead));
         let answer = cloud.call(&token, "GET", "/v1/nodes", None).await.expect(503);
         let after: u64 = answer.header("retry-after").expect("Retry-After").parse().unwrap();
         assert!(after >= 1);
@@ -223,7 +227,7 @@ async fn without_a_decision_the_answer_is_503_and_the_next_one_a_decision() {
         // Meanwhile, requests without a token still get a 401, and public documents are available.
         cloud.send(&[], "GET", "/v1/nodes", None).await.expect(401);
         cloud.send(&[], "GET", "/v1", None).await.expect(200);
-        keystone.set_instead(Call::Validate, None);
+        keystone.set_instead(KeystoneCall::Validate, None);
         cloud.call(&token, "GET", "/v1/nodes", None).await.expect(200);
     }
     let figures = client::send(cloud.lab.address, "GET", "/metrics", &[], None).await.expect(200).body;

@@ -1,4 +1,5 @@
-//! Tests the endpoints for entries: their refusals, and their effect on the maintenance flag.
+//! Tests the maintenance entry endpoints: which requests they reject, and how they affect the maintenance
+//! flag.
 
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Stamp, plan};
 use apelora_store::NodeKey;

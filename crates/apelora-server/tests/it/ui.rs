@@ -1,6 +1,6 @@
 //! Tests the pages of the web UI: their content, and who may see them.
 
-use apelora_fencing::write::{Details, Seen};
+use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use apelora_server::AuthStrategy;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -38,8 +38,8 @@ fn is_page(answer: &Answer, status: u16, title: &str) {
 
 async fn cluster(store: &apelora_store::Store) -> FakeWorker {
     let night = FakeWorker::begin(store).await;
-    night.see(&["s1", "s2", "s3", HOSTILE], &Seen::Online(Details::default())).await;
-    night.see(&["s2"], &Seen::Away(None)).await;
+    night.see(&["s1", "s2", "s3", HOSTILE], &ObservedMember::Online(OnlineDetails::default())).await;
+    night.see(&["s2"], &ObservedMember::Away(None)).await;
     let members = [("s1", "Online"), ("s2", "Offline"), ("s3", "Online"), (HOSTILE, "Online")];
     night.publish(&report(&members)).await;
     night

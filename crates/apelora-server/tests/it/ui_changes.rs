@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::record::BootSign;
 use apelora_fencing::status::PowerStatus;
-use apelora_fencing::write::{Details, Found, Seen, Write};
+use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
 use apelora_server::{SimulatedServer, Simulation};
 use serde_json::json;
 
@@ -30,7 +30,7 @@ async fn open(lab: &Lab, path: &str) -> String {
     client::send(lab.address, "GET", path, &[], None).await.expect(200).body
 }
 
-/// Asserts that the action succeeded: the browser is redirected to the page, which confirms it.
+/// Asserts that a form submission succeeded: the response redirects to `page`.
 #[track_caller]
 fn is_done(answer: &Answer, page: &str) {
     assert_eq!((answer.status, answer.header("location")), (303, Some(page)), "{}", answer.body);
@@ -207,8 +207,8 @@ async fn servers_of_the_demo_are_broken_on_the_page() {
 async fn a_person_confirms_a_server_off() {
     let lab = Lab::sqlite().await;
     let night = FakeWorker::begin(&lab.store).await;
-    night.see(&["s1", "s2", "s3"], &Seen::Online(Details::default())).await;
-    night.see(&["s2"], &Seen::Away(None)).await;
+    night.see(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    night.see(&["s2"], &ObservedMember::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
     let member = &mut told.members[1];
     member.power = Some(PowerStatus { age_ms: 4_000, state: "On".to_owned() });
@@ -260,19 +260,19 @@ async fn a_person_confirms_a_server_off() {
 async fn a_person_trusts_a_controller_and_ends_a_boot() {
     let lab = Lab::sqlite().await;
     let night = FakeWorker::begin(&lab.store).await;
-    night.see(&["s1", "s2", "s3"], &Seen::Online(Details::default())).await;
-    night.see(&["s2"], &Seen::Away(None)).await;
+    night.see(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    night.see(&["s2"], &ObservedMember::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
     told.members[1].condition.as_mut().unwrap().state = MemberState::Booting;
     night.publish(&told).await;
-    night.checked("s1", Found::Contradiction).await;
+    night.checked("s1", CheckFinding::Contradiction).await;
     let trust = [("action", "trust"), ("reason", "cables were swapped")];
     shows(&open(&lab, "/ui/servers/s1").await, &["Trust it again"]);
     shows(
         &send(&lab, "/ui/servers/s1", &trust).await.expect(409).body,
         &["stays distrusted", "cables were swapped"],
     );
-    night.checked("s1", Found::Good).await;
+    night.checked("s1", CheckFinding::Good).await;
     is_done(&send(&lab, "/ui/servers/s1", &trust).await, "/ui/servers/s1?done=trust");
     assert_eq!(lab.get("/apelora/v1/members/s1").await["member"]["distrusted"], false);
 
@@ -289,7 +289,7 @@ async fn a_person_trusts_a_controller_and_ends_a_boot() {
 async fn planned_work_begins_and_ends_on_the_page_of_the_server() {
     let lab = Lab::sqlite().await;
     let night = FakeWorker::begin(&lab.store).await;
-    night.see(&["s1", "s2", "s3"], &Seen::Online(Details::default())).await;
+    night.see(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
     night.publish(&report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online")])).await;
     let begin = |reason| [("action", "start-work"), ("reason", reason), ("hours", "2")];
     let path = "/ui/servers/s2";
@@ -306,7 +306,7 @@ async fn planned_work_begins_and_ends_on_the_page_of_the_server() {
     assert!(lock["until"].is_string(), "{lock}");
 
     // While the server is Offline, ending the planned work would get it switched off.
-    night.see(&["s2"], &Seen::Away(None)).await;
+    night.see(&["s2"], &ObservedMember::Away(None)).await;
     night.publish(&report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")])).await;
     let hold = lock["entry_uuid"].as_str().unwrap();
     let end = [("action", "end-work"), ("hold", hold)];

@@ -1,4 +1,4 @@
-//! Tests the events for open pages.
+//! Tests the server-sent events that notify browsers of changes.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::lab::Lab;
 /// A timeout that only keeps a failing test from hanging.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An open page that listens for changes.
+/// A simulated browser tab that listens for change events.
 pub(crate) struct Listener {
     stream: TcpStream,
     text: String,
@@ -29,7 +29,7 @@ impl Listener {
         listener
     }
 
-    /// Waits until this text arrives. Returns false if the connection closes first.
+    /// Waits until the text `wanted` arrives. Returns false if the connection closes first.
     pub(crate) async fn hear(&mut self, wanted: &str) -> bool {
         let mut buffer = [0; 1_024];
         while !self.text.contains(wanted) {

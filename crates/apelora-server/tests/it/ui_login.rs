@@ -1,7 +1,7 @@
-//! Tests logging in on the pages with a Keystone account: the session, its end, refusals and the limit of attempts.
+//! Tests Keystone login in the web UI: starting and ending sessions, rejected logins, and rate limiting.
 
-use apelora_lab::keystone::{Call, Keystone};
-use apelora_lab::redfish::{Reply, Whole};
+use apelora_lab::keystone::{Keystone, KeystoneCall};
+use apelora_lab::redfish::{FullResponse, HttpReply};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
@@ -21,7 +21,7 @@ async fn with_person() -> Cloud {
     cloud
 }
 
-/// Makes Keystone issue this token for a login with this password.
+/// Makes Keystone issue `token` for a login with `password`.
 fn admit(cloud: &Cloud, password: &str, token: &str) {
     let mut auth = Keystone::account("ada", password, "", "Default");
     auth["scope"] = json!({"system": {"all": true}});
@@ -73,7 +73,7 @@ async fn a_session_begins_with_the_form_and_ends_with_the_token() {
 
     let left = client::send(cloud.lab.address, "POST", "/ui/logout", &[session[0], OWN_PAGE], None).await;
     assert!(left.expect(303).header("set-cookie").unwrap().starts_with("apelora_session=; Max-Age=0;"));
-    assert_eq!(cloud.keystone.service().count(Call::Revoke), 1);
+    assert_eq!(cloud.keystone.service().count(KeystoneCall::Revoke), 1);
     open(&cloud, "/ui/nodes", &session).await.expect(401);
     let late = [session[0], OWN_PAGE];
     let late = client::send(cloud.lab.address, "POST", "/ui/nodes/n1", &late, None).await.expect(401);
@@ -89,7 +89,7 @@ async fn a_new_login_ends_the_session_before_it() {
     let old = format!("apelora_session={TOKEN}");
     let next = log_in(&cloud, "other", "", &[("Cookie", &old)]).await.expect(303);
     assert!(next.header("set-cookie").unwrap().starts_with(&format!("apelora_session={NEXT};")));
-    assert_eq!(cloud.keystone.service().count(Call::Revoke), 1);
+    assert_eq!(cloud.keystone.service().count(KeystoneCall::Revoke), 1);
     open(&cloud, "/ui/nodes", &[("Cookie", &old)]).await.expect(401);
     open(&cloud, "/ui/nodes", &[("Cookie", &format!("apelora_session={NEXT}"))]).await.expect(200);
 }
@@ -136,7 +136,10 @@ async fn nobody_can_try_passwords_quickly() {
 #[tokio::test]
 async fn a_keystone_that_does_not_answer_is_not_a_wrong_password() {
     let cloud = with_person().await;
-    cloud.keystone.service().set_instead(Call::LogIn, Some(Reply::Whole(Whole::empty(500))));
+    cloud
+        .keystone
+        .service()
+        .set_instead(KeystoneCall::LogIn, Some(HttpReply::Whole(FullResponse::empty(500))));
     let failed = log_in(&cloud, " s3cret&+", "", &[]).await.expect(503);
     assert!(failed.body.contains("Keystone does not answer."), "{}", failed.body);
 }

@@ -16,17 +16,18 @@ use super::{Conn, DbError};
 pub(crate) struct DbTime(pub(crate) i64);
 
 impl DbTime {
-    /// Returns the time since `earlier`. It is zero if `earlier` is in the future, as after the clock was set back.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than `self` (the clock was set
+    /// back).
     pub(crate) fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
 
-    /// Converts to the time type of `apelora_fencing::memory`.
+    /// Converts to the time type of `apelora_fencing::memory_store`.
     pub(crate) fn as_duration(self) -> Duration {
         Duration::from_micros(u64::try_from(self.0).unwrap_or(0))
     }
 
-    /// Converts from the time type of `apelora_fencing::memory`.
+    /// Converts from the time type of `apelora_fencing::memory_store`.
     pub(crate) fn from_duration(at: Duration) -> Self {
         Self(i64::try_from(at.as_micros()).unwrap_or(i64::MAX))
     }
@@ -84,7 +85,7 @@ pub(crate) async fn read(conn: &mut Conn, offset: i64) -> Result<DbTime, DbError
     let select = sea_query::Query::select().expr(engine.now(offset)).take();
     match conn.fetch(&select, &[CellKind::Int]).await?.first().and_then(|row| row.first()) {
         Some(Cell::Int(now)) => Ok(DbTime(*now)),
-        _ => Err(DbError::corrupt("the database does not tell the time".to_owned())),
+        _ => Err(DbError::corrupt("the database did not return the current time".to_owned())),
     }
 }
 

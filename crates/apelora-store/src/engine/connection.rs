@@ -17,7 +17,7 @@ pub(super) enum DriverConn {
 /// A connection from a pool.
 ///
 /// It returns to the pool only when it is idle. If it is dropped during a transaction or a statement, for
-/// example after a cancellation or timeout, it is closed and the server rolls back.
+/// example after a cancellation or timeout, it is closed and the database rolls the transaction back.
 pub(crate) struct Conn {
     driver_conn: DriverConn,
     /// Timeout of one statement; `None` for schema changes.
@@ -78,12 +78,12 @@ impl Conn {
         self.restore_idle(before, answer)
     }
 
-    /// Runs a statement without values and without preparing it: transaction control, settings, schema changes.
+    /// Runs an unprepared statement that has no parameters, such as `BEGIN`, `SET` or a schema change.
     pub(crate) async fn run(&mut self, text: &'static str) -> Result<(), DbError> {
         self.run_text(text.to_owned()).await
     }
 
-    /// Like [`Self::run`], for a text that is built at run time.
+    /// Like [`Self::run`], for SQL that is built at run time.
     pub(crate) async fn run_text(&mut self, text: String) -> Result<(), DbError> {
         let before = self.mark_busy();
         let answer = with_timeout(self.limit, async {
@@ -156,7 +156,7 @@ impl Conn {
         }
     }
 
-    /// Rolls back after an error. If the connection is broken, it is only closed.
+    /// Rolls back after `error`. A broken connection is closed without sending a rollback.
     pub(crate) async fn abandon(self, error: &DbError) {
         if error.class != ErrorClass::Connection {
             self.rollback().await;

@@ -6,24 +6,26 @@ use sqlx::mysql::MySqlDatabaseError;
 use sqlx::postgres::PgDatabaseError;
 use sqlx::sqlite::SqliteError;
 
-use crate::{Cause, StoreError};
+use crate::{DatabaseMessage, StoreError};
 
 /// The class of a database error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
-    /// A deadlock: the database aborted this transaction in favour of another one. Retry.
+    /// A deadlock: the database aborted this transaction in favour of another one. The transaction can be
+    /// retried.
     Deadlock,
-    /// A serialization failure. Retry.
+    /// A serialization failure. The transaction can be retried.
     Serialization,
-    /// A lock was not granted in time. Retry.
+    /// A lock was not granted in time. The transaction can be retried.
     LockWait,
-    /// A unique constraint failed. The text names it: `table.column, …` on SQLite, else the constraint.
+    /// A unique constraint was violated. Holds the constraint's name, or on SQLite its columns
+    /// (`table.column, …`).
     Unique(String),
     /// The statement exceeded its timeout.
     Timeout,
-    /// The character set of the column lacks a character.
+    /// A value contains a character that the column's character set cannot store.
     Charset,
-    /// The connection broke or the server is gone. Uncommitted changes are lost.
+    /// The connection broke or the database server is gone. Uncommitted changes are lost.
     Connection,
     /// No connection was free, or the server accepts no writes at the moment.
     Unavailable,
@@ -55,8 +57,8 @@ impl DbError {
         &*self.error
     }
 
-    pub(crate) fn into_cause(self) -> Cause {
-        Cause::new(self.error)
+    pub(crate) fn into_cause(self) -> DatabaseMessage {
+        DatabaseMessage::new(self.error)
     }
 
     /// Whether the same transaction may succeed if it runs again.

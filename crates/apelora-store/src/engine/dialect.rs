@@ -5,11 +5,13 @@ use sea_query::{Expr, ExprTrait, NullOrdering, Order, SelectStatement, SimpleExp
 use crate::node_column::SqlType;
 use crate::{Direction, Engine};
 
-/// Escape character for `%` and `_` in LIKE. Engines treat a backslash differently, so it is not used.
+/// Escape character for `%` and `_` in LIKE. It is not a backslash, because the engines differ in how they
+/// treat one.
 const ESCAPE: char = '!';
 
 impl Engine {
-    /// Matches columns that contain a text. ASCII letters match in either case, as in Ironic's default collations.
+    /// Builds the condition that `column` contains `part`. Ignores ASCII case, like Ironic's default
+    /// collations.
     pub(crate) fn contains(self, column: &'static str, part: &str) -> SimpleExpr {
         let mut pattern = String::from("%");
         for c in part.chars() {
@@ -50,12 +52,12 @@ impl Engine {
         }
     }
 
-    /// Filters by a column whose index also gives the order of the page.
+    /// Filters by a column whose index also provides the sort order of the results.
     ///
     /// The index covers the column and the row number. PostgreSQL and MariaDB often scan by row number
     /// instead, and so read the whole table if the value is rare. Writing the filter as a one-value range
-    /// prevents this: the planner no longer sees that the row number alone gives the order. SQLite gets a
-    /// plain equality, because only then does it use the index.
+    /// prevents this: the query planner no longer sees that the row number alone gives the order. SQLite gets
+    /// a plain equality, because only then does it use the index.
     pub(crate) fn primary_filter(
         self,
         select: &mut SelectStatement,
@@ -75,7 +77,8 @@ impl Engine {
 
     /// Filters by a column in addition to a [`Self::primary_filter`].
     ///
-    /// SQLite has no table statistics and may choose this column's index. The `+` prevents that.
+    /// SQLite has no table statistics and may choose this column's index. A unary `+` before the column name
+    /// prevents that.
     pub(crate) fn secondary_filter(self, column: &'static str, wanted: &str) -> SimpleExpr {
         match self {
             Self::Sqlite => Expr::cust_with_values(format!(r#"+"{column}" = ?"#), [wanted]),
@@ -83,7 +86,8 @@ impl Engine {
         }
     }
 
-    /// The name of a column type. On MariaDB, the table sets the character set.
+    /// Returns this engine's name for `sql_type`. On MariaDB, columns inherit the character set of their
+    /// table.
     pub(crate) fn type_name(self, sql_type: SqlType) -> String {
         use SqlType::{BigInt, Bool, DateTime, Int, JsonLongText, JsonText, LongText, Text, Varchar};
         match (self, sql_type) {
@@ -104,7 +108,7 @@ impl Engine {
     }
 }
 
-/// Selects the values after a marker, in this sort direction.
+/// Builds the condition for values that come after the pagination marker in the given sort direction.
 pub(crate) fn after_marker(
     column: &'static str,
     direction: Direction,

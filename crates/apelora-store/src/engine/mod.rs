@@ -18,7 +18,7 @@ use sea_query::{MysqlQueryBuilder, PostgresQueryBuilder, QueryStatementWriter, S
 
 use crate::Engine;
 
-/// An SQL statement and its values.
+/// An SQL statement and its bind parameters.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Sql {
     pub(crate) text: String,
@@ -26,7 +26,7 @@ pub(crate) struct Sql {
 }
 
 impl Sql {
-    /// Creates a statement without values.
+    /// Creates a statement without bind parameters.
     pub(crate) fn plain(text: impl Into<String>) -> Self {
         Self { text: text.into(), values: Vec::new() }
     }

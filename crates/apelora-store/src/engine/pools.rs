@@ -15,7 +15,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Database, Executor, MySqlP
 
 use super::connection::DriverConn;
 use super::{Conn, DbError, ErrorClass};
-use crate::{Cause, ConnectError, Engine, StoreConfig, deadline};
+use crate::{ConnectError, DatabaseMessage, Engine, StoreConfig, deadline};
 
 /// Lock timeout on every engine, in seconds. It is shorter than the client's timeout, so that the database answers
 /// first.
@@ -25,13 +25,13 @@ const IDLE_IN_TRANSACTION_SECS: u64 = 10;
 const SQLITE_READERS: u32 = 4;
 /// Maximum number of connections for stale reads from a Galera node that has lost quorum.
 const LAST_KNOWN_CONNECTIONS: u32 = 2;
-/// Number of rows that the SQLite driver reads ahead: a whole page.
+/// Number of rows that the SQLite driver reads ahead; enough for a full page of API results.
 const SQLITE_ROWS_AHEAD: usize = 1_000;
 
 /// The connection pools of one database.
 #[derive(Debug, Clone)]
 pub(crate) enum Pools {
-    /// SQLite has one writer connection, handed out in FIFO order, because its own locking is not fair.
+    /// SQLite. All writers queue for one connection in FIFO order, because SQLite's own locking is not fair.
     Sqlite {
         writer: SqlitePool,
         readers: SqlitePool,
@@ -43,8 +43,8 @@ pub(crate) enum Pools {
 
 /// The identity of an open SQLite file.
 ///
-/// SQLite keeps working on a file that was removed or replaced. Changes made after that would be lost at the next
-/// restart.
+/// SQLite continues to use a file that was removed or replaced. Changes made after that would be lost at the
+/// next restart.
 #[derive(Debug, Clone)]
 pub(crate) struct SqliteFile {
     path: PathBuf,
@@ -114,15 +114,16 @@ impl Pools {
         }
     }
 
-    /// Creates a one-connection pool for lease renewals, so that they do not queue behind other statements.
+    /// Creates a one-connection pool for renewals of the leader lease, so that they do not queue behind other
+    /// statements.
     ///
     /// The connection opens on first use, and again after it broke. `limit` is the timeout for connecting, for each
     /// statement and for each lock.
     ///
-    /// On SQLite this is the shared writer. A second connection would wait for the same file lock, and the writer's
-    /// queue guarantees the renewal its turn.
+    /// On SQLite, renewals use the existing writer connection instead. A second connection would wait for the
+    /// same file lock, and the writer's queue guarantees the renewal its turn.
     pub(crate) fn renewal_pool(&self, limit: Duration) -> Self {
-        let session = Session { statement: limit, lock: limit, last_known: false };
+        let session = SessionTimeouts { statement: limit, lock: limit, last_known: false };
         match self {
             Self::Sqlite { .. } => self.clone(),
             Self::Postgres(pool) => {
@@ -141,7 +142,7 @@ impl Pools {
     /// `statement` is the timeout of a statement.
     pub(crate) fn last_known(&self, statement: Duration) -> Option<Self> {
         let Self::MariaDb(pool) = self else { return None };
-        let session = Session { last_known: true, ..Session::new(statement) };
+        let session = SessionTimeouts { last_known: true, ..SessionTimeouts::new(statement) };
         let options = PoolOptions::<sqlx::MySql>::new()
             .max_connections(LAST_KNOWN_CONNECTIONS)
             .acquire_timeout(pool.options().get_acquire_timeout());
@@ -174,7 +175,7 @@ impl Pools {
     }
 }
 
-/// Ends the wait for a connection at the deadline of the request.
+/// Awaits `work`, which acquires a connection, but fails if the request's deadline passes first.
 async fn by_deadline<T>(work: impl Future<Output = Result<T, DbError>>) -> Result<T, DbError> {
     match deadline::current() {
         None => work.await,
@@ -205,7 +206,7 @@ async fn pools(config: &StoreConfig, statement: Duration) -> Result<Pools, Conne
                 .map_err(|_| ConnectError::Url("it is not a valid postgresql:// URL".to_owned()))?
                 .application_name("apelora")
                 .disable_statement_logging();
-            let session = Session::new(statement).postgres();
+            let session = SessionTimeouts::new(statement).postgres();
             check_connection::<sqlx::Postgres>(config, &options, session.clone()).await?;
             let pool = connection_pool::<sqlx::Postgres>(config, session);
             Ok(Pools::Postgres(pool.connect_lazy_with(options)))
@@ -214,7 +215,7 @@ async fn pools(config: &StoreConfig, statement: Duration) -> Result<Pools, Conne
             let options = MySqlConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid mysql:// URL".to_owned()))?
                 .disable_statement_logging();
-            let session = Session::new(statement).mariadb();
+            let session = SessionTimeouts::new(statement).mariadb();
             check_connection::<sqlx::MySql>(config, &options, session.clone()).await?;
             let pool = connection_pool::<sqlx::MySql>(config, session);
             Ok(Pools::MariaDb(pool.connect_lazy_with(options)))
@@ -224,7 +225,7 @@ async fn pools(config: &StoreConfig, statement: Duration) -> Result<Pools, Conne
 
 /// Timeouts that the server enforces for a connection.
 #[derive(Debug, Clone, Copy)]
-struct Session {
+struct SessionTimeouts {
     /// Statement timeout; zero for none.
     statement: Duration,
     /// Lock timeout.
@@ -233,7 +234,7 @@ struct Session {
     last_known: bool,
 }
 
-impl Session {
+impl SessionTimeouts {
     const fn new(statement: Duration) -> Self {
         Self { statement, lock: Duration::from_secs(LOCK_WAIT_SECS), last_known: false }
     }
@@ -303,7 +304,8 @@ where
     with_session(options, session)
 }
 
-/// Opens one connection directly, because a pool reports only a timeout when it cannot connect.
+/// Makes a test connection without a pool. If it fails, this gives the real error, whereas a pool would only
+/// report a timeout.
 async fn check_connection<DB>(
     config: &StoreConfig,
     options: &<DB::Connection as Connection>::Options,
@@ -336,7 +338,7 @@ fn unreachable(
     hint: String,
     cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
 ) -> ConnectError {
-    ConnectError::Unreachable { database: config.url.to_string(), hint, cause: Cause::new(cause) }
+    ConnectError::Unreachable { database: config.url.to_string(), hint, cause: DatabaseMessage::new(cause) }
 }
 
 async fn sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
@@ -390,7 +392,8 @@ async fn sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
     Ok(Pools::Sqlite { writer, readers, file })
 }
 
-/// Creates the file if it is missing, accessible to its owner only. SQLite gives its other files the same mode.
+/// Creates the database file with owner-only permissions, if it is missing. SQLite's journal files inherit
+/// them.
 fn make_file(path: &Path) -> Result<(), (String, io::Error)> {
     if path.is_dir() {
         let error = io::Error::from(io::ErrorKind::IsADirectory);

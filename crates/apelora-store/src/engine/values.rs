@@ -12,7 +12,8 @@ use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
 use super::{DbError, ErrorClass};
 use crate::{Cell, CellKind};
 
-/// SQLAlchemy's time format on SQLite. Sharing it with Ironic lets all times sort correctly as text.
+/// SQLAlchemy's time format on SQLite. Ironic uses the same format, so times from both programs sort
+/// correctly as text.
 const SQLITE_TIME: StaticFormatDescription =
     format_description!("[year]-[month]-[day] [hour]:[minute]:[second].[subsecond digits:6]");
 const SQLITE_TIME_READ: StaticFormatDescription = format_description!(
@@ -79,7 +80,7 @@ fn unreadable(column: &str, uuid: Option<String>, error: &DbError) -> DbError {
     DbError::corrupt(format!("column {column}{row} cannot be read: {}", error.cause()))
 }
 
-/// Reads the cells of a row by the expected types.
+/// Decodes the cells of a row as the expected types.
 ///
 /// The engines store some types under other names: booleans as TINYINT or INTEGER, times as text, text with a binary
 /// collation. The driver's checked getters refuse those, so the unchecked ones are used.

@@ -1,11 +1,13 @@
 //! Builds the leader's audit rows.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::identity::Matched;
+use apelora_fencing::identity::IdentityMatch;
 use apelora_fencing::name::{Epoch, HolderId, MemberName};
-use apelora_fencing::proof::{Ground, PowerOffProof};
+use apelora_fencing::proof::{OffOrigin, PowerOffProof};
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::write::{AuditAction, AuditRow, Final, Numbers, Outcome, ProofGround, Refusal};
+use apelora_fencing::write::{
+    AuditAction, AuditRow, AuditedRefusal, FinalRecord, GuardValues, ProofSource, RecordOutcome,
+};
 use apelora_maintenance::json::iso;
 use serde_json::{Value, json};
 use time::PrimitiveDateTime;
@@ -41,7 +43,7 @@ pub(super) struct AuditDetails {
     pub(super) hardware_uuid: Option<String>,
     /// The node's uuid and name.
     pub(super) node: (Option<String>, Option<String>),
-    /// The outcome, if [`AuditRow`] has none.
+    /// The outcome to store if the [`AuditRow`] does not specify one.
     pub(super) outcome: Option<&'static str>,
 }
 
@@ -85,7 +87,7 @@ impl LeaderIdentity {
         at: PrimitiveDateTime,
         action: &'static str,
         member: &MemberName,
-        outcome: Option<Outcome>,
+        outcome: Option<RecordOutcome>,
         reason: Option<ReasonCode>,
         details: AuditDetails,
     ) -> NewAuditRow {
@@ -103,7 +105,7 @@ impl LeaderIdentity {
             scope: "system",
             epoch: Some(to_i64(self.epoch.0)),
             action,
-            outcome: outcome.map(Outcome::as_str).or(details.outcome).unwrap_or("success"),
+            outcome: outcome.map(RecordOutcome::as_str).or(details.outcome).unwrap_or("success"),
             reason_code: reason.map(ReasonCode::as_str),
             node_uuid: details.node.0,
             node_name: details.node.1,
@@ -124,7 +126,7 @@ fn seconds(d: std::time::Duration) -> Value {
     json!(d.as_millis() as f64 / 1_000.0)
 }
 
-fn guards(numbers: &Numbers) -> Value {
+fn guards(numbers: &GuardValues) -> Value {
     json!({
         "offline_s": seconds(numbers.offline_for),
         "members_total": numbers.members_total,
@@ -134,7 +136,7 @@ fn guards(numbers: &Numbers) -> Value {
 }
 
 /// Returns the audit details of a power-off that was refused before a fence record was opened.
-pub(super) fn refusal_details(refusal: &Refusal) -> AuditDetails {
+pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
     let reasons: Vec<Value> = refusal
         .reasons
         .iter()
@@ -148,28 +150,29 @@ pub(super) fn refusal_details(refusal: &Refusal) -> AuditDetails {
     }
 }
 
-/// Returns the start time of a record's evidence, on the database's clock.
+/// Returns the start time of a fence record's evidence, on the database's clock.
 ///
-/// Evidence is timed relative to the decision, which precedes the commit that opened or took over the record.
-/// Counting from that commit could date an observation after `now`, the end of the record. In that case the
-/// start time is moved back far enough.
-pub(super) fn evidence_base(record: &StoredRecord, last: &Final, now: DbTime) -> DbTime {
+/// Each observation has an offset from the power-off decision. The start time is normally the commit that
+/// opened or took over the record, which is slightly later than the decision. The record closes at `now`. If
+/// necessary, the start time is moved back so that no observation is dated after `now`.
+pub(super) fn evidence_base(record: &StoredRecord, last: &FinalRecord, now: DbTime) -> DbTime {
     let base = record.times.adopted.unwrap_or(record.times.intent);
     let took = last.evidence.iter().map(|seen| seen.offset).max().unwrap_or_default();
     base.min(now.before(took))
 }
 
-/// Returns the times of a closed record's two Off readings. `now` is the time of its end.
-pub(super) fn off_times(record: &StoredRecord, last: &Final, now: DbTime) -> Option<(DbTime, DbTime)> {
+/// Returns the times of a fence record's two Off readings. `now` is the time at which the record is closed.
+pub(super) fn off_times(record: &StoredRecord, last: &FinalRecord, now: DbTime) -> Option<(DbTime, DbTime)> {
     let (first, second) = evidence::off_readings(last.proof.as_ref()?, &last.evidence)?;
     let base = evidence_base(record, last, now);
     Some((base.after(first), base.after(second)))
 }
 
-/// Details of a closed record. Source of the fields: tests/data/fencing/README.md section 7.
+/// Returns the audit details of a closed fence record. Source of the fields: tests/data/fencing/README.md
+/// section 7.
 pub(super) fn final_details(
     record: &StoredRecord,
-    last: &Final,
+    last: &FinalRecord,
     event: &AuditRow,
     now: DbTime,
     instances: &[String],
@@ -177,8 +180,8 @@ pub(super) fn final_details(
     let r = &record.row;
     let sentence = event.reason.map_or("", ReasonCode::sentence);
     let summary = match event.outcome {
-        Some(Outcome::Success) => format!("{} is proven off by its BMC. {sentence}", r.member),
-        Some(Outcome::Failed) => format!("The power-off of {} failed. {sentence}", r.member),
+        Some(RecordOutcome::Success) => format!("{} is proven off by its BMC. {sentence}", r.member),
+        Some(RecordOutcome::Failed) => format!("The power-off of {} failed. {sentence}", r.member),
         _ => format!("{} was not switched off. {sentence}", r.member),
     };
     let off = off_times(record, last, now);
@@ -245,28 +248,28 @@ pub(super) fn power_off_json(proof: &PowerOffProof) -> Value {
     let (first, second) = proof.readings();
     json!({
         "ground": match proof.ground() {
-            Ground::Sent(_) => "sent",
-            Ground::Watched => "watched",
+            OffOrigin::Sent(_) => "sent",
+            OffOrigin::Watched => "watched",
         },
         "readings_apart_s": seconds(second.since(first)),
         "matched": match proof.matched() {
-            Matched::Uuid(uuid, order) => json!({ "uuid": uuid.to_string(), "byte_order": order }),
-            Matched::LabName(name) => json!({ "lab_name": name }),
+            IdentityMatch::Uuid(uuid, order) => json!({ "uuid": uuid.to_string(), "byte_order": order }),
+            IdentityMatch::LabName(name) => json!({ "lab_name": name }),
         },
     })
 }
 
-/// Evidence of a proof without a fence record. Includes the hardware UUID, if the proof names one.
-pub(super) fn ground_json(ground: &ProofGround) -> (Value, Option<String>) {
+/// Returns the JSON evidence for a proof that has no fence record, and the proof's hardware UUID, if any.
+pub(super) fn ground_json(ground: &ProofSource) -> (Value, Option<String>) {
     match ground {
-        ProofGround::Watched(proof) => {
+        ProofSource::Watched(proof) => {
             let uuid = match proof.matched() {
-                Matched::Uuid(uuid, _) => Some(uuid.to_string()),
-                Matched::LabName(_) => None,
+                IdentityMatch::Uuid(uuid, _) => Some(uuid.to_string()),
+                IdentityMatch::LabName(_) => None,
             };
             (power_off_json(proof), uuid)
         }
-        ProofGround::LeaseDead(proof) => {
+        ProofSource::LeaseDead(proof) => {
             let lockspaces: Vec<Value> = proof
                 .evidence()
                 .iter()
@@ -282,12 +285,12 @@ pub(super) fn ground_json(ground: &ProofGround) -> (Value, Option<String>) {
     }
 }
 
-/// The summary of a new proof.
+/// Returns the audit summary for a member that has just been proven off.
 pub(super) fn fenced_summary(member: &MemberName, kind: ProofKind) -> String {
     format!("{member} is fenced: {}. Its instances may be restarted elsewhere.", kind_phrase(kind))
 }
 
-/// The summary of an event that needs no details.
+/// Returns the default audit summary of `event`.
 fn summary(event: &AuditRow) -> String {
     let member = &event.member;
     match (event.action, event.reason) {

@@ -8,7 +8,8 @@ use apelora_maintenance::registry;
 pub struct LeaderConfig {
     /// Lease lifetime, safety margin, statement timeout, and the limit on repeated power-offs.
     pub limits: Limits,
-    /// The host name of this service (`APELORA_HOST`), for history, audit and the lease.
+    /// The host name of this service (`APELORA_HOST`), as stored in the history, the audit trail and the
+    /// leader lease.
     pub host: String,
     /// The entry types that prevent a power-off of the node's member.
     pub power_locking_types: Vec<String>,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::name::RecordId;
-use apelora_fencing::proof::{PowerOffProof, PowerWord, SendAnswer};
-use apelora_fencing::write::{Evidence, Intent, Saw};
+use apelora_fencing::proof::{PowerOffProof, PowerState, SendAnswer};
+use apelora_fencing::write::{Evidence, EvidenceKind, Intent};
 use sea_query::{Expr, ExprTrait, Order, Query};
 
 use super::EvidenceRow;
@@ -25,7 +25,8 @@ const COLUMNS: [(&str, CellKind); 5] = [
     ("detail", CellKind::Text),
 ];
 
-/// Maximum length of a detail in bytes. Adapters have their own limits; this one is a safeguard.
+/// Maximum length of an evidence row's detail text, in bytes. This limit applies in addition to the BMC
+/// adapters' own limits.
 const DETAIL_MAX: usize = 2_000;
 
 /// An evidence row to insert.
@@ -56,13 +57,13 @@ impl NewEvidence {
         }
     }
 
-    /// Converts an observation.
+    /// Creates the evidence row for one observation of the BMC.
     pub(super) fn new(seen: &Evidence) -> Self {
         let (kind, outcome) = match seen.what {
-            Saw::Opened => ("identity", "opened".to_owned()),
-            Saw::Power(power) => ("power", power.as_str().to_owned()),
-            Saw::Trouble(reason) => (error_kind(reason), reason.as_str().to_owned()),
-            Saw::Sent(answer) => ("send", answer_str(answer)),
+            EvidenceKind::Opened => ("identity", "opened".to_owned()),
+            EvidenceKind::Power(power) => ("power", power.as_str().to_owned()),
+            EvidenceKind::Error(reason) => (error_kind(reason), reason.as_str().to_owned()),
+            EvidenceKind::Sent(answer) => ("send", answer_str(answer)),
         };
         Self { offset: seen.offset, kind, outcome, detail: truncate(&seen.detail).to_owned() }
     }
@@ -94,25 +95,26 @@ fn truncate(detail: &str) -> &str {
     detail.get(..detail.floor_char_boundary(DETAIL_MAX)).unwrap_or(detail)
 }
 
-/// Returns the offsets of the two Off readings of a proof.
+/// Returns the time offsets of the two Off readings of a proof.
 ///
-/// The second is the last Off reading in the evidence. The first follows from the time between the two.
+/// The second is the last Off reading in the evidence. The first is calculated by subtracting the interval
+/// stored in the proof.
 pub(super) fn off_readings(proof: &PowerOffProof, evidence: &[Evidence]) -> Option<(Duration, Duration)> {
-    let second = evidence.iter().rev().find(|seen| seen.what == Saw::Power(PowerWord::Off))?.offset;
+    let second = evidence.iter().rev().find(|seen| seen.what == EvidenceKind::Power(PowerState::Off))?.offset;
     let (first_off, second_off) = proof.readings();
     Some((second.saturating_sub(second_off.since(first_off)), second))
 }
 
-/// Counts the Off readings, and the other or failed ones.
+/// Returns two counts: the Off readings, and the readings that failed or showed another power state.
 pub(super) fn count_readings(evidence: &[Evidence]) -> (u32, u32) {
-    let of = |wanted: fn(&Saw) -> bool| evidence.iter().filter(|seen| wanted(&seen.what)).count();
-    let off = of(|what| *what == Saw::Power(PowerWord::Off));
-    let read = of(|what| matches!(what, Saw::Power(_) | Saw::Trouble(_)));
+    let of = |wanted: fn(&EvidenceKind) -> bool| evidence.iter().filter(|seen| wanted(&seen.what)).count();
+    let off = of(|what| *what == EvidenceKind::Power(PowerState::Off));
+    let read = of(|what| matches!(what, EvidenceKind::Power(_) | EvidenceKind::Error(_)));
     let small = |n| u32::try_from(n).unwrap_or(u32::MAX);
     (small(off), small(read - off))
 }
 
-/// Inserts evidence rows, numbered from `first`. Their offsets count from `base`.
+/// Inserts evidence rows, numbered from `first`. Their time offsets are relative to `base`.
 pub(super) async fn insert(
     tx: &mut LeaderTx<'_>,
     record: RecordId,
@@ -184,23 +186,25 @@ pub(super) async fn of_record(conn: &mut Conn, record: RecordId) -> Result<Vec<E
 mod tests {
     use super::*;
 
-    fn saw(what: Saw) -> Evidence {
+    fn saw(what: EvidenceKind) -> Evidence {
         Evidence { offset: Duration::ZERO, what, detail: String::new() }
     }
 
     #[test]
     fn readings_are_counted_and_details_are_bounded() {
         let seen = [
-            saw(Saw::Opened),
-            saw(Saw::Power(PowerWord::On)),
-            saw(Saw::Sent(SendAnswer::Accepted)),
-            saw(Saw::Power(PowerWord::Off)),
-            saw(Saw::Trouble(ReasonCode::Deadline)),
-            saw(Saw::Power(PowerWord::Off)),
+            saw(EvidenceKind::Opened),
+            saw(EvidenceKind::Power(PowerState::On)),
+            saw(EvidenceKind::Sent(SendAnswer::Accepted)),
+            saw(EvidenceKind::Power(PowerState::Off)),
+            saw(EvidenceKind::Error(ReasonCode::Deadline)),
+            saw(EvidenceKind::Power(PowerState::Off)),
         ];
         assert_eq!(count_readings(&seen), (2, 2));
-        let long =
-            Evidence { detail: "é".repeat(DETAIL_MAX), ..saw(Saw::Trouble(ReasonCode::UuidMismatch)) };
+        let long = Evidence {
+            detail: "é".repeat(DETAIL_MAX),
+            ..saw(EvidenceKind::Error(ReasonCode::UuidMismatch))
+        };
         let item = NewEvidence::new(&long);
         assert_eq!(
             (item.kind, item.outcome.as_str(), item.detail.len()),

@@ -1,20 +1,20 @@
 //! Asserts and releases the `fault` entry on the node of a failed member.
 //!
 //! The entry is changed like any other: lock the node, plan, write the plan. The node may be busy, that is,
-//! reserved by another service or locked by another transaction. The proof is then committed without the
-//! entry, and the member's row records the pending change. The leader retries that change each time it
-//! publishes its status.
+//! reserved by another service or locked by another transaction. The leader then commits the proof that the
+//! member is off without the entry, and the member's row records the pending change. The leader retries that
+//! change each time it publishes its status.
 
 use std::time::Duration;
 
-use apelora_fencing::memory::StoredMember;
+use apelora_fencing::memory_store::StoredMember;
 use apelora_fencing::name::{Incarnation, MemberName};
 use apelora_fencing::record::ProofKind;
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Plan, Stamp, plan};
 use serde_json::Map;
 
 use super::Warning;
-use super::member::{self, FaultProgress, FaultState, MemberState};
+use super::member::{self, FaultProgress, FaultState, MemberWithProof};
 use super::member_node;
 use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
@@ -23,12 +23,14 @@ use crate::retry::Abort;
 use crate::table::{change_feed, entry, node};
 use crate::{NodeColumn, NodeKey, NodePatch, NodeRow};
 
-/// The reason of the entry. Tenants can read it, so it says nothing about the cluster. Details for operators are in
-/// `extra`, which tenants cannot read.
+/// The reason text of the `fault` entry. Tenants can read it, so it says nothing about the cluster. Details
+/// for operators are in `extra`, which tenants cannot read.
 const FAULT_REASON: &str = "the server failed and is out of service";
 
-/// Maximum number of attempts to lock a busy node before a proof is committed without its entry. With the
-/// pauses between them, the attempts outlast the lock of a normal request.
+/// Maximum number of attempts to lock a busy node. If all fail, the proof is committed without its `fault`
+/// entry.
+///
+/// Together, the attempts take longer than a normal API request holds the lock.
 const LOCK_ATTEMPTS: u32 = 10;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -44,7 +46,7 @@ pub(super) enum FaultEntryTask {
         /// The kind of proof.
         kind: ProofKind,
     },
-    /// Release the entry with this reference, if it is still active.
+    /// Release the `fault` entry identified by `reference`, if it is still active.
     Release {
         /// The entry's `extra.fence_record`.
         reference: String,
@@ -52,8 +54,8 @@ pub(super) enum FaultEntryTask {
 }
 
 impl FaultEntryTask {
-    /// The task that is pending according to the member's row.
-    pub(super) fn pending(member: &MemberState) -> Option<Self> {
+    /// Returns the pending change of the `fault` entry that the member's row records, if any.
+    pub(super) fn pending(member: &MemberWithProof) -> Option<Self> {
         let reference = member.fault.reference.clone()?;
         match member.fault.state? {
             FaultState::Due => {
@@ -81,7 +83,8 @@ impl FaultEntryTask {
         }
     }
 
-    /// Finds the node to change. It is the member's node, or the one that has the entry to release.
+    /// Finds the node to change: the member's node for `Assert`, or the node that has the entry for
+    /// `Release`.
     async fn find_node(&self, conn: &mut Conn, member: &StoredMember) -> Result<Option<NodeKey>, DbError> {
         match self {
             Self::Assert { .. } => Ok(member_node::key(member)),
@@ -94,7 +97,7 @@ impl FaultEntryTask {
 
 /// A planned change of a `fault` entry. The node is locked.
 pub(super) struct PlannedFaultEntry {
-    /// The new state for the member's row.
+    /// The new state of the `fault` entry, to be stored in the member's row.
     pub(super) progress: FaultProgress,
     pub(super) warning: Option<Warning>,
     change: Option<Box<NodeUpdate>>,
@@ -108,7 +111,7 @@ struct NodeUpdate {
 }
 
 /// The result of planning a task.
-enum Planned {
+enum TaskPlan {
     Update(Box<NodeUpdate>),
     /// The entry is already in the desired state.
     Unchanged,
@@ -123,15 +126,15 @@ impl PlannedFaultEntry {
     pub(super) async fn plan(
         tx: &mut FencingTx<'_>,
         member: &MemberName,
-        before: &MemberState,
+        before: &MemberWithProof,
         task: &FaultEntryTask,
         stamp: Stamp,
     ) -> Result<Self, DbError> {
         let (change, warning, state) = match plan_task(tx, member, &before.model, task, stamp).await? {
-            Planned::Update(update) => (Some(update), None, Some(FaultState::Asserted)),
-            Planned::Unchanged => (None, None, Some(FaultState::Asserted)),
-            Planned::Busy(warning) => (None, Some(warning), Some(FaultState::Due)),
-            Planned::Impossible(warning) => (None, Some(warning), None),
+            TaskPlan::Update(update) => (Some(update), None, Some(FaultState::Asserted)),
+            TaskPlan::Unchanged => (None, None, Some(FaultState::Asserted)),
+            TaskPlan::Busy(warning) => (None, Some(warning), Some(FaultState::Due)),
+            TaskPlan::Impossible(warning) => (None, Some(warning), None),
         };
         let progress = match task {
             FaultEntryTask::Assert { reference, incarnation, .. } => {
@@ -181,7 +184,7 @@ async fn plan_task(
     before: &StoredMember,
     task: &FaultEntryTask,
     stamp: Stamp,
-) -> Result<Planned, DbError> {
+) -> Result<TaskPlan, DbError> {
     let row = match task.find_node(tx.conn(), before).await? {
         None => None,
         Some(key) => match lock_node(tx, member, &key).await? {
@@ -190,32 +193,32 @@ async fn plan_task(
                 matches!(task, FaultEntryTask::Release { .. })
                     || member_node::is_node_of(&member_node::entry_node(row), before)
             }),
-            Err(busy) => return Ok(Planned::Busy(busy)),
+            Err(busy) => return Ok(TaskPlan::Busy(busy)),
         },
     };
     let Some(row) = row else {
         return Ok(match task {
-            FaultEntryTask::Assert { .. } => Planned::Impossible(Warning::NoNode(member.clone())),
-            FaultEntryTask::Release { .. } => Planned::Unchanged,
+            FaultEntryTask::Assert { .. } => TaskPlan::Impossible(Warning::NoNode(member.clone())),
+            FaultEntryTask::Release { .. } => TaskPlan::Unchanged,
         });
     };
     if let Some(by) = row.text(NodeColumn::Reservation) {
         let warning = Warning::NodeBusy { member: member.clone(), reserved_by: Some(by.to_owned()) };
-        return Ok(Planned::Busy(warning));
+        return Ok(TaskPlan::Busy(warning));
     }
     let entries = entry::of_node(tx.conn(), node::id(&row)).await?;
     let node = entries.on(&row);
     let by = Authority::service(CONDUCTOR);
     Ok(match plan(&task.operation(member), &node, &by, &mut |_| true, &stamp) {
-        Ok(plan) if plan.changes(&node) => Planned::Update(Box::new(NodeUpdate { row, plan, stamp })),
-        Ok(_) => Planned::Unchanged,
+        Ok(plan) if plan.changes(&node) => TaskPlan::Update(Box::new(NodeUpdate { row, plan, stamp })),
+        Ok(_) => TaskPlan::Unchanged,
         Err(denial) => {
-            Planned::Impossible(Warning::NoEntry { member: member.clone(), why: denial.to_string() })
+            TaskPlan::Impossible(Warning::NoEntry { member: member.clone(), why: denial.to_string() })
         }
     })
 }
 
-/// Tries briefly to lock a node. Returns the inner error if the node stays busy.
+/// Tries briefly to lock a node. The inner result is an `Err` if the node stays busy.
 async fn lock_node(
     tx: &mut FencingTx<'_>,
     member: &MemberName,

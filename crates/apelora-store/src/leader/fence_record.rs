@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::map::MapSha;
-use apelora_fencing::memory::RecordRow;
+use apelora_fencing::memory_store::RecordRow;
 use apelora_fencing::name::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::record::RecordStatus;
 use apelora_fencing::write::Intent;
@@ -56,7 +56,7 @@ const COLUMNS: [(&str, CellKind); 31] = [
 /// A fence record with the fields that decisions need.
 #[derive(Debug, Clone)]
 pub(super) struct StoredRecord {
-    /// The public form of the record.
+    /// The record as queries return it to callers.
     pub(super) row: FenceRecord,
     pub(super) times: RecordTimes,
     map: MapSha,
@@ -202,13 +202,14 @@ pub(super) async fn read_open(conn: &mut Conn) -> Result<Option<StoredRecord>, D
     Ok(fetch(conn, &select().and_where(Expr::col("open_slot").eq(1)).take()).await?.pop())
 }
 
-/// Reads the records of power-offs that were or may have been sent after this time, oldest first.
+/// Reads the fence records of power-offs that were or may have been sent after the time `after`, oldest
+/// first.
 pub(super) async fn sent_after(conn: &mut Conn, after: DbTime) -> Result<Vec<StoredRecord>, DbError> {
     let select = select().and_where(Expr::col("send_at").gt(after.0)).order_by("seq", Order::Asc).take();
     fetch(conn, &select).await
 }
 
-/// Reads the record of the last power-off that was or may have been sent to a member or its hardware.
+/// Reads the fence record of the last power-off that was or may have been sent to a member or its hardware.
 pub(super) async fn last_sent(
     conn: &mut Conn,
     member: &MemberName,
@@ -237,7 +238,7 @@ pub(super) async fn list(conn: &mut Conn, query: &RecordQuery) -> Result<Vec<Sto
     fetch(conn, &select).await
 }
 
-/// Locks a record by a write to it, then reads it.
+/// Locks a record by updating its row, then reads the record.
 pub(super) async fn lock(tx: &mut LeaderTx<'_>, id: RecordId) -> Result<Option<StoredRecord>, DbError> {
     let update = Query::update()
         .table(TABLE)
@@ -294,7 +295,7 @@ pub(super) async fn insert(
     tx.conn().execute(&insert).await.map(drop)
 }
 
-/// Marks a locked record as permitted. From now on a power-off may be sent.
+/// Marks a locked fence record as permitted. From now on a power-off may be sent.
 pub(super) async fn permit(tx: &mut LeaderTx<'_>, id: RecordId) -> Result<(), DbError> {
     let now = tx.now().0;
     let status = RecordStatus::Sent.as_str();
@@ -302,7 +303,7 @@ pub(super) async fn permit(tx: &mut LeaderTx<'_>, id: RecordId) -> Result<(), Db
     update(tx.conn(), TABLE, has_id(id), values).await
 }
 
-/// Stores the leader that took over a locked record.
+/// Records which leader took over a fence record. The record must already be locked.
 pub(super) async fn adopt(
     tx: &mut LeaderTx<'_>,
     id: RecordId,
@@ -316,7 +317,7 @@ pub(super) async fn adopt(
     update(tx.conn(), TABLE, has_id(id), values).await
 }
 
-/// The final values of a record.
+/// The values to store when a fence record is closed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RecordEnd<'a> {
     pub(super) status: RecordStatus,
@@ -326,7 +327,7 @@ pub(super) struct RecordEnd<'a> {
     pub(super) readings: (u32, u32),
 }
 
-/// Closes a locked record. Another one can then be opened.
+/// Closes a locked fence record. Another one can then be opened.
 pub(super) async fn close(tx: &mut LeaderTx<'_>, id: RecordId, end: &RecordEnd<'_>) -> Result<(), DbError> {
     let values = [
         ("status", end.status.as_str().into()),

@@ -1,13 +1,13 @@
-//! Stores a write of the leader, in one function for each [`Write`].
+//! Stores the leader's writes. There is one function for each variant of [`Write`].
 //!
-//! Each function locks the rows that the write is about, lets the in-memory store decide, and stores the
-//! result. [`WriteSteps`] has the steps that they share.
+//! Each function locks the rows that the write affects, applies the write to an in-memory copy of them, and
+//! saves the result. [`WriteSteps`] has the steps that they share.
 
 use apelora_fencing::name::{ClusterId, MemberName, RecordId};
 use apelora_fencing::proof::PermitRequest;
 use apelora_fencing::write::{
-    AuditAction, AuditRow, Check, Committed, Contradiction, Final, Found, Intent, NewProof, Observation,
-    Refusal, Withdrawal, Write,
+    AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, Committed, Contradiction, FinalRecord,
+    Intent, NewProof, Observation, Withdrawal, Write,
 };
 use serde_json::json;
 
@@ -92,7 +92,7 @@ async fn store_cluster(mut steps: WriteSteps<'_, '_>, id: &ClusterId) -> StoreRe
     steps.finish(answer, |_, event| AuditDetails::new(event, json!({}))).await
 }
 
-async fn audit_refusals(mut steps: WriteSteps<'_, '_>, refusals: &[Refusal]) -> StoreResult {
+async fn audit_refusals(mut steps: WriteSteps<'_, '_>, refusals: &[AuditedRefusal]) -> StoreResult {
     let answer = steps.decide(None).await?;
     // There is one event for each refusal.
     let mut refusals = refusals.iter();
@@ -122,7 +122,8 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
     steps.finish(answer, |_, event| AuditDetails::new(event, json!({}))).await
 }
 
-/// Marks a record as sent. The power-off may be sent after the commit.
+/// Stores the permit in a fence record. The leader may send the power-off once this transaction has
+/// committed.
 async fn permit_power_off(mut steps: WriteSteps<'_, '_>, request: &PermitRequest) -> StoreResult {
     let record = steps.lock_member_and_record(request.record()).await?;
     steps.lock_power_locks(&record.row.member).await?;
@@ -142,7 +143,7 @@ async fn adopt_record(mut steps: WriteSteps<'_, '_>, id: RecordId) -> StoreResul
 }
 
 /// Closes a record, with its evidence and its proof.
-async fn close_record(mut steps: WriteSteps<'_, '_>, last: &Final) -> StoreResult {
+async fn close_record(mut steps: WriteSteps<'_, '_>, last: &FinalRecord) -> StoreResult {
     let record = steps.lock_member_and_record(last.record).await?;
     let now = steps.tx.now();
     let basis = ProofBasis::of_record(&record, last, now);
@@ -179,7 +180,7 @@ async fn read_back(mut steps: WriteSteps<'_, '_>, id: RecordId) -> StoreResult {
     Ok(StoredWrite { answer, audit: Vec::new(), warnings: Vec::new() })
 }
 
-/// Stores a proof without a fence record.
+/// Stores a proof that does not belong to a fence record.
 async fn store_proof(mut steps: WriteSteps<'_, '_>, new: &NewProof) -> StoreResult {
     steps.lock_members([&new.member]).await?;
     let basis = ProofBasis::of_ground(new);
@@ -203,7 +204,7 @@ async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) 
 
 /// Stores results of the regular BMC checks. A BMC that contradicts the cluster becomes distrusted.
 async fn store_checks(mut steps: WriteSteps<'_, '_>, checks: &[Check]) -> StoreResult {
-    let contradicted = checks.iter().filter(|check| check.found == Found::Contradiction);
+    let contradicted = checks.iter().filter(|check| check.found == CheckFinding::Contradiction);
     steps.lock_members(contradicted.map(|check| &check.member)).await?;
     let answer = steps.decide(None).await?;
     for check in checks {

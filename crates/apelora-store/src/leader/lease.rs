@@ -1,4 +1,5 @@
-//! The leader lease, table `apelora_leader_lease`. The database computes and compares its expiry in the statements.
+//! The leader lease, table `apelora_leader_lease`. Its expiry is computed and checked in SQL, on the
+//! database's clock.
 
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ use crate::engine::{Conn, DbError, DbTime};
 use crate::schema::LEASE_NAME;
 use crate::table::RowReader;
 
-/// Takes the lease if it has expired. Returns the new epoch.
+/// Takes the leader lease if it has expired. Returns the new epoch.
 ///
-/// The epoch grows with every acquisition, also if the same process takes the lease again.
+/// The epoch grows with every acquisition, even if the same process takes the lease again.
 pub(super) async fn take(
     conn: &mut Conn,
     holder: HolderId,
@@ -43,7 +44,7 @@ pub(super) async fn take(
     Ok(Some(read(conn, offset).await?.epoch))
 }
 
-/// Caps the remaining time of the lease at `ttl`, without changing its holder. Otherwise, setting the
+/// Caps the remaining time of the leader lease at `ttl`, without changing its holder. Otherwise, setting the
 /// database's clock back would delay a takeover by the same amount.
 pub(super) async fn repair(conn: &mut Conn, ttl: Duration, offset: i64) -> Result<(), DbError> {
     let engine = conn.engine();
@@ -76,7 +77,8 @@ pub(super) async fn set_cluster(tx: &mut LeaderTx<'_>, id: &ClusterId) -> Result
     update(tx.conn(), LEASE, ("name", LEASE_NAME.into()), [("cluster", id.0.as_str().into())]).await
 }
 
-/// Extends the lease. Returns 0 if it has expired, else 1.
+/// Extends the leader lease. Returns the number of updated rows: 1 on success, 0 if the lease had already
+/// expired.
 pub(super) async fn extend(tx: &mut LeaderTx<'_>, ttl: Duration, offset: i64) -> Result<u64, DbError> {
     let engine = tx.conn().engine();
     let update = Query::update()

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::identity::SystemUuid;
-use apelora_fencing::lease::LeaseSeen;
-use apelora_fencing::memory::{self, StoredMember};
+use apelora_fencing::lease::RecordedLease;
+use apelora_fencing::memory_store::{self, StoredMember};
 use apelora_fencing::name::{Incarnation, MemberName};
 use apelora_fencing::record::Boot;
 use apelora_fencing::view::HeartbeatTime;
@@ -38,7 +38,7 @@ const COLUMNS: [(&str, CellKind); 14] = [
 
 /// A member's row with its latest proof.
 #[derive(Debug, Clone, Default)]
-pub(super) struct MemberState {
+pub(super) struct MemberWithProof {
     /// The member as the in-memory store represents it. `held` is false until the power locks are loaded.
     pub(super) model: StoredMember,
     /// The member's latest proof.
@@ -50,10 +50,12 @@ pub(super) struct MemberState {
 /// The stored state of the `fault` entry on a member's node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct FaultProgress {
-    /// The incarnation for which an entry was last asserted or is pending. There is one entry for each incarnation;
-    /// if an operator releases it, it is not asserted again.
+    /// The member's incarnation for which the latest `fault` entry was asserted, or is still to be asserted.
+    ///
+    /// Apelora asserts the entry only once per incarnation, even if an operator releases it.
     pub(super) incarnation: Option<Incarnation>,
-    /// The entry's `extra.fence_record`. It is the id of the fence record, or of the proof if there is no record.
+    /// The `fault` entry's `extra.fence_record`. It is the id of the fence record, or of the proof if there
+    /// is no record.
     pub(super) reference: Option<String>,
     /// Whether a change is pending.
     pub(super) state: Option<FaultState>,
@@ -91,7 +93,7 @@ fn select() -> SelectStatement {
 async fn fetch(
     conn: &mut Conn,
     select: &SelectStatement,
-) -> Result<BTreeMap<MemberName, MemberState>, DbError> {
+) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
     let rows = conn.fetch(select, &COLUMNS.map(|(_, kind)| kind)).await?;
     rows.into_iter()
         .map(|row| {
@@ -116,18 +118,18 @@ async fn fetch(
                     .opt_text()
                     .and_then(|word| FaultState::ALL.into_iter().find(|state| state.as_str() == word)),
             };
-            Ok((name, MemberState { model, proof: None, fault }))
+            Ok((name, MemberWithProof { model, proof: None, fault }))
         })
         .collect()
 }
 
 fn attach_proofs(
-    members: &mut BTreeMap<MemberName, MemberState>,
+    members: &mut BTreeMap<MemberName, MemberWithProof>,
     proofs: Vec<StoredProofRow>,
 ) -> Result<(), DbError> {
     for proof in proofs {
         if let Some(member) = members.get_mut(&proof.member) {
-            member.model.proof = Some(memory::StoredProof {
+            member.model.proof = Some(memory_store::StoredProof {
                 kind: proof.kind,
                 incarnation: proof.incarnation,
                 at: proof.at.as_duration(),
@@ -141,22 +143,22 @@ fn attach_proofs(
 }
 
 /// Reads all members without their proofs.
-pub(super) async fn read_rows(conn: &mut Conn) -> Result<BTreeMap<MemberName, MemberState>, DbError> {
+pub(super) async fn read_rows(conn: &mut Conn) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
     fetch(conn, &select()).await
 }
 
 /// Reads all members.
-pub(super) async fn read_all(conn: &mut Conn) -> Result<BTreeMap<MemberName, MemberState>, DbError> {
+pub(super) async fn read_all(conn: &mut Conn) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
     let mut members = read_rows(conn).await?;
     attach_proofs(&mut members, proof::latest(conn, None).await?)?;
     Ok(members)
 }
 
-/// Locks members by a write to their rows, then reads them. Unknown members are left out.
+/// Locks members by updating their rows, then reads them. Unknown members are omitted.
 pub(super) async fn lock(
     tx: &mut FencingTx<'_>,
     names: &BTreeSet<MemberName>,
-) -> Result<BTreeMap<MemberName, MemberState>, DbError> {
+) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
     let names: Vec<&MemberName> = names.iter().collect();
     let mut members = BTreeMap::new();
     for names in names.chunks(CHUNK) {
@@ -174,7 +176,7 @@ pub(super) async fn lock(
     Ok(members)
 }
 
-/// Finds members with a pending change of their `fault` entry, at most `limit`.
+/// Finds up to `limit` members whose `fault` entry has a pending change.
 pub(super) async fn with_pending_fault_entry(
     conn: &mut Conn,
     limit: u64,
@@ -188,7 +190,7 @@ pub(super) async fn with_pending_fault_entry(
     Ok(fetch(conn, &select).await?.into_keys().collect())
 }
 
-/// Returns the values of those member columns that the in-memory store determines.
+/// Converts a member of the in-memory store to column names and values of `apelora_member`.
 fn values(member: &StoredMember) -> [(&'static str, SimpleExpr); 10] {
     [
         ("incarnation", to_i64(member.incarnation.0).into()),
@@ -248,7 +250,7 @@ pub(super) async fn update(
 pub(super) async fn set_boot(
     tx: &mut FencingTx<'_>,
     name: &MemberName,
-    boot: Boot<memory::DbTime>,
+    boot: Boot<memory_store::DbTime>,
 ) -> Result<(), DbError> {
     let values = [("boot", boot.as_str().into()), ("boot_at", boot_at(boot).into())];
     transaction::update(tx.conn(), TABLE, has_name(name), values).await
@@ -277,7 +279,7 @@ fn parse_hardware(text: &str) -> Result<SystemUuid, DbError> {
     text.parse().map_err(|e| DbError::corrupt(format!("{TABLE}: hardware_uuid '{text}': {e}")))
 }
 
-fn parse_boot(word: Option<&str>, at: Option<i64>) -> Result<Boot<memory::DbTime>, DbError> {
+fn parse_boot(word: Option<&str>, at: Option<i64>) -> Result<Boot<memory_store::DbTime>, DbError> {
     let at = DbTime(at.unwrap_or_default()).as_duration();
     let all = [Boot::No, Boot::WasOff, Boot::Awaited, Boot::Since(at), Boot::Paused(at), Boot::Over];
     all.into_iter()
@@ -285,29 +287,29 @@ fn parse_boot(word: Option<&str>, at: Option<i64>) -> Result<Boot<memory::DbTime
         .ok_or_else(|| DbError::corrupt(format!("{TABLE}: boot '{}' is not known", word.unwrap_or_default())))
 }
 
-fn boot_at(boot: Boot<memory::DbTime>) -> Option<i64> {
+fn boot_at(boot: Boot<memory_store::DbTime>) -> Option<i64> {
     match boot {
         Boot::Since(at) | Boot::Paused(at) => Some(DbTime::from_duration(at).0),
         Boot::No | Boot::WasOff | Boot::Awaited | Boot::Over => None,
     }
 }
 
-fn leases_text(leases: &[LeaseSeen]) -> Option<String> {
+fn leases_text(leases: &[RecordedLease]) -> Option<String> {
     let leases: Vec<Value> = leases.iter().map(lease_json).collect();
     (!leases.is_empty()).then(|| Value::from(leases).to_string())
 }
 
-/// Converts a storage lease for rows and evidence.
-pub(super) fn lease_json(lease: &LeaseSeen) -> Value {
-    let LeaseSeen { lockspace, host_id, generation, owner_name } = lease;
+/// Converts a storage lease to JSON, for database rows and audit evidence.
+pub(super) fn lease_json(lease: &RecordedLease) -> Value {
+    let RecordedLease { lockspace, host_id, generation, owner_name } = lease;
     json!({ "lockspace": lockspace, "host_id": host_id, "generation": generation, "owner_name": owner_name })
 }
 
-fn parse_leases(text: &str) -> Result<Vec<LeaseSeen>, DbError> {
+fn parse_leases(text: &str) -> Result<Vec<RecordedLease>, DbError> {
     let corrupt = |what: &str| DbError::corrupt(format!("{TABLE}: leases: {what}"));
     let leases: Vec<Value> = serde_json::from_str(text).map_err(|e| corrupt(&e.to_string()))?;
     let lease = |value: &Value| {
-        Some(LeaseSeen {
+        Some(RecordedLease {
             lockspace: value["lockspace"].as_str()?.to_owned(),
             host_id: value["host_id"].as_u64()?,
             generation: value["generation"].as_u64()?,

@@ -1,15 +1,15 @@
 //! Finds the node that belongs to a member, and the `system` entries on it.
 //!
-//! A member belongs to a node by UUID, never by name: users who may create nodes choose their names. Only entries of
-//! scope `system` count, so that only operators influence the cluster.
+//! Members are matched to nodes by UUID, never by name, because anyone who may create a node can choose its
+//! name. Only entries of scope `system` count, so that only operators influence the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_fencing::memory::StoredMember;
+use apelora_fencing::memory_store::StoredMember;
 use apelora_fencing::name::MemberName;
 use apelora_maintenance::{Entry, Scope};
 
-use super::member::{self, MemberState};
+use super::member::{self, MemberWithProof};
 use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
 use crate::table::{CHUNK, entry, node};
@@ -34,8 +34,8 @@ fn uuids(member: &StoredMember) -> [Option<String>; 2] {
 
 /// Whether a node is the member's node.
 ///
-/// It is the node that the BMC map names. If the map names none, it is the node whose uuid is the hardware UUID,
-/// unless a project owns that node.
+/// If the BMC map names a node for the member, only that node matches. Otherwise a node matches if its uuid
+/// equals the member's hardware UUID and no project owns the node.
 pub(super) fn is_node_of(node: &EntryNode, member: &StoredMember) -> bool {
     match uuids(member) {
         [Some(named), _] => named.eq_ignore_ascii_case(&node.uuid),
@@ -49,10 +49,10 @@ pub(super) fn key(member: &StoredMember) -> Option<NodeKey> {
     uuids(member).into_iter().flatten().next().map(NodeKey::Uuid)
 }
 
-/// Whether a power lock on this node applies to the member.
+/// Whether a power lock on `node` applies to `member`.
 ///
 /// Unlike [`is_node_of`], this accepts any node that has one of the member's [`uuids`]. So a power lock stays
-/// effective if the BMC map changes or the node gets an owner during work on the server.
+/// effective if the BMC map changes or the node gets an owner during work on the machine.
 fn is_locked_by(member: &StoredMember, node: &EntryNode) -> bool {
     uuids(member).into_iter().flatten().any(|uuid| uuid.eq_ignore_ascii_case(&node.uuid))
 }
@@ -82,7 +82,7 @@ impl NodeWithEntries {
     }
 }
 
-/// Reads the nodes that match one of these members' [`uuids`].
+/// Reads the nodes that match the [`uuids`] of any of `members`.
 async fn nodes(
     conn: &mut Conn,
     members: impl Iterator<Item = &StoredMember>,
@@ -98,7 +98,7 @@ async fn nodes(
     Ok(rows)
 }
 
-/// Reads the entries of these nodes.
+/// Reads the maintenance entries of the nodes in `rows`.
 async fn with_entries(conn: &mut Conn, rows: &[NodeRow]) -> Result<Vec<NodeWithEntries>, DbError> {
     let mut nodes = Vec::with_capacity(rows.len());
     for rows in rows.chunks(CHUNK) {
@@ -122,7 +122,9 @@ pub(super) fn entry_node(row: &NodeRow) -> EntryNode {
     }
 }
 
-/// Whether the member has a power lock: a `system` entry of one of these types. Locks the candidate nodes.
+/// Whether the member has a power lock, that is, a `system` entry whose type is in `types`.
+///
+/// Also takes database locks on the nodes that match the member's [`uuids`].
 pub(super) async fn is_power_locked(
     tx: &mut FencingTx<'_>,
     member: &StoredMember,
@@ -139,16 +141,16 @@ pub(super) async fn is_power_locked(
     Ok(with_entries(tx.conn(), &rows).await?.iter().any(|node| node.has_entry_of(types)))
 }
 
-/// Sets `held` of the members whose power is locked. Only `system` entries of these types count.
+/// Sets `held` on each member that has a power lock, that is, a `system` entry whose type is in `types`.
 pub(super) async fn set_held(
     conn: &mut Conn,
-    members: &mut BTreeMap<MemberName, MemberState>,
+    members: &mut BTreeMap<MemberName, MemberWithProof>,
     types: &[String],
 ) -> Result<(), DbError> {
     let rows = nodes(conn, members.values().map(|member| &member.model)).await?;
     let mut nodes = with_entries(conn, &rows).await?;
     nodes.retain(|node| node.has_entry_of(types));
-    for MemberState { model, .. } in members.values_mut() {
+    for MemberWithProof { model, .. } in members.values_mut() {
         model.held = nodes.iter().any(|locked| is_locked_by(model, &locked.node));
     }
     Ok(())
@@ -159,22 +161,23 @@ pub(super) async fn set_held(
 pub struct MemberNode {
     /// The hardware UUID that the member reported when it was last online.
     pub hardware_uuid: Option<String>,
-    /// The node uuid in the BMC map, whether or not such a node exists. It does not change during a power
-    /// lock.
+    /// The node uuid in the BMC map, whether or not such a node exists. The value is not updated while the
+    /// member has a power lock.
     pub named_uuid: Option<String>,
     /// The member's node, if it exists.
     pub node: Option<EntryNode>,
     /// The entries that prevent a power-off of the member, oldest first.
     pub power_locks: Vec<PlacedEntry>,
-    /// Whether operators have taken the node out of service. If so, nothing is restarted on the member.
+    /// Whether operators have taken the node out of service. If so, Apelora restarts no instances on the
+    /// member.
     pub in_maintenance: bool,
 }
 
 impl Store {
-    /// Reads the nodes of all members, except those without any UUID.
+    /// Reads each member's node. Skips members that have neither a node uuid nor a hardware UUID.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn member_nodes(&self) -> Result<BTreeMap<MemberName, MemberNode>, StoreError> {
         let mut conn = self.reader().await?;
         conn.begin_snapshot().await?;
@@ -193,7 +196,7 @@ impl Store {
     /// Returns those members whose nodes are out of service. A member without a node is in service.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn members_in_maintenance(
         &self,
         members: &BTreeSet<MemberName>,

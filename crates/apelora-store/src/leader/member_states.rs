@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::name::MemberName;
-use apelora_fencing::status::Status;
+use apelora_fencing::status::StatusDocument;
 use sea_query::{Expr, ExprTrait, Order, Query};
 
 use super::PastState;
@@ -17,11 +17,12 @@ use crate::engine::{Conn, DbError, DbTime};
 use crate::table::RowReader;
 
 const TABLE: &str = "apelora_member_state";
-/// How long ended states are kept.
+/// How long a state's row is kept after the member has left that state.
 const KEPT: Duration = Duration::from_secs(25 * 3_600);
 /// Maximum number of rows. Above it, the oldest ended states are deleted.
 const ROWS_MAX: i64 = 20_000;
-/// After this long without a status document, the members' states during the gap count as unknown.
+/// If no leader publishes a status document for this long, the members' states during that gap count as
+/// unknown.
 const GAP: Duration = Duration::from_secs(60);
 /// Maximum number of members in one SQL statement.
 const CHUNK: usize = 200;
@@ -33,7 +34,8 @@ pub(super) async fn record_changes(
     previous: Option<DbTime>,
 ) -> Result<(), DbError> {
     // A new leader's status lists no members until it has read the cluster once.
-    let status = serde_json::from_str::<Status>(document).ok().filter(|status| !status.members.is_empty());
+    let status =
+        serde_json::from_str::<StatusDocument>(document).ok().filter(|status| !status.members.is_empty());
     let Some(status) = status else { return Ok(()) };
     let now = tx.now();
     let conn = tx.conn();
@@ -104,7 +106,7 @@ async fn delete_old(conn: &mut Conn, now: DbTime) -> Result<(), DbError> {
     conn.execute(&delete).await.map(drop)
 }
 
-/// Reads the states that one member, or all members, had during the last `within`, oldest first.
+/// Reads the recent states of one member or of all, oldest first. `within` is how far to look back.
 pub(super) async fn list(
     conn: &mut Conn,
     member: Option<&MemberName>,

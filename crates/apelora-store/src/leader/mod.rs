@@ -2,13 +2,14 @@
 //!
 //! How a write of the leader ([`apelora_fencing::Write`]) is stored:
 //!
-//! 1. The transaction locks the lease ([`transaction::LeaderTx`]). Without it, the functions below cannot be called.
-//! 2. [`fencing_write`] has one function for each write. It locks the rows that the write is about.
-//! 3. The in-memory store of `apelora_fencing` decides. It is the only definition of what a write means.
+//! 1. The transaction locks the lease ([`transaction::LeaderTx`]). The later steps require this lock.
+//! 2. [`fencing_write`] has one function for each write. It locks the rows that the write affects.
+//! 3. The write is applied to the in-memory store of `apelora_fencing`, which alone defines its effect.
 //! 4. The function stores the differences, together with the audit rows.
 //!
-//! Locks are taken in the order lease, member, record, node. A lock is taken by a write (`touched = touched + 1`), because
-//! a Galera cluster detects conflicts only between written rows. An operator's transaction starts with the member.
+//! Locks are taken in the order leader lease, member, fence record, node. A lock is taken by a write
+//! (`touched = touched + 1`), because a Galera cluster detects conflicts only between written rows. An
+//! operator's transaction skips the lease and locks the member first.
 
 mod audit_rows;
 mod config;
@@ -39,7 +40,7 @@ use std::time::Duration;
 use apelora_fencing::name::{Epoch, HolderId, MemberName};
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::RecoveryRow;
-use apelora_fencing::restart::Instance;
+use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::time::{BootTime, Clock};
 use apelora_fencing::write::{AuditRow, CommitError, Write};
 use tokio::time::{Instant, timeout_at};
@@ -58,18 +59,18 @@ pub use row_types::{
 
 use transaction::{LeaderTx, lock_lease};
 
-/// A handle for writing as the leader during one epoch. A worker's tasks share a single instance.
+/// A handle for writing as the leader during one epoch. A worker's tasks share one handle.
 ///
-/// The database checks the lease on every write, so holding this handle does not prove leadership. If a call
-/// is cancelled, its write may have been stored, as with [`CommitError::Unknown`].
-pub struct Leader {
+/// The database checks the leader lease on every write, so holding this handle does not prove leadership. If
+/// a call is cancelled, its write may have been stored, as with [`CommitError::Unknown`].
+pub struct LeaderHandle {
     store: Store,
     config: LeaderConfig,
     clock: Arc<dyn Clock>,
     identity: audit_rows::LeaderIdentity,
     /// Connection pool for lease renewals.
     renewal_pool: Pools,
-    /// The local deadline in nanoseconds since boot.
+    /// The value of [`Self::deadline`], in nanoseconds since boot.
     deadline: AtomicU64,
     deposed: AtomicBool,
     /// The number of change ids generated so far.
@@ -77,13 +78,13 @@ pub struct Leader {
     unanswered: Mutex<Vec<retry::UnansweredWrite>>,
 }
 
-impl std::fmt::Debug for Leader {
+impl std::fmt::Debug for LeaderHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Leader").field("epoch", &self.identity.epoch).finish_non_exhaustive()
+        f.debug_struct("LeaderHandle").field("epoch", &self.identity.epoch).finish_non_exhaustive()
     }
 }
 
-impl Leader {
+impl LeaderHandle {
     /// The epoch of this leader.
     pub fn epoch(&self) -> Epoch {
         self.identity.epoch
@@ -94,10 +95,10 @@ impl Leader {
         self.identity.holder
     }
 
-    /// Until when the leader may act, on the clock given to [`Store::campaign`].
+    /// The time until which the leader may act, on the clock given to [`Store::campaign`].
     ///
-    /// This is the time before the request that took or renewed the lease, plus the lease's lifetime, minus the safety
-    /// margin. It is 0 once the leader is deposed.
+    /// The clock is read just before the leader lease is taken or renewed. The deadline is that reading plus
+    /// the lease's lifetime, minus the safety margin. The deadline is 0 once the leader is deposed.
     pub fn deadline(&self) -> BootTime {
         if self.deposed.load(Ordering::Acquire) {
             return BootTime::default();
@@ -105,10 +106,10 @@ impl Leader {
         BootTime::new(Duration::from_nanos(self.deadline.load(Ordering::Acquire)))
     }
 
-    /// Stores one write in one transaction, as [`apelora_fencing::memory::MemoryStore`] defines it.
+    /// Stores one write in one transaction, as [`apelora_fencing::memory_store::MemoryStore`] defines it.
     ///
-    /// Database errors are retried for a few seconds. After an unanswered commit it returns [`CommitError::Unknown`]
-    /// without a retry; [`Write::ReadBack`] then finds out the result.
+    /// This method retries for a few seconds after a database error. If the response to the COMMIT is lost,
+    /// it returns [`CommitError::Unknown`] without a retry; [`Write::ReadBack`] then finds out the result.
     pub async fn commit(&self, write: Write) -> WriteResult {
         let write =
             fencing_write::FencingWrite { write: &write, identity: &self.identity, config: &self.config };
@@ -131,13 +132,13 @@ impl Leader {
         (permit, done.audit)
     }
 
-    /// Renews the lease and returns the new local deadline. An expired lease cannot be renewed.
+    /// Renews the leader lease and returns the new local deadline. An expired lease cannot be renewed.
     ///
     /// The renewal uses its own connection, so it does not wait for other statements. The statement timeout
     /// limits the whole renewal. It is retried only if the connection was already broken.
     ///
     /// # Errors
-    /// `Deposed` if the lease is lost; `Unavailable` and `Unknown` leave the deadline unchanged.
+    /// Returns `Deposed` if the lease is lost. After `Unavailable` or `Unknown`, the deadline is unchanged.
     pub async fn renew(&self) -> Result<BootTime, CommitError> {
         let limits = &self.config.limits;
         let before = self.clock.boot();
@@ -169,7 +170,7 @@ impl Leader {
         Ok(self.deadline())
     }
 
-    /// Extends the lease in a transaction that is ready to commit. Returns `None` if the lease is lost.
+    /// Extends the leader lease, but leaves the commit to the caller. Returns `None` if the lease is lost.
     async fn prepare_renewal(&self) -> Result<Option<Conn>, DbError> {
         let mut conn = match self.begin_renewal().await {
             // The server closed the idle connection. The pool opens a new one.
@@ -206,7 +207,7 @@ impl Leader {
     /// Problems with `fault` entries are returned as warnings.
     ///
     /// # Errors
-    /// As [`Self::commit`].
+    /// Fails for the same reasons as [`Self::commit`].
     pub async fn publish(&self, status: &str) -> Result<Vec<Warning>, CommitError> {
         let write = publish::PublishStatus { document: status, by: self.author() };
         let pending = self.run(self.write_timeout(), &write).await?.output;
@@ -216,7 +217,7 @@ impl Leader {
     /// Stores the instances of a healthy member and replaces its previous inventory.
     ///
     /// # Errors
-    /// As [`Self::commit`].
+    /// Fails for the same reasons as [`Self::commit`].
     pub async fn note_inventory(
         &self,
         member: &MemberName,
@@ -228,17 +229,17 @@ impl Leader {
 
     /// Stores the state of an instance's restart.
     ///
-    /// There is one row for each member, incarnation, project and instance. The end of a restart is audited as
-    /// `cluster.member.recovered`.
+    /// There is one row for each member, incarnation, project and instance. When a restart ends, this also
+    /// writes the audit action `cluster.member.recovered`.
     ///
     /// # Errors
-    /// As [`Self::commit`].
+    /// Fails for the same reasons as [`Self::commit`].
     pub async fn note_recovery(&self, row: &RecoveryRow) -> Result<(), CommitError> {
         let write = recovery::StoreRecovery { row, identity: &self.identity };
         self.run(self.write_timeout(), &write).await.map(|committed| committed.output)
     }
 
-    /// Gives up the lease, so that another worker can take it at once.
+    /// Gives up the leader lease, so that another worker can take it at once.
     ///
     /// The leader is deposed even if the database cannot be reached.
     pub async fn resign(&self) {
@@ -246,7 +247,7 @@ impl Leader {
         if let Err(error) = self.run(self.config.limits.lease_statement, &lease::EndLease).await
             && error != CommitError::Deposed
         {
-            tracing::warn!(epoch = self.epoch().0, "the lease was not given up; it expires by itself");
+            tracing::warn!(epoch = self.epoch().0, "the lease could not be released; it will expire");
         }
     }
 
@@ -263,7 +264,7 @@ impl Leader {
         self.deposed.store(true, Ordering::Release);
     }
 
-    /// Generates the next change id. It is unique, because the epoch belongs to this leader.
+    /// Generates the next change id. Ids are unique across leaders, because no two leaders share an epoch.
     fn next_change(&self) -> Uuid {
         let number = self.change_count.fetch_add(1, Ordering::Relaxed);
         Uuid::new_v5(&self.identity.holder.0, format!("{} {number}", self.identity.epoch.0).as_bytes())
@@ -280,13 +281,14 @@ impl Store {
     /// `holder` identifies one start of one process. `clock` counts from the machine's boot; the local deadline uses it.
     ///
     /// # Errors
-    /// Only database errors. If the commit was unanswered, the lease may have been taken; it then expires by itself.
+    /// Fails only on a database error. If the response to the COMMIT was lost, the lease may have been taken;
+    /// it then expires by itself.
     pub async fn campaign(
         &self,
         config: &LeaderConfig,
         holder: HolderId,
         clock: Arc<dyn Clock>,
-    ) -> Result<Option<Leader>, StoreError> {
+    ) -> Result<Option<LeaderHandle>, StoreError> {
         let limits = &config.limits;
         let offset = self.clock_offset();
         let limit = Some(limits.lease_statement);
@@ -317,7 +319,7 @@ impl Store {
             return if error.is_conflict() { Ok(None) } else { Err(error.into()) };
         }
         let deadline = before + limits.lease_ttl.saturating_sub(limits.lease_margin);
-        Ok(Some(Leader {
+        Ok(Some(LeaderHandle {
             store: self.clone(),
             identity: audit_rows::LeaderIdentity { epoch, holder, host: config.host.clone() },
             renewal_pool: self.pools().renewal_pool(limits.lease_statement),

@@ -1,35 +1,35 @@
-//! Writes of an operator, which need no lease.
+//! Writes of an operator, which need no leader lease.
 //!
 //! * Confirm that a member is off.
 //! * Trust a member's BMC again.
-//! * Declare that a member hangs and is no longer booting.
+//! * Declare that a member is hung rather than booting.
 //! * Record that the database was restored.
 //!
-//! Each transaction on a member locks its row first. So it runs entirely before or after the leader's transactions on that
-//! member.
+//! Each of these transactions first locks the member's row, so the transaction runs entirely before or after
+//! the leader's transactions on that member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::Limits;
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::{Incarnation, MemberName};
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::record::{Boot, ProofKind};
-use apelora_fencing::write::{AuditAction, AuditRow, Found};
+use apelora_fencing::write::{AuditAction, AuditRow, CheckFinding};
 use apelora_maintenance::{Authority, Scope, Stamp};
 use serde_json::json;
 use uuid::Uuid;
 
 use super::audit_rows::fenced_summary;
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
-use super::member::{self, MemberState};
+use super::member::{self, MemberWithProof};
 use super::proof::{self, NewProof};
 use super::transaction::FencingTx;
 use super::{Warning, lease, status_tables};
 use crate::engine::{Conn, DbError, DbTime, ErrorClass, clock};
 use crate::retry::{Abort, RetryableWrite, WriteError};
 use crate::table::{audit, change_feed};
-use crate::{Cause, Store, StoreError};
+use crate::{DatabaseMessage, Store, StoreError};
 
 /// An operator's confirmation that a member is off.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,8 @@ pub struct OffConfirmation {
     pub shown: Incarnation,
     /// How the operator knows that the member is off.
     pub reason: String,
-    /// Whether the confirmation applies even if the BMC reads On. If false, an On reading cancels it.
+    /// Whether the confirmation applies even if the BMC reads On. If false, an On reading cancels the
+    /// confirmation.
     pub although_it_reads_on: bool,
     /// The operator.
     pub by: Authority,
@@ -61,24 +62,26 @@ pub enum ConfirmError {
     /// The write was refused. Nothing was stored.
     #[error("{}", .0.sentence())]
     Refused(ReasonCode),
-    /// Nothing was stored. Retrying later helps.
+    /// Nothing was stored. Retrying later may succeed.
     #[error("The database is not available at the moment. Please retry")]
-    Unavailable(#[source] Cause),
+    Unavailable(#[source] DatabaseMessage),
     /// Nothing was stored, and retrying does not help.
     #[error("The database could not make the change. The service's log has the cause")]
-    Failed(#[source] Cause),
+    Failed(#[source] DatabaseMessage),
     /// The response to the COMMIT was lost, so the change may or may not have been made.
     #[error(
         "The database did not confirm the change. It was made completely or not at all: check before you retry"
     )]
-    Unknown(#[source] Cause),
+    Unknown(#[source] DatabaseMessage),
 }
 
 impl From<WriteError<ReasonCode>> for ConfirmError {
     fn from(error: WriteError<ReasonCode>) -> Self {
         match error {
             WriteError::Refused(reason) => Self::Refused(reason),
-            WriteError::Charset => Self::Failed(Cause::new("a character that an adopted table cannot store")),
+            WriteError::Charset => {
+                Self::Failed(DatabaseMessage::new("a character that an adopted table cannot store"))
+            }
             WriteError::Unavailable(cause) => Self::Unavailable(cause),
             WriteError::Failed(cause) => Self::Failed(cause),
             WriteError::Unknown(cause) => Self::Unknown(cause),
@@ -93,8 +96,9 @@ impl Store {
     /// for this change only.
     ///
     /// # Errors
-    /// [`ConfirmError::Refused`] with `seen_online` if the member was online when a leader last checked, or with
-    /// `back_online` if the operator saw another incarnation. All other errors come from the database.
+    /// Returns [`ConfirmError::Refused`] with `seen_online` if the member was online when a leader last
+    /// checked. The reason is `back_online` if the operator saw another incarnation. All other errors come
+    /// from the database.
     pub async fn confirm_off(
         &self,
         confirmation: &OffConfirmation,
@@ -104,13 +108,13 @@ impl Store {
         Ok(self.transact(&mut write).await?)
     }
 
-    /// Trusts the BMC of a member again. Returns whether it was distrusted.
+    /// Marks a member's BMC as trusted again. Returns whether the BMC had been distrusted.
     ///
     /// `stamp` must be used for this change only.
     ///
     /// # Errors
-    /// [`ConfirmError::Refused`] with `distrusted` while the latest stored check of the BMC contradicts the cluster. All
-    /// other errors come from the database.
+    /// Returns [`ConfirmError::Refused`] with `distrusted` while the latest stored check of the BMC
+    /// contradicts the cluster. All other errors come from the database.
     pub async fn trust(
         &self,
         member: &MemberName,
@@ -123,13 +127,14 @@ impl Store {
         Ok(self.transact(&mut write).await?)
     }
 
-    /// Records that a member hangs and is not booting. It may then be switched off. Returns whether it
-    /// counted as booting.
+    /// Records that a member is hung rather than booting, so that it may be switched off.
+    ///
+    /// Returns whether the member had been marked as booting.
     ///
     /// `stamp` must be used for this change only.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn end_boot(
         &self,
         member: &MemberName,
@@ -144,11 +149,11 @@ impl Store {
 
     /// Records that the database has just lost commits, or was restored.
     ///
-    /// Records of power-offs may be missing. So each member is treated as recently powered off, until it is
-    /// seen online or the waiting period between two power-offs has passed.
+    /// Records of power-offs may be missing. So the leader treats each member as recently powered off, until
+    /// it is seen online or the waiting period between two power-offs has passed.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn note_history_gap(&self) -> Result<(), StoreError> {
         let mut conn = self.pools().writer(None).await?;
         Ok(status_tables::set_history_gap(&mut conn, self.clock_offset()).await?)
@@ -163,7 +168,7 @@ impl Store {
     /// * It starts a new epoch without a holder, so that a running worker can no longer write.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn note_restored(&self) -> Result<u64, StoreError> {
         Ok(self.transact(&mut StoreRestore { offset: self.clock_offset() }).await?)
     }
@@ -202,10 +207,11 @@ fn row_id(stamp: &Stamp, name: &str) -> Uuid {
     Uuid::new_v5(&stamp.change, name.as_bytes())
 }
 
-/// A locked member, and the database's time. `members` is empty if the member is unknown.
+/// The result of locking one member's row, with the database's time. `members` is empty if there is no such
+/// row.
 pub(super) struct LockedMember {
     now: DbTime,
-    members: BTreeMap<MemberName, MemberState>,
+    members: BTreeMap<MemberName, MemberWithProof>,
 }
 
 async fn lock_member(
@@ -219,7 +225,7 @@ async fn lock_member(
     let mut members = member::lock(&mut tx, &names).await?;
     if create && members.is_empty() {
         // A row is needed for the lock. It is rolled back if the write is refused.
-        let new = MemberState::default();
+        let new = MemberWithProof::default();
         member::insert(&mut tx, name, &new.model).await.map_err(retry_if_duplicate)?;
         members.insert(name.clone(), new);
     }
@@ -227,7 +233,7 @@ async fn lock_member(
     Ok(LockedMember { now, members })
 }
 
-/// Makes a duplicate-key error retryable. It means that a leader has just inserted the member's row.
+/// Marks a duplicate-key error as retryable. The error occurs if a leader has just inserted the member's row.
 fn retry_if_duplicate(mut error: DbError) -> DbError {
     if matches!(error.class, ErrorClass::Unique(_)) {
         error.class = ErrorClass::Serialization;
@@ -327,14 +333,14 @@ impl RetryableWrite for ConfirmOff<'_> {
 /// A state of a member that prevents its power-off until an operator clears it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PowerOffBlock {
-    /// Its BMC is distrusted.
+    /// The member's BMC is distrusted.
     Distrusted,
-    /// It may be booting.
+    /// The member may be booting.
     Booting,
 }
 
 impl PowerOffBlock {
-    fn is_set(self, member: &MemberState) -> bool {
+    fn is_set(self, member: &MemberWithProof) -> bool {
         match self {
             Self::Distrusted => member.model.distrusted,
             Self::Booting => matches!(member.model.boot, Boot::Awaited | Boot::Since(_) | Boot::Paused(_)),
@@ -381,7 +387,7 @@ impl RetryableWrite for ClearBlock<'_> {
         // Not even an operator can trust a BMC while its latest check contradicts the cluster.
         if *flag == PowerOffBlock::Distrusted
             && let Some(last) = status_tables::checks(conn, now).await?.remove(*name)
-            && last.found == status_tables::found_str(Found::Contradiction)
+            && last.found == status_tables::found_str(CheckFinding::Contradiction)
         {
             return Err(Abort::Refused(ReasonCode::Distrusted));
         }

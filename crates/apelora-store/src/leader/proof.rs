@@ -42,7 +42,7 @@ pub(super) struct StoredProofRow {
     voided: Option<VoidReason>,
 }
 
-/// The evidence key which records that the member was seen alive while the proof was valid.
+/// The key in a proof's JSON evidence that is set if the member was seen alive while the proof was valid.
 const SEEN_ALIVE: &str = "seen_alive";
 
 impl StoredProofRow {
@@ -56,7 +56,7 @@ impl StoredProofRow {
             .map_err(|error| DbError::corrupt(format!("{TABLE}: evidence of {}: {error}", self.id)))
     }
 
-    /// Converts to the public form.
+    /// Converts the row to the type that queries return.
     pub(super) fn into_details(self, now: DbTime) -> ProofDetails {
         ProofDetails {
             seq: self.seq,
@@ -137,7 +137,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<StoredPr
         .collect()
 }
 
-/// Reads the latest proofs of these members, or of all.
+/// Reads the latest proofs of the members in `names`, or of all members if `names` is `None`.
 pub(super) async fn latest(
     conn: &mut Conn,
     names: Option<&[&MemberName]>,
@@ -159,7 +159,7 @@ pub(super) async fn list(conn: &mut Conn, query: &ProofQuery) -> Result<Vec<Stor
     fetch(conn, &select).await
 }
 
-/// Stores a proof of a locked member, in place of its latest one.
+/// Stores a proof and makes it the member's latest. The member's row must already be locked.
 ///
 /// A previous proof for the same incarnation becomes void. One for an earlier incarnation only loses its
 /// `latest` mark.
@@ -215,7 +215,7 @@ async fn retire(
     update(tx.conn(), TABLE, ("seq", proof.seq.into()), values).await
 }
 
-/// Records that a restart relies on the proof of a locked member.
+/// Records that an instance restart relies on `proof`. The member's row must already be locked.
 pub(super) async fn start_recovery(tx: &mut LeaderTx<'_>, proof: &StoredProofRow) -> Result<(), DbError> {
     update(tx.conn(), TABLE, ("seq", proof.seq.into()), [("recovery_started", true.into())]).await
 }

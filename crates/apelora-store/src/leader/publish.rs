@@ -10,12 +10,12 @@ use tokio::time::Instant;
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
 use super::retry::{IdGenerator, LeaderWrite};
 use super::transaction::{LeaderAbort, LeaderTx};
-use super::{Leader, Warning, member, member_states, status_tables};
+use super::{LeaderHandle, Warning, member, member_states, status_tables};
 
 /// Maximum number of `fault` entries to retry after each publication.
 const MAX_RETRIED_ENTRIES: u64 = 16;
 
-/// Time limit for these retries together.
+/// Total time limit for the `fault` entry retries that follow one publication.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Replaces the status document, and stores the states of members that changed. Returns the members whose `fault` entry has a pending change.
@@ -60,8 +60,8 @@ impl LeaderWrite for RetryFaultEntry<'_> {
     }
 }
 
-impl Leader {
-    /// Retries the pending `fault` entries of these members, for a few seconds at most.
+impl LeaderHandle {
+    /// Retries the pending `fault` entry changes of `members`, for a few seconds at most.
     pub(super) async fn retry_fault_entries(
         &self,
         members: Vec<MemberName>,

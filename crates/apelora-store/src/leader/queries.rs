@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::{MemberName, RecordId};
 use apelora_fencing::record::Persisted;
 use apelora_maintenance::registry;
 
 use super::fence_record::StoredRecord;
-use super::member::MemberState;
+use super::member::MemberWithProof;
 use super::{
     EvidenceRow, FenceRecord, LeaderConfig, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery,
     RecordQuery, StatusRow, StoredInstance, StoredRecovery, evidence, fence_record, lease, member,
@@ -22,7 +22,7 @@ impl Store {
     /// Reads everything that the worker needs for a pass, in one snapshot. Ages are on the database's clock.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn persisted(&self, config: &LeaderConfig) -> Result<Persisted, StoreError> {
         let mut conn = self.reader().await?;
         conn.begin_snapshot().await?;
@@ -48,7 +48,7 @@ impl Store {
     /// Reads the leader lease.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn lease(&self) -> Result<LeaseState, StoreError> {
         Ok(lease::read(&mut self.reader().await?, self.clock_offset()).await?)
     }
@@ -56,15 +56,15 @@ impl Store {
     /// Reads the last published status; `None` if there is none yet.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn leader_status(&self) -> Result<Option<StatusRow>, StoreError> {
         Ok(status_tables::status(&mut self.reader().await?, self.clock_offset()).await?)
     }
 
-    /// Reads all stored members, by name.
+    /// Reads all stored members, sorted by name.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn stored_members(&self) -> Result<Vec<MemberDetails>, StoreError> {
         let types: Vec<String> =
             registry::TYPES.iter().filter(|t| t.locks_power).map(|t| t.name.to_owned()).collect();
@@ -87,10 +87,10 @@ impl Store {
         Ok(members?)
     }
 
-    /// Reads the states that one member, or all members, had during the last `within`, oldest first.
+    /// Reads the recent states of one member or of all, oldest first. `within` is how far to look back.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn member_states(
         &self,
         member: Option<&MemberName>,
@@ -104,7 +104,7 @@ impl Store {
     /// Reads a page of proofs, newest first.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn proofs(&self, query: &ProofQuery) -> Result<Vec<ProofDetails>, StoreError> {
         let mut conn = self.reader().await?;
         let now = clock::read(&mut conn, self.clock_offset()).await?;
@@ -115,7 +115,7 @@ impl Store {
     /// Reads a page of fence records, newest first.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn fence_records(&self, query: &RecordQuery) -> Result<Vec<FenceRecord>, StoreError> {
         let records = fence_record::list(&mut self.reader().await?, query).await?;
         Ok(records.into_iter().map(|record| record.row).collect())
@@ -124,7 +124,7 @@ impl Store {
     /// Reads a fence record with its evidence, in order.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn fence_record(
         &self,
         id: RecordId,
@@ -143,17 +143,17 @@ impl Store {
     /// Reads the restarts of instances, of one member or of all, oldest first.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn recoveries(&self, member: Option<&MemberName>) -> Result<Vec<StoredRecovery>, StoreError> {
         let mut conn = self.reader().await?;
         let now = clock::read(&mut conn, self.clock_offset()).await?;
         Ok(recovery::list(&mut conn, member, now).await?)
     }
 
-    /// Reads the last stored instances of all members, by project and name.
+    /// Reads the most recently stored instances of all members, sorted by project and name.
     ///
     /// # Errors
-    /// Only database errors.
+    /// Fails only on a database error.
     pub async fn inventory(&self) -> Result<Vec<StoredInstance>, StoreError> {
         let mut conn = self.reader().await?;
         let now = clock::read(&mut conn, self.clock_offset()).await?;
@@ -161,11 +161,11 @@ impl Store {
     }
 }
 
-/// Reads all members. Entries of these types lock a member's power.
+/// Reads all members, treating entries of the given types as power locks.
 async fn read_members(
     conn: &mut Conn,
     power_locking_types: &[String],
-) -> Result<BTreeMap<MemberName, MemberState>, DbError> {
+) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
     let mut members = member::read_all(conn).await?;
     member_node::set_held(conn, &mut members, power_locking_types).await?;
     Ok(members)

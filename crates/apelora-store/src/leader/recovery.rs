@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use apelora_fencing::name::{Incarnation, MemberName};
-use apelora_fencing::recovery::{RecoveryRow, Step};
-use apelora_fencing::restart::{Evacuate, Instance};
-use apelora_fencing::write::Outcome;
+use apelora_fencing::recovery::{RecoveryRow, RestartStep};
+use apelora_fencing::restart_plan::{Evacuate, Instance};
+use apelora_fencing::write::RecordOutcome;
 use sea_query::{Cond, Expr, ExprTrait, OnConflict, Order, Query, SelectStatement};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -76,8 +76,9 @@ async fn fetch(
         .collect()
 }
 
-fn parse_step(word: &str) -> Result<Step, DbError> {
-    Step::from_word(word).ok_or_else(|| DbError::corrupt(format!("{RECOVERY}: '{word}' is not a step")))
+fn parse_step(word: &str) -> Result<RestartStep, DbError> {
+    RestartStep::from_word(word)
+        .ok_or_else(|| DbError::corrupt(format!("{RECOVERY}: '{word}' is not a step")))
 }
 
 /// Reads the restarts of one member or of all, oldest first.
@@ -91,7 +92,7 @@ pub(super) async fn list(
     fetch(conn, select.order_by("seq", Order::Asc), now).await
 }
 
-/// Stores the state of a restart. The end of a restart is audited.
+/// Stores the state of an instance's restart. When the restart ends, it also writes an audit row.
 pub(super) struct StoreRecovery<'a> {
     pub(super) row: &'a RecoveryRow,
     pub(super) identity: &'a LeaderIdentity,
@@ -104,7 +105,7 @@ impl LeaderWrite for StoreRecovery<'_> {
         let Self { row, identity } = self;
         let before = store(tx, row).await?;
         let at = tx.now().second();
-        if row.step.is_end() && !before.is_some_and(Step::is_end) {
+        if row.step.is_end() && !before.is_some_and(RestartStep::is_end) {
             let (outcome, details) = end_details(row);
             let outcome = Some(outcome);
             let row = identity.row_for_action(ids.next(), at, RECOVERED, &row.member, outcome, None, details);
@@ -116,14 +117,16 @@ impl LeaderWrite for StoreRecovery<'_> {
 }
 
 /// Outcome and audit details of a finished restart.
-fn end_details(row: &RecoveryRow) -> (Outcome, AuditDetails) {
+fn end_details(row: &RecoveryRow) -> (RecordOutcome, AuditDetails) {
     let RecoveryRow { member, project, instance, target, .. } = row;
     let to = target.as_ref().map_or("nowhere", |target| target.as_str());
     let (outcome, result) = match row.step {
-        Step::Done if row.start => (Outcome::Success, format!("runs again on {to}")),
-        Step::Done => (Outcome::Success, format!("is on {to}, stopped as it was")),
-        Step::Stays => (Outcome::Refused, format!("stays where it is: {}", row.detail.trim_end_matches('.'))),
-        _ => (Outcome::Failed, format!("was not restarted: {}", row.detail)),
+        RestartStep::Done if row.start => (RecordOutcome::Success, format!("runs again on {to}")),
+        RestartStep::Done => (RecordOutcome::Success, format!("is on {to}, stopped as it was")),
+        RestartStep::Stays => {
+            (RecordOutcome::Refused, format!("stays where it is: {}", row.detail.trim_end_matches('.')))
+        }
+        _ => (RecordOutcome::Failed, format!("was not restarted: {}", row.detail)),
     };
     let details = AuditDetails {
         summary: format!("{instance} of project {project}, which ran on {member}, {result}."),
@@ -143,7 +146,7 @@ fn end_details(row: &RecoveryRow) -> (Outcome, AuditDetails) {
 }
 
 /// Stores the state of a restart and returns its previous step.
-async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Step>, DbError> {
+async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<RestartStep>, DbError> {
     let now = tx.now();
     let found = select().and_where(Expr::col("id").eq(recovery_id(row))).take();
     let before = fetch(tx.conn(), &found, now).await?.pop();
@@ -171,7 +174,8 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Step>,
     Ok(before.map(|before| before.row.step))
 }
 
-/// Selects old restarts that are no longer needed. Their member was proven off in a later incarnation.
+/// Selects obsolete restart rows: old rows whose member has since been proven off again, in a later
+/// incarnation.
 ///
 /// Until then the rows are needed, even if the member is back. The worker uses them to avoid a second restart, and to
 /// report what runs elsewhere when a member turns out to be alive (apelora-worker, `recovery`).
@@ -183,14 +187,14 @@ fn is_obsolete(before: DbTime) -> Cond {
         .and_where(Expr::col((proof::TABLE, "member")).eq(column("member")))
         .and_where(Expr::col((proof::TABLE, "incarnation")).gt(column("incarnation")))
         .take();
-    let ends = Step::ALL.into_iter().filter(|step| step.is_end()).map(Step::as_str);
+    let ends = RestartStep::ALL.into_iter().filter(|step| step.is_end()).map(RestartStep::as_str);
     Cond::all()
         .add(column("step").is_in(ends))
         .add(column("updated_at").lt(before.0))
         .add(Expr::exists(later))
 }
 
-/// Deletes obsolete restarts, oldest first, at most `limit`. Returns their number.
+/// Deletes up to `limit` obsolete restart rows, oldest first. Returns the number deleted.
 pub(super) async fn delete_obsolete(conn: &mut Conn, before: DbTime, limit: u64) -> Result<u64, DbError> {
     let mut select = Query::select();
     select
@@ -279,7 +283,8 @@ impl LeaderWrite for StoreInventory<'_> {
     }
 }
 
-/// Reads the instances of one member or of all. An instance that moved is returned as it was last seen.
+/// Reads the instances of one member or of all. If an instance has moved between members, only its newest row
+/// is returned.
 pub(super) async fn inventory(
     conn: &mut Conn,
     member: Option<&MemberName>,

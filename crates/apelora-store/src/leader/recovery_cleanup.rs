@@ -1,4 +1,4 @@
-//! Deletes old restarts. Fence records, evidence and proofs are kept.
+//! Deletes the rows of old instance restarts. Fence records, evidence and proofs are kept.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,13 +10,14 @@ use crate::retry::{Abort, RetryableWrite};
 use crate::{Store, StoreError};
 
 impl Store {
-    /// Deletes old restarts of instances. Returns their number.
+    /// Deletes the rows of old instance restarts. Returns the number deleted.
     ///
-    /// A restart is deleted if it ended longer than `kept` ago and its member was proven off in a later incarnation.
-    /// This needs no lease, because leaders change only restarts of the latest incarnation.
+    /// A row is deleted if the restart ended more than `kept` ago. Its member must also have been proven off
+    /// in a later incarnation. This needs no leader lease, because leaders change only restarts of the latest
+    /// incarnation.
     ///
     /// # Errors
-    /// Only database errors. Rows deleted before the error stay deleted.
+    /// Fails only on a database error. Rows deleted before the error stay deleted.
     pub async fn prune_recoveries(&self, kept: Duration) -> Result<u64, StoreError> {
         let mut write = DeleteRecoveries { kept, offset: self.clock_offset() };
         let mut deleted = 0;
@@ -30,7 +31,7 @@ impl Store {
     }
 }
 
-/// Deletes a batch of old restarts, by the database's clock.
+/// Deletes one batch of old restart rows. Their age is measured on the database's clock.
 struct DeleteRecoveries {
     kept: Duration,
     offset: i64,

@@ -1,7 +1,7 @@
-//! Runs the leader's transactions under its lease. [`crate::retry`] retries them.
+//! Runs the leader's transactions under the leader lease. [`crate::retry`] retries them.
 //!
-//! After an unanswered commit, the caller gets [`CommitError::Unknown`] at once. The next transaction finds out whether the
-//! commit succeeded, and reports its audit rows.
+//! If the response to a COMMIT is lost, the caller gets [`CommitError::Unknown`] at once. The next
+//! transaction finds out whether the commit succeeded, and reports its audit rows.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use apelora_fencing::write::{AuditRow, CommitError};
 use apelora_maintenance::Stamp;
 use uuid::Uuid;
 
-use super::Leader;
+use super::LeaderHandle;
 use super::transaction::{LeaderAbort, LeaderTx, LockedLease, lock_lease};
 use crate::engine::{Conn, DbError, DbTime, ErrorClass};
 use crate::retry::{RetryLimits, RetryableWrite, WriteError, transact};
@@ -21,14 +21,16 @@ pub(super) trait LeaderWrite: Send + Sync {
     /// The result of the transaction.
     type Output: Send;
 
-    /// Reads, decides and writes. New ids come from `ids`, which returns the same ones on each attempt.
+    /// Runs the body of the transaction. Take new ids from `ids`, which yields the same sequence on every
+    /// attempt.
     fn run(
         &self,
         tx: &mut LeaderTx<'_>,
         ids: &mut IdGenerator,
     ) -> impl Future<Output = Result<Self::Output, LeaderAbort>> + Send;
 
-    /// Returns the audit rows to count in the metrics. They are saved in case the commit is unanswered.
+    /// Returns the audit rows to count in the metrics. If the response to the COMMIT is lost, the leader
+    /// keeps them in memory until the outcome is known.
     fn audit_rows(&self, _output: &Self::Output) -> Vec<AuditRow> {
         Vec::new()
     }
@@ -77,9 +79,9 @@ pub(super) struct CommittedWrite<T> {
     pub(super) recovered_audit: Vec<AuditRow>,
 }
 
-/// Runs a [`LeaderWrite`] after it has locked the lease.
+/// A transaction that locks the lease and then runs a [`LeaderWrite`].
 struct UnderLease<'a, W> {
-    leader: &'a Leader,
+    leader: &'a LeaderHandle,
     write: &'a W,
     change: Uuid,
     /// The audit rows of the last attempt.
@@ -89,7 +91,8 @@ struct UnderLease<'a, W> {
 impl<W: LeaderWrite> RetryableWrite for UnderLease<'_, W> {
     const HAS_LEASE: bool = true;
     type Locked = Option<LockedLease>;
-    /// The output of the write, and which unanswered commits succeeded.
+    /// The output of the write, and for each earlier unanswered commit its change id and whether it
+    /// succeeded.
     type Output = (W::Output, Vec<(Uuid, bool)>);
     type Refusal = CommitError;
 
@@ -119,10 +122,11 @@ impl<W: LeaderWrite> RetryableWrite for UnderLease<'_, W> {
     }
 }
 
-impl Leader {
-    /// Runs a transaction under the lease, with retries. All writes of the leader except renewals use it.
+impl LeaderHandle {
+    /// Runs a transaction under the leader lease, with retries. All writes of the leader except renewals use
+    /// it.
     ///
-    /// `total` is the timeout of all attempts before the commit.
+    /// `total` limits the time for all attempts together, but does not apply to the COMMIT.
     pub(super) async fn run<W: LeaderWrite>(
         &self,
         total: Duration,
@@ -164,7 +168,8 @@ impl Leader {
         }
     }
 
-    /// Forgets unanswered commits whose result is known. Returns the audit rows of those that succeeded.
+    /// Stops tracking the unanswered commits whose outcome is now known. Returns the audit rows of those that
+    /// succeeded.
     fn resolve(&self, results: Vec<(Uuid, bool)>) -> Vec<AuditRow> {
         let mut unanswered = self.unanswered();
         let mut audit = Vec::new();

@@ -9,7 +9,7 @@ use apelora_fencing::condition::MemberState;
 use apelora_fencing::name::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::record::{MemberRow, ProofKind, RecordStatus};
 use apelora_fencing::recovery::RecoveryRow;
-use apelora_fencing::restart::Instance;
+use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::write::{AuditRow, CommitError, Committed};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
@@ -36,7 +36,7 @@ pub struct StatusRow {
     pub holder: HolderId,
     /// The epoch of that holder.
     pub epoch: Epoch,
-    /// The document, as passed to [`crate::Leader::publish`].
+    /// The document, as passed to [`crate::LeaderHandle::publish`].
     pub text: String,
 }
 
@@ -47,7 +47,7 @@ pub struct WriteResult {
     pub result: Result<Committed, CommitError>,
     /// The audit rows that were written, for metrics.
     ///
-    /// They start with the rows of earlier unanswered commits that turned out to have succeeded.
+    /// The list starts with the rows of earlier unanswered commits that turned out to have succeeded.
     pub audit: Vec<AuditRow>,
     /// Problems to log.
     pub warnings: Vec<Warning>,
@@ -58,7 +58,7 @@ pub struct WriteResult {
 pub enum Warning {
     /// The member has no node, so no `fault` entry was asserted.
     NoNode(MemberName),
-    /// The node is busy, so its `fault` entry is pending. The leader retries it.
+    /// The node is busy, so its `fault` entry could not be changed yet. The leader retries the change.
     NodeBusy {
         /// The member.
         member: MemberName,
@@ -99,16 +99,16 @@ impl fmt::Display for Warning {
     }
 }
 
-/// A state that a member had. Ages are on the database's clock.
+/// A period that a member spent in one state. Ages are measured on the database's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PastState {
     /// The member.
     pub member: MemberName,
     /// The state.
     pub state: MemberState,
-    /// How long ago it began.
+    /// How long ago the member entered the state.
     pub began: Duration,
-    /// How long ago it ended. `None` while it lasts.
+    /// How long ago the member left the state. `None` for the current state.
     pub ended: Option<Duration>,
 }
 
@@ -175,11 +175,11 @@ pub struct StoredCheck {
 /// Selects fence records, newest first. All given conditions must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecordQuery {
-    /// Only records of this member.
+    /// Only fence records of the given member.
     pub member: Option<MemberName>,
     /// Only the open record.
     pub open: bool,
-    /// Only records before this sequence number.
+    /// Only fence records before the given sequence number.
     pub before: Option<i64>,
     /// Maximum number of records.
     pub limit: u32,
@@ -188,9 +188,9 @@ pub struct RecordQuery {
 /// Selects proofs, newest first. All given conditions must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProofQuery {
-    /// Only proofs of this member.
+    /// Only proofs of the given member.
     pub member: Option<MemberName>,
-    /// Only proofs before this sequence number.
+    /// Only proofs before the given sequence number.
     pub before: Option<i64>,
     /// Maximum number of proofs.
     pub limit: u32,
@@ -233,7 +233,7 @@ pub struct FenceRecord {
     pub responder: MemberName,
     /// The member that answered the second cluster query.
     pub second: Option<MemberName>,
-    /// When the member last came online, before the intent.
+    /// When the member last came online before this record was opened.
     pub last_online_at: Option<PrimitiveDateTime>,
     /// The previous power-off of the member or its hardware.
     pub last_power_off_at: Option<PrimitiveDateTime>,
@@ -286,6 +286,6 @@ pub struct StoredRecovery {
 pub struct StoredInstance {
     /// The instance.
     pub instance: Instance,
-    /// Time since it was seen in this state.
+    /// Time since the instance was seen in the stored state.
     pub age: Duration,
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use apelora_fencing::name::{Epoch, HolderId, MemberName};
-use apelora_fencing::write::{Check, Found};
+use apelora_fencing::write::{Check, CheckFinding};
 use sea_query::{Expr, ExprTrait, OnConflict, Query};
 use uuid::Uuid;
 
@@ -61,20 +61,20 @@ pub(super) async fn status(conn: &mut Conn, offset: i64) -> Result<Option<Status
     Ok(Some(StatusRow { age, holder: HolderId(holder), epoch, text: row.text()? }))
 }
 
-/// The result of a BMC check, as stored.
-pub(super) const fn found_str(found: Found) -> &'static str {
+/// Returns the string that represents a BMC check result in the database.
+pub(super) const fn found_str(found: CheckFinding) -> &'static str {
     match found {
-        Found::Good => "good",
-        Found::Bad(_) => "bad",
-        Found::Contradiction => "contradiction",
+        CheckFinding::Good => "good",
+        CheckFinding::Bad(_) => "bad",
+        CheckFinding::Contradiction => "contradiction",
     }
 }
 
 /// Stores the latest result of a BMC check.
 pub(super) async fn set_check(tx: &mut LeaderTx<'_>, check: &Check) -> Result<(), DbError> {
     let reason = match check.found {
-        Found::Bad(reason) => Some(reason.as_str()),
-        Found::Good | Found::Contradiction => None,
+        CheckFinding::Bad(reason) => Some(reason.as_str()),
+        CheckFinding::Good | CheckFinding::Contradiction => None,
     };
     let mut insert = Query::insert();
     insert
@@ -90,7 +90,7 @@ pub(super) async fn set_check(tx: &mut LeaderTx<'_>, check: &Check) -> Result<()
     tx.conn().execute(&insert).await.map(drop)
 }
 
-/// Reads the latest result of each BMC check.
+/// Reads the latest BMC check result of each member.
 pub(super) async fn checks(
     conn: &mut Conn,
     now: DbTime,
@@ -117,7 +117,7 @@ pub(super) async fn history_gap(conn: &mut Conn) -> Result<Option<DbTime>, DbErr
 
 /// Records that the database has just been restored or lost commits.
 ///
-/// This needs no lease, because it can only delay power-offs.
+/// This needs no leader lease, because it can only delay power-offs.
 pub(super) async fn set_history_gap(conn: &mut Conn, offset: i64) -> Result<(), DbError> {
     let now = conn.engine().now(offset);
     update(conn, HISTORY_GAP, ("id", 1.into()), [("at", now)]).await

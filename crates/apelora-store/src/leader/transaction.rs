@@ -1,6 +1,6 @@
 //! Transactions on the fencing tables.
 //!
-//! The leader's transactions hold the lease. An operator's transactions need no lease.
+//! The leader's transactions hold the leader lease. An operator's transactions need no lease.
 //!
 //! Functions that only the leader may call take a [`LeaderTx`]. It can only be created after [`lock_lease`].
 
@@ -19,10 +19,10 @@ pub(super) const LEASE: &str = "apelora_leader_lease";
 /// Why a transaction of the leader is rolled back. A refusal is `Deposed` or `Refused`.
 pub(super) type LeaderAbort = Abort<CommitError>;
 
-/// What a transaction locks, in the order in which it must lock. This order prevents deadlocks.
+/// The kinds of rows that a transaction locks, in the required lock order. This order prevents deadlocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LockLevel {
-    /// Rows of members, sorted by name. The lease is locked before them.
+    /// Rows of members, sorted by name. The leader lease is locked before them.
     Member,
     /// Fence records.
     Record,
@@ -30,7 +30,7 @@ pub(super) enum LockLevel {
     Node,
 }
 
-/// A transaction on the fencing tables, with or without the lease.
+/// A transaction on the fencing tables, with or without the leader lease.
 ///
 /// An operator's transaction has no lease. It locks the member's row, so it runs before or after the leader's
 /// transactions on that member.
@@ -52,7 +52,7 @@ impl<'a> FencingTx<'a> {
         self.now
     }
 
-    /// Returns the connection for taking locks of this level.
+    /// Returns the connection, for locking rows of the kind given by `level`.
     pub(super) fn lock(&mut self, level: LockLevel) -> &mut Conn {
         debug_assert!(level >= self.level, "{level:?} is locked after {:?}", self.level);
         self.level = level;
@@ -77,12 +77,12 @@ impl<'a> LeaderTx<'a> {
         Self { tx: FencingTx::without_lease(conn, lease.now), expires_at: lease.expires_at }
     }
 
-    /// Returns this transaction as a [`FencingTx`], for functions that need no lease.
+    /// Returns this transaction as a [`FencingTx`], for functions that need no leader lease.
     pub(super) fn fencing_tx(&mut self) -> &mut FencingTx<'a> {
         &mut self.tx
     }
 
-    /// Returns the connection for taking locks of this level.
+    /// Returns the connection, for locking rows of the kind given by `level`.
     pub(super) fn lock(&mut self, level: LockLevel) -> &mut Conn {
         self.tx.lock(level)
     }
@@ -92,7 +92,7 @@ impl<'a> LeaderTx<'a> {
         self.tx.now
     }
 
-    /// When the lease expires, read after it was locked.
+    /// The lease's expiry time, as read after the lease was locked.
     pub(super) fn expires_at(&self) -> DbTime {
         self.expires_at
     }
@@ -103,18 +103,19 @@ impl<'a> LeaderTx<'a> {
     }
 }
 
-/// Proves that the open transaction has locked the lease. Only [`lock_lease`] creates it.
+/// Proves that the open transaction has locked the leader lease. Only [`lock_lease`] creates it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LockedLease {
     now: DbTime,
     expires_at: DbTime,
 }
 
-/// Locks the lease by writing to its row. Returns `None` if the lease is lost.
+/// Locks the leader lease by writing to its row. Returns `None` if the lease is lost.
 ///
-/// The write succeeds only for the current holder and epoch, before the lease expires. Until the transaction ends,
-/// nobody can take the lease over. Between the nodes of a Galera cluster, only one of two such writes commits.
-/// The expiry is checked again after the write, because a database may check it before it waits for the row.
+/// The write succeeds only for the current holder and epoch, before the lease expires. Until the transaction
+/// ends, nobody can take the lease over. If two Galera nodes write the row concurrently, only one commits.
+/// The expiry is checked again after the write, because a database may evaluate the condition before waiting
+/// for the row lock.
 pub(super) async fn lock_lease(
     conn: &mut Conn,
     (epoch, holder): (Epoch, HolderId),
@@ -145,7 +146,7 @@ pub(super) async fn lock_lease(
     Ok((lease.expires_at > lease.now).then_some(lease))
 }
 
-/// Changes columns of the rows in which `key` has this value.
+/// Updates the rows whose key column has the given value.
 pub(super) async fn update(
     conn: &mut Conn,
     table: &'static str,
@@ -156,7 +157,7 @@ pub(super) async fn update(
     conn.execute(&update).await.map(drop)
 }
 
-/// Converts a number for its column; values that are too large become `i64::MAX`.
+/// Converts `n` for a signed 64-bit column, saturating at `i64::MAX`.
 pub(super) fn to_i64(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }

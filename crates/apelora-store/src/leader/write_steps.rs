@@ -1,22 +1,22 @@
 //! The steps that the writes of the leader share: lock, decide, store members and proofs, audit.
 //!
-//! [`apelora_fencing::memory`] defines what each write means. A write is first applied to that in-memory
+//! [`apelora_fencing::memory_store`] defines what each write means. A write is first applied to that in-memory
 //! store, and the resulting changes are then written to the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::memory::{LeaseRow, MemoryStore, StoredMember};
+use apelora_fencing::memory_store::{LeaderLeaseRow, MemoryStore, StoredMember};
 use apelora_fencing::name::{Incarnation, MemberName, RecordId};
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::write::{AuditRow, CommitError, Committed, Contradiction, Final, NewProof, Write};
+use apelora_fencing::write::{AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, Write};
 use serde_json::{Value, json};
 
 use super::audit_rows::{self, AuditDetails, LeaderIdentity};
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
 use super::fence_record::{self, StoredRecord};
 use super::fencing_write::{FencingWrite, StoredWrite};
-use super::member::{self, FaultProgress, FaultState, MemberState};
+use super::member::{self, FaultProgress, FaultState, MemberWithProof};
 use super::proof::{self, StoredProofRow};
 use super::retry::IdGenerator;
 use super::transaction::{LeaderAbort, LeaderTx};
@@ -32,10 +32,10 @@ pub(super) struct WriteSteps<'a, 'b> {
     pub(super) identity: &'a LeaderIdentity,
     pub(super) config: &'a LeaderConfig,
     /// The locked members, as they were before the write.
-    pub(super) members: BTreeMap<MemberName, MemberState>,
+    pub(super) members: BTreeMap<MemberName, MemberWithProof>,
     /// The locked fence record, as it was before the write.
     pub(super) record: Option<StoredRecord>,
-    /// The in-memory store with the rows that the write is about.
+    /// An in-memory store, loaded with the rows that the write affects.
     pub(super) model: MemoryStore,
     /// The audit events of the write.
     pub(super) events: Vec<AuditRow>,
@@ -60,8 +60,8 @@ impl ProofBasis {
         Self { kind, incarnation, record: None, hardware_uuid, evidence }
     }
 
-    /// Creates the basis of a proof from a power-off. `now` is the time at which its record is closed.
-    pub(super) fn of_record(record: &StoredRecord, last: &Final, now: DbTime) -> Self {
+    /// Creates the basis of a proof from a power-off. `now` is the time at which the fence record is closed.
+    pub(super) fn of_record(record: &StoredRecord, last: &FinalRecord, now: DbTime) -> Self {
         let row = &record.row;
         let mut evidence = last.proof.as_ref().map_or(Value::Null, audit_rows::power_off_json);
         if let Value::Object(evidence) = &mut evidence {
@@ -91,7 +91,8 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     ) -> Self {
         let mut model = MemoryStore::new(&config.limits);
         let (epoch, holder) = identity.author();
-        model.lease = LeaseRow { holder: Some(holder), epoch, expires_at: tx.expires_at().as_duration() };
+        model.lease =
+            LeaderLeaseRow { holder: Some(holder), epoch, expires_at: tx.expires_at().as_duration() };
         Self {
             tx,
             ids,
@@ -126,9 +127,10 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.record.clone().ok_or(LeaderAbort::Refused(CommitError::Refused(ReasonCode::LeaderChanged)))
     }
 
-    /// Reads whether the member has a power lock, after locking the rows of the candidate nodes.
+    /// Locks the rows of the nodes that may belong to the member, then reads whether the member has a power
+    /// lock.
     pub(super) async fn lock_power_locks(&mut self, member: &MemberName) -> Result<(), DbError> {
-        if let Some(MemberState { model, .. }) = self.members.get_mut(member) {
+        if let Some(MemberWithProof { model, .. }) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;
             model.held = member_node::is_power_locked(self.tx.fencing_tx(), model, types).await?;
         }
@@ -166,7 +168,8 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         Ok(())
     }
 
-    /// Stores new, withdrawn and used proofs, and notes the resulting changes of `fault` entries.
+    /// Saves the proofs that the write created, withdrew or used for a restart. Queues the resulting changes
+    /// of `fault` entries.
     async fn store_proofs(&mut self, basis: Option<&ProofBasis>) -> Result<(), DbError> {
         for (name, new) in &self.model.members {
             let Some(old) = self.members.get(name) else { continue };
@@ -276,7 +279,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.members.get(&event.member)?.proof.as_ref()
     }
 
-    /// Details of a new proof.
+    /// Returns the audit details for a new proof.
     pub(super) fn new_proof_details(&self, event: &AuditRow, basis: &ProofBasis) -> AuditDetails {
         // An existing proof of the same incarnation, such as an operator's confirmation, stays valid.
         let existing = self.latest_proof(event).filter(|proof| proof.incarnation == basis.incarnation);
@@ -295,7 +298,8 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         }
     }
 
-    /// Details of a proof that ended, because the member returned or something contradicted the proof.
+    /// Returns the audit details for a proof that ended because the member returned or something contradicted
+    /// the proof.
     pub(super) fn ended_proof_details(&self, event: &AuditRow, by: Option<&Contradiction>) -> AuditDetails {
         let latest = self.latest_proof(event);
         let (read, fell_silent) = match by {

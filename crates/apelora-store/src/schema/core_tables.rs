@@ -111,7 +111,9 @@ pub(super) fn node_maintenance() -> TableDef {
     }
 }
 
-/// The table of the lowest scope that may see each history record's author. Without a row, anybody may.
+/// The table that stores, per history record, the lowest scope that may see its author.
+///
+/// If a record has no row here, its author is visible to everybody.
 pub(super) fn history_author() -> TableDef {
     TableDef {
         name: "apelora_history_author",
@@ -187,7 +189,7 @@ pub(super) fn audit_filters(engine: Engine) -> Vec<String> {
     statements
 }
 
-/// The change feed. It also shows whether an unanswered commit succeeded.
+/// The change feed: a log of committed changes. Also used to find out whether an unanswered commit succeeded.
 pub(super) fn change() -> TableDef {
     TableDef {
         name: "apelora_change",
@@ -242,7 +244,8 @@ pub(super) fn migration() -> TableDef {
     }
 }
 
-/// A one-row table with the holder of the schema upgrade lock, and its expiry on the database's clock.
+/// A one-row table for the schema upgrade lock: who holds the lock, and when it expires on the database's
+/// clock.
 ///
 /// SQLite does not need it, because there the upgrade is one transaction.
 pub(super) fn migration_lock() -> TableDef {
@@ -276,7 +279,7 @@ pub(super) fn repairs(engine: Engine) -> Vec<String> {
 /// The name of the index that Apelora adds to `nodes.maintenance`.
 pub(crate) const MAINTENANCE_INDEX: &str = "apelora_nodes_maintenance_idx";
 
-/// Deletes the entries of a deleted node on SQLite.
+/// Returns the SQLite trigger that deletes a node's entries when the node is deleted.
 ///
 /// Services that share the file may disable foreign keys, as Ironic does, and SQLite may reuse the row number of a
 /// node. Without this trigger, a new node could get the entries of a deleted one.

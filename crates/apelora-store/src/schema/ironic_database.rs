@@ -9,7 +9,7 @@ use crate::{Cell, CellKind, ConnectError, Engine};
 /// The revision of Ironic's schema that this program was tested with.
 const KNOWN_REVISION: &str = "9fb44677ef15";
 
-/// Whether this program was tested with this revision of Ironic's schema.
+/// Whether Apelora was tested with the given `revision` of Ironic's schema.
 pub(crate) fn is_known(revision: &str) -> bool {
     revision == KNOWN_REVISION
 }
@@ -27,7 +27,7 @@ const CHILDREN: &[&str] = &[
     "portgroups",
 ];
 
-/// Ironic's tables that exist next to `nodes`.
+/// Which of Ironic's node-related tables exist in this database.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AdoptedTables {
     /// Tables with a `node_id`. Their rows are deleted before the node.
@@ -55,7 +55,7 @@ pub(crate) async fn revision(conn: &mut Conn) -> Result<Option<String>, DbError>
     Ok(names(conn, &select).await?.pop())
 }
 
-/// Reads the URL of the Ironic that manages the nodes; `None` if Apelora does.
+/// Reads the URL of the Ironic that manages the nodes; `None` if Apelora manages them itself.
 pub(crate) async fn ironic_url(conn: &mut Conn) -> Result<Option<String>, DbError> {
     Ok(names(conn, &Query::select().column("ironic_url").from("apelora_pin").take()).await?.pop())
 }

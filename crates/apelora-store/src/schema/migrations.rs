@@ -10,7 +10,7 @@ use crate::{Cell, CellKind, ConnectError, Engine, SchemaStatus};
 pub(super) struct Migration {
     pub(super) version: u32,
     pub(super) name: &'static str,
-    /// Whether an older program can still work with the schema.
+    /// Whether older versions of Apelora can still use the schema after this migration.
     pub(super) additive: bool,
     pub(super) statements: fn(Engine) -> Vec<String>,
 }
@@ -95,7 +95,8 @@ pub(crate) const REPAIRS_SINCE: u32 = 7;
 /// The schema version of this program.
 pub(super) const LATEST: u32 = MIGRATIONS.len() as u32;
 
-/// Reads the schema version and whether it is additive; `None` without the migration table.
+/// Reads the schema version and whether its migration is additive. Returns `None` if there is no migration
+/// table.
 pub(super) async fn current(conn: &mut Conn) -> Result<Option<(u32, bool)>, DbError> {
     if !ironic_database::has_table(conn, "apelora_migration").await? {
         return Ok(None);
@@ -173,7 +174,7 @@ pub(super) fn database_time(engine: Engine, plus_secs: u32) -> String {
     }
 }
 
-/// Records a migration as applied, once.
+/// Returns the idempotent statement that records `migration` as applied.
 pub(super) fn record(engine: Engine, migration: &Migration) -> Sql {
     let Migration { version, name, additive, .. } = migration;
     let additive = match (engine, additive) {

@@ -108,7 +108,7 @@ pub(super) fn create_index(engine: Engine, table: &str, name: &str, columns: &[&
 
 /// Returns the statement that adds a column if it is missing.
 ///
-/// SQLite has no `ADD COLUMN IF NOT EXISTS`; the upgrade ignores its error.
+/// SQLite has no `ADD COLUMN IF NOT EXISTS`; there, the upgrade ignores the "duplicate column" error.
 pub(super) fn add_column(engine: Engine, table: &str, new: &ColumnDef) -> String {
     let missing = if engine == Engine::Sqlite { "" } else { "IF NOT EXISTS " };
     format!("ALTER TABLE {} ADD COLUMN {missing}{}", quote(engine, table), column(engine, new))

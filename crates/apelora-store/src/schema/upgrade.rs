@@ -15,7 +15,8 @@ const LOCK_ATTEMPTS: u32 = 4 * (LOCK_SECS + 30);
 /// SQLite's error message for a column that already exists.
 const DUPLICATE_COLUMN: &str = "duplicate column name";
 
-/// Applies the missing migrations up to a version; all of them for `None`. Does nothing if the schema is up to date.
+/// Applies the missing migrations up to version `up_to`, or all of them if `up_to` is `None`. Does nothing if
+/// the schema is up to date.
 pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -> Result<(), ConnectError> {
     let up_to = up_to.unwrap_or(migrations::LATEST);
     let mut conn = pools.writer(None).await.map_err(failed)?;
@@ -183,7 +184,7 @@ pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), 
         Engine::Postgres => (
             "SELECT pg_encoding_to_char(encoding)::text FROM pg_database WHERE datname = current_database()",
             "UTF8",
-            "has another encoding than UTF8. Make it with ENCODING 'UTF8'",
+            "is not encoded in UTF8. Create it with ENCODING 'UTF8'",
         ),
         Engine::MariaDb => {
             ("SELECT VERSION()", "MariaDB", "is not served by MariaDB. Use MariaDB, PostgreSQL or SQLite")
@@ -205,7 +206,7 @@ pub(crate) fn failed(error: DbError) -> ConnectError {
             "another transaction used a table for too long, perhaps a backup; run this again".to_owned(),
         ),
         ErrorClass::Forbidden => ConnectError::Schema(format!(
-            "the database refused this to the account: {}. Give it that right, or use an account that has it",
+            "the database account lacks a right: {}. Give it that right, or use an account that has it",
             error.cause()
         )),
         _ => ConnectError::Failed(error.into_cause()),

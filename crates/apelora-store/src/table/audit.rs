@@ -1,4 +1,5 @@
-//! The audit trail, table `apelora_audit`. Rows are only added and, after their retention, deleted.
+//! The audit trail, table `apelora_audit`. Rows are never updated, and are deleted only when their retention
+//! period ends.
 
 use apelora_maintenance::{AuditEvent, json};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement};
@@ -182,7 +183,7 @@ pub(crate) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<Audi
         .collect()
 }
 
-/// Deletes rows written before a time, about `limit` at most. Returns their number.
+/// Deletes up to roughly `limit` rows that are older than `before`. Returns the number deleted.
 pub(crate) async fn delete_before(
     conn: &mut Conn,
     before: PrimitiveDateTime,

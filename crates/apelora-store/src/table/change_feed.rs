@@ -11,12 +11,13 @@ use crate::engine::{Conn, DbError};
 
 const TABLE: &str = "apelora_change";
 
-/// A node was created, changed or deleted. The subject is its uuid.
+/// Kind of feed row: a node was created, changed or deleted. The row's subject is the node's uuid.
 pub(crate) const NODE: &str = "node";
-/// A backfill batch was committed. The subject is empty; each changed node has its own row.
+/// Kind of feed row: a backfill batch was committed. The row's subject is empty; each changed node gets its
+/// own row.
 pub(crate) const BACKFILL: &str = "backfill";
 
-/// Data about a cluster member changed. The subject is the member's name.
+/// Kind of feed row: data about a cluster member changed. The row's subject is the member's name.
 pub(crate) const MEMBER: &str = "member";
 
 /// Inserts a change.
@@ -50,7 +51,7 @@ pub(crate) async fn newest(conn: &mut Conn) -> Result<Option<i64>, DbError> {
     newest.map(|row| RowReader::new(TABLE, row).int()).transpose()
 }
 
-/// Deletes rows written before a time, about `limit` at most. Returns their number.
+/// Deletes up to roughly `limit` rows that are older than `before`. Returns the number deleted.
 pub(crate) async fn delete_before(
     conn: &mut Conn,
     before: PrimitiveDateTime,

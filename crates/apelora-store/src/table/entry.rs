@@ -12,7 +12,7 @@ use crate::{CellKind, EntryCount, EntryNode, EntryQuery, NodeRow, PlacedEntry};
 
 const TABLE: &str = "node_maintenance";
 const NODES: &str = "nodes";
-/// The node's columns in a list of entries.
+/// The columns of `nodes` that are returned with each entry in a listing.
 const NODE_COLUMNS: [&str; 4] = ["uuid", "name", "owner", "lessee"];
 /// The object version that Ironic expects in each row.
 const VERSION: &str = "1.0";
@@ -41,7 +41,7 @@ fn entry(mut row: RowReader) -> Result<Entry, DbError> {
     })
 }
 
-/// The active entries of a node, in their order.
+/// The active entries of a node, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct ActiveEntries {
     pub(crate) entries: Vec<Entry>,
@@ -50,7 +50,8 @@ pub(crate) struct ActiveEntries {
 }
 
 impl ActiveEntries {
-    /// Builds the planner's view of the node. A flag that only the flag guard kept set appears as cleared.
+    /// Builds the planner's view of the node. If the flag guard blocked an attempt to clear the flag, the
+    /// planner sees the flag as cleared.
     pub(crate) fn on(self, row: &NodeRow) -> LockedNode {
         let mut node = row.facts();
         node.maintenance &= !self.flag_cleared;
@@ -83,7 +84,8 @@ pub(crate) async fn of_nodes(conn: &mut Conn, ids: &[i64]) -> Result<HashMap<i64
     Ok(nodes)
 }
 
-/// Finds the node whose `fault` entry names this fence record or proof. Returns its uuid.
+/// Finds a node by its `fault` entry and returns its uuid. `names` is the id of the fence record or proof
+/// that the entry refers to.
 pub(crate) async fn node_of_fault(conn: &mut Conn, names: &str) -> Result<Option<String>, DbError> {
     let fault = Query::select()
         .column("node_id")
@@ -244,7 +246,7 @@ fn check_row_count(rows: u64, wanted: usize) -> Result<(), DbError> {
     Err(DbError::corrupt(format!("{TABLE}: {rows} rows were written instead of {wanted}")))
 }
 
-/// Whether another transaction inserted the same entry.
+/// Whether `error` means that another transaction has inserted the same entry.
 pub(crate) fn is_duplicate(error: &DbError) -> bool {
     matches!(
         &error.class,

@@ -116,8 +116,10 @@ async fn records(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<Histor
     Ok(records)
 }
 
-/// Reads the scopes that may see the authors. Not a join, because the columns' character sets differ in an adopted
-/// database.
+/// Reads, for each history record, the lowest scope that may see its author.
+///
+/// This is a separate query rather than a join, because the two tables use different character sets in an
+/// adopted database.
 async fn authors(conn: &mut Conn, records: &[HistoryRecord]) -> Result<HashMap<String, Scope>, DbError> {
     let mut authors = HashMap::new();
     for records in records.chunks(CHUNK) {
@@ -177,7 +179,8 @@ pub(crate) async fn read(
     Ok(records(conn, &select).await?.pop())
 }
 
-/// Finds nodes with more than `max` records. Returns the row number of each, and the number of surplus records.
+/// Finds nodes with more than `max` history records. Returns the row number of each, and the number of
+/// surplus records.
 pub(crate) async fn above_limit(conn: &mut Conn, max: u32) -> Result<Vec<(i64, i64)>, DbError> {
     let max = i64::from(max);
     let select = Query::select()
@@ -197,7 +200,7 @@ pub(crate) async fn above_limit(conn: &mut Conn, max: u32) -> Result<Vec<(i64, i
         .collect()
 }
 
-/// Finds the oldest records of a node from before a time, at most `limit`.
+/// Finds up to `limit` of a node's oldest history records that were created earlier than `before`.
 pub(crate) async fn oldest(
     conn: &mut Conn,
     node_id: i64,

@@ -1,9 +1,10 @@
 //! The microversion pin, table `apelora_pin`.
 //!
-//! The table records whether the last server start pinned the microversion, and whether a backfill is due.
+//! The table records whether the most recently started Apelora server pinned the microversion, and whether a
+//! backfill is due.
 //!
-//! It counts requested and completed backfills. So a backfill that began before the pin was lifted does not
-//! satisfy the request that lifting the pin creates.
+//! Removing the pin requests a new backfill. The table counts requested and completed backfills, so that a
+//! backfill that was already running does not satisfy the new request.
 
 use sea_query::{Expr, ExprTrait, LockType, Query};
 

@@ -39,7 +39,8 @@ pub(crate) async fn explain(conn: &mut Conn, select: impl IntoSql) -> Result<Str
     Ok(lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Deletes rows written before a time, oldest first, at most `limit`. The table needs the columns `seq` and `at`.
+/// Deletes up to `limit` rows that are older than `before`, oldest first. The table needs the columns `seq`
+/// and `at`.
 async fn delete_oldest(
     conn: &mut Conn,
     table: &'static str,

@@ -106,7 +106,9 @@ fn sort_key(query: &NodeQuery) -> SortKey {
     SortKey { column: column.name(), kind: column.kind(), nullable, direction }
 }
 
-/// Finds the position of the marker. Returns `Some(None)` without a marker, and `None` if it names no node.
+/// Finds the sort position of the query's pagination marker.
+///
+/// Returns `Some(None)` if the query has no marker, and `None` if the marker matches no node.
 async fn position(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Option<Position>>, DbError> {
     let Some(uuid) = &query.marker else { return Ok(Some(None)) };
     let sort = query.sort.0;
@@ -222,7 +224,7 @@ pub(crate) async fn update(
     Ok(())
 }
 
-/// Deletes rows by a node's row number.
+/// Deletes the rows of `table` in which `column` equals `id`, the node's row number.
 pub(crate) async fn delete_where(
     conn: &mut Conn,
     table: &'static str,

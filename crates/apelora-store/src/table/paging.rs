@@ -1,4 +1,4 @@
-//! Pages in the order `(sort column, row number)`, starting after a marker.
+//! Keyset pagination: sorts by `(sort column, row number)` and starts after a marker row.
 //!
 //! Nulls come first when ascending and last when descending, on every engine. Equal values are sorted by row number
 //! in the same direction.

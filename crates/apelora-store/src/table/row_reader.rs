@@ -86,12 +86,13 @@ impl RowReader {
         let uuid = Uuid::parse_str(&text).map_err(|e| self.corrupt(&format!("'{text}' is no uuid: {e}")))?;
         // Queries compare UUIDs in hyphenated form, so they would miss a UUID stored in another form.
         if !uuid.to_string().eq_ignore_ascii_case(&text) {
-            return Err(self.corrupt(&format!("'{text}' is no uuid with dashes")));
+            return Err(self.corrupt(&format!("'{text}' is not a uuid with dashes")));
         }
         Ok(Some(uuid))
     }
 
-    /// Reads a scope. An unknown scope counts as `system`, so that entries of a newer version stay protected.
+    /// Reads a scope. An unknown scope counts as `system`, so that entries written by a newer Apelora stay
+    /// protected.
     pub(crate) fn scope(&mut self) -> Result<Scope, DbError> {
         let word = self.text()?;
         Ok(word.parse().unwrap_or_else(|_| {

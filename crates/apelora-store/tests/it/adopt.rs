@@ -17,7 +17,7 @@ async fn on_ironics_engines<F: Future<Output = ()>>(test: impl Fn(Shared) -> F) 
     }
 }
 
-/// What Ironic executes for `DELETE …/maintenance`, and when its conductor can read the power state again.
+/// The SQL that Ironic runs to end maintenance: on `DELETE …/maintenance`, or when a power failure is over.
 const CLEAR: &str = "UPDATE nodes SET maintenance = 0, maintenance_reason = NULL, fault = NULL";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,7 +47,7 @@ async fn an_adopted_database_is_given_back_as_it_was() {
 
         for round in 0..2 {
             let store = lab.store().await;
-            assert_eq!((store.is_ironics(), store.ironic_url()), (true, None));
+            assert_eq!((store.is_adopted(), store.ironic_url()), (true, None));
             store.note_ironic("http://ironic:6385").await.unwrap();
             store.backfill(10, &mut stamp, &mut |_| {}).await.unwrap();
             Store::install_guard(&lab.config).await.unwrap().unwrap();

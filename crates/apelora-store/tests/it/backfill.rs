@@ -1,4 +1,4 @@
-//! Tests of the backfill, after a service without entries changed the maintenance flag.
+//! Tests of the backfill after the maintenance flag was changed by a service that is unaware of entries.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ fn fault(kind: FaultKind) -> Operation {
     Operation::AssertFault { kind, reason: Some("it broke".to_owned()), extra: serde_json::Map::default() }
 }
 
-/// Runs a whole backfill in batches of this size.
+/// Runs a whole backfill in batches of `batch` nodes.
 async fn backfill(store: &Store, batch: u32) -> BackfillReport {
     store.backfill(batch, &mut || stamp_after(1_000), &mut |_| {}).await.unwrap()
 }

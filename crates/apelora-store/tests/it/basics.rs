@@ -1,4 +1,4 @@
-//! Tests of single changes, one after the other.
+//! Tests of basic node changes, without concurrency.
 
 use apelora_maintenance::{Denial, LockedNode, Operation, Outcome, Scope, plan};
 use apelora_store::{

@@ -9,7 +9,7 @@ const PUT: &str = "UPDATE nodes SET maintenance = TRUE, maintenance_reason = 'Al
 /// What Ironic's conductor executes when a node's BMC does not answer.
 const POWER_FAILURE: &str =
     "UPDATE nodes SET maintenance = TRUE, maintenance_reason = 'no answer', fault = 'power failure'";
-/// What Ironic executes for `DELETE …/maintenance`, and when the BMC answers again.
+/// The SQL that Ironic runs to end maintenance: on `DELETE …/maintenance`, or when the BMC answers again.
 const CLEAR: &str = "UPDATE nodes SET maintenance = FALSE, maintenance_reason = NULL, fault = NULL";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

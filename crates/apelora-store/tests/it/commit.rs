@@ -13,7 +13,7 @@ use crate::lab::{
 };
 use crate::proxy::{Break, Proxy};
 
-/// Ways to break one or more commits. After each of them, the change must be stored exactly once.
+/// Sequences of COMMIT failures to inject. With every sequence, the change must be stored exactly once.
 const WAYS: &[&[Break]] = &[
     &[Break::Before],
     &[Break::After],

@@ -91,7 +91,8 @@ fn random_change(numbers: &mut SeededRng, known: &Mutex<Vec<Uuid>>, second: i64)
     RequestedChange { operation, by, stamp }
 }
 
-/// Reads a node from all tables in a single statement, which every engine answers from one snapshot.
+/// Compares the node's flag, entries, history and audit rows. Uses one statement, so that it sees one
+/// snapshot.
 async fn agreement(lab: &Lab) -> Vec<String> {
     let concat = |parts: [&str; 4]| match lab.engine {
         apelora_store::Engine::MariaDb => format!("CONCAT_WS(' ', {})", parts.join(", ")),

@@ -40,7 +40,7 @@ pub async fn on_every_engine<F: Future<Output = ()>>(test: impl Fn(Shared) -> F)
     }
 }
 
-/// Runs a test with a new database on this engine, if it is configured.
+/// Runs a test with a new database on `engine`. Skips the test if that engine is not configured.
 pub async fn on<F: Future<Output = ()>>(engine: Engine, test: impl Fn(Shared) -> F) {
     let variable = match engine {
         Engine::Sqlite => "",
@@ -89,7 +89,7 @@ impl Lab {
         }
     }
 
-    /// Opens the store after a schema upgrade.
+    /// Upgrades the schema, then opens the store.
     pub async fn store(&self) -> Store {
         Store::upgrade(&self.config).await.unwrap();
         Store::connect(&self.config).await.unwrap()
@@ -225,7 +225,7 @@ pub fn by_uuid(uuid: &str) -> NodeKey {
     NodeKey::Uuid(uuid.to_owned())
 }
 
-/// Creates a node with this name. Returns its uuid, which depends only on the name.
+/// Creates a node called `name`. Returns its uuid, which depends only on the name.
 pub async fn make_node(store: &Store, name: &str) -> String {
     make_node_with(store, name, NodePatch::new()).await
 }

@@ -1,4 +1,4 @@
-//! A proxy between the store and its server that breaks connections around COMMIT.
+//! A proxy between the store and the database server. It breaks connections just before or after a COMMIT.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::lab::Lab;
 
-/// How a COMMIT breaks.
+/// How the proxy disrupts a COMMIT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Break {
     /// The server does not receive the COMMIT, and the connection closes.
@@ -21,8 +21,8 @@ pub enum Break {
     Later,
     /// Like `After`, but afterwards the server is unreachable.
     AfterAndAway,
-    /// The server does not receive the COMMIT, and the client gets a serialization failure. Galera sends this
-    /// error when it aborts a transaction, as does PostgreSQL at the SERIALIZABLE level.
+    /// The database server does not receive the COMMIT, and the client gets a serialization failure. Galera
+    /// sends this error when it aborts a transaction, as does PostgreSQL at the SERIALIZABLE level.
     GiveUp,
 }
 
@@ -60,7 +60,7 @@ impl Proxy {
         proxy
     }
 
-    /// Sets what happens to the next COMMITs, in this order.
+    /// Sets what happens to the next COMMITs: one element of `breaks` for each.
     pub fn plan(&self, breaks: &[Break]) {
         *self.plan.lock().unwrap() = breaks.iter().rev().copied().collect();
     }
@@ -80,7 +80,7 @@ impl Proxy {
     }
 }
 
-/// Returns the error that asks the client to retry, in the protocol of each engine.
+/// Returns a retryable error response, encoded in the wire protocol of `engine`.
 fn give_up(engine: Engine) -> Vec<u8> {
     match engine {
         // Packet 1: ERR, code 1213, SQLSTATE 40001.

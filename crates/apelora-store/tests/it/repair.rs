@@ -1,4 +1,4 @@
-//! Tests of the repairs that a server makes while another service changes the same nodes.
+//! Tests of the repairs that Apelora makes while another service changes the same nodes.
 
 use apelora_maintenance::{FaultKind, Operation};
 use apelora_store::{BackfillReport, Engine, Store};
@@ -14,7 +14,7 @@ async fn repair(store: &Store) -> BackfillReport {
     store.repair(&mut || stamp_after(1_000)).await.unwrap()
 }
 
-/// Creates a node and runs these operations on it, one each second.
+/// Creates a node and runs `operations` on it, one each second.
 async fn make(store: &Store, name: &str, operations: &[Operation]) -> String {
     let uuid = make_node(store, name).await;
     for (i, operation) in operations.iter().enumerate() {

@@ -51,7 +51,7 @@ pub async fn catalogue(lab: &Lab) -> BTreeSet<String> {
     lines
 }
 
-/// Returns only the lines of these tables.
+/// Keeps the schema lines whose table name is accepted by `tables`.
 fn only(lines: &BTreeSet<String>, tables: impl Fn(&str) -> bool) -> BTreeSet<String> {
     lines.iter().filter(|line| tables(line.split(' ').next().unwrap())).cloned().collect()
 }

@@ -8,8 +8,8 @@ use crate::lab::{Lab, on, on_every_engine};
 
 /// Inserts the audit rows of one year.
 ///
-/// 30 % of the rows come from the worker and concern about 12 members. The others come from 500 users and
-/// concern about 10,000 nodes. One row in a thousand is a failure. The users `early` and `late` appear only
+/// 30 % of the rows come from the worker and refer to about 12 members. The others come from 500 users and
+/// refer to about 10,000 nodes. One row in a thousand is a failure. The users `early` and `late` appear only
 /// in the first and the last 1 % of the rows.
 async fn seed(lab: &Lab, rows: i64) {
     let series = match lab.engine {
@@ -129,7 +129,7 @@ const ALONE: [Filter; 16] = [
     ("action", "cluster.member.fenced"),
 ];
 
-/// Combined filters. SQLite uses the index of the first one.
+/// Combinations of filters. SQLite uses the index of the first filter in each combination.
 const TOGETHER: [&[Filter]; 5] = [
     &[("member", "s2"), ("outcome", "success")],
     &[("user", "system:worker"), ("outcome", "failed")],
@@ -143,7 +143,7 @@ const TOGETHER: [&[Filter]; 5] = [
     ],
 ];
 
-/// Checks that a page uses the filter's index from its start position, and needs no sorting.
+/// Asserts that the query plan seeks to the start of the page in the filter's index, and does not sort.
 fn assert_seeks(engine: Engine, plan: &str, (column, wanted): Filter, after: Option<i64>) {
     let end = if engine == Engine::Postgres { "seq_idx" } else { "idx" };
     let index = format!("apelora_audit_{column}_{end}");

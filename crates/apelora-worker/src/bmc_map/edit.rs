@@ -12,7 +12,8 @@ use serde_json::value::RawValue;
 
 const PIN: &str = "certificate_sha256";
 
-/// Returns the text of the map with this pin in the member's entry, or in its second provider.
+/// Returns the map text with `fingerprint` pinned in the entry of `member`. If `in_second` is set, the pin
+/// goes into the entry's second provider.
 ///
 /// The pin replaces an earlier pin or the `ca_file`. Returns `None` if the text has no such entry.
 #[must_use]
@@ -47,7 +48,8 @@ pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &s
 /// `change` receives the current content. Concurrent callers wait for each other.
 ///
 /// # Errors
-/// `change` fails, the file cannot be written, or somebody else changes it in the meantime.
+/// Fails if `change` fails, if the file cannot be written, or if another program modifies the file in the
+/// meantime.
 pub fn change_file<E: From<io::Error>>(
     path: &Path,
     change: impl FnOnce(&[u8]) -> Result<Vec<u8>, E>,

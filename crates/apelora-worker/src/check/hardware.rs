@@ -26,7 +26,7 @@ impl ReportedHardware {
     /// Asks each cluster member for its hardware UUID.
     ///
     /// # Errors
-    /// Why the member list could not be read, as a sentence.
+    /// Fails if the member list cannot be read. The error is a human-readable sentence.
     pub async fn read(incus: &IncusConfig) -> Result<Self, String> {
         let access = incus.access().map_err(|why| why.to_string())?;
         let clients = access.endpoints.into_iter().map(|endpoint| {
@@ -58,7 +58,7 @@ impl ReportedHardware {
         self.0.iter().map(|(member, uuid)| (member, *uuid))
     }
 
-    /// Compares the UUIDs with the BMC map. Adds failures and advice to the rows of a check.
+    /// Compares the members' hardware UUIDs with `map`, and adds any failures and advice to `rows`.
     pub fn compare(&self, map: &BmcMap, rows: &mut [CheckRow]) {
         for row in rows {
             let mapped = map.get(&row.member).and_then(|entry| entry.identity.uuid());
@@ -114,14 +114,16 @@ impl ReportedHardware {
                 format!("which is {owner}; the entry of {entry} is the one of {member}")
             }
             (Some(owner), None) => format!("which is {owner}; no entry of the map is the one of {member}"),
-            (None, Some(entry)) => format!("which is no member; the entry of {entry} is the one of {member}"),
-            (None, None) => "which is no member".to_owned(),
+            (None, Some(entry)) => {
+                format!("which is not a member; the entry of {entry} is the one of {member}")
+            }
+            (None, None) => "which is not a member".to_owned(),
         };
         let detail = format!("{member} itself reports {own}, and the map names {mapped}, {why}");
         Some(CheckFailure::new(ReasonCode::HardwareMismatch, detail))
     }
 
-    /// Finds another member with this UUID.
+    /// Finds a member other than `member` that reports `uuid`.
     fn other_member_with(&self, uuid: SystemUuid, member: &MemberName) -> Option<&MemberName> {
         let mut others = self.0.iter().filter(|(name, _)| *name != member);
         others.find(|(_, own)| own.is_some_and(|own| own.could_be(uuid))).map(|(name, _)| name)
@@ -189,7 +191,7 @@ mod tests {
             assert!(rotated[i].as_ref().unwrap().contains(words), "{rotated:?}");
         }
         let stranger = found(&OWN, &[("s1", 9), ("s2", 2), ("s3", 3)]);
-        assert!(stranger[0].as_ref().unwrap().ends_with("which is no member"), "{stranger:?}");
+        assert!(stranger[0].as_ref().unwrap().ends_with("which is not a member"), "{stranger:?}");
     }
 
     #[test]

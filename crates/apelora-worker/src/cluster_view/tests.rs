@@ -1,4 +1,4 @@
-use apelora_incus::{Autostart, Device, InstanceConfig, Pool, Server, View};
+use apelora_incus::{Autostart, Device, InstanceConfig, Pool, ServerInfo, View};
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn member(name: &str, status: &str, roles: &[&str], domain: &str) -> Member {
 }
 
 fn answer(responder: &str, members: Vec<Member>) -> View {
-    let server = Server {
+    let server = ServerInfo {
         name: responder.into(),
         version: "6.0.4".into(),
         clustered: true,
@@ -46,8 +46,8 @@ fn the_answering_member_is_the_one_that_says_so_and_words_are_exact() {
     let seen = from_incus(BootTime::default(), &answer("s1", list)).unwrap();
     assert_eq!(seen.responder().as_str(), "s1");
     assert_eq!(seen.leader().map(MemberName::as_str), Some("s1"));
-    assert_eq!(seen.status(&"s2".into()), Some(&Status::Unknown("OFFLINE".into())));
-    assert!(seen.status(&"s2".into()).is_some_and(Status::counts_offline));
+    assert_eq!(seen.status(&"s2".into()), Some(&ListedStatus::Unknown("OFFLINE".into())));
+    assert!(seen.status(&"s2".into()).is_some_and(ListedStatus::counts_offline));
     let domains: Vec<_> = seen.members().iter().map(|l| l.failure_domain.as_deref()).collect();
     assert_eq!(domains, [None, Some("rack-2"), None], "an unset failure domain is none");
 }

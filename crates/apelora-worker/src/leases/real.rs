@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use apelora_fencing::lease::{LeaseHost, LeaseSeen, LeaseWatch, Proves};
+use apelora_fencing::lease::{LeaseHost, LeaseWatch, ProofProgress, RecordedLease};
 use apelora_fencing::{BootTime, MemberName};
 
 use super::*;
@@ -41,7 +41,7 @@ impl SanlockLab {
         assert!(output.status.success(), "sanlock.sh {verb} {names:?}: {said}");
     }
 
-    /// Returns an observer that reads this host's daemon.
+    /// Returns an observer that reads leases from the sanlock daemon of `host`.
     fn observer(&self, host: &str) -> LeaseObserver {
         LeaseObserver {
             source: LeaseSource::Sanlock(self.folder.path().join(host).join("sanlock.sock")),
@@ -73,7 +73,7 @@ struct LeaseObserver {
     source: LeaseSource,
     watch: LeaseWatch,
     clock: TestClock,
-    stored: BTreeMap<MemberName, Vec<LeaseSeen>>,
+    stored: BTreeMap<MemberName, Vec<RecordedLease>>,
 }
 
 /// Configures three hosts, with or without watchdogs.
@@ -95,7 +95,7 @@ impl LeaseObserver {
         look
     }
 
-    /// Waits until all hosts are alive, and stores their leases like a worker.
+    /// Waits until all hosts are alive, and records their leases as a worker would.
     async fn wait_for_all(&mut self) {
         let config = config(false);
         let begun = Instant::now();
@@ -112,7 +112,8 @@ impl LeaseObserver {
         }
     }
 
-    /// Returns the hosts that are proven dead, with or without watchdogs.
+    /// Returns the hosts whose storage leases prove them dead. `watchdog` is whether the hosts are configured
+    /// with watchdogs.
     fn dead(&self, watchdog: bool) -> Vec<String> {
         let config = config(watchdog);
         let dead = |name: &&MemberName| self.watch.dead(&config, name, &self.stored[*name]).is_some();
@@ -165,8 +166,8 @@ async fn a_killed_host_proves_with_an_attested_watchdog_and_no_more_once_it_retu
         let row = rows.into_iter().find(|r| r.host_id == Some(2)).unwrap();
         (row.proves, row.reasons.iter().map(|r| r.code).collect::<Vec<_>>())
     };
-    assert_eq!(verdict(true), (Proves::Dead, vec![]));
-    assert_eq!(verdict(false), (Proves::Nothing, vec!["no_watchdog"]));
+    assert_eq!(verdict(true), (ProofProgress::Dead, vec![]));
+    assert_eq!(verdict(false), (ProofProgress::Nothing, vec!["no_watchdog"]));
 
     lab.tell("join", &["s2"]);
     let begun = Instant::now();

@@ -26,7 +26,7 @@ fn soon() -> Instant {
     Instant::now() + Duration::from_secs(10)
 }
 
-/// Checks that every recorded reading gives its expected result.
+/// Replays the recorded sanlock responses and checks each result against `sanlock-expected.json`.
 #[tokio::test]
 async fn contract_sanlock_recordings() {
     let expected: Value = recorded::file("sanlock-expected.json");

@@ -2,7 +2,8 @@ use super::*;
 
 #[test]
 fn a_notice_is_a_sentence_that_names_the_member_and_the_remedy() {
-    let ended = Notice::Ended { member: "s3".into(), outcome: Outcome::Failed, reason: ReasonCode::NeverOff };
+    let ended =
+        Notice::Ended { member: "s3".into(), outcome: RecordOutcome::Failed, reason: ReasonCode::NeverOff };
     let text = ended.to_string();
     assert!(text.contains("s3") && text.contains("confirm it by hand"), "{text}");
     let refused = Notice::Refused {
@@ -19,8 +20,8 @@ fn a_notice_is_a_sentence_that_names_the_member_and_the_remedy() {
 #[test]
 fn it_is_as_loud_as_it_matters() {
     let seen = |status| Notice::Seen { member: "s1".into(), status };
-    assert_eq!(seen(Some(Status::Online)).kind_and_level().1, Level::INFO);
-    assert_eq!(seen(Some(Status::Offline)).kind_and_level().1, Level::WARN);
+    assert_eq!(seen(Some(ListedStatus::Online)).kind_and_level().1, Level::INFO);
+    assert_eq!(seen(Some(ListedStatus::Offline)).kind_and_level().1, Level::WARN);
     assert_eq!(seen(None).kind_and_level().1, Level::WARN);
     assert_eq!(Notice::Distrusted { member: "s1".into() }.kind_and_level().1, Level::ERROR);
 }
@@ -38,4 +39,13 @@ fn a_name_makes_no_line_of_its_own() {
     let project = "a\nDANGER:\u{1b}[31m".to_owned();
     let line = Notice::Started { project, instance: "db".into(), on: "s2".into() }.line();
     assert_eq!(line, "Instance db (project a\\nDANGER:\\u{1b}[31m) runs again on s2.");
+}
+
+#[test]
+fn a_count_of_one_takes_the_singular() {
+    for (members, end) in [(0, " 0 members."), (1, " 1 member."), (2, " 2 members.")] {
+        for notice in [Notice::MapValid { members }, Notice::ClusterReadable { members }] {
+            assert!(notice.to_string().ends_with(end), "{notice}");
+        }
+    }
 }

@@ -1,29 +1,29 @@
-//! The sentence of each notice.
+//! Formats each notice as a sentence.
 
 use std::fmt;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::event::Why;
+use apelora_fencing::event::StepDownCause;
 use apelora_fencing::proof::SendAnswer;
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::write::Outcome;
+use apelora_fencing::write::RecordOutcome;
 
 use super::{Notice, StepDownReason};
 
 impl fmt::Display for StepDownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::StateMachine(Why::LeaseExpired) => "its lease could not be renewed in time",
-            Self::StateMachine(Why::Deposed) => "another worker leads",
-            Self::StateMachine(Why::OwnHostOffline) => {
+            Self::StateMachine(StepDownCause::LeaseExpired) => "its lease could not be renewed in time",
+            Self::StateMachine(StepDownCause::Deposed) => "another worker leads",
+            Self::StateMachine(StepDownCause::OwnHostOffline) => {
                 "the cluster reports the host that it runs on as Offline; it does not lead until that host is Online again"
             }
-            Self::StateMachine(Why::OtherCluster) => {
+            Self::StateMachine(StepDownCause::OtherCluster) => {
                 "the database belongs to another cluster; give each cluster a database of its own"
             }
             Self::Stopped => "it was stopped",
-            Self::TaskFailed => "one of its tasks failed; it campaigns again, and the next leader finishes open power-offs",
-            Self::OwnHostLearnt => "it found out on which member it runs; it campaigns again with that knowledge",
+            Self::TaskFailed => "one of its tasks failed; it rejoins the election, and the next leader finishes open power-offs",
+            Self::OwnHostLearnt => "it has learned which member it runs on; it rejoins the leader election",
         })
     }
 }
@@ -108,7 +108,7 @@ impl fmt::Display for Notice {
                 };
                 write!(f, "{member} is proven off{by}: its instances may start elsewhere.")
             }
-            Self::Ended { member, outcome: Outcome::Success, reason } => {
+            Self::Ended { member, outcome: RecordOutcome::Success, reason } => {
                 write!(f, "The power-off of {member} succeeded. {}", reason.sentence())
             }
             Self::Ended { member, outcome, reason } => write!(
@@ -132,7 +132,9 @@ impl fmt::Display for Notice {
             Self::MapInvalid { problem } => {
                 write!(f, "The BMC map is invalid, so nothing is switched off: {problem}.")
             }
-            Self::MapValid { members } => write!(f, "The BMC map is valid and names {members} members."),
+            Self::MapValid { members } => {
+                write!(f, "The BMC map is valid and names {}.", counted(*members, "member"))
+            }
             Self::Distrusted { member } => write!(
                 f,
                 "{member}'s BMC contradicts the cluster: its entry in the BMC map is no longer trusted. Check cables, address and UUID, then `apelora bmc trust {member} --reason TEXT`."
@@ -141,7 +143,7 @@ impl fmt::Display for Notice {
                 write!(f, "The cluster's answer cannot be used, so nothing is decided: {problem}.")
             }
             Self::ClusterReadable { members } => {
-                write!(f, "The cluster answers and lists {members} members.")
+                write!(f, "The cluster answers and lists {}.", counted(*members, "member"))
             }
             Self::StoreUnreadable { problem } => {
                 write!(f, "The database cannot be read, so nothing is decided: {problem}.")
@@ -164,7 +166,7 @@ impl fmt::Display for Notice {
                 write!(f, "Instance {instance} (project {project}) does not run: {problem}.")
             }
             Self::RecoveryWaits { member, instances, why } => {
-                write!(f, "The restart of {instances} instances of {member} waits: {why}.")
+                write!(f, "The restart of {} of {member} waits: {why}.", counted(*instances, "instance"))
             }
             Self::Stays { project, instance, member, sentence } => {
                 write!(f, "Instance {instance} (project {project}) of {member} is not restarted: {sentence}")
@@ -176,7 +178,8 @@ impl fmt::Display for Notice {
                 write!(f, "The restart of instance {instance} (project {project}) was given up: {why}.")
             }
             Self::Recovered { member, restarted, moved, stayed, gave_up } => {
-                write!(f, "The recovery of {member} is complete: {restarted} instances restarted elsewhere")?;
+                let restarted = counted(*restarted, "instance");
+                write!(f, "The recovery of {member} is complete: {restarted} restarted elsewhere")?;
                 let others = [(moved, "moved and not started"), (stayed, "stay"), (gave_up, "given up")];
                 for (count, words) in others.into_iter().filter(|(count, _)| **count > 0) {
                     write!(f, ", {count} {words}")?;
@@ -185,9 +188,14 @@ impl fmt::Display for Notice {
             }
             Self::MayRunTwice { member, instances, because } => write!(
                 f,
-                "DANGER: {member} is back, and {because}: it may still run instances that were started elsewhere, which destroys their data. Check it now, and stop there what runs twice: {}.",
+                "DANGER: {member} is back, and {because}: it may still run instances that were started elsewhere, which destroys their data. Check it now, and stop its copies of these instances: {}.",
                 instances.join(", ")
             ),
         }
     }
+}
+
+/// Formats a count with its noun: "1 member", "2 members".
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

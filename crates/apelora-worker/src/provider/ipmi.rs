@@ -6,7 +6,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{MappedIdentity, RawIdentity};
 use apelora_fencing::map::{Access, Address, CipherSuite};
-use apelora_fencing::proof::{PowerWord, Reported, SendAnswer};
+use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_ipmi::{
     Completion, Conversation, Credentials, CredentialsError, IpmiError, NotSent, Power, SendReport, Suites,
     Timers,
@@ -58,7 +58,7 @@ impl IpmiSession {
         let asked = suites(cipher_suites)?;
         let narrowed = providers.has_used_suite_17(&target.member);
         let allowed =
-            if narrowed { asked.after_speaking(apelora_ipmi::CipherSuite::Seventeen) } else { asked };
+            if narrowed { asked.after_negotiating(apelora_ipmi::CipherSuite::Seventeen) } else { asked };
         let addresses = resolve(address, deadline).await?;
         let opened = open_any(&addresses, credentials, allowed, providers.timers, deadline).await;
         let client = opened.map_err(|why| {
@@ -102,7 +102,7 @@ impl IpmiSession {
             // The state machine compares the GUID itself. The power state was not read.
             Err(IpmiError::OtherSystem { guid }) => Ok(Reported {
                 identity: RawIdentity::Guid(guid.0),
-                power: PowerWord::Unknown,
+                power: PowerState::Unknown,
                 detail: format!("{}, system GUID {guid}", self.client.suite()),
             }),
             Err(why) => Err(bmc_error(&why, &self.redactor)),
@@ -196,12 +196,12 @@ async fn open_any(
     Err(last)
 }
 
-fn power(seen: Power) -> PowerWord {
+fn power(seen: Power) -> PowerState {
     match seen {
-        Power::On => PowerWord::On,
-        Power::Off => PowerWord::Off,
+        Power::On => PowerState::On,
+        Power::Off => PowerState::Off,
         // The BMC tried to switch the power and does not know the result.
-        Power::OffWithControlFault => PowerWord::Unknown,
+        Power::OffWithControlFault => PowerState::Unknown,
     }
 }
 
@@ -301,8 +301,8 @@ mod tests {
 
     #[test]
     fn off_with_a_control_fault_is_not_off() {
-        assert_eq!(power(Power::OffWithControlFault), PowerWord::Unknown);
-        assert_eq!((power(Power::Off), power(Power::On)), (PowerWord::Off, PowerWord::On));
+        assert_eq!(power(Power::OffWithControlFault), PowerState::Unknown);
+        assert_eq!((power(Power::Off), power(Power::On)), (PowerState::Off, PowerState::On));
     }
 
     #[test]
@@ -340,7 +340,8 @@ mod tests {
         );
     }
 
-    /// Account errors must cause the longer pause, because some BMCs lock an account after failed logins.
+    /// Account errors must cause the longest pause before a retry, because some BMCs lock an account after
+    /// failed logins.
     #[test]
     fn what_concerns_the_account_pauses_longest() {
         let account = [ReasonCode::IpmiAuth, ReasonCode::IpmiPrivilege];

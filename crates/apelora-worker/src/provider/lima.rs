@@ -1,7 +1,8 @@
 //! The Lima provider, for a lab without BMCs: stops a VM with `limactl stop --force`.
 //!
-//! It is disabled unless `APELORA_BMC_ALLOW_LAB=1`. It only stops VMs whose names begin with `apelora-`, and none that serve the
-//! storage. The command runs without a shell, with two environment variables, a deadline, and limited output.
+//! It is disabled unless `APELORA_BMC_ALLOW_LAB=1`. It only stops VMs whose names begin with `apelora-`, and
+//! never those that provide the shared storage. The command runs without a shell, with two environment
+//! variables, a deadline, and limited output.
 
 use std::fmt;
 use std::io;
@@ -10,7 +11,7 @@ use std::process::{ExitStatus, Stdio};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::event::BmcError;
 use apelora_fencing::identity::RawIdentity;
-use apelora_fencing::proof::{PowerWord, Reported, SendAnswer};
+use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
@@ -99,9 +100,9 @@ impl LimaSession {
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
         let ListedVm { name, status } = self.status(deadline).await?;
         let power = match status.as_str() {
-            "Running" => PowerWord::On,
-            "Stopped" => PowerWord::Off,
-            _ => PowerWord::Unknown,
+            "Running" => PowerState::On,
+            "Stopped" => PowerState::Off,
+            _ => PowerState::Unknown,
         };
         let detail = Redactor::default().text(format_args!("limactl lists {name} as {status}"));
         Ok(Reported { identity: RawIdentity::LabName(name), power, detail })
@@ -201,7 +202,7 @@ async fn read_start(from: Option<impl AsyncRead + Unpin>, max: usize) -> Vec<u8>
     read
 }
 
-/// Checks that a VM may be stopped. The BMC map was checked for the same rules when it was loaded.
+/// Checks that `vm` is a lab VM that may be stopped. This repeats a check made when the BMC map was loaded.
 pub(super) fn is_lab_vm(vm: &str, never_stop: &[String]) -> Result<(), String> {
     let tail = vm.strip_prefix(PREFIX).unwrap_or_default();
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');

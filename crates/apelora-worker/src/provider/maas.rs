@@ -6,7 +6,7 @@ use std::time::Duration;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::map::Access;
-use apelora_fencing::proof::{PowerWord, Reported, SendAnswer};
+use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::{Limits, ReasonCode};
 use apelora_http::CertificateSummary;
 use apelora_maas::{Conversation, Endpoint, MaasError, NotSent, Power, PowerOffAnswer, SendReport};
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use super::{Redactor, SendGate, SessionDetails, invalid_entry, invalid_secret};
 use crate::secret::SecretSource;
 
-/// How long an On reading is cached before a power-off. This covers reading the cluster, which takes at most
-/// 15 s.
+/// How long an On reading is cached before a power-off. The reading must stay cached while the worker reads
+/// the member list, which takes at most 15 s.
 const ON_CACHE_LIFETIME: Duration = Duration::from_secs(20);
 
 /// An open MAAS session for one machine.
@@ -72,9 +72,9 @@ impl MaasSession {
         Ok(Reported {
             identity: uuid.map_or(RawIdentity::Missing, |uuid| RawIdentity::Text(self.redactor.text(uuid))),
             power: match power {
-                Power::On => PowerWord::On,
-                Power::Off => PowerWord::Off,
-                Power::Unknown => PowerWord::Unknown,
+                Power::On => PowerState::On,
+                Power::Off => PowerState::Off,
+                Power::Unknown => PowerState::Unknown,
             },
             detail: self.redactor.text(format_args!(
                 "MAAS {}, power state {word}, certificate sha256 {}",
@@ -148,7 +148,7 @@ fn reason(why: &MaasError) -> ReasonCode {
 }
 
 fn bmc_error(why: &MaasError, redactor: &Redactor) -> BmcError {
-    BmcError { reason: reason(why), transient: why.is_passing(), detail: redactor.text(why) }
+    BmcError { reason: reason(why), transient: why.is_transient(), detail: redactor.text(why) }
 }
 
 fn answer(sent: &SendReport) -> SendAnswer {
@@ -167,7 +167,8 @@ fn answer(sent: &SendReport) -> SendAnswer {
     }
 }
 
-/// Returns a MAAS-specific explanation and remedy, for reasons whose standard text about BMCs would mislead.
+/// Returns a MAAS-specific explanation and remedy for `reason`, if the standard text about BMCs would
+/// mislead.
 pub(crate) const fn explain(reason: ReasonCode) -> Option<(&'static str, &'static str)> {
     Some(match reason {
         ReasonCode::BmcUnreachable => (
@@ -175,7 +176,7 @@ pub(crate) const fn explain(reason: ReasonCode) -> Option<(&'static str, &'stati
             "Check MAAS and the network to it. If it runs on this cluster, move it elsewhere, or put the BMC itself into the map.",
         ),
         ReasonCode::SecretMissing => (
-            "The environment of the worker does not hold the API key of MAAS.",
+            "The environment of the worker lacks the API key of MAAS.",
             "Set the variable that the BMC map names to the whole API key and restart the worker.",
         ),
         ReasonCode::Credential => (
@@ -191,7 +192,7 @@ pub(crate) const fn explain(reason: ReasonCode) -> Option<(&'static str, &'stati
             "Have the vendor's tool write the board's UUID, then commission the machine again.",
         ),
         ReasonCode::UuidMismatch => (
-            "The system id is the one of another server: its hardware UUID is not the mapped one.",
+            "The system id belongs to another server: its hardware UUID is not the mapped one.",
             "Correct `system` or `uuid` in the BMC map. After a change of the mainboard, commission the machine again.",
         ),
         ReasonCode::NoSystem => (
@@ -204,19 +205,19 @@ pub(crate) const fn explain(reason: ReasonCode) -> Option<(&'static str, &'stati
         ),
         ReasonCode::ResetNotOffered => (
             "The machine cannot be switched off through MAAS.",
-            "Change what was found in MAAS, or put the BMC itself into the map.",
+            "Fix the reported problem in MAAS, or put the BMC itself into the map.",
         ),
         ReasonCode::HttpStatus => (
             "MAAS answered with an error.",
             "Look at the rack controllers and at the machine's events in MAAS.",
         ),
         ReasonCode::Redirect | ReasonCode::BadJson | ReasonCode::Protocol | ReasonCode::BodyTooLarge => (
-            "The address does not answer as a MAAS does.",
+            "The address does not answer like a MAAS server.",
             "Name the host and the port of MAAS's own HTTPS in `address`, usually 5443.",
         ),
         ReasonCode::Deadline => (
             "MAAS did not answer in time.",
-            "Look at the load of MAAS and at the way from its rack controller to the BMC: a reading may take 10 s.",
+            "Look at the load of MAAS and at the network from its rack controller to the BMC: a reading may take 10 s.",
         ),
         ReasonCode::TlsExpired
         | ReasonCode::TlsNotYetValid

@@ -1,15 +1,16 @@
 //! BMC providers: read and switch off servers through Redfish, IPMI, MAAS or, in a lab, Lima.
 //!
-//! A provider opens a session, reads identity and power state, sends the power-off, and closes the session. All decisions are
-//! made by `apelora-fencing`. This module does what all providers share: it checks permit, reading and boot clock
-//! directly before a power-off is sent ([`ProviderSession::force_off`]), and removes secrets from error texts ([`Redactor`]).
+//! A provider opens a session, reads the server's identity and power state, sends the power-off, and closes
+//! the session. All decisions are made by `apelora-fencing`. This module does what all providers share: it
+//! checks the permit, the reading and the boot clock directly before a power-off is sent
+//! ([`ProviderSession::force_off`]), and removes secrets from error texts ([`Redactor`]).
 
+mod fallback;
 mod ipmi;
 mod lima;
 mod maas;
 mod redact;
 mod redfish;
-mod second;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -21,17 +22,17 @@ use std::time::Duration;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::MappedIdentity;
 use apelora_fencing::map::Access;
-use apelora_fencing::proof::{PowerWord, Reading, Reported, SendAnswer, SendPermit, SendReport, SessionId};
+use apelora_fencing::proof::{PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport, SessionId};
 use apelora_fencing::{BootTime, Clock, MemberName, ReasonCode};
 use apelora_http::CertificateSummary;
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
+use self::fallback::Fallback;
 use self::ipmi::IpmiSession;
 use self::lima::LimaSession;
 use self::maas::MaasSession;
 use self::redfish::RedfishSession;
-use self::second::Fallback;
 use crate::secret::SecretSource;
 pub(crate) use maas::explain as explain_maas;
 pub(crate) use redact::Redactor;
@@ -71,7 +72,8 @@ impl Default for ProviderSettings {
 pub struct Providers {
     settings: ProviderSettings,
     secrets: Arc<dyn SecretSource>,
-    /// Members whose BMC has used cipher suite 17. Suite 3 is not accepted from them any more.
+    /// Members whose BMC has used cipher suite 17. The worker no longer falls back to the weaker suite 3 for
+    /// them.
     ///
     /// This prevents a downgrade: a BMC's refusal of suite 17 is not authenticated, so an attacker could
     /// forge it.
@@ -103,11 +105,12 @@ impl Providers {
 
     /// Opens a session with a BMC. The password is zeroed when the session ends.
     ///
-    /// If the entry has a second provider, it is used when the first one does not answer. `id` identifies the readings of this
-    /// session.
+    /// If the BMC map entry has a second provider, that provider is used when the first one does not answer.
+    /// The session's readings are tagged with `id`.
     ///
     /// # Errors
-    /// The password is missing, or the BMC cannot be reached, cannot be trusted, or refuses the login.
+    /// Fails if the password is missing, or if the BMC cannot be reached, cannot be trusted, or refuses the
+    /// login.
     pub(crate) async fn open(
         &self,
         id: SessionId,
@@ -167,7 +170,7 @@ enum ProtocolSession {
 }
 
 impl ProtocolSession {
-    /// Reads identity and power state. `identity` is the one that the BMC should report.
+    /// Reads the server's identity and power state from the BMC. `identity` is the expected identity.
     async fn read(&mut self, identity: &MappedIdentity, deadline: Instant) -> Result<Reported, BmcError> {
         match self {
             Self::Redfish(session) => session.read(deadline).await,
@@ -200,10 +203,10 @@ pub(crate) struct SessionDetails {
 }
 
 impl ProviderSession {
-    /// Reads identity and power state.
+    /// Reads the server's identity and power state.
     ///
     /// # Errors
-    /// The BMC does not answer, or its answer is invalid.
+    /// Fails if the BMC does not answer or its answer is invalid.
     pub(crate) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
         self.latest = None;
         let first = &self.target.entry.identity;
@@ -217,11 +220,12 @@ impl ProviderSession {
         Ok(reported)
     }
 
-    /// Sends one power-off, if permit and reading are valid.
+    /// Sends one power-off request, if `permit` and the reading `fresh` are valid.
     ///
-    /// `permit` must belong to the BMC map from which this session was opened. `fresh` must be the latest reading of this
-    /// session, with the power state On or Off; it can be used once. The boot clock is checked directly before the first byte
-    /// is sent, after any reconnect. If the permit has expired by then, nothing is sent.
+    /// `permit` must belong to the BMC map from which this session was opened. `fresh` must be the latest
+    /// reading of this session, with the power state On or Off; it can be used once. The boot clock is
+    /// checked directly before the first byte is sent, after any reconnect. If the permit has expired by
+    /// then, nothing is sent.
     ///
     /// If this future is dropped, the request may have been sent.
     pub(crate) async fn force_off(
@@ -266,7 +270,7 @@ impl ProviderSession {
             return Err(ReasonCode::PermitExpired);
         }
         // The power-off is also sent if the BMC reads Off: after a restart, a BMC may read Off although its server runs.
-        if fresh.power() == PowerWord::Unknown { Err(ReasonCode::PowerStateUnknown) } else { Ok(()) }
+        if fresh.power() == PowerState::Unknown { Err(ReasonCode::PowerStateUnknown) } else { Ok(()) }
     }
 
     /// Returns details for `apelora bmc check`.
@@ -279,7 +283,8 @@ impl ProviderSession {
         }
     }
 
-    /// Returns when the BMC's certificate expires, in seconds since the Unix epoch; `None` if it is pinned.
+    /// Returns when the BMC's certificate expires, in seconds since the Unix epoch; `None` if the certificate
+    /// is pinned.
     pub(crate) fn certificate_end(&self) -> Option<i64> {
         let certificate = self.details().certificate?;
         let way = self.second.as_ref().map_or(&self.target.entry, Fallback::entry);

@@ -16,13 +16,13 @@ const MAX_ANSWER: usize = 200;
 /// Minimum length of a secret to redact, in bytes. Shorter ones would match parts of ordinary words.
 const MIN_SECRET: usize = 4;
 
-/// Removes secrets from texts that a BMC may have influenced.
+/// Removes secrets from text that may contain data from a BMC.
 ///
 /// The clients' own errors contain no secrets. But a hostile BMC may echo the password back, for example as a
 /// path or UUID.
 #[derive(Default)]
 pub(crate) struct Redactor {
-    /// Each secret in each encoding.
+    /// The strings to remove: every secret, in plain text and in its encoded forms.
     secrets: Vec<SecretString>,
 }
 

@@ -7,7 +7,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{ByteOrder, RawIdentity};
 use apelora_fencing::map::{Access, MapEntry};
-use apelora_fencing::proof::{PowerWord, Reported, SendAnswer};
+use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_http::CertificateSummary;
 use apelora_redfish::{
     Conversation, Endpoint, NoReset, RedfishError, ReportedUuid, ResetAnswer, SendReport, SystemChoice,
@@ -47,7 +47,7 @@ impl RedfishSession {
         let seen = self.client.read(deadline).await.map_err(|why| bmc_error(&why, &self.redactor))?;
         let reported = Reported {
             identity: identity(&seen.uuid, &self.redactor),
-            power: PowerWord::from_redfish(seen.power.word()),
+            power: PowerState::from_redfish(seen.power.word()),
             detail: self.redactor.text(format_args!(
                 "{}, PowerState {}, certificate sha256 {}",
                 seen.system,
@@ -102,10 +102,11 @@ impl fmt::Debug for RedfishSession {
     }
 }
 
-/// Returns the certificate that an entry's Redfish BMC presents. Sends no credentials.
+/// Returns the certificate of the Redfish BMC in `entry`, without sending any credentials.
 ///
 /// # Errors
-/// The BMC cannot be reached, or its certificate can never be trusted. The text names the remedy.
+/// Fails if the BMC cannot be reached or its certificate can never be trusted. The message says how to fix
+/// the problem.
 pub async fn shown_certificate(entry: &MapEntry, timeout: Duration) -> Result<CertificateSummary, String> {
     let Access::Redfish { address, .. } = &entry.access else {
         return Err("only a Redfish BMC has a certificate".to_owned());
@@ -143,7 +144,8 @@ fn resolve(
     Ok((apelora_redfish::Target { endpoint, trust, user: user.clone(), system }, password))
 }
 
-/// Converts a reason string of the Redfish client to the reason code of that name. A test covers all of them.
+/// Converts a reason string of the Redfish client to the reason code of that name. A test checks that every
+/// such string has a code.
 pub(super) fn reason(word: &str) -> ReasonCode {
     word.parse().unwrap_or(ReasonCode::Protocol)
 }
@@ -154,7 +156,7 @@ fn bmc_error(why: &RedfishError, redactor: &Redactor) -> BmcError {
         RedfishError::Password => ReasonCode::SecretMissing,
         why => reason(why.reason()),
     };
-    BmcError { reason, transient: why.is_passing(), detail: redactor.text(why) }
+    BmcError { reason, transient: why.is_transient(), detail: redactor.text(why) }
 }
 
 fn identity(uuid: &ReportedUuid, redactor: &Redactor) -> RawIdentity {

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use apelora_fencing::record::{Persisted, ProofKind};
-use apelora_fencing::recovery::{Permission, RecoveryRow, Step};
+use apelora_fencing::recovery::{Permission, RecoveryRow, RestartStep};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::supervisor::Obstacle;
-use apelora_fencing::view::{ClusterView, Status};
+use apelora_fencing::view::{ClusterView, ListedStatus};
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{BootTime, Incarnation, MemberName, Supervisor};
 use tokio::sync::{Semaphore, watch};
@@ -21,10 +21,10 @@ use crate::shell::{Context, LeaderLease, LoopMessage, LoopSender};
 
 /// Number of instances that are moved or started at the same time.
 const CONCURRENT_RESTARTS: usize = 4;
-/// Time limit for storing a row. The store has its own, shorter limits.
+/// Time limit for storing a restart's row in the database. The store has its own, shorter limits.
 const SAVE_LIMIT: Duration = Duration::from_secs(10);
 
-/// A member, and one of its incarnations. The number grows each time the member returns.
+/// A member's name and incarnation. The incarnation increases each time the member comes back.
 pub(super) type MemberIncarnation = (MemberName, Incarnation);
 
 /// Dependencies and state of all restart tasks.
@@ -37,13 +37,13 @@ pub(super) struct RecoveryContext {
     pub(super) rows: RestartRows,
     /// Limits how many instances are moved or started at once.
     pub(super) slots: Semaphore,
-    /// Fenced members whose restarts may continue. Sent again after each pass.
+    /// Broadcasts, after each pass, the fenced members whose instance restarts may continue.
     pub(super) ready: watch::Sender<BTreeSet<MemberName>>,
     /// The snapshot of the latest pass.
     latest: Mutex<PassSnapshot>,
     /// The latest restart plans, by member.
     pub(super) plans: Mutex<BTreeMap<MemberName, Vec<InstanceStatus>>>,
-    /// Fenced members that may be alive.
+    /// Fenced members that have shown signs of life despite their proof.
     alive: Mutex<BTreeMap<MemberIncarnation, Obstacle>>,
     /// Wait reasons that were already reported.
     reported_waits: Mutex<BTreeSet<(MemberIncarnation, String)>>,
@@ -51,9 +51,9 @@ pub(super) struct RecoveryContext {
 
 /// Result of storing a restart row.
 pub(super) enum SaveOutcome {
-    /// The row is stored. Contains the step that was stored before.
-    Saved(Option<Step>),
-    /// The row might not have been stored. Retry before doing anything else.
+    /// The restart's row was stored. The value is the restart's previous step, if any.
+    Saved(Option<RestartStep>),
+    /// The restart's row might not have been stored. The caller must retry before doing anything else.
     Retry,
     /// Another worker leads.
     LeaseLost,
@@ -87,14 +87,14 @@ impl RecoveryContext {
     }
 
     /// Returns the proof that a member is off, if there is one.
-    pub(super) fn proof(&self, member: &MemberName) -> Option<StandingProof> {
+    pub(super) fn proof(&self, member: &MemberName) -> Option<ValidProof> {
         self.latest().fenced.get(member).copied()
     }
 
     /// Returns a previous server on which the instance may still be running.
     ///
-    /// This applies if a restart moved the instance off that server but did not complete, and the server has
-    /// since lost its proof without returning to the cluster.
+    /// This happens if an incomplete restart moved the instance off that server. The server must also have
+    /// lost its proof since then, without returning to the cluster.
     pub(super) async fn unproven_origin(&self, key: &RestartKey) -> Option<MemberName> {
         for (member, incarnation) in self.rows.origins(key) {
             let permission = self.leader_loop.may_recover(&member, incarnation).await;
@@ -106,7 +106,7 @@ impl RecoveryContext {
         None
     }
 
-    /// Records whether a fenced member may be alive, as its latest check says.
+    /// Records whether the latest probe of a fenced member found signs of life.
     pub(super) fn set_alive(&self, fenced: &MemberIncarnation, obstacle: Option<Obstacle>) {
         let mut alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
         match obstacle {
@@ -117,13 +117,13 @@ impl RecoveryContext {
 
     /// Stores that a fenced member was seen alive despite `proof`, so that the next leader knows too.
     ///
-    /// Does nothing if this is already stored. Called for each refused step, so a failed write is soon
-    /// retried.
-    pub(super) async fn store_seen_alive(&self, member: &MemberName, proof: &StandingProof) {
+    /// Does nothing if this is already stored. This method runs whenever a restart step is refused, so a
+    /// failed write is soon retried.
+    pub(super) async fn store_seen_alive(&self, member: &MemberName, proof: &ValidProof) {
         if proof.seen_alive {
             return;
         }
-        let StandingProof { incarnation, kind, .. } = *proof;
+        let ValidProof { incarnation, kind, .. } = *proof;
         let write = Write::SeenAlive { member: member.clone(), incarnation, kind };
         let committed = timeout(SAVE_LIMIT, self.lease.commit(write)).await;
         match committed.map_or(Err(CommitError::Unknown), |(result, _)| result) {
@@ -153,7 +153,8 @@ impl RecoveryContext {
         self.rows.get(&RestartKey { fenced: (target.clone(), proof.incarnation), project, name }).is_some()
     }
 
-    /// Reports why the restarts of a member wait. Each reason is reported once, not by each task.
+    /// Reports why a member's instance restarts are waiting. Each reason is reported once, however many tasks
+    /// hit it.
     pub(super) fn report_wait(&self, fenced: &MemberIncarnation, why: &str) {
         let mut reported = self.reported_waits.lock().unwrap_or_else(PoisonError::into_inner);
         if reported.insert((fenced.clone(), why.to_owned())) {
@@ -181,7 +182,7 @@ impl RecoveryContext {
     }
 }
 
-/// Whether a restart row belongs to this incarnation of a member.
+/// Whether the restart `row` belongs to the member and incarnation in `fenced`.
 pub(super) fn is_of(row: &RecoveryRow, fenced: &MemberIncarnation) -> bool {
     (&row.member, row.incarnation) == (&fenced.0, fenced.1)
 }
@@ -212,7 +213,7 @@ impl RestartRows {
     }
 
     /// Inserts or replaces a row. Returns the step of the row that it replaced.
-    pub(super) fn insert(&self, row: RecoveryRow) -> Option<Step> {
+    pub(super) fn insert(&self, row: RecoveryRow) -> Option<RestartStep> {
         self.lock().insert(RestartKey::of(&row), row).map(|before| before.step)
     }
 
@@ -225,7 +226,8 @@ impl RestartRows {
         self.lock().iter().filter(|(key, _)| key.fenced == *fenced).map(|(_, row)| row.clone()).collect()
     }
 
-    /// Returns the latest restart of an instance from this member, in this or an earlier incarnation.
+    /// Returns the latest restart row for the instance and member in `key`. Incarnations later than the one
+    /// in `key` are ignored.
     pub(super) fn latest(&self, key: &RestartKey) -> Option<RecoveryRow> {
         let rows = self.lock();
         // Sorted by incarnation.
@@ -234,17 +236,18 @@ impl RestartRows {
         all.rfind(|row| (&row.project, &row.instance) == (&key.project, &key.name)).cloned()
     }
 
-    /// Returns this instance's restarts from other members on which it may still be running.
+    /// Returns the restart rows which show that the instance may still be running on some other member.
     ///
-    /// These are the restarts that are unfinished or have lost their proof.
+    /// Each row describes a restart away from such a member. That restart is either unfinished, or was
+    /// abandoned because the proof was lost.
     pub(super) fn unsafe_elsewhere(&self, key: &RestartKey) -> Vec<RecoveryRow> {
         let rows = self.lock();
         let same = rows.values().filter(|row| (&row.project, &row.instance) == (&key.project, &key.name));
         let elsewhere = same.filter(|row| row.member != key.fenced.0);
-        elsewhere.filter(|row| !row.step.is_end() || row.step == Step::ProofLost).cloned().collect()
+        elsewhere.filter(|row| !row.step.is_end() || row.step == RestartStep::ProofLost).cloned().collect()
     }
 
-    /// Returns the members from which incomplete restarts moved the instance to its current member.
+    /// Returns the members that the instance came from, by following its incomplete restarts backwards.
     fn origins(&self, key: &RestartKey) -> Vec<MemberIncarnation> {
         let rows = self.lock();
         let mut origins = vec![key.fenced.clone()];
@@ -253,7 +256,8 @@ impl RestartRows {
             let same =
                 rows.iter().filter(|(other, _)| (&other.project, &other.name) == (&key.project, &key.name));
             let moved_here = same.filter(|(_, row)| {
-                row.target.as_ref() == Some(&target) && !matches!(row.step, Step::Done | Step::Stays)
+                row.target.as_ref() == Some(&target)
+                    && !matches!(row.step, RestartStep::Done | RestartStep::Stays)
             });
             for (other, _) in moved_here {
                 if !origins.contains(&other.fenced) {
@@ -279,10 +283,10 @@ pub(super) struct PassSnapshot {
     /// The member list; absent when it could not be read.
     pub(super) view: Option<ClusterView>,
     /// Members that are proven off.
-    pub(super) fenced: BTreeMap<MemberName, StandingProof>,
+    pub(super) fenced: BTreeMap<MemberName, ValidProof>,
     /// Fenced members whose instances may be restarted now.
     pub(super) ready: BTreeSet<MemberName>,
-    /// Why the other fenced members' instances may not be restarted now.
+    /// For each fenced member that is not in `ready`, why its instances may not be restarted now.
     pub(super) obstacles: BTreeMap<MemberName, Obstacle>,
     /// The current incarnation of every stored member.
     pub(super) incarnations: BTreeMap<MemberName, Incarnation>,
@@ -292,7 +296,7 @@ pub(super) struct PassSnapshot {
 
 /// A valid proof that a member is off.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct StandingProof {
+pub(super) struct ValidProof {
     /// The incarnation of the member that is proven off.
     pub(super) incarnation: Incarnation,
     pub(super) kind: ProofKind,
@@ -324,7 +328,7 @@ impl PassSnapshot {
             let Some(proof) = &row.proof else { continue };
             let proven_at = at.earlier(proof.age);
             if row.is_fenced() {
-                let standing = StandingProof {
+                let standing = ValidProof {
                     incarnation: row.incarnation,
                     kind: proof.kind,
                     proven_at,
@@ -344,10 +348,11 @@ impl PassSnapshot {
         snapshot
     }
 
-    /// Explains why a member's instances are not restarted now. Returns a clause that includes the remedy.
+    /// Explains why a member's instances are not restarted now. The text is a clause for a longer message,
+    /// and says what an operator can do.
     pub(super) fn wait_reason(&self, member: &MemberName, dry_run: bool) -> String {
         if dry_run {
-            return "this worker runs with --dry-run and carries nothing out".to_owned();
+            return "this worker runs with --dry-run and changes nothing".to_owned();
         }
         self.obstacles.get(member).map_or_else(|| Obstacle::NotProven.to_string(), ToString::to_string)
     }
@@ -360,6 +365,6 @@ impl PassSnapshot {
 
     /// Whether the latest member list reports the member as Online.
     pub(super) fn is_online(&self, member: &MemberName) -> bool {
-        self.view.as_ref().and_then(|view| view.status(member)) == Some(&Status::Online)
+        self.view.as_ref().and_then(|view| view.status(member)) == Some(&ListedStatus::Online)
     }
 }

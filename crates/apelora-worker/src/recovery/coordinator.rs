@@ -1,11 +1,11 @@
-//! Finds the instances of fenced members, plans their restarts, and runs one task for each.
+//! Finds the instances of fenced members, plans their restarts, and runs one task per instance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use apelora_fencing::recovery::{Place, RecoveryRow, Restart, Step};
-use apelora_fencing::restart::{Instance, Plan, Stays, sort};
+use apelora_fencing::recovery::{InstanceLocation, RecoveryRow, Restart, RestartStep};
+use apelora_fencing::restart_plan::{Instance, RestartPlan, StayReason, sort};
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{BootTime, MemberName};
 use tokio::sync::watch;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::context::{
-    MemberIncarnation, PassSnapshot, RecoveryContext, RestartKey, SaveOutcome, StandingProof, is_of,
+    MemberIncarnation, PassSnapshot, RecoveryContext, RestartKey, SaveOutcome, ValidProof, is_of,
 };
 use super::instance::RestartTask;
 use super::probes::ListedInstance;
@@ -24,15 +24,16 @@ use crate::metrics::RestartOutcome;
 use crate::notice::Notice;
 use crate::shell::LoopMessage;
 
-/// Interval at which the instances on a fenced member are listed again. Somebody may have moved one there
-/// since.
+/// Interval for listing the instances on a fenced member again, in case somebody has moved an instance onto
+/// it.
 const LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// Time limit for reading the stored restarts.
 const LOAD_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for storing that a recovery has started.
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// Why an instance without a stored inventory is not restarted.
-const UNKNOWN_INSTANCE: &str = "Its server failed before its settings could be read, so that nobody knows whether it may run \
+/// The explanation shown for an instance that is not restarted because it is missing from the stored
+/// inventory.
+const UNKNOWN_INSTANCE: &str = "Its server failed before its settings could be read, so it is unknown whether it may run \
                                 elsewhere; move and start it by hand.";
 
 /// Manages all restarts of one leadership.
@@ -44,7 +45,7 @@ struct Coordinator {
     /// Whether the restarts of earlier leaders were read.
     loaded: bool,
     tasks: JoinSet<RestartKey>,
-    /// The running tasks, each with a channel for a new target.
+    /// The running restart tasks, each with a channel for sending it a new target member.
     running: BTreeMap<RestartKey, watch::Sender<Option<MemberName>>>,
     /// Members for which the database records that a recovery has started.
     started: BTreeSet<MemberIncarnation>,
@@ -52,9 +53,10 @@ struct Coordinator {
     listed: BTreeMap<MemberIncarnation, BootTime>,
     /// Members whose instances could not be listed, kept so that the failure is logged only once.
     unlistable: BTreeSet<MemberIncarnation>,
-    /// Whether it was already logged that restarts are waiting for an unreadable cluster or inventory.
+    /// Whether the worker has already logged that restarts are waiting because it cannot read the cluster or
+    /// the inventory.
     lacks_data: bool,
-    /// Members with restarts whose summary was not sent yet.
+    /// Members whose instances are being restarted and whose final summary notice has not been sent yet.
     unsummarized: BTreeSet<MemberIncarnation>,
 }
 
@@ -131,7 +133,8 @@ impl Coordinator {
         }
     }
 
-    /// Reads the restarts of earlier leaders, once. Returns whether they are known.
+    /// Loads the restart rows that earlier leaders stored, unless already done. Returns whether they are now
+    /// loaded.
     async fn load(&mut self) -> bool {
         if self.loaded {
             return true;
@@ -189,8 +192,9 @@ impl Coordinator {
         }
     }
 
-    /// Records in the database that restarts rely on the proof. Returns whether that is recorded.
-    async fn record_start(&mut self, fenced: &MemberIncarnation, proof: &StandingProof) -> bool {
+    /// Records in the database that restarts rely on the proof. Returns `true` on success, or if this was
+    /// already recorded.
+    async fn record_start(&mut self, fenced: &MemberIncarnation, proof: &ValidProof) -> bool {
         if proof.recovery_started || self.started.contains(fenced) {
             return true;
         }
@@ -239,8 +243,8 @@ impl Coordinator {
         }
     }
 
-    /// Lists, plans and restarts the instances of a fenced member.
-    async fn recover(&mut self, snapshot: &PassSnapshot, member: &MemberName, proof: &StandingProof) {
+    /// Lists the instances of a fenced member, plans their restarts, and starts them.
+    async fn recover(&mut self, snapshot: &PassSnapshot, member: &MemberName, proof: &ValidProof) {
         let fenced = (member.clone(), proof.incarnation);
         let mut instances = Vec::new();
         let now = self.context.worker.clock.boot();
@@ -271,7 +275,7 @@ impl Coordinator {
         self.replace_lost_targets(snapshot, &fenced, &unfinished);
     }
 
-    /// Returns the instances for which there was no target yet.
+    /// Returns the fenced member's instances that are still waiting for a target member.
     fn without_target(&self, fenced: &MemberIncarnation) -> Vec<Instance> {
         let rows = self.context.rows.of_member(fenced).into_iter();
         let rows = rows.filter(|row| !row.step.is_end() && !self.running.contains_key(&RestartKey::of(row)));
@@ -286,10 +290,10 @@ impl Coordinator {
     async fn find_new_instances(
         &mut self,
         fenced: &MemberIncarnation,
-        proof: &StandingProof,
+        proof: &ValidProof,
     ) -> Result<Vec<Instance>, String> {
         let list = self.context.locator.list(&*self.context.worker.cluster).await?;
-        let is_here = |listed: &ListedInstance| matches!(&listed.place, Place::At { member, .. } if *member == fenced.0);
+        let is_here = |listed: &ListedInstance| matches!(&listed.place, InstanceLocation::At { member, .. } if *member == fenced.0);
         for row in self.context.rows.of_member(fenced) {
             let name = (row.project.clone(), row.instance.clone());
             let has_no_task = !row.step.is_end()
@@ -310,7 +314,8 @@ impl Coordinator {
             // A restart that ended because an earlier proof was withdrawn begins again with the next proof.
             let is_new = match self.context.rows.get(&key) {
                 Some(row) => {
-                    row.step == Step::ProofLost || (row.step == Step::GaveUp && row.target.is_none())
+                    row.step == RestartStep::ProofLost
+                        || (row.step == RestartStep::GaveUp && row.target.is_none())
                 }
                 None => true,
             };
@@ -325,41 +330,51 @@ impl Coordinator {
         Ok(new)
     }
 
-    /// Returns a new restart for an instance that was moved after an earlier proof and not started.
+    /// Returns a new restart row for an instance that an earlier restart moved but never started.
     ///
     /// The earlier restart was abandoned when the member lost its proof, because the instance might still
     /// have been running on that member.
     fn left_at_target(&self, key: &RestartKey, listed: &ListedInstance) -> Option<RecoveryRow> {
-        let Place::At { member: at, running: false } = &listed.place else { return None };
+        let InstanceLocation::At { member: at, running: false } = &listed.place else { return None };
         let is_left = |row: &RecoveryRow| {
-            row.step == Step::ProofLost && row.start && row.target.as_ref() == Some(at) && *at != row.member
+            row.step == RestartStep::ProofLost
+                && row.start
+                && row.target.as_ref() == Some(at)
+                && *at != row.member
         };
         let left = self.context.rows.latest(key).filter(is_left)?;
         // An instance that somebody has stopped since then stays stopped.
         let is_wanted = listed.was_running && self.context.proof(at).is_none();
         // The instance may have run on another member since. This member's proof does not cover that member.
         let may_start = is_wanted && self.context.rows.unsafe_elsewhere(key).is_empty();
-        may_start.then(|| RecoveryRow { target: left.target, start: true, step: Step::Moved, ..new_row(key) })
+        may_start.then(|| RecoveryRow {
+            target: left.target,
+            start: true,
+            step: RestartStep::Moved,
+            ..new_row(key)
+        })
     }
 
     /// Carries out the plan for one instance.
     async fn carry_out(
         &mut self,
         fenced: &MemberIncarnation,
-        proof: &StandingProof,
+        proof: &ValidProof,
         instance: &Instance,
-        plan: Plan,
+        plan: RestartPlan,
     ) {
         let (project, name) = (instance.project.clone(), instance.name.clone());
         let key = RestartKey { fenced: fenced.clone(), project, name };
         let (target, start) = match plan {
-            Plan::Restart(target) => (target, true),
-            Plan::Move(target) => (target, false),
-            Plan::Stay(Stays::NotFenced) => return,
-            Plan::Stay(stays @ (Stays::Architecture | Stays::NoTarget | Stays::NoRoom)) => {
+            RestartPlan::Restart(target) => (target, true),
+            RestartPlan::Move(target) => (target, false),
+            RestartPlan::Stay(StayReason::NotFenced) => return,
+            RestartPlan::Stay(
+                stays @ (StayReason::Architecture | StayReason::NoTarget | StayReason::NoRoom),
+            ) => {
                 return self.wait(&key, instance, stays.sentence()).await;
             }
-            Plan::Stay(stays) => return self.leave(&key, stays.sentence()).await,
+            RestartPlan::Stay(stays) => return self.leave(&key, stays.sentence()).await,
         };
         if let Some(origin) = self.context.unproven_origin(&key).await {
             let why = format!("It may still run on {origin}, which is neither Online nor proven off.");
@@ -370,7 +385,7 @@ impl Coordinator {
     }
 
     /// Stores a new restart and starts its task.
-    async fn begin(&mut self, fenced: &MemberIncarnation, proof: &StandingProof, row: RecoveryRow) {
+    async fn begin(&mut self, fenced: &MemberIncarnation, proof: &ValidProof, row: RecoveryRow) {
         // The task of an earlier proof may not have been joined yet. Two tasks must never share a restart.
         let is_free = !self.running.contains_key(&RestartKey::of(&row));
         if is_free
@@ -386,7 +401,7 @@ impl Coordinator {
 
     /// Records that an instance is not restarted elsewhere.
     async fn leave(&mut self, key: &RestartKey, sentence: &str) {
-        let row = RecoveryRow { step: Step::Stays, detail: sentence.to_owned(), ..new_row(key) };
+        let row = RecoveryRow { step: RestartStep::Stays, detail: sentence.to_owned(), ..new_row(key) };
         let SaveOutcome::Saved(_) = self.context.save(&row).await else {
             self.listed.remove(&key.fenced);
             return;
@@ -418,14 +433,14 @@ impl Coordinator {
     fn lost_target(&self, snapshot: &PassSnapshot, row: &RecoveryRow) -> bool {
         let Some(target) = &row.target else { return false };
         match row.step {
-            Step::Planned => !self.planner.is_usable(snapshot, target),
+            RestartStep::Planned => !self.planner.is_usable(snapshot, target),
             // The move may already have been requested, so only a target that is gone is replaced.
-            Step::Moving => !snapshot.is_online(target),
+            RestartStep::Moving => !snapshot.is_online(target),
             _ => false,
         }
     }
 
-    /// Sends new targets to the tasks that have lost theirs.
+    /// Sends a new target member to each restart task whose current target has become unusable.
     fn replace_lost_targets(
         &self,
         snapshot: &PassSnapshot,
@@ -441,7 +456,7 @@ impl Coordinator {
             let Some(instance) = self.planner.instance(&name) else { continue };
             let instance = [Instance { member: fenced.0.clone(), ..instance.clone() }];
             let plan = self.planner.plan(snapshot, &instance, &fenced.0, unfinished).pop();
-            if let Some(Plan::Restart(target) | Plan::Move(target)) = plan {
+            if let Some(RestartPlan::Restart(target) | RestartPlan::Move(target)) = plan {
                 sender.send_if_modified(|before| {
                     let is_new = before.as_ref() != Some(&target);
                     *before = Some(target);
@@ -481,9 +496,9 @@ impl Coordinator {
             self.unsummarized.remove(&fenced);
             self.context.worker.notices.send(Notice::Recovered {
                 member: fenced.0,
-                restarted: count(|row| row.step == Step::Done && row.start),
-                moved: count(|row| row.step == Step::Done && !row.start),
-                stayed: count(|row| row.step == Step::Stays),
+                restarted: count(|row| row.step == RestartStep::Done && row.start),
+                moved: count(|row| row.step == RestartStep::Done && !row.start),
+                stayed: count(|row| row.step == RestartStep::Stays),
                 gave_up: count(|row| row.step.is_failure()),
             });
         }
@@ -499,7 +514,7 @@ fn new_row(key: &RestartKey) -> RecoveryRow {
         instance: key.name.clone(),
         target: None,
         start: false,
-        step: Step::Planned,
+        step: RestartStep::Planned,
         attempts: 0,
         detail: String::new(),
     }
@@ -515,7 +530,8 @@ mod tests {
     use crate::shell::LoopSender;
     use crate::shell::tests::harness::Harness;
 
-    /// The task of a withdrawn proof may end while the next proof is stored.
+    /// A restart task that began under a withdrawn proof may still be finishing when the next proof is
+    /// stored.
     #[tokio::test(start_paused = true)]
     async fn two_tasks_never_share_a_restart() {
         let harness = Harness::new();
@@ -526,7 +542,7 @@ mod tests {
         let (leader_loop, _questions) = LoopSender::channel();
         let mut coordinator = Coordinator::new(Arc::new(RecoveryContext::new(worker, lease, leader_loop)));
         let fenced = (MemberName::from("s3"), Incarnation(1));
-        let proof = StandingProof {
+        let proof = ValidProof {
             incarnation: fenced.1,
             kind: ProofKind::PowerOff,
             proven_at: BootTime::default(),

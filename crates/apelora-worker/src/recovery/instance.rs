@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::recovery::{Act, Heard, Permission, RecoveryRow, Restart, Step};
+use apelora_fencing::recovery::{ActionResult, Permission, RecoveryRow, Restart, RestartAction, RestartStep};
 use apelora_fencing::supervisor::Obstacle;
 use apelora_fencing::{BootTime, Incarnation, MemberName};
-use apelora_incus::{Client, Ended, IncusError, OperationId, Problem};
+use apelora_incus::{Client, IncusError, OperationId, OperationOutcome, Problem};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -16,15 +16,16 @@ use super::probes::Liveness;
 use crate::metrics::RestartOutcome;
 use crate::notice::Notice;
 
-/// Time limit for the request of a move or a start (tests/data/incus/README.md section 6).
+/// Time limit for the cluster to accept a move or start request (tests/data/incus/README.md section 6).
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
 /// Time limit for a move, which only changes the cluster's database.
 const MOVE_LIMIT: Duration = Duration::from_secs(60);
-/// Time limit for a start. On timeout, the start continues in the cluster and the instance is checked again.
+/// Time limit for starting an instance. On timeout, Incus continues the start, and the worker checks the
+/// instance again.
 const START_LIMIT: Duration = Duration::from_secs(180);
 /// How long the cluster may be unreadable before this is reported.
 const UNREADABLE_LIMIT: Duration = Duration::from_secs(60);
-/// Pause before the database, or the fenced member, is asked again.
+/// Delay before retrying a database write or probing the fenced member again.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// Longest sleep between two checks of the boot clock. Timers stop during a suspend; that clock does not.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
@@ -39,7 +40,7 @@ pub(super) struct RestartTask {
     ready: watch::Receiver<BTreeSet<MemberName>>,
     /// When the member was proven off, if known.
     proven_at: Option<BootTime>,
-    /// Since when queries about the instance have been failing.
+    /// When queries about the instance began to fail.
     unreadable_since: Option<BootTime>,
     /// Whether the failing queries were reported.
     unreadable_reported: bool,
@@ -51,7 +52,7 @@ pub(super) struct RestartTask {
 enum Pause {
     /// The state machine wants to wait.
     Wait(Duration),
-    /// The restart may not continue at the moment. Contains the time to wait before asking for permission
+    /// The restart may not continue at the moment. The value is how long to wait before asking for permission
     /// again.
     NotNow(Duration),
     /// The database did not answer. The same step is tried again.
@@ -92,11 +93,11 @@ impl RestartTask {
             match pause {
                 Pause::Wait(time) => {
                     self.sleep(time).await;
-                    self.restart.heard(Heard::Rested);
+                    self.restart.heard(ActionResult::Waited);
                 }
                 Pause::NotNow(time) => {
                     self.wait_for_permission(time).await;
-                    self.restart.heard(Heard::Rested);
+                    self.restart.heard(ActionResult::Waited);
                 }
                 Pause::Retry => self.sleep(RETRY_PAUSE).await,
                 Pause::Ended => return,
@@ -123,7 +124,7 @@ impl RestartTask {
             let permission = self.context.leader_loop.may_recover(&member, incarnation).await;
             let act = self.restart.next(permission);
             let refusal = match &act {
-                Act::Move(_) | Act::Start => {
+                RestartAction::Move(_) | RestartAction::Start => {
                     let refusal = self.liveness_refusal(&member, incarnation).await;
                     // Ask for permission again, because probing the fenced member may have taken a second.
                     let permission = self.context.leader_loop.may_recover(&member, incarnation).await;
@@ -133,7 +134,7 @@ impl RestartTask {
                     refusal
                 }
                 // The row must not say that a step has begun if the step would be refused.
-                Act::Note(row) if self.begins_step(row) => {
+                RestartAction::Save(row) if self.begins_step(row) => {
                     if self.liveness_refusal(&member, incarnation).await.is_some() {
                         return Pause::Wait(RETRY_PAUSE);
                     }
@@ -142,41 +143,43 @@ impl RestartTask {
                 _ => None,
             };
             let heard = match &act {
-                Act::Note(row) => match self.context.save(row).await {
+                RestartAction::Save(row) => match self.context.save(row).await {
                     SaveOutcome::Saved(before) => {
                         self.report_step(before, row);
-                        Heard::Noted
+                        ActionResult::Saved
                     }
                     SaveOutcome::Retry => return Pause::Retry,
                     SaveOutcome::LeaseLost => return Pause::Ended,
                 },
-                Act::Rest(time) if permission == Permission::Granted => return Pause::Wait(*time),
-                Act::Rest(time) => return Pause::NotNow(*time),
-                Act::End => return Pause::Ended,
-                Act::Look | Act::Move(_) | Act::Start => {
+                RestartAction::Wait(time) if permission == Permission::Granted => return Pause::Wait(*time),
+                RestartAction::Wait(time) => return Pause::NotNow(*time),
+                RestartAction::End => return Pause::Ended,
+                RestartAction::Locate | RestartAction::Move(_) | RestartAction::Start => {
                     if client.is_none() {
                         client = self.context.worker.cluster.client();
                     }
                     match (&client, refusal) {
-                        (_, Some(why)) => Heard::Unreadable(why),
+                        (_, Some(why)) => ActionResult::Unreadable(why),
                         (Some(client), None) => self.request(client, &act).await,
-                        (None, None) => Heard::Unreadable("there is no endpoint of the cluster".into()),
+                        (None, None) => {
+                            ActionResult::Unreadable("there is no endpoint of the cluster".into())
+                        }
                     }
                 }
             };
             match &heard {
-                Heard::Trouble(why) => {
+                ActionResult::Failed(why) => {
                     self.clear_unreadable();
                     self.report_problem(why);
                 }
-                Heard::Unreadable(why) => {
+                ActionResult::Unreadable(why) => {
                     // Another endpoint may answer.
                     client = None;
                     if permission == Permission::Granted {
                         self.report_unreadable(why);
                     }
                 }
-                Heard::Accepted | Heard::Noted => self.clear_unreadable(),
+                ActionResult::Accepted | ActionResult::Saved => self.clear_unreadable(),
                 _ => {}
             }
             self.restart.heard(heard);
@@ -189,7 +192,7 @@ impl RestartTask {
                     self.context.store_seen_alive(&member, &proof).await;
                 }
                 let why = format!(
-                    "one of them runs on {member}, which may be back; if it is not to be back, switch it off"
+                    "one of them runs on {member}, which may be back; if it should not be running, switch it off"
                 );
                 self.context.report_wait(&(member.clone(), incarnation), &why);
             }
@@ -198,16 +201,18 @@ impl RestartTask {
 
     /// Whether storing `row` marks the beginning of a move or a start.
     fn begins_step(&self, row: &RecoveryRow) -> bool {
-        matches!(row.step, Step::Moving | Step::Starting)
+        matches!(row.step, RestartStep::Moving | RestartStep::Starting)
             && self.context.rows.get(&RestartKey::of(row)).is_none_or(|stored| stored.step < row.step)
     }
 
-    /// Explains why nothing may be moved or started: the fenced member shows signs of life, or the instance may
-    /// still run on an earlier server.
+    /// Returns why the instance must not be moved or started now, or `None` if that is safe.
+    ///
+    /// It is unsafe if the fenced member shows signs of life, or if the instance may still run on an earlier
+    /// server.
     async fn liveness_refusal(&self, member: &MemberName, incarnation: Incarnation) -> Option<String> {
         let RecoveryContext { worker, liveness, .. } = &*self.context;
         let Some(proof) = self.context.proof(member).filter(|proof| proof.incarnation == incarnation) else {
-            return Some("it may not go on at the moment".to_owned());
+            return Some("the restart may not continue at the moment".to_owned());
         };
         let fenced = (member.clone(), incarnation);
         if let Some(origin) = self.context.unproven_origin(&RestartKey::of(self.restart.row())).await {
@@ -229,23 +234,23 @@ impl RestartTask {
     }
 
     /// Sends the request for one step to the cluster and waits for its result.
-    async fn request(&self, client: &Client, act: &Act) -> Heard {
+    async fn request(&self, client: &Client, act: &RestartAction) -> ActionResult {
         let row = self.restart.row();
         let (project, name) = (row.project.as_str(), row.instance.as_str());
         let deadline = Instant::now() + REQUEST_LIMIT;
         match act {
-            Act::Move(target) => {
+            RestartAction::Move(target) => {
                 let operation = client.move_instance(project, name, target.as_str(), deadline).await;
                 wait_for(client, operation, MOVE_LIMIT).await
             }
-            Act::Start => {
+            RestartAction::Start => {
                 wait_for(client, client.start_instance(project, name, deadline).await, START_LIMIT).await
             }
             _ => self.context.locator.locate(&*self.context.worker.cluster, client, project, name).await,
         }
     }
 
-    /// Sleeps for this long on the boot clock.
+    /// Sleeps for `time`, measured on the boot clock.
     async fn sleep(&self, time: Duration) {
         let clock = &self.context.worker.clock;
         let until = clock.boot() + time;
@@ -258,7 +263,7 @@ impl RestartTask {
         }
     }
 
-    /// Waits until a pass allows the restart to continue, but at most this long.
+    /// Waits until a pass allows the restart to continue, or until `limit` has elapsed.
     async fn wait_for_permission(&self, limit: Duration) {
         let member = self.restart.row().member.clone();
         let mut ready = self.ready.clone();
@@ -278,7 +283,8 @@ impl RestartTask {
         self.unreadable_reported = false;
     }
 
-    /// Reports once that the cluster remains unreadable, even if each endpoint fails with a different error.
+    /// Reports that the cluster has been unreadable for `UNREADABLE_LIMIT`. Only one report is sent, even if
+    /// the error `why` changes.
     fn report_unreadable(&mut self, why: &str) {
         let now = self.context.worker.clock.boot();
         let since = *self.unreadable_since.get_or_insert(now);
@@ -298,28 +304,28 @@ impl RestartTask {
     }
 
     /// Sends notices and updates metrics after a new step was stored.
-    fn report_step(&self, before: Option<Step>, row: &RecoveryRow) {
-        let before = before.unwrap_or(Step::Planned);
+    fn report_step(&self, before: Option<RestartStep>, row: &RecoveryRow) {
+        let before = before.unwrap_or(RestartStep::Planned);
         if before == row.step {
             return;
         }
         let worker = &self.context.worker;
         let (project, instance) = (row.project.clone(), row.instance.clone());
-        let arrived = matches!(row.step, Step::Moved | Step::Starting | Step::Done);
-        if let (true, true, Some(to)) = (before < Step::Moved, arrived, row.target.clone()) {
+        let arrived = matches!(row.step, RestartStep::Moved | RestartStep::Starting | RestartStep::Done);
+        if let (true, true, Some(to)) = (before < RestartStep::Moved, arrived, row.target.clone()) {
             let (project, instance) = (project.clone(), instance.clone());
             worker.notices.send(Notice::Moved { project, instance, to });
         }
         match (row.step, row.target.clone()) {
-            (Step::Done, Some(on)) if row.start => {
+            (RestartStep::Done, Some(on)) if row.start => {
                 worker.metrics.restart_ended(RestartOutcome::Restarted);
                 if let Some(proven_at) = self.proven_at {
                     worker.metrics.instance_restarted(worker.clock.boot().since(proven_at));
                 }
                 worker.notices.send(Notice::Started { project, instance, on });
             }
-            (Step::Done, _) => worker.metrics.restart_ended(RestartOutcome::Moved),
-            (Step::GaveUp | Step::ProofLost, _) => {
+            (RestartStep::Done, _) => worker.metrics.restart_ended(RestartOutcome::Moved),
+            (RestartStep::GaveUp | RestartStep::ProofLost, _) => {
                 worker.metrics.restart_ended(RestartOutcome::GaveUp);
                 if self.restart.is_doubtful() {
                     worker.metrics.may_run_twice();
@@ -334,19 +340,25 @@ impl RestartTask {
 }
 
 /// Waits for an operation of the cluster and returns its result.
-async fn wait_for(client: &Client, operation: Result<OperationId, IncusError>, limit: Duration) -> Heard {
+async fn wait_for(
+    client: &Client,
+    operation: Result<OperationId, IncusError>,
+    limit: Duration,
+) -> ActionResult {
     let operation = match operation {
         Ok(operation) => operation,
         // The request was not sent, so it does not count as an attempt.
         Err(why) if !why.may_have_been_sent() && !matches!(why.problem, Problem::Name { .. }) => {
-            return Heard::Unreadable(why.to_string());
+            return ActionResult::Unreadable(why.to_string());
         }
-        Err(why) => return Heard::Trouble(why.to_string()),
+        Err(why) => return ActionResult::Failed(why.to_string()),
     };
     match client.wait(&operation, Instant::now() + limit).await {
-        Ok(Ended::Success) => Heard::Accepted,
-        Ok(Ended::Failed { text, .. }) => Heard::Trouble(text),
-        Ok(Ended::Unknown) => Heard::Trouble("the cluster does not know how it ended".into()),
-        Err(why) => Heard::Trouble(format!("it is not known how it ended: {why}")),
+        Ok(OperationOutcome::Success) => ActionResult::Accepted,
+        Ok(OperationOutcome::Failed { text, .. }) => ActionResult::Failed(text),
+        Ok(OperationOutcome::Unknown) => {
+            ActionResult::Failed("the cluster does not know how it ended".into())
+        }
+        Err(why) => ActionResult::Failed(format!("it is not known how it ended: {why}")),
     }
 }

@@ -24,13 +24,13 @@ use self::context::{PassSnapshot, RecoveryContext};
 use crate::shell::{Context, LeaderLease, LoopSender};
 
 /// The leader loop's handle to the recovery task of one leadership.
-pub(crate) struct Recovery {
+pub(crate) struct RecoveryHandle {
     context: Arc<RecoveryContext>,
     /// `None` after [`Self::stop`].
     snapshots: Option<watch::Sender<PassSnapshot>>,
 }
 
-impl Recovery {
+impl RecoveryHandle {
     /// Returns the handle, and the task that does the work.
     pub(crate) fn new(
         worker: Arc<Context>,
@@ -44,7 +44,7 @@ impl Recovery {
 
     /// Hands the result of a pass to the recovery task.
     ///
-    /// `view` is the member list, if it could be read. `stored` holds the most recently read database rows.
+    /// `view` is the member list, if it could be read. `stored` holds the latest rows read from the database.
     pub(crate) fn update(
         &mut self,
         now: BootTime,
@@ -67,7 +67,8 @@ impl Recovery {
         report::instances(&self.context, member)
     }
 
-    /// Returns why the restarts of a fenced member wait although its proof allows them.
+    /// Returns what is blocking the restart of a fenced member's instances, even though the member has a
+    /// valid proof.
     pub(crate) fn obstacle(&self, member: &MemberName) -> Option<Obstacle> {
         self.context.alive(member)
     }
@@ -80,8 +81,8 @@ impl Recovery {
 
 /// Decides whether a restart may continue.
 ///
-/// `may` is the supervisor's answer, `stored` the rows of the latest pass. The permission ends permanently
-/// when the member has a newer incarnation or has lost its proof.
+/// `may` is the supervisor's answer, and `stored` holds the database rows that the latest pass read. The
+/// permission ends permanently when the member has a newer incarnation or has lost its proof.
 pub(crate) fn permission(
     may: bool,
     stored: &Persisted,

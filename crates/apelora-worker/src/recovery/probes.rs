@@ -1,4 +1,5 @@
-//! Checks before each move and start: where the instance is, and whether its old member is silent.
+//! Probes that run before each move and start. They locate the instance and check that its old member does
+//! not answer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,28 +7,31 @@ use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
 use std::time::Duration;
 
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::recovery::{Heard, Place};
+use apelora_fencing::recovery::{ActionResult, InstanceLocation};
 use apelora_fencing::{BootTime, Clock, Incarnation, MemberName};
 use apelora_incus::{Client, InstanceConfig, Refusal};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::context::StandingProof;
+use super::context::ValidProof;
 use crate::shell::Cluster;
 
-/// Time limit for asking about one instance.
+/// Time limit for asking Incus about one instance.
 ///
-/// The cluster forwards this request to the instance's member. If that member is down, the request hangs for
-/// 10 s. This can happen until half a minute after the member is listed as Offline. Listing all instances
-/// returns immediately during that time.
+/// Incus forwards this request to the instance's member. If that member is down, the request hangs for 10 s,
+/// even up to half a minute after Incus lists the member as Offline. The worker therefore gives up early and
+/// lists all instances instead, which returns immediately during that time.
 const INSTANCE_LIMIT: Duration = Duration::from_secs(2);
-/// Time limit for the list of all instances (tests/data/incus/README.md section 6).
+/// Time limit for listing all instances (tests/data/incus/README.md section 6).
 const LIST_LIMIT: Duration = Duration::from_secs(35);
-/// Requests about the same member within this time share one answer.
+/// How long the result of probing a member is cached, so that concurrent restart tasks share it.
 const SHARED_ANSWER: Duration = Duration::from_millis(500);
-/// A member that answers this soon after a person confirmed it off counts as having answered all along.
+/// Time window for the first probe after a person has confirmed that a member is off.
+///
+/// If the member answers that probe within the window, it is assumed to have been answering ever since the
+/// confirmation.
 const ANSWERED_AT_CONFIRMATION: Duration = Duration::from_secs(60);
-/// A proof counts as newer than the member's last answer only if it is at least this much later.
+/// How much later than a member's last sign of life a proof must be in order to overrule that sign.
 ///
 /// The margin is needed because a proof's time is only accurate to a few seconds.
 const NEW_PROOF: Duration = Duration::from_secs(20);
@@ -40,18 +44,20 @@ pub(super) type InstanceName = (String, String);
 /// Every instance that the cluster lists.
 pub(super) type InstanceList = BTreeMap<InstanceName, ListedInstance>;
 
-/// What the list of all instances says about one of them.
+/// One instance, as it appears in the cluster's list of all instances.
 pub(super) struct ListedInstance {
-    pub(super) place: Place,
-    /// Whether the last stored power state is "running". False if the instance was stopped or its member is
-    /// unreachable.
+    pub(super) place: InstanceLocation,
+    /// Whether the instance's configuration in Incus gives "running" as its last power state.
+    ///
+    /// Incus omits the configuration if the instance's member is unreachable, so the field is `false` in that
+    /// case.
     pub(super) was_running: bool,
 }
 
-/// Finds out on which member an instance is.
+/// Finds out which member an instance is on.
 ///
-/// An instance of a dead member appears only in the list of all instances (tests/data/incus/README.md section 0, fact 5).
-/// Tasks that wait for that list at the same time share it.
+/// If that member is dead, a direct lookup fails, and only Incus' list of all instances shows the instance
+/// (tests/data/incus/README.md section 0, fact 5). Concurrent tasks share one request for that list.
 #[derive(Default)]
 pub(super) struct InstanceLocator {
     requests: AtomicU64,
@@ -60,7 +66,7 @@ pub(super) struct InstanceLocator {
 }
 
 impl InstanceLocator {
-    /// Returns a list of all instances that was read after this call. The error text is human-readable.
+    /// Returns a fresh list of all instances, read after this call began. The error text is human-readable.
     pub(super) async fn list(&self, cluster: &dyn Cluster) -> Result<Arc<InstanceList>, String> {
         let deadline = Instant::now() + LIST_LIMIT;
         let request = self.requests.fetch_add(1, Ordering::SeqCst);
@@ -84,51 +90,57 @@ impl InstanceLocator {
         Ok(list)
     }
 
-    /// Finds one instance. It counts as deleted only when two requests agree.
+    /// Locates one instance. It counts as deleted only if a direct lookup returns "not found" and the full
+    /// list omits it too.
     pub(super) async fn locate(
         &self,
         cluster: &dyn Cluster,
         client: &Client,
         project: &str,
         name: &str,
-    ) -> Heard {
+    ) -> ActionResult {
         let failure = match client.instance(project, name, Instant::now() + INSTANCE_LIMIT).await {
-            Ok(instance) => return Heard::Place(place(&instance)),
+            Ok(instance) => return ActionResult::Located(place(&instance)),
             Err(failure) => failure,
         };
         match self.list(cluster).await {
-            Err(problem) => Heard::Unreadable(problem),
+            Err(problem) => ActionResult::Unreadable(problem),
             Ok(list) => match list.get(&(project.to_owned(), name.to_owned())) {
-                Some(listed) => Heard::Place(listed.place.clone()),
-                None if failure.refusal() == Some(Refusal::NotFound) => Heard::Place(Place::Gone),
-                None => Heard::Unreadable(failure.to_string()),
+                Some(listed) => ActionResult::Located(listed.place.clone()),
+                None if failure.refusal() == Some(Refusal::NotFound) => {
+                    ActionResult::Located(InstanceLocation::Gone)
+                }
+                None => ActionResult::Unreadable(failure.to_string()),
             },
         }
     }
 }
 
-fn place(instance: &apelora_incus::Instance) -> Place {
+fn place(instance: &apelora_incus::Instance) -> InstanceLocation {
     let member = MemberName::from(instance.location.as_str());
     // A frozen instance counts as running, because it has its storage open. "Ready" is a running instance
     // that reported itself ready.
-    Place::At { member, running: matches!(instance.status.as_str(), "Running" | "Ready" | "Frozen") }
+    InstanceLocation::At {
+        member,
+        running: matches!(instance.status.as_str(), "Running" | "Ready" | "Frozen"),
+    }
 }
 
 /// Checks whether a fenced member answers at its own address.
 ///
-/// A booting member begins to answer about a second before it starts its instances. The others list it as
-/// Offline until the next round of heartbeats: 3 s as measured, up to 10 s with the default threshold. An
-/// instance that is moved and started in that time runs twice. So the member's own address is asked directly
-/// before each move and each start. Silence is no proof that it is off.
+/// A booting member begins to answer about a second before it starts its instances. The other members list it
+/// as Offline until the next round of heartbeats: 3 s as measured, up to 10 s with the default threshold. An
+/// instance that is moved and started in that time runs twice. So the worker probes the member's own address
+/// immediately before each move and each start. A missing answer does not prove that the member is off.
 ///
 /// After it has answered once, the member may run every instance that was not moved by then, even if it falls
 /// silent again. This is stored with the proof, so that the next leader knows it too. Restarts then wait
 /// until the member is listed as Online (a new incarnation), is proven off again, or is confirmed off by a
 /// person.
 ///
-/// A person's confirmation overrules a member that has answered continuously since the confirmation. It does
-/// not overrule a member that fell silent after the confirmation and then answered (PROOF-PERSON-WINS in
-/// tests/data/fencing/README.md).
+/// If a person has confirmed the member off and its address has answered continuously since then, the answers
+/// are ignored. But if the address falls silent after the confirmation and later answers, the member counts
+/// as alive (PROOF-PERSON-WINS in tests/data/fencing/README.md).
 #[derive(Default)]
 pub(super) struct LivenessProbe(SyncMutex<BTreeMap<MemberName, Arc<Mutex<ProbeHistory>>>>);
 
@@ -147,16 +159,16 @@ pub(super) enum Liveness {
 #[derive(Default)]
 struct ProbeHistory {
     incarnation: Incarnation,
-    /// Time and result of the latest request.
+    /// When the member was last probed, and whether it answered.
     latest: Option<(BootTime, bool)>,
     /// When the member was last seen alive.
     alive_at: Option<BootTime>,
-    /// When a person confirmed the member off, and whether it has answered ever since.
+    /// When a person confirmed that the member is off, and whether the member has answered every probe since.
     confirmation: Option<(BootTime, bool)>,
 }
 
 impl ProbeHistory {
-    /// Returns the history of this incarnation, discarding that of an older one.
+    /// Returns the probe history of `incarnation`, discarding that of an older incarnation.
     fn of(&mut self, incarnation: Incarnation) -> &mut Self {
         if self.incarnation != incarnation {
             *self = Self { incarnation, ..Self::default() };
@@ -165,7 +177,7 @@ impl ProbeHistory {
     }
 
     /// Whether a person's confirmation overrules the member's answers.
-    fn is_overruled(&mut self, now: BootTime, proof: &StandingProof, answers: bool) -> bool {
+    fn is_overruled(&mut self, now: BootTime, proof: &ValidProof, answers: bool) -> bool {
         if proof.kind != ProofKind::Person {
             return false;
         }
@@ -195,7 +207,7 @@ impl LivenessProbe {
         cluster: &dyn Cluster,
         clock: &dyn Clock,
         member: &MemberName,
-        proof: &StandingProof,
+        proof: &ValidProof,
     ) -> Liveness {
         let history = self.history(member);
         let requested_at = clock.boot();
@@ -228,7 +240,7 @@ impl LivenessProbe {
         Liveness::Silent
     }
 
-    /// Records that the member was seen alive by other means than a probe.
+    /// Records that the member was seen alive by something other than a probe.
     pub(super) async fn saw_alive(&self, member: &MemberName, incarnation: Incarnation, at: BootTime) {
         self.history(member).lock().await.of(incarnation).alive_at = Some(at);
     }
@@ -257,7 +269,11 @@ mod tests {
                 config: None,
                 has_backups: None,
             };
-            assert_eq!(place(&instance), Place::At { member: "s2".into(), running: is }, "{status}");
+            assert_eq!(
+                place(&instance),
+                InstanceLocation::At { member: "s2".into(), running: is },
+                "{status}"
+            );
         }
     }
 }

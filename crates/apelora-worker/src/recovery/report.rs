@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use apelora_fencing::recovery::{RecoveryRow, Step};
-use apelora_fencing::restart::{Instance, Plan};
+use apelora_fencing::recovery::{RecoveryRow, RestartStep};
+use apelora_fencing::restart_plan::{Instance, RestartPlan};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::supervisor::Obstacle;
 use apelora_fencing::{BootTime, MemberName};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::context::{MemberIncarnation, PassSnapshot, RecoveryContext};
 use crate::notice::Notice;
 
-/// Restarts that wait for this long are reported.
+/// How long restarts may be blocked before a warning is sent.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// Replaces `WAIT_LIMIT` when the wrong server may have been switched off.
 const WAIT_LIMIT_IN_DANGER: Duration = Duration::from_secs(10);
@@ -23,7 +23,8 @@ const UPTIME_LIMIT: Duration = Duration::from_secs(5);
 /// Attempts to read a member's uptime before a warning is sent without it.
 const UPTIME_ATTEMPTS: u32 = 3;
 
-/// Returns the restarts of a fenced member, and plans for instances that have none yet.
+/// Returns the status of each of `member`'s instances: its restart's progress, or its plan if no restart has
+/// begun.
 pub(super) fn instances(context: &RecoveryContext, member: &MemberName) -> Vec<InstanceStatus> {
     let planned = context.plans.lock().unwrap_or_else(PoisonError::into_inner).get(member).cloned();
     let fenced = context.proof(member).map(|proof| (member.clone(), proof.incarnation));
@@ -35,13 +36,15 @@ pub(super) fn instances(context: &RecoveryContext, member: &MemberName) -> Vec<I
 }
 
 /// Describes what would happen to an instance if its member were fenced.
-pub(super) fn planned(instance: &Instance, plan: &Plan) -> InstanceStatus {
+pub(super) fn planned(instance: &Instance, plan: &RestartPlan) -> InstanceStatus {
     let (word, target, sentence) = match plan {
-        Plan::Restart(to) => ("restart", Some(to), format!("It would be moved to {to} and started there.")),
-        Plan::Move(to) => {
-            ("move", Some(to), format!("It would be moved to {to} and not started, as it is configured."))
+        RestartPlan::Restart(to) => {
+            ("restart", Some(to), format!("It would be moved to {to} and started there."))
         }
-        Plan::Stay(stays) => ("stay", None, stays.sentence().to_owned()),
+        RestartPlan::Move(to) => {
+            ("move", Some(to), format!("It would be moved to {to} and left stopped, as configured."))
+        }
+        RestartPlan::Stay(stays) => ("stay", None, stays.sentence().to_owned()),
     };
     InstanceStatus {
         project: instance.project.clone(),
@@ -57,7 +60,7 @@ pub(super) fn planned(instance: &Instance, plan: &Plan) -> InstanceStatus {
 fn progress(row: &RecoveryRow) -> InstanceStatus {
     let to = row.target.as_ref().map_or("another member", MemberName::as_str);
     let word = match (row.step, row.start) {
-        (Step::Stays, _) => "stay",
+        (RestartStep::Stays, _) => "stay",
         (_, true) => "restart",
         (_, false) => "move",
     };
@@ -68,14 +71,14 @@ fn progress(row: &RecoveryRow) -> InstanceStatus {
     };
     let sentence = match row.step {
         // Here the detail is a whole sentence.
-        Step::Planned if row.target.is_none() => format!("It waits. {}", row.detail),
-        Step::Planned => format!("It is going to be moved to {to}.{trouble}"),
-        Step::Moving => format!("It is being moved to {to}.{trouble}"),
-        Step::Moved => format!("It was moved to {to} and is going to be started.{trouble}"),
-        Step::Starting => format!("It is on {to} and is being started.{trouble}"),
-        Step::Done => format!("It {}.", row.detail),
-        Step::Stays => row.detail.clone(),
-        Step::GaveUp | Step::ProofLost => format!("Given up: {}.", row.detail),
+        RestartStep::Planned if row.target.is_none() => format!("It waits. {}", row.detail),
+        RestartStep::Planned => format!("It is going to be moved to {to}.{trouble}"),
+        RestartStep::Moving => format!("It is being moved to {to}.{trouble}"),
+        RestartStep::Moved => format!("It was moved to {to} and is going to be started.{trouble}"),
+        RestartStep::Starting => format!("It is on {to} and is being started.{trouble}"),
+        RestartStep::Done => format!("It {}.", row.detail),
+        RestartStep::Stays => row.detail.clone(),
+        RestartStep::GaveUp | RestartStep::ProofLost => format!("Given up: {}.", row.detail),
     };
     InstanceStatus {
         project: row.project.clone(),
@@ -119,14 +122,16 @@ impl StalledRestarts {
     }
 }
 
-/// Warns when a returned member may still run instances that were started elsewhere.
+/// Warns when a member that has come back may still be running instances that were restarted elsewhere.
 ///
-/// Contains the number of attempts to read each member's uptime. Nothing is stopped automatically.
+/// It only warns and never stops an instance. The wrapped map counts the attempts to read each member's
+/// uptime.
 #[derive(Default)]
 pub(super) struct ReturnedMembers(BTreeMap<MemberIncarnation, u32>);
 
 impl ReturnedMembers {
-    /// Compares each returned member's uptime with the age of its proof.
+    /// Checks whether each member that has come back has rebooted, by comparing its uptime with the age of
+    /// its proof.
     pub(super) async fn check(&mut self, context: &RecoveryContext, snapshot: &PassSnapshot) {
         self.0.retain(|(member, incarnation), _| {
             snapshot.returned.get(member).is_some_and(|proof| proof.incarnation == *incarnation)
@@ -141,7 +146,7 @@ impl ReturnedMembers {
                 .rows
                 .of_member(&fenced)
                 .into_iter()
-                .filter(|row| row.step == Step::Done)
+                .filter(|row| row.step == RestartStep::Done)
                 .map(|row| format!("{}/{}", row.project, row.instance))
                 .collect();
             if restarted.is_empty() {
@@ -178,7 +183,8 @@ async fn uptime(context: &RecoveryContext, member: &MemberName) -> Option<Durati
     u64::try_from(state.uptime).ok().map(Duration::from_secs)
 }
 
-/// Returns the evidence that a returned server has not rebooted; `None` if it has.
+/// Returns an explanation if `uptime` shows that the server has not rebooted since its proof, otherwise
+/// `None`.
 fn not_rebooted(uptime: Duration, proof_age: Duration) -> Option<String> {
     (uptime >= proof_age).then(|| {
         format!(

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use apelora_fencing::recovery::RecoveryRow;
-use apelora_fencing::restart::{self, Instance, Plan, Room};
-use apelora_fencing::view::{ClusterView, Status};
+use apelora_fencing::restart_plan::{self, Instance, MemberCapacity, RestartPlan};
+use apelora_fencing::view::{ClusterView, ListedStatus};
 use apelora_fencing::{BootTime, MemberName};
 use apelora_incus::{Client, Member};
 use tokio::task::JoinSet;
@@ -21,9 +21,10 @@ use crate::shell::Context;
 const CACHE_LIFETIME: Duration = Duration::from_secs(30);
 /// Time limit for reading the stored inventory.
 const INVENTORY_LIMIT: Duration = Duration::from_secs(5);
-/// Time limit for the member list.
+/// Time limit for reading the member list.
 const MEMBERS_LIMIT: Duration = Duration::from_secs(5);
-/// Time limit for asking one member for its free memory. Members that do not answer are chosen last.
+/// Time limit for asking one member for its free memory. Members that do not answer are the last choice as
+/// restart targets.
 const MEMORY_LIMIT: Duration = Duration::from_secs(3);
 /// Time limit for asking all members for their free memory.
 const ALL_MEMORY_LIMIT: Duration = Duration::from_secs(20);
@@ -36,7 +37,7 @@ const CONCURRENT_REQUESTS: usize = 8;
 #[derive(Default)]
 pub(super) struct TargetPlanner {
     inventory: Option<(BootTime, Inventory)>,
-    capacities: Option<(BootTime, Vec<Room>)>,
+    capacities: Option<(BootTime, Vec<MemberCapacity>)>,
 }
 
 /// The stored instances, indexed.
@@ -50,7 +51,7 @@ struct Inventory {
 impl Inventory {
     fn new(mut instances: Vec<Instance>) -> Self {
         let mut inventory = Self::default();
-        restart::sort(&mut instances);
+        restart_plan::sort(&mut instances);
         for instance in instances {
             let name = (instance.project.clone(), instance.name.clone());
             inventory.by_member.entry(instance.member.clone()).or_default().push(instance.clone());
@@ -61,7 +62,8 @@ impl Inventory {
 }
 
 impl TargetPlanner {
-    /// Refreshes stale caches. Returns whether both are recent enough to plan with.
+    /// Refreshes the cached inventory and capacities if they are stale. Returns whether both are now fresh
+    /// enough for planning.
     ///
     /// Data read before `since` is stale, even if it is younger than the usual lifetime.
     pub(super) async fn refresh(
@@ -105,18 +107,19 @@ impl TargetPlanner {
         instances.map_or(&[], Vec::as_slice)
     }
 
-    /// Plans the restart of `instances` as if `fenced` were proven off. `unfinished` restarts take up capacity.
+    /// Plans the restart of `instances` as if the member `fenced` were proven off. The plan reserves capacity
+    /// for the restarts in `unfinished`.
     pub(super) fn plan(
         &self,
         snapshot: &PassSnapshot,
         instances: &[Instance],
         fenced: &MemberName,
         unfinished: &[RecoveryRow],
-    ) -> Vec<Plan> {
+    ) -> Vec<RestartPlan> {
         let mut all_fenced: BTreeSet<_> = snapshot.fenced.keys().cloned().collect();
         all_fenced.insert(fenced.clone());
         let all_fenced: Vec<_> = all_fenced.into_iter().collect();
-        restart::plan(instances, &all_fenced, &self.free_capacities(snapshot, unfinished))
+        restart_plan::plan(instances, &all_fenced, &self.free_capacities(snapshot, unfinished))
     }
 
     /// Whether an instance may be moved to `member` now, as far as is known.
@@ -128,7 +131,7 @@ impl TargetPlanner {
     }
 
     /// Returns each member's capacity minus what unfinished restarts will use.
-    fn free_capacities(&self, snapshot: &PassSnapshot, unfinished: &[RecoveryRow]) -> Vec<Room> {
+    fn free_capacities(&self, snapshot: &PassSnapshot, unfinished: &[RecoveryRow]) -> Vec<MemberCapacity> {
         let mut capacities = self.capacities.as_ref().map(|(_, all)| all.clone()).unwrap_or_default();
         for capacity in &mut capacities {
             capacity.online &= snapshot.is_online(&capacity.member);
@@ -148,13 +151,13 @@ impl TargetPlanner {
 ///
 /// `view` is the member list of the leader's latest pass. A member counts as online only if it is Online both
 /// there and in the list read here.
-async fn read_capacities(context: &Context, view: &ClusterView) -> Result<Vec<Room>, String> {
+async fn read_capacities(context: &Context, view: &ClusterView) -> Result<Vec<MemberCapacity>, String> {
     let client = context.cluster.client().ok_or("there is no endpoint of the cluster")?;
     let listed =
         client.members(Instant::now() + MEMBERS_LIMIT).await.map_err(|failure| failure.to_string())?;
     let is_online = |member: &Member| {
         let judged = view.status(&member.name.as_str().into());
-        member.status == Status::Online.as_str() && judged == Some(&Status::Online)
+        member.status == ListedStatus::Online.as_str() && judged == Some(&ListedStatus::Online)
     };
     let online: BTreeSet<MemberName> =
         listed.iter().filter(|m| is_online(m)).map(|m| m.name.as_str().into()).collect();
@@ -164,7 +167,7 @@ async fn read_capacities(context: &Context, view: &ClusterView) -> Result<Vec<Ro
     let free_memory = read_free_memory(&client, candidates).await;
     let capacity = |member: Member| {
         let name = MemberName::from(member.name.as_str());
-        Room {
+        MemberCapacity {
             online: online.contains(&name),
             in_maintenance: in_maintenance.contains(&name),
             architectures: supported_architectures(member.architecture),

@@ -16,7 +16,7 @@ use super::messages::{LoopMessage, LoopSender};
 use crate::metrics::BmcOperation;
 use crate::provider::{ProviderSession, Providers};
 
-/// Extra time after which a BMC client that exceeds its deadline is cancelled.
+/// How long a BMC client may overrun its deadline before it is cancelled.
 const SLACK: Duration = Duration::from_secs(1);
 /// Time limit for closing a session.
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
@@ -90,7 +90,7 @@ impl BmcSession for ProviderSession {
 }
 
 /// A command to a session task, with its deadline.
-enum Command {
+enum SessionCommand {
     Read(Instant),
     PowerOff(Box<(SendPermit, Reading)>, Instant),
 }
@@ -98,7 +98,7 @@ enum Command {
 /// The leader loop's handle to a session task. Dropping it ends the session at once.
 pub(super) struct SessionHandle {
     target: Target,
-    commands: mpsc::UnboundedSender<Command>,
+    commands: mpsc::UnboundedSender<SessionCommand>,
     _cancel: oneshot::Sender<()>,
 }
 
@@ -127,7 +127,7 @@ impl SessionHandle {
 
     /// Requests a reading of identity and power.
     pub(super) fn read(&self, deadline: Instant) -> Result<(), SessionEnded> {
-        self.commands.send(Command::Read(deadline)).map_err(|_| SessionEnded)
+        self.commands.send(SessionCommand::Read(deadline)).map_err(|_| SessionEnded)
     }
 
     /// Requests the power-off. If the session has ended, the permit is dropped and nothing is sent.
@@ -137,7 +137,9 @@ impl SessionHandle {
         fresh: Reading,
         deadline: Instant,
     ) -> Result<(), SessionEnded> {
-        self.commands.send(Command::PowerOff(Box::new((permit, fresh)), deadline)).map_err(|_| SessionEnded)
+        self.commands
+            .send(SessionCommand::PowerOff(Box::new((permit, fresh)), deadline))
+            .map_err(|_| SessionEnded)
     }
 }
 
@@ -153,7 +155,7 @@ impl SessionTask {
     async fn run(
         self,
         deadline: Instant,
-        mut commands: mpsc::UnboundedReceiver<Command>,
+        mut commands: mpsc::UnboundedReceiver<SessionCommand>,
         mut cancelled: oneshot::Receiver<()>,
     ) {
         let opened = tokio::select! {
@@ -197,10 +199,10 @@ impl SessionTask {
         opened
     }
 
-    async fn execute(&self, session: &mut dyn BmcSession, command: Command) -> LoopMessage {
+    async fn execute(&self, session: &mut dyn BmcSession, command: SessionCommand) -> LoopMessage {
         match command {
-            Command::Read(deadline) => self.read(session, deadline).await,
-            Command::PowerOff(permit_and_reading, deadline) => {
+            SessionCommand::Read(deadline) => self.read(session, deadline).await,
+            SessionCommand::PowerOff(permit_and_reading, deadline) => {
                 let (permit, fresh) = *permit_and_reading;
                 self.power_off(session, permit, fresh, deadline).await
             }

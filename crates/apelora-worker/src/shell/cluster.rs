@@ -1,4 +1,4 @@
-//! Access to the Incus cluster through several endpoints, which are asked at the same time.
+//! Access to the Incus cluster through several endpoints, which the worker queries concurrently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, UdpSocket};
@@ -20,26 +20,28 @@ use super::member_reports::CachedReport;
 use crate::cluster_view::{self, ClusterReading, MemberAnswer};
 use crate::config::{ClusterAccess, IncusConfig};
 
-/// Number of endpoints asked at the same time. Two answers are needed; the third request covers one that hangs.
+/// Number of endpoints queried concurrently. Two answers are needed; the third request is a spare in case one
+/// hangs.
 const CONCURRENT_REQUESTS: usize = 3;
 /// Time limit for `GET /1.0` (tests/data/incus/README.md section 6).
 const SERVER_LIMIT: Duration = Duration::from_secs(2);
-/// Time limit for the member list.
+/// Time limit for reading the member list.
 const MEMBERS_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for all requests of one reading.
 const READ_LIMIT: Duration = Duration::from_secs(7);
-/// Extra time after which a reading that exceeds its limit is cancelled.
+/// How long a reading may overrun [`READ_LIMIT`] before it is cancelled.
 const READ_SLACK: Duration = Duration::from_millis(500);
 /// Time limit for a fenced member to answer at its own address.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 /// Number of addresses kept for each member.
 const MAX_ADDRESSES: usize = 4;
-/// Once this many endpoints are known, no more are added from member lists.
+/// The number of known endpoints at which the worker stops adding more from member lists.
 const MAX_ENDPOINTS: usize = 128;
 
 /// The cluster that the worker watches.
 pub(crate) trait Cluster: Send + Sync {
-    /// Reads the member list from two members. Use [`read_cluster`], which also limits the time.
+    /// Reads the member list from two members. Callers should go through [`read_cluster`], which adds a
+    /// timeout.
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading>;
     /// Lists all instances with their configuration. The error text is human-readable.
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>>;
@@ -54,9 +56,9 @@ pub(crate) trait Cluster: Send + Sync {
     ) -> BoxFuture<'a, BTreeMap<MemberName, MemberReport>>;
     /// Clears the cached reports: members may reboot while the cluster cannot be read.
     fn clear_member_reports(&self);
-    /// Whether the member answers at its own address. Silence proves nothing.
+    /// Whether the member answers at its own address. `false` does not prove that the member is off.
     fn answers<'a>(&'a self, member: &'a MemberName) -> BoxFuture<'a, bool>;
-    /// Returns a new client for the endpoint that answered last.
+    /// Returns a new client for the endpoint that answered most recently.
     fn client(&self) -> Option<Client>;
 }
 
@@ -107,7 +109,7 @@ struct KnownEndpoint {
 }
 
 impl EndpointTable {
-    /// Adds an address of a member as the newest one.
+    /// Records `address` as the member's most recent address.
     fn add_address(&mut self, member: &str, address: &Endpoint) {
         let addresses = self.addresses.entry(member.into()).or_default();
         addresses.retain(|known| known != address);
@@ -228,7 +230,8 @@ impl Endpoints {
         }
     }
 
-    /// Adds the members' own addresses as endpoints. These addresses require a client certificate.
+    /// Adds the members' own addresses as endpoints. Does nothing if the worker has no client certificate,
+    /// because it could not use them.
     fn learn_endpoints(&self, lists: &[View]) {
         let Some(list) = lists.first().filter(|_| self.identity.is_some()) else { return };
         let address =
@@ -335,7 +338,8 @@ impl Cluster for Endpoints {
 
 type MembersAnswer = (Arc<Client>, Result<(BootTime, View), String>);
 
-/// Asks one endpoint for its member list. First checks that the server answers at all, with a shorter time limit.
+/// Asks one endpoint for its member list. First checks that the Incus daemon answers at all, with a shorter
+/// time limit.
 async fn request_members(client: Arc<Client>, clock: Arc<dyn Clock>) -> MembersAnswer {
     let result = async {
         client.server(Instant::now() + SERVER_LIMIT).await?;
@@ -347,7 +351,9 @@ async fn request_members(client: Arc<Client>, clock: Arc<dyn Clock>) -> MembersA
     (client, result)
 }
 
-/// Whether `address` is local, that is, the kernel picks it as the source for packets to it. Sends nothing.
+/// Whether `address` belongs to this host. Sends no packets.
+///
+/// An address is local if the kernel, given it as the destination, picks the same address as the source.
 fn is_own_address(address: IpAddr) -> bool {
     let any: (IpAddr, u16) = match address {
         IpAddr::V4(_) => (std::net::Ipv4Addr::UNSPECIFIED.into(), 0),

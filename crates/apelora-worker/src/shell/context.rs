@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::bmc_session::BmcConnector;
 use super::cluster::Cluster;
-use super::database::Database;
+use super::database::DatabaseReader;
 use crate::bmc_map::MapFile;
 use crate::config::WorkerConfig;
 use crate::health::Health;
@@ -20,7 +20,7 @@ use crate::notice::NoticeSender;
 
 /// Creates random ids.
 pub type IdSource = Arc<dyn Fn() -> Uuid + Send + Sync>;
-/// Returns the wall-clock time since the Unix epoch. It is displayed and never compared.
+/// Returns the wall-clock time since the Unix epoch. The value is for display only.
 pub type WallClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// Configuration, clocks and external systems of one worker.
@@ -29,7 +29,7 @@ pub(crate) struct Context {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) wall_clock: WallClock,
     pub(crate) new_id: IdSource,
-    pub(crate) database: Box<dyn Database>,
+    pub(crate) database: Box<dyn DatabaseReader>,
     pub(crate) cluster: Box<dyn Cluster>,
     pub(crate) bmcs: Box<dyn BmcConnector>,
     pub(crate) bmc_map: MapFile,

@@ -9,20 +9,21 @@ use apelora_fencing::condition::PowerLock;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::record::Persisted;
 use apelora_fencing::recovery::RecoveryRow;
-use apelora_fencing::restart::Instance;
+use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, MemberName};
 use apelora_maintenance::Entry;
-use apelora_store::{Leader, LeaderConfig, Store};
+use apelora_store::{LeaderConfig, LeaderHandle, Store};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tracing::warn;
 
 /// Result of a write, and the audit rows that it wrote.
-pub(crate) type WriteResult<T> = (Result<T, CommitError>, Vec<AuditRow>);
+pub(crate) type AuditedWrite<T> = (Result<T, CommitError>, Vec<AuditRow>);
 
-/// Reads that any worker may make. Error texts are human-readable.
-pub(crate) trait Database: Send + Sync {
+/// The database operations that any worker may use, whether or not it is the leader. Errors are
+/// human-readable messages.
+pub(crate) trait DatabaseReader: Send + Sync {
     /// Acquires the leader's lease, if nobody holds it.
     fn campaign(
         &self,
@@ -35,7 +36,7 @@ pub(crate) trait Database: Send + Sync {
     fn power_locks<'a>(&'a self, stored: &'a Persisted) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>>;
     /// Reads the restarts of all members, the oldest first.
     fn restarts(&self) -> BoxFuture<'_, Result<Vec<RecoveryRow>, String>>;
-    /// Reads the stored instances of all members. Each is as it was when its member was last healthy.
+    /// Reads the stored instances of all members, as recorded when each member was last healthy.
     fn inventory(&self) -> BoxFuture<'_, Result<Vec<Instance>, String>>;
     /// Returns the members whose nodes are in maintenance.
     fn in_maintenance<'a>(
@@ -46,14 +47,14 @@ pub(crate) trait Database: Send + Sync {
 
 /// The leader's lease, with all writes that need it.
 pub(crate) trait LeaderLease: Send + Sync {
-    /// The fencing token of this leadership.
+    /// The epoch of this leader.
     fn epoch(&self) -> Epoch;
     /// The lease's deadline on the local clock.
     fn deadline(&self) -> BootTime;
     /// Commits one write.
-    fn commit(&self, write: Write) -> BoxFuture<'_, WriteResult<Committed>>;
+    fn commit(&self, write: Write) -> BoxFuture<'_, AuditedWrite<Committed>>;
     /// Writes the permit for a power-off.
-    fn permit(&self, request: PermitRequest) -> BoxFuture<'_, WriteResult<SendPermit>>;
+    fn permit(&self, request: PermitRequest) -> BoxFuture<'_, AuditedWrite<SendPermit>>;
     /// Renews the lease and returns its new deadline.
     fn renew(&self) -> BoxFuture<'_, Result<BootTime, CommitError>>;
     /// Publishes the status document.
@@ -70,13 +71,13 @@ pub(crate) trait LeaderLease: Send + Sync {
     fn resign(&self) -> BoxFuture<'_, ()>;
 }
 
-/// A [`Database`] backed by [`apelora_store`].
+/// A [`DatabaseReader`] backed by [`apelora_store`].
 pub(crate) struct StoreDatabase {
     pub(crate) store: Store,
     pub(crate) config: LeaderConfig,
 }
 
-impl Database for StoreDatabase {
+impl DatabaseReader for StoreDatabase {
     fn campaign(
         &self,
         holder: HolderId,
@@ -140,7 +141,7 @@ fn power_lock(entry: &Entry) -> PowerLock {
     }
 }
 
-impl LeaderLease for Leader {
+impl LeaderLease for LeaderHandle {
     fn epoch(&self) -> Epoch {
         Self::epoch(self)
     }
@@ -149,7 +150,7 @@ impl LeaderLease for Leader {
         Self::deadline(self)
     }
 
-    fn commit(&self, write: Write) -> BoxFuture<'_, WriteResult<Committed>> {
+    fn commit(&self, write: Write) -> BoxFuture<'_, AuditedWrite<Committed>> {
         async move {
             let done = Self::commit(self, write).await;
             log_warnings(done.warnings);
@@ -158,7 +159,7 @@ impl LeaderLease for Leader {
         .boxed()
     }
 
-    fn permit(&self, request: PermitRequest) -> BoxFuture<'_, WriteResult<SendPermit>> {
+    fn permit(&self, request: PermitRequest) -> BoxFuture<'_, AuditedWrite<SendPermit>> {
         Self::permit(self, request).boxed()
     }
 

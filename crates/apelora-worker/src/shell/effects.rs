@@ -1,4 +1,5 @@
-//! Carries out the effects of the fencing state machine, in order. Each effect with a ticket is answered once.
+//! Carries out the effects of the fencing state machine, in order. Each effect that carries a ticket (a
+//! request id) gets exactly one reply.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ const COMMIT_LIMIT: Duration = Duration::from_secs(10);
 impl LeaderLoop {
     pub(super) fn execute(&mut self, effect: Effect) {
         match effect {
-            Effect::Look(ticket) => {
+            Effect::StartPass(ticket) => {
                 if let Some(older) = self.pass_task.take() {
                     older.abort();
                 }
@@ -81,7 +82,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Sends the power-off, if there is a permit for the current record and BMC map.
+    /// Sends the power-off, if there is a permit for the current power-off record and the session's BMC map.
     fn power_off(&mut self, ticket: Ticket, reading: Reading, deadline: BootTime) {
         let deadline = self.context.instant(deadline);
         let record = self.supervisor.in_progress().map(|(_, record)| record);

@@ -1,10 +1,11 @@
-//! Elections between workers. A worker campaigns for the leader's lease, leads while it holds it, and then follows again.
+//! Leader election. A worker tries to acquire the leader lease, leads until the lease ends, then becomes a
+//! follower again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::event::Why;
-use apelora_fencing::view::Status;
+use apelora_fencing::event::StepDownCause;
+use apelora_fencing::view::ListedStatus;
 use apelora_fencing::{HolderId, MemberName};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -27,12 +28,13 @@ struct Follower {
     holder: HolderId,
     /// The member that this worker runs on.
     own_host: Option<MemberName>,
-    /// Whether `own_host` comes from the cluster, not from the configured name.
+    /// Whether `own_host` was learned from the cluster rather than assumed from the configured host name.
     knows_own_host: bool,
-    /// Whether the worker's own host was Offline. If so, the worker does not campaign until that host is
-    /// Online.
+    /// Whether the worker's own host was Offline. If so, the worker does not try to become leader until that
+    /// host is Online.
     own_host_offline: bool,
-    /// Whether the database belongs to another cluster. The worker does not campaign until it is restarted.
+    /// Whether the database belongs to another cluster. If so, the worker does not try to become leader until
+    /// it is restarted.
     other_cluster: bool,
     /// The latest problem with the database. It is logged once, not at each attempt.
     problem: Option<String>,
@@ -117,7 +119,8 @@ impl Follower {
         None
     }
 
-    /// Checks the worker's own host, and whether the database belongs to this cluster.
+    /// Determines which member this worker runs on, whether that member is Online again, and whether the
+    /// database belongs to this cluster.
     async fn check_cluster(&mut self) {
         let reading = read_cluster(&*self.context.cluster, &self.context.clock).await;
         let Ok(view) = &reading.view else { return };
@@ -135,7 +138,7 @@ impl Follower {
         }
         let own_status = self.own_host.as_ref().and_then(|host| view.status(host));
         // A host that has left the cluster no longer keeps this worker from campaigning.
-        self.own_host_offline &= own_status.is_some_and(|status| *status != Status::Online);
+        self.own_host_offline &= own_status.is_some_and(|status| *status != ListedStatus::Online);
     }
 
     fn set_own_host(&mut self, own_host: Option<MemberName>) {
@@ -152,8 +155,8 @@ impl Follower {
         if why == StepDownReason::OwnHostLearnt {
             self.set_own_host(own_host);
         }
-        self.own_host_offline = why == StepDownReason::StateMachine(Why::OwnHostOffline);
-        self.other_cluster |= why == StepDownReason::StateMachine(Why::OtherCluster);
+        self.own_host_offline = why == StepDownReason::StateMachine(StepDownCause::OwnHostOffline);
+        self.other_cluster |= why == StepDownReason::StateMachine(StepDownCause::OtherCluster);
         self.context.health.not_ready(format!("it stopped leading: {why}"));
     }
 

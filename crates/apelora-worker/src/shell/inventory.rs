@@ -1,14 +1,15 @@
 //! Stores which instances run on each healthy member, with their settings.
 //!
-//! The cluster forgets an instance's settings when its member fails (tests/data/incus/README.md section 0, fact 5).
+//! This is needed because Incus stops reporting an instance's settings when its member fails
+//! (tests/data/incus/README.md section 0, fact 5).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::restart::Instance;
-use apelora_fencing::view::{ClusterView, Status};
+use apelora_fencing::restart_plan::Instance;
+use apelora_fencing::view::{ClusterView, ListedStatus};
 use apelora_fencing::write::CommitError;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -20,11 +21,14 @@ use super::messages::{LoopMessage, LoopSender};
 use crate::cluster_view;
 use crate::notice::Notice;
 
-/// Time limit for the list of all instances. The cluster asks every member for it.
+/// Time limit for listing all instances. To build the list, Incus queries every member.
 const LIST_LIMIT: Duration = Duration::from_secs(35);
-/// Delay after the set of Online members changes. A member that has just returned cannot answer at once.
+/// How long to wait before listing instances after the set of Online members changes.
+///
+/// A member that has just come back cannot answer at once.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
-/// Consecutive failures before a warning is sent. One or two are normal when a member fails.
+/// How many times in a row listing the instances may fail before the worker warns. One or two failures are
+/// normal when a member goes down.
 const FAILURES_BEFORE_WARNING: u32 = 3;
 /// Time limit for storing the instances of one member.
 const SAVE_LIMIT: Duration = Duration::from_secs(10);
@@ -35,7 +39,7 @@ pub(super) struct InventoryHandle {
 }
 
 impl InventoryHandle {
-    /// Returns the handle, and the task that keeps the inventory.
+    /// Returns the handle, and the task that keeps the stored inventory up to date.
     pub(super) fn new(
         context: Arc<Context>,
         lease: Arc<dyn LeaderLease>,
@@ -45,10 +49,15 @@ impl InventoryHandle {
         (Self { online: sender }, run(context, lease, online, leader_loop))
     }
 
-    /// Tells the task which members are Online. A change triggers a new reading.
+    /// Tells the inventory task which members are Online. If that set has changed, the task lists the
+    /// instances again.
     pub(super) fn update(&self, view: &ClusterView) {
-        let online: BTreeSet<_> =
-            view.members().iter().filter(|l| l.status == Status::Online).map(|l| l.name.clone()).collect();
+        let online: BTreeSet<_> = view
+            .members()
+            .iter()
+            .filter(|l| l.status == ListedStatus::Online)
+            .map(|l| l.name.clone())
+            .collect();
         self.online.send_if_modified(|before| {
             let changed = *before != online;
             *before = online;
@@ -99,7 +108,7 @@ async fn run(
                 failures += 1;
                 if failures == FAILURES_BEFORE_WARNING {
                     let problem = format!(
-                        "{silent} is Online and does not tell what it runs, as when an instance hangs there"
+                        "{silent} is Online but does not list its instances; one of them may be hanging"
                     );
                     context.notices.send(Notice::InstancesUnreadable { problem });
                 }

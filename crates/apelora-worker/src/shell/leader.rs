@@ -1,10 +1,11 @@
-//! The leader loop: passes events to the fencing state machine and carries out its effects. Decides nothing itself.
+//! The leader loop: passes events to the fencing state machine and carries out its effects. The loop makes no
+//! decisions itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::event::Outcome;
+use apelora_fencing::event::EffectOutcome;
 use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_fencing::record::Persisted;
 use apelora_fencing::supervisor::{Leadership, Settings};
@@ -25,11 +26,11 @@ use super::pass::PassReading;
 use super::reporter::Reporter;
 use super::status_publisher::StatusPublisher;
 use crate::notice::{Notice, StepDownReason};
-use crate::recovery::{self, Recovery};
+use crate::recovery::{self, RecoveryHandle};
 use crate::status::Restarts;
 
-/// Longest sleep of the loop. It is short because timers stop during a suspend while the lease keeps running
-/// out.
+/// Longest sleep of the loop. It is short because timers stop during a suspend while the leader lease keeps
+/// running out.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 /// Shortest sleep of the loop: the resolution of timers.
 const SHORTEST_SLEEP: Duration = Duration::from_millis(1);
@@ -55,7 +56,7 @@ pub(super) struct LeaderLoop {
     pub(super) supervisor: Supervisor,
     /// End of the lease on the local clock.
     deadline: BootTime,
-    /// Cloned for each task.
+    /// Sends messages to this loop. Each task gets a clone.
     pub(super) sender: LoopSender,
     messages: mpsc::UnboundedReceiver<LoopMessage>,
     pub(super) tasks: JoinSet<()>,
@@ -71,13 +72,13 @@ pub(super) struct LeaderLoop {
     pub(super) renew_now: Arc<Notify>,
     progress: Arc<LoopProgress>,
     reporter: Reporter,
-    /// The rows of the latest pass that could read the database.
+    /// The fencing rows from the most recent successful database read.
     stored: Persisted,
     publisher: StatusPublisher,
     /// Whether the status document has changed.
     has_news: bool,
     inventory: InventoryHandle,
-    recovery: Recovery,
+    recovery: RecoveryHandle,
     /// Why the leadership ends. The loop stops when this is set.
     pub(super) ended: Option<StepDownReason>,
 }
@@ -122,7 +123,7 @@ impl LeaderLoop {
         let (inventory, task) =
             InventoryHandle::new(Arc::clone(&context), Arc::clone(&lease), sender.clone());
         tasks.spawn(task);
-        let (recovery, task) = Recovery::new(Arc::clone(&context), Arc::clone(&lease), sender.clone());
+        let (recovery, task) = RecoveryHandle::new(Arc::clone(&context), Arc::clone(&lease), sender.clone());
         tasks.spawn(task);
         context.metrics.set_leader(Some(epoch));
         context.health.leading(epoch);
@@ -184,9 +185,10 @@ impl LeaderLoop {
         self.step_down().await
     }
 
-    /// Handles due timers, then the message, then publishes the status document.
+    /// Handles due timers, then `message`, then publishes the status document.
     ///
-    /// Timers come first: after a suspend, an expired lease must be noticed before any message is handled.
+    /// Timers come first: after a suspend, an expired leader lease must be noticed before any message is
+    /// handled.
     fn turn(&mut self, message: Option<LoopMessage>) {
         let now = self.context.clock.boot();
         if now >= self.deadline || self.wake_at.is_some_and(|at| now >= at) {
@@ -207,8 +209,8 @@ impl LeaderLoop {
 
     /// Ends the leadership if a task panicked.
     ///
-    /// The state machine might otherwise wait forever for that task's result. The next leader adopts open
-    /// records.
+    /// The state machine might otherwise wait forever for that task's result. The next leader takes over any
+    /// unfinished power-off.
     fn task_ended(&mut self, ended: &Result<(), JoinError>) {
         if ended.as_ref().is_err_and(JoinError::is_panic) {
             error!("a task of the leader panicked; the leadership ends and starts again");
@@ -229,7 +231,7 @@ impl LeaderLoop {
             LoopMessage::WriteEnded(ticket, write, result, audit) => {
                 self.has_news = true;
                 self.reporter.write_ended(&self.context, &self.supervisor, &write, &result, &audit);
-                self.handle_event(Event::Done(ticket, Outcome::Committed(result)));
+                self.handle_event(Event::Done(ticket, EffectOutcome::Committed(result)));
             }
             LoopMessage::PermitEnded(ticket, result, audit) => {
                 self.reporter.permit_ended(&self.context, &self.supervisor, &audit, result.is_ok());
@@ -237,7 +239,7 @@ impl LeaderLoop {
                     self.permit = Some(permit);
                     Committed::Done
                 });
-                self.handle_event(Event::Done(ticket, Outcome::Committed(result)));
+                self.handle_event(Event::Done(ticket, EffectOutcome::Committed(result)));
             }
             LoopMessage::BmcOpened(ticket, result) => {
                 if let Err(failure) = &result
@@ -245,14 +247,14 @@ impl LeaderLoop {
                 {
                     self.reporter.bmc_read(&self.context, &self.supervisor, session.target(), Err(failure));
                 }
-                self.handle_event(Event::Done(ticket, Outcome::Opened(result)));
+                self.handle_event(Event::Done(ticket, EffectOutcome::Opened(result)));
             }
             LoopMessage::BmcRead(ticket, done) => {
                 if let Some(session) = self.sessions.get(&ticket) {
                     let (target, result) = (session.target(), done.result.as_ref());
                     self.reporter.bmc_read(&self.context, &self.supervisor, target, result);
                 }
-                self.handle_event(Event::Done(ticket, Outcome::Read(done)));
+                self.handle_event(Event::Done(ticket, EffectOutcome::Read(done)));
             }
             LoopMessage::PowerOffEnded(ticket, report, permit) => {
                 self.is_sending = false;
@@ -277,7 +279,7 @@ impl LeaderLoop {
         if let Some(session) = self.sessions.get(&ticket) {
             self.reporter.power_off_sent(&self.context, &session.target().member, &report);
         }
-        self.handle_event(Event::Done(ticket, Outcome::Sent(report)));
+        self.handle_event(Event::Done(ticket, EffectOutcome::Sent(report)));
     }
 
     fn handle_pass(&mut self, reading: PassReading) {

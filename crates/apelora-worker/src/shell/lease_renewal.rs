@@ -1,4 +1,4 @@
-//! Renews the leader's lease, as a task of its own. Stops renewing when the leader loop hangs.
+//! The task that renews the leader lease. It stops renewing if the leader loop hangs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,9 +18,11 @@ use crate::status::millis;
 
 /// Number of pass intervals without progress after which the leader loop counts as stuck.
 const STUCK_AFTER_PASSES: u32 = 3;
-/// How much earlier than required a renewal begins, because timers and answers take time.
+/// How far ahead of schedule the worker renews the leader lease, to allow for timer delays and database
+/// latency.
 const MARGIN: Duration = Duration::from_secs(1);
-/// Pause after a renewal that failed or was skipped because the leader loop was stuck.
+/// Pause before retrying a renewal of the leader lease. It applies after a failure, and while the leader loop
+/// is stuck.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// When the leader loop last made progress, in milliseconds of the boot clock.
@@ -40,7 +42,7 @@ impl LoopProgress {
     }
 }
 
-/// Renews the lease until it is lost or the task is cancelled. `renew_now` triggers an extra renewal.
+/// Renews the leader lease until it is lost or the task is cancelled. `renew_now` triggers an extra renewal.
 pub(super) async fn run(
     context: Arc<Context>,
     lease: Arc<dyn LeaderLease>,

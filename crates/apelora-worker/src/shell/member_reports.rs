@@ -14,10 +14,12 @@ use tokio::time::Instant;
 
 use super::cluster::{Cluster as _, Endpoints};
 
-/// Time limit for a member that is down to answer at its own address.
+/// Time limit for probing the address of a member that the cluster lists as down.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
-/// Time limit for a member that is up. It is longer, because a busy member that seems silent after a
-/// power-off would stop all restarts.
+/// Time limit for a request to a member that the cluster lists as up.
+///
+/// The limit is longer than [`ANSWER_LIMIT`]: if a busy member were mistaken for silent after a power-off,
+/// all restarts would stop.
 const REPORT_LIMIT: Duration = Duration::from_secs(2);
 /// Number of members asked for a report in one pass.
 const REPORTS_PER_PASS: usize = 16;

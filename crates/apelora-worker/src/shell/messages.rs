@@ -9,11 +9,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::pass::PassReading;
 
-/// A message to the leader loop. A ticket names the effect that it answers.
+/// A message to the leader loop. The `Ticket` in a message identifies the state machine effect to which the
+/// message replies.
 pub(crate) enum LoopMessage {
     /// The input of a pass was read.
     PassRead(Box<PassReading>),
-    /// A write ended. Contains the audit rows that it wrote.
+    /// A database write has finished. The last field holds the audit rows that were written with it.
     WriteEnded(Ticket, Box<Write>, Result<Committed, CommitError>, Vec<AuditRow>),
     /// The write of a power-off permit ended.
     PermitEnded(Ticket, Result<SendPermit, CommitError>, Vec<AuditRow>),
@@ -21,11 +22,11 @@ pub(crate) enum LoopMessage {
     BmcOpened(Ticket, Result<(), BmcError>),
     /// An attempt to read identity and power ended.
     BmcRead(Ticket, ReadDone),
-    /// The power-off request ended. Returns the permit that it used.
+    /// The power-off request has finished. This message hands the permit back to the leader loop.
     PowerOffEnded(Ticket, SendReport, SendPermit),
     /// No power-off was sent: there was no valid permit, or the session had ended.
     PowerOffNotSent(Ticket, SendReport),
-    /// The leader's lease was renewed. Contains its new deadline on the local clock.
+    /// The leader lease was renewed. The value is its new deadline on the local clock.
     LeaseRenewed(BootTime),
     /// Another worker holds the leader's lease.
     LeaseLost,

@@ -21,10 +21,10 @@ use crate::cluster_view::ClusterReading;
 const LEASES_LIMIT: Duration = Duration::from_secs(1);
 /// Time limit for one query of the database.
 const DATABASE_LIMIT: Duration = Duration::from_secs(3);
-/// Time limit for the file of the BMC map.
+/// Time limit for loading the BMC map file.
 const MAP_LIMIT: Duration = Duration::from_millis(3_400);
 
-/// Input of one pass, with details for reports that the state machine does not need.
+/// Everything read for one pass: the state machine's input, plus details that are only used for reporting.
 pub(crate) struct PassReading {
     /// Input of the state machine.
     pub(crate) pass: Pass,
@@ -40,7 +40,7 @@ pub(crate) struct PassReading {
     pub(crate) power_locks: BTreeMap<MemberName, PowerLock>,
 }
 
-/// Reads the input of the pass `ticket` and sends it to the leader loop.
+/// Reads the input for the pass identified by `ticket`, and sends that input to the leader loop.
 pub(super) async fn read_pass(
     context: Arc<Context>,
     ticket: Ticket,

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::map::MapState;
-use apelora_fencing::proof::{PowerWord, Reported, SendReport};
+use apelora_fencing::proof::{PowerState, Reported, SendReport};
 use apelora_fencing::record::{Persisted, ProofKind};
 use apelora_fencing::status;
-use apelora_fencing::view::{ClusterView, Status};
-use apelora_fencing::world::Hardware;
+use apelora_fencing::view::{ClusterView, ListedStatus};
+use apelora_fencing::world::HardwareMatch;
 use apelora_fencing::write::{
-    AuditAction, AuditRow, CommitError, Committed, NewProof, Outcome, Refusal, Write,
+    AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, NewProof, RecordOutcome, Write,
 };
 use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, Supervisor};
 
@@ -21,12 +21,13 @@ use crate::metrics::PassResult;
 use crate::notice::Notice;
 use crate::status::{LastCheck, Restarts, StatusBuilder, StatusInput};
 
-/// Remembers the last reported state, so that only changes are reported. Persists across leadership terms.
+/// Remembers the last reported state, so that only changes are reported. The worker keeps this state from one
+/// term as leader to the next.
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
     status: StatusBuilder,
-    /// The cluster's status of each member.
-    member_statuses: BTreeMap<MemberName, Status>,
+    /// Each member's status as the cluster reports it.
+    member_statuses: BTreeMap<MemberName, ListedStatus>,
     /// Whether the cluster was readable in the latest pass; `None` before the first pass.
     cluster_readable: Option<bool>,
     /// Whether the database was readable in the latest pass; `None` before the first pass.
@@ -34,13 +35,14 @@ pub(super) struct Reporter {
     /// The BMC map, or why it is invalid.
     map: Option<Result<MapState, Option<String>>>,
     /// The latest BMC reading of the power-off in progress.
-    power_off_reading: Option<(MemberName, Result<PowerWord, ReasonCode>)>,
+    power_off_reading: Option<(MemberName, Result<PowerState, ReasonCode>)>,
     /// When the latest power-off was sent.
     power_off_sent_at: Option<BootTime>,
     /// Members that a person confirmed off, and in which incarnation.
     confirmed_off: BTreeMap<MemberName, Incarnation>,
     conditions: BTreeMap<MemberName, Condition>,
-    /// Proofs whose commit was not answered. Their audit rows may arrive with a later write.
+    /// Proofs for which the database's reply to the commit was lost. Their audit rows may arrive with a later
+    /// write.
     unanswered_proofs: BTreeMap<MemberName, ProofKind>,
 }
 
@@ -52,7 +54,7 @@ impl Reporter {
         supervisor: &Supervisor,
         stored: &Persisted,
         restarts: Restarts<'_>,
-    ) -> status::Status {
+    ) -> status::StatusDocument {
         let input = StatusInput {
             now: context.clock.boot(),
             wall_clock: (context.wall_clock)(),
@@ -87,7 +89,7 @@ impl Reporter {
         }
     }
 
-    /// Reports changes that a pass found.
+    /// Reports what has changed since the previous pass.
     pub(super) fn pass_read(&mut self, context: &Context, reading: &PassReading) {
         let pass = &reading.pass;
         context.metrics.pass_ended(match (&pass.view, &pass.stored) {
@@ -121,8 +123,8 @@ impl Reporter {
         self.status.pass_read(reading);
     }
 
-    /// Reports members that a person confirmed off. The API server stores confirmations without involving the
-    /// worker.
+    /// Reports members that a person confirmed off. Apelora's API service stores confirmations without
+    /// involving the worker.
     fn report_confirmations(&mut self, context: &Context, stored: &Persisted) {
         for (member, row) in &stored.members {
             let by_person = row.standing_proof().is_some_and(|proof| proof.kind == ProofKind::Person);
@@ -142,12 +144,13 @@ impl Reporter {
         }
         for listed in view.members() {
             let before = self.member_statuses.insert(listed.name.clone(), listed.status.clone());
-            if before.as_ref() == Some(&listed.status) || (is_first && listed.status == Status::Online) {
+            if before.as_ref() == Some(&listed.status) || (is_first && listed.status == ListedStatus::Online)
+            {
                 continue;
             }
             let member = listed.name.clone();
             context.notices.send(match &listed.status {
-                Status::Offline => Notice::Grace { member, needed: context.config.limits.fence_after },
+                ListedStatus::Offline => Notice::Grace { member, needed: context.config.limits.fence_after },
                 other => Notice::Seen { member, status: Some(other.clone()) },
             });
         }
@@ -247,11 +250,11 @@ impl Reporter {
                 let (Some(outcome), Some(reason), Some(_)) = (row.outcome, row.reason, row.record) else {
                     return;
                 };
-                let is_proven = row.sent && outcome == Outcome::Success;
+                let is_proven = row.sent && outcome == RecordOutcome::Success;
                 if let Some(sent_at) = self.power_off_sent_at.take().filter(|_| is_proven) {
                     context.metrics.power_off_proven(context.clock.boot().since(sent_at));
                 }
-                self.status.power_off_ended(&member, (outcome != Outcome::Success).then_some(reason));
+                self.status.power_off_ended(&member, (outcome != RecordOutcome::Success).then_some(reason));
                 Notice::Ended { member, outcome, reason }
             }
             AuditAction::Fenced => Notice::Fenced { member, kind },
@@ -271,7 +274,8 @@ impl Reporter {
         context.notices.send(notice);
     }
 
-    /// Returns the kind of the proof that an audit row records. A proof with a fencing record comes from a power-off.
+    /// Returns the kind of proof that the audit row `row` reports. If `row` refers to a power-off record, the
+    /// proof comes from that power-off.
     fn proof_kind(&mut self, row: &AuditRow, write: Option<&Write>) -> Option<ProofKind> {
         if row.action != AuditAction::Fenced {
             return None;
@@ -311,12 +315,12 @@ impl Reporter {
             }
         });
         let matched = match matched {
-            Ok(_) if is_check && facts.is_some_and(|m| m.hardware == Hardware::Different) => {
+            Ok(_) if is_check && facts.is_some_and(|m| m.hardware == HardwareMatch::Different) => {
                 let detail = "the member's own hardware UUID is not the mapped one".to_owned();
                 Err((ReasonCode::HardwareMismatch, detail))
             }
-            Ok(PowerWord::Off) if is_check && is_distrusted => Err((ReasonCode::Distrusted, reads_off())),
-            Ok(PowerWord::Unknown) if is_check => {
+            Ok(PowerState::Off) if is_check && is_distrusted => Err((ReasonCode::Distrusted, reads_off())),
+            Ok(PowerState::Unknown) if is_check => {
                 let detail = result.map_or_else(|_| String::new(), |reported| reported.detail.clone());
                 Err((ReasonCode::PowerStateUnknown, detail))
             }
@@ -352,10 +356,10 @@ impl Reporter {
 
 /// The message for a BMC that reads Off while its member is Online.
 fn reads_off() -> String {
-    format!("the mapped server reads {}", PowerWord::Off.as_str())
+    format!("the mapped server reads {}", PowerState::Off.as_str())
 }
 
-fn report_refusal(context: &Context, supervisor: &Supervisor, refusal: &Refusal) {
+fn report_refusal(context: &Context, supervisor: &Supervisor, refusal: &AuditedRefusal) {
     let verdict = supervisor.decision().and_then(|d| d.verdict(&refusal.member));
     let sentence = match (verdict, refusal.reasons.first()) {
         (Some(verdict), _) => verdict.sentence(),

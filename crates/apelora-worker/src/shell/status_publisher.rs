@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::BootTime;
-use apelora_fencing::status::Status;
+use apelora_fencing::status::StatusDocument;
 use apelora_fencing::write::CommitError;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -24,7 +24,7 @@ const WRITE_LIMIT: Duration = Duration::from_secs(10);
 pub(super) struct StatusPublisher {
     /// The newest document; an older one that was not written yet is dropped.
     newest: watch::Sender<Option<Arc<str>>>,
-    /// Time and summary of the last document.
+    /// When the last document was published, and its summary for detecting changes.
     last: Option<(BootTime, String)>,
 }
 
@@ -44,7 +44,7 @@ impl StatusPublisher {
     }
 
     /// Publishes the document if it has changed, or if the last one is old.
-    pub(super) fn publish(&mut self, now: BootTime, status: &Status) {
+    pub(super) fn publish(&mut self, now: BootTime, status: &StatusDocument) {
         let summary = summary(status);
         if self.last.as_ref().is_some_and(|(at, before)| now.since(*at) < INTERVAL && *before == summary) {
             return;

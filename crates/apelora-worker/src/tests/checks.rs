@@ -7,7 +7,7 @@ use std::time::Duration;
 use apelora_fencing::ReasonCode;
 use apelora_fencing::identity::ByteOrder;
 use apelora_fencing::map::SecretName;
-use apelora_lab::redfish::{Bmc, CertificatePlan, Identity, Life, Personality};
+use apelora_lab::redfish::{CertificatePlan, Personality, RedfishBmc, TlsIdentity, Validity};
 use apelora_lab::{ipmi, redfish};
 use secrecy::SecretString;
 use serde_json::{Value, json};
@@ -68,7 +68,7 @@ async fn a_good_ipmi_bmc() {
         (&[ipmi::Suite::Three], ipmi::ByteOrder::Ipmi, ByteOrder::Reversed),
         (&[ipmi::Suite::Seventeen], ipmi::ByteOrder::Rfc4122, ByteOrder::Rfc4122),
     ] {
-        let bmc = ipmi::Bmc::new(super::simulated_bmcs::UUID_BYTES, account(), [7; 32]);
+        let bmc = ipmi::IpmiBmc::new(super::simulated_bmcs::UUID_BYTES, account(), [7; 32]);
         let bmc = ipmi_like(bmc.with_suites(suites).with_byte_order(order)).await;
         let row = row(&bmc.entry).await;
         assert!(row.is_good(), "{row:?}");
@@ -107,9 +107,17 @@ async fn what_would_stop_a_power_off_is_found_without_one() {
     let by_uuid = row(&without(&bmc.entry, "system")).await;
     assert!(by_uuid.is_good() && by_uuid.advice[0].contains("\"/redfish/v1/Systems/System.Embedded.1\""));
     for (fault, reason, said) in [
-        (redfish::Fault::Target("/redfish/v1/other".to_owned()), ReasonCode::TargetForeign, "never used"),
-        (redfish::Fault::Redirect("https://192.0.2.1/".to_owned()), ReasonCode::Redirect, "never followed"),
-        (redfish::Fault::HeaderBomb, ReasonCode::BodyTooLarge, "larger than"),
+        (
+            redfish::RedfishFault::Target("/redfish/v1/other".to_owned()),
+            ReasonCode::TargetForeign,
+            "never used",
+        ),
+        (
+            redfish::RedfishFault::Redirect("https://192.0.2.1/".to_owned()),
+            ReasonCode::Redirect,
+            "never followed",
+        ),
+        (redfish::RedfishFault::HeaderBomb, ReasonCode::BodyTooLarge, "larger than"),
     ] {
         bmc.bmc().set_fault(Some(fault));
         failed(&row(&bmc.entry).await, reason, said);
@@ -117,11 +125,11 @@ async fn what_would_stop_a_power_off_is_found_without_one() {
     assert_eq!(bmc.bmc().resets(), 0);
 
     for (fault, reason, said) in [
-        (ipmi::Fault::ControlFault, ReasonCode::PowerFault, "power control fault"),
-        (ipmi::Fault::Impostor(*b"0123456789abcdef"), ReasonCode::UuidMismatch, "the map says"),
-        (ipmi::Fault::NoGuid, ReasonCode::UuidMissing, "no system GUID"),
-        (ipmi::Fault::RefusesSuites(0x11), ReasonCode::CipherSuite, "refuses cipher suite 3"),
-        (ipmi::Fault::OffersSuiteZero, ReasonCode::CipherSuite, "answered cipher suite 0"),
+        (ipmi::IpmiFault::ControlFault, ReasonCode::PowerFault, "power control fault"),
+        (ipmi::IpmiFault::Impostor(*b"0123456789abcdef"), ReasonCode::UuidMismatch, "the map says"),
+        (ipmi::IpmiFault::NoGuid, ReasonCode::UuidMissing, "no system GUID"),
+        (ipmi::IpmiFault::RefusesSuites(0x11), ReasonCode::CipherSuite, "refuses cipher suite 3"),
+        (ipmi::IpmiFault::OffersSuiteZero, ReasonCode::CipherSuite, "answered cipher suite 0"),
     ] {
         let bmc = ipmi().await;
         bmc.bmc.set_fault(Some(fault));
@@ -136,10 +144,10 @@ async fn what_would_stop_a_power_off_is_found_without_one() {
 async fn certificates_are_judged_and_their_end_is_told() {
     let site = Site::new();
     let good = CertificatePlan::for_address([127, 0, 0, 1].into());
-    let bmc = || Bmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
+    let bmc = || RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
     for (plan, reason) in [
-        (CertificatePlan { life: Life::Expired, ..good.clone() }, ReasonCode::TlsExpired),
-        (CertificatePlan { life: Life::NotYet, ..good.clone() }, ReasonCode::TlsNotYetValid),
+        (CertificatePlan { life: Validity::Expired, ..good.clone() }, ReasonCode::TlsExpired),
+        (CertificatePlan { life: Validity::NotYet, ..good.clone() }, ReasonCode::TlsNotYetValid),
         (CertificatePlan::for_address([192, 0, 2, 1].into()), ReasonCode::TlsName),
         (CertificatePlan { is_authority: true, ..good.clone() }, ReasonCode::TlsIssuer),
     ] {
@@ -157,9 +165,10 @@ async fn certificates_are_judged_and_their_end_is_told() {
     assert!(near.is_good() && near.advice[0].contains("ends in 12 days"), "{near:?}");
 }
 
-/// Returns a Dell server's BMC with this UUID and certificate, and its entry with the certificate pinned.
-async fn pinned(site: &Site, uuid: &str, identity: &Identity) -> (Redfish, Value) {
-    let bmc = Bmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
+/// Starts a simulated Dell BMC with the given UUID and certificate. Also returns a map entry that pins the
+/// certificate.
+async fn pinned(site: &Site, uuid: &str, identity: &TlsIdentity) -> (Redfish, Value) {
+    let bmc = RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
     bmc.set_uuid(0, uuid);
     let path = bmc.path(0).unwrap();
     let served = site.serve_as(bmc, &path, identity).await;
@@ -172,9 +181,9 @@ async fn pinned(site: &Site, uuid: &str, identity: &Identity) -> (Redfish, Value
 async fn two_pinned_bmcs_with_one_key_are_refused() {
     let site = Site::new();
     let plan = CertificatePlan::factory();
-    let first = Identity::self_signed(&plan).unwrap();
+    let first = TlsIdentity::self_signed(&plan).unwrap();
     for (second, reason) in [
-        (Identity::self_signed(&plan).unwrap(), None),
+        (TlsIdentity::self_signed(&plan).unwrap(), None),
         (first.with_same_key(&plan).unwrap(), Some(ReasonCode::TlsSharedKey)),
     ] {
         let (one, two) = (pinned(&site, UUID, &first).await, pinned(&site, OTHER_UUID, &second).await);
@@ -193,7 +202,7 @@ async fn members_are_checked_by_name_or_all_of_them() {
     for n in 0..12 {
         let mut uuid = super::simulated_bmcs::UUID_BYTES;
         uuid[15] = n;
-        let bmc = ipmi_like(ipmi::Bmc::new(uuid, account(), [n; 32])).await;
+        let bmc = ipmi_like(ipmi::IpmiBmc::new(uuid, account(), [n; 32])).await;
         let entry = with(&bmc.entry, "uuid", uuid::Uuid::from_bytes(uuid).to_string());
         bmcs.push((format!("s{n:02}"), entry, bmc));
     }
@@ -209,7 +218,7 @@ async fn members_are_checked_by_name_or_all_of_them() {
     assert!(bmcs.iter().all(|(_, _, bmc)| bmc.bmc.power_offs() == 0));
 }
 
-/// Counts the requests for secrets. Each session that is opened makes one.
+/// A secret source that counts its lookups. Opening a BMC session causes one lookup.
 #[derive(Default)]
 struct CountingSecrets(AtomicUsize);
 
@@ -224,7 +233,7 @@ impl SecretSource for CountingSecrets {
 async fn eight_are_checked_at_once_and_each_within_its_time() {
     let site = Site::new();
     let slow = site.redfish().await;
-    slow.bmc().set_fault(Some(redfish::Fault::Slow(Duration::from_secs(600))));
+    slow.bmc().set_fault(Some(redfish::RedfishFault::Slow(Duration::from_secs(600))));
     let entries: Vec<_> = (0..12)
         .map(|n| {
             let uuid = uuid::Uuid::from_u128(0x5d1c_0f6e_3b7a_4c02_9a41_0000_0000_0000 + n).to_string();
@@ -256,16 +265,16 @@ async fn eight_are_checked_at_once_and_each_within_its_time() {
     assert_eq!(slow.bmc().resets(), 0);
 }
 
-/// Checks nine recorded BMCs of different vendors.
+/// Runs the BMC check against nine simulated BMCs, based on recordings from different vendors.
 #[tokio::test]
 async fn contract_redfish_personalities_are_checked() {
     let site = Site::new();
     let plan = CertificatePlan::for_address([127, 0, 0, 1].into());
     let mut vendors = Vec::new();
     for name in Personality::names() {
-        let bmc = Bmc::new(Personality::named(name).unwrap(), USER, PASSWORD);
+        let bmc = RedfishBmc::new(Personality::named(name).unwrap(), USER, PASSWORD);
         bmc.set_uuid(0, UUID);
-        bmc.set_power(0, redfish::Power::On);
+        bmc.set_power(0, redfish::RedfishPower::On);
         let path = bmc.path(0).unwrap();
         let served = site.serve(bmc, &path, &plan).await;
         let row = row(&served.entry).await;

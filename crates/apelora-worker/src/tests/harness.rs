@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use apelora_fencing::event::{Outcome, Pass, ReadDone};
+use apelora_fencing::event::{EffectOutcome, Pass, ReadDone};
 use apelora_fencing::map::{BmcMap, MapState};
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::HolderId;
 use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_fencing::supervisor::{Leadership, Settings};
-use apelora_fencing::view::{ClusterView, Healing, Listed, SecondView, Status};
+use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::world::BmcPause;
-use apelora_fencing::write::Final;
+use apelora_fencing::write::FinalRecord;
 use apelora_fencing::{
     BootTime, Clock, Effect, Event, Limits, MemberName, RecordId, Supervisor, Ticket, Write,
 };
@@ -55,7 +55,7 @@ impl Clock for ManualClock {
 
 /// Result of a power-off.
 pub(super) struct PowerOffEnd {
-    pub(super) last: Final,
+    pub(super) last: FinalRecord,
     pub(super) sends: Vec<SendReport>,
     /// The pause before the member's BMC is used again.
     pub(super) pause: Option<BmcPause>,
@@ -85,7 +85,7 @@ struct PowerOffRun<'a> {
     passes: u32,
     events: VecDeque<Event>,
     sends: Vec<SendReport>,
-    last: Option<Final>,
+    last: Option<FinalRecord>,
     on_event: Box<dyn FnMut(PowerOffEvent) + 'a>,
     /// Real time to sleep for each jump of the simulated clock after the power-off.
     pace: Duration,
@@ -96,7 +96,7 @@ pub(super) async fn fence(providers: &Providers, map: &Arc<BmcMap>) -> PowerOffE
     fence_with_events(providers, map, |_| ()).await
 }
 
-/// Like [`fence`], and calls `on_event` for each event.
+/// Like [`fence`], but also calls `on_event` for each event.
 pub(super) async fn fence_with_events<'a>(
     providers: &'a Providers,
     map: &Arc<BmcMap>,
@@ -197,7 +197,7 @@ impl<'a> PowerOffRun<'a> {
 
     async fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::Look(ticket) => {
+            Effect::StartPass(ticket) => {
                 let pass = self.pass(ticket);
                 self.events.push_back(Event::Pass(Box::new(pass)));
             }
@@ -219,7 +219,7 @@ impl<'a> PowerOffRun<'a> {
                 if opened.is_err() {
                     (self.on_event)(PowerOffEvent::Trouble);
                 }
-                self.done(ticket, Outcome::Opened(opened));
+                self.done(ticket, EffectOutcome::Opened(opened));
             }
             Effect::Read(ticket, by) => {
                 let by = self.at(by);
@@ -232,7 +232,7 @@ impl<'a> PowerOffRun<'a> {
                 }
                 self.clock.advance(Duration::from_millis(1));
                 let ended = self.clock.boot();
-                self.done(ticket, Outcome::Read(ReadDone { began, ended, result }));
+                self.done(ticket, EffectOutcome::Read(ReadDone { began, ended, result }));
             }
             Effect::SendOff(ticket, fresh, by) => {
                 let by = self.at(by);
@@ -241,7 +241,7 @@ impl<'a> PowerOffRun<'a> {
                     self.sessions.get_mut(&ticket).unwrap().force_off(permit, &fresh, clock, by).await;
                 self.sends.push(report.clone());
                 (self.on_event)(PowerOffEvent::Sent);
-                self.done(ticket, Outcome::Sent(report));
+                self.done(ticket, EffectOutcome::Sent(report));
             }
             Effect::Close(ticket) => {
                 if let Some(session) = self.sessions.remove(&ticket) {
@@ -254,7 +254,7 @@ impl<'a> PowerOffRun<'a> {
         }
     }
 
-    fn done(&mut self, ticket: Ticket, outcome: Outcome) {
+    fn done(&mut self, ticket: Ticket, outcome: EffectOutcome) {
         self.events.push_back(Event::Done(ticket, outcome));
     }
 
@@ -264,7 +264,7 @@ impl<'a> PowerOffRun<'a> {
         if let (Write::Final(last), Ok(_)) = (write, &answer) {
             self.last = Some(last.clone());
         }
-        self.done(ticket, Outcome::Committed(answer));
+        self.done(ticket, EffectOutcome::Committed(answer));
     }
 
     fn pass(&mut self, ticket: Ticket) -> Pass {
@@ -273,7 +273,8 @@ impl<'a> PowerOffRun<'a> {
         let victim = if self.passes <= ONLINE_PASSES { "Online" } else { "Offline" };
         let view = |responder: &str| {
             let members = [(VICTIM, victim), ("s2", "Online"), ("s3", "Online")];
-            let listed = members.map(|(name, word)| Listed::new(name.into(), Status::from_word(word)));
+            let listed =
+                members.map(|(name, word)| ListedMember::new(name.into(), ListedStatus::from_word(word)));
             ClusterView::new(now, responder.into(), Some("s2".into()), listed.into()).unwrap()
         };
         let grace = self.limits.fence_after.as_secs_f64() / self.limits.pass_interval.as_secs_f64();

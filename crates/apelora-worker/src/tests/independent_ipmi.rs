@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::write::Outcome;
+use apelora_fencing::write::RecordOutcome;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -56,7 +56,7 @@ async fn a_server_is_checked_and_fenced_through_the_provider() {
         let map = map_of([("s1", entry(&bmc))]);
         let ended = fence_in_real_time(&providers(), &map, Duration::from_millis(20)).await;
         let last = &ended.last;
-        assert_eq!((last.outcome, last.reason), (Outcome::Success, ReasonCode::PoweredOff), "{kind:?}");
+        assert_eq!((last.outcome, last.reason), (RecordOutcome::Success, ReasonCode::PoweredOff), "{kind:?}");
         assert_eq!((bmc.power_offs(), bmc.is_on()), (1, false), "{kind:?}");
     }
 }
@@ -89,6 +89,6 @@ async fn a_power_off_that_is_ignored_proves_nothing() {
     let bmc = Bmc::faulty("off_ignored").await;
     let map = map_of([("s1", entry(&bmc))]);
     let ended = fence_in_real_time(&providers(), &map, Duration::ZERO).await;
-    assert_eq!((ended.last.outcome, ended.last.reason), (Outcome::Failed, ReasonCode::NeverOff));
+    assert_eq!((ended.last.outcome, ended.last.reason), (RecordOutcome::Failed, ReasonCode::NeverOff));
     assert!(ended.last.proof.is_none() && bmc.is_on());
 }

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::proof::PowerWord;
-use apelora_fencing::write::{Outcome, Saw};
+use apelora_fencing::proof::PowerState;
+use apelora_fencing::write::{EvidenceKind, RecordOutcome};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -42,7 +42,7 @@ impl Emulators {
     }
 }
 
-/// Checks one good BMC, and one for each common mistake.
+/// Runs the BMC check on one correctly configured BMC, and on one BMC for each common configuration mistake.
 #[tokio::test]
 #[ignore = "needs sushy-emulator: scripts/suites/redfish"]
 async fn good_and_bad_bmcs_are_told_apart_by_the_check() {
@@ -91,9 +91,12 @@ async fn a_server_is_fenced_through_the_provider() {
     let pace = Duration::from_millis(100);
     let ended = fence_in_real_time(&lab.providers(), &map_of([("s1", entry)]), pace).await;
     let last = &ended.last;
-    assert_eq!((last.outcome, last.reason, last.sent), (Outcome::Success, ReasonCode::PoweredOff, true));
+    assert_eq!(
+        (last.outcome, last.reason, last.sent),
+        (RecordOutcome::Success, ReasonCode::PoweredOff, true)
+    );
     let seen: Vec<_> = last.evidence.iter().map(|e| e.what).collect();
-    assert_eq!(seen[..2], [Saw::Opened, Saw::Power(PowerWord::On)]);
-    assert_eq!(seen.last(), Some(&Saw::Power(PowerWord::Off)));
+    assert_eq!(seen[..2], [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On)]);
+    assert_eq!(seen.last(), Some(&EvidenceKind::Power(PowerState::Off)));
     assert!(last.proof.is_some());
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::MappedIdentity;
 use apelora_fencing::map::{Access, MapEntry, MapSha};
-use apelora_fencing::proof::{PowerWord, Reading, SendAnswer};
-use apelora_fencing::write::Outcome;
+use apelora_fencing::proof::{PowerState, Reading, SendAnswer};
+use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{Clock as _, ReasonCode, Ticket};
 use serde_json::json;
 use tempfile::TempDir;
@@ -39,7 +39,7 @@ impl FakeLimactl {
         fs::write(self.file("mood"), format!("{mood}\n")).unwrap();
     }
 
-    /// Returns the arguments of each call.
+    /// Returns the arguments of each `limactl` call so far.
     fn asked(&self) -> Vec<String> {
         let text = fs::read_to_string(self.file("asked")).unwrap_or_default();
         text.lines().map(str::to_owned).collect()
@@ -63,8 +63,8 @@ impl FakeLimactl {
         of(self.settings())
     }
 
-    /// Opens a session and reads it.
-    async fn read(&self, vm: &str) -> Result<PowerWord, BmcError> {
+    /// Opens a session for `vm` and reads the VM's power state.
+    async fn read(&self, vm: &str) -> Result<PowerState, BmcError> {
         let target = target(vm);
         let mut session = self.providers().open(Ticket(1), &target, soon()).await?;
         let reported = session.read(soon()).await?;
@@ -94,7 +94,10 @@ async fn a_vm_is_stopped_and_read_back() {
     let map = map_of([("s1", json!({"provider": "lima", "address": "apelora-s1"}))]);
     let ended = fence(&lab.providers(), &map).await;
     let last = &ended.last;
-    assert_eq!((last.outcome, last.reason, last.sent), (Outcome::Success, ReasonCode::PoweredOff, true));
+    assert_eq!(
+        (last.outcome, last.reason, last.sent),
+        (RecordOutcome::Success, ReasonCode::PoweredOff, true)
+    );
     let vms = fs::read_to_string(lab.file("vms")).unwrap();
     assert_eq!(vms, "apelora-s1 Stopped\napelora-s11 Running\napelora-san Running\n");
     assert_eq!(lab.stops(), 1);
@@ -110,10 +113,10 @@ async fn a_vm_is_stopped_and_read_back() {
 async fn states_are_read_by_exact_words() {
     let lab =
         FakeLimactl::with("apelora-s1 Running\napelora-s2 Stopped\napelora-s3 Broken\napelora-s4 stopped\n");
-    assert_eq!(lab.read("apelora-s1").await, Ok(PowerWord::On));
-    assert_eq!(lab.read("apelora-s2").await, Ok(PowerWord::Off));
-    assert_eq!(lab.read("apelora-s3").await, Ok(PowerWord::Unknown));
-    assert_eq!(lab.read("apelora-s4").await, Ok(PowerWord::Unknown));
+    assert_eq!(lab.read("apelora-s1").await, Ok(PowerState::On));
+    assert_eq!(lab.read("apelora-s2").await, Ok(PowerState::Off));
+    assert_eq!(lab.read("apelora-s3").await, Ok(PowerState::Unknown));
+    assert_eq!(lab.read("apelora-s4").await, Ok(PowerState::Unknown));
 }
 
 #[tokio::test]
@@ -134,7 +137,7 @@ async fn what_is_not_a_clear_answer_is_none() {
     }
     let lab = FakeLimactl::with("apelora-s1 Stopped\n");
     lab.mood("noisy");
-    assert_eq!(lab.read("apelora-s1").await, Ok(PowerWord::Off), "noise beside the answer is no trouble");
+    assert_eq!(lab.read("apelora-s1").await, Ok(PowerState::Off), "noise beside the answer is no trouble");
     let nowhere = of(ProviderSettings { limactl: "/nowhere/limactl".into(), ..lab.settings() });
     let error = nowhere.open(Ticket(1), &target("apelora-s1"), soon()).await.unwrap_err();
     assert!(error.detail.contains("/nowhere/limactl cannot be started"), "{error:?}");

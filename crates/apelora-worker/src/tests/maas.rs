@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::proof::{PowerWord, SendAnswer};
-use apelora_fencing::write::{Outcome, Saw};
-use apelora_lab::maas::Fault;
+use apelora_fencing::proof::{PowerState, SendAnswer};
+use apelora_fencing::write::{EvidenceKind, RecordOutcome};
+use apelora_lab::maas::MaasFault;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ async fn fenced(entry: &Value) -> PowerOffEnd {
     ended
 }
 
-fn said(ended: &PowerOffEnd) -> (Outcome, ReasonCode, bool) {
+fn said(ended: &PowerOffEnd) -> (RecordOutcome, ReasonCode, bool) {
     (ended.last.outcome, ended.last.reason, ended.last.sent)
 }
 
@@ -38,11 +38,14 @@ async fn a_server_is_switched_off_and_read_back() {
     let lab = site.maas().await;
     lab.maas().set_delay(Duration::from_millis(20));
     let ended = fenced(&lab.entry).await;
-    assert_eq!(said(&ended), (Outcome::Success, ReasonCode::PoweredOff, true));
+    assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
     assert!(!lab.power.is_on(Instant::now()) && ended.last.proof.is_some());
     let seen: Vec<_> = ended.last.evidence.iter().map(|e| e.what).collect();
-    assert_eq!(seen[..3], [Saw::Opened, Saw::Power(PowerWord::On), Saw::Sent(SendAnswer::Accepted)]);
-    assert_eq!(seen.last(), Some(&Saw::Power(PowerWord::Off)));
+    assert_eq!(
+        seen[..3],
+        [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On), EvidenceKind::Sent(SendAnswer::Accepted)]
+    );
+    assert_eq!(seen.last(), Some(&EvidenceKind::Power(PowerState::Off)));
     let detail = &ended.last.evidence.last().unwrap().detail;
     assert!(detail.starts_with("MAAS 3.5.4, power state off, certificate sha256 "), "{detail}");
     // MAAS shows who switched the machine off, and why.
@@ -55,12 +58,12 @@ async fn a_server_that_is_off_gets_the_power_off_too() {
     let site = Site::new();
     let lab = site.maas().await;
     lab.power.off(Instant::now(), Duration::ZERO);
-    assert_eq!(said(&fenced(&lab.entry).await), (Outcome::Success, ReasonCode::AlreadyOff, true));
+    assert_eq!(said(&fenced(&lab.entry).await), (RecordOutcome::Success, ReasonCode::AlreadyOff, true));
     assert_eq!(lab.maas().power_offs_asked(), 1);
 }
 
-/// A power-off must begin within seconds of reading the cluster, so an On is read in advance and cached. An
-/// Off is never cached, because it can be part of a proof.
+/// A power-off must begin within seconds of reading the cluster, so the provider reads the power in advance
+/// and caches an On reading. An Off reading is never cached, because it can be part of a proof.
 #[tokio::test]
 async fn an_on_may_come_from_the_opening_and_no_off_does() {
     let site = Site::new();
@@ -71,33 +74,42 @@ async fn an_on_may_come_from_the_opening_and_no_off_does() {
     let mut session = providers.open(ticket, &target, soon()).await.unwrap();
     lab.power.off(Instant::now(), Duration::ZERO);
     let first = session.read(soon()).await.unwrap();
-    assert!(first.power == PowerWord::On && first.detail.contains("power state on 0 s ago"), "{first:?}");
+    assert!(first.power == PowerState::On && first.detail.contains("power state on 0 s ago"), "{first:?}");
     assert_eq!(lab.maas().queries(), 1);
 
     let mut session = providers.open(ticket, &target, soon()).await.unwrap();
     lab.power.on(Instant::now());
-    assert_eq!(session.read(soon()).await.unwrap().power, PowerWord::On);
+    assert_eq!(session.read(soon()).await.unwrap().power, PowerState::On);
     assert_eq!(lab.maas().queries(), 3);
 }
 
 #[tokio::test]
 async fn no_answer_of_maas_is_evidence() {
-    let refuses = |status, why: &str| Fault::Refuses(status, why.to_owned());
+    let refuses = |status, why: &str| MaasFault::Refuses(status, why.to_owned());
     for (fault, expected) in [
-        (Fault::Ignores, (Outcome::Failed, ReasonCode::NeverOff, true)),
-        (refuses(500, "BMC is in the wrong power state"), (Outcome::Failed, ReasonCode::ResetRejected, true)),
-        (refuses(403, ""), (Outcome::Failed, ReasonCode::Credential, true)),
-        (refuses(503, API_KEY), (Outcome::Failed, ReasonCode::ResetRejected, true)),
-        (Fault::LosesAnswer, (Outcome::Success, ReasonCode::PoweredOff, true)),
-        (Fault::Says("unknown".to_owned()), (Outcome::Refused, ReasonCode::PowerStateUnknown, false)),
-        (Fault::Says("error".to_owned()), (Outcome::Refused, ReasonCode::PowerStateUnknown, false)),
+        (MaasFault::Ignores, (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
         (
-            Fault::Cut(503, "No rack controllers".to_owned()),
-            (Outcome::Refused, ReasonCode::HttpStatus, false),
+            refuses(500, "BMC is in the wrong power state"),
+            (RecordOutcome::Failed, ReasonCode::ResetRejected, true),
         ),
-        (Fault::Gone, (Outcome::Refused, ReasonCode::BmcUnreachable, false)),
-        (Fault::Neighbour, (Outcome::Refused, ReasonCode::SystemPathMismatch, false)),
-        (Fault::Impostor(OTHER_UUID.to_owned()), (Outcome::Refused, ReasonCode::UuidMismatch, false)),
+        (refuses(403, ""), (RecordOutcome::Failed, ReasonCode::Credential, true)),
+        (refuses(503, API_KEY), (RecordOutcome::Failed, ReasonCode::ResetRejected, true)),
+        (MaasFault::LosesAnswer, (RecordOutcome::Success, ReasonCode::PoweredOff, true)),
+        (
+            MaasFault::Says("unknown".to_owned()),
+            (RecordOutcome::Refused, ReasonCode::PowerStateUnknown, false),
+        ),
+        (MaasFault::Says("error".to_owned()), (RecordOutcome::Refused, ReasonCode::PowerStateUnknown, false)),
+        (
+            MaasFault::Cut(503, "No rack controllers".to_owned()),
+            (RecordOutcome::Refused, ReasonCode::HttpStatus, false),
+        ),
+        (MaasFault::Gone, (RecordOutcome::Refused, ReasonCode::BmcUnreachable, false)),
+        (MaasFault::Neighbour, (RecordOutcome::Refused, ReasonCode::SystemPathMismatch, false)),
+        (
+            MaasFault::Impostor(OTHER_UUID.to_owned()),
+            (RecordOutcome::Refused, ReasonCode::UuidMismatch, false),
+        ),
     ] {
         let site = Site::new();
         let lab = site.maas().await;
@@ -105,7 +117,7 @@ async fn no_answer_of_maas_is_evidence() {
         lab.maas().set_fault(Some(fault.clone()));
         let ended = fenced(&lab.entry).await;
         assert_eq!(said(&ended), expected, "{fault:?}");
-        assert_eq!(ended.last.proof.is_some(), expected.0 == Outcome::Success, "{fault:?}");
+        assert_eq!(ended.last.proof.is_some(), expected.0 == RecordOutcome::Success, "{fault:?}");
         assert_eq!(lab.maas().power_offs_asked() > 0, expected.2, "{fault:?}");
     }
 }
@@ -114,13 +126,13 @@ async fn no_answer_of_maas_is_evidence() {
 async fn a_machine_that_turns_into_another_is_an_alarm() {
     let site = Site::new();
     let lab = site.maas().await;
-    lab.maas().set_fault(Some(Fault::Ignores));
+    lab.maas().set_fault(Some(MaasFault::Ignores));
     let (providers, map) = (providers(), map_of([("s1", lab.entry.clone())]));
     let ended = fence_with_events(&providers, &map, |happened| {
         assert_eq!(happened, PowerOffEvent::Sent);
-        lab.maas().set_fault(Some(Fault::Impostor(OTHER_UUID.to_owned())));
+        lab.maas().set_fault(Some(MaasFault::Impostor(OTHER_UUID.to_owned())));
     });
-    assert_eq!(said(&ended.await), (Outcome::Failed, ReasonCode::UuidChanged, true));
+    assert_eq!(said(&ended.await), (RecordOutcome::Failed, ReasonCode::UuidChanged, true));
 }
 
 async fn row(entry: &Value, key: &str) -> CheckRow {
@@ -151,7 +163,7 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
     };
     let (uuid, system) = (with(&lab.entry, "uuid", OTHER_UUID), with(&lab.entry, "system", "zzzzzz"));
     failed(row(&lab.entry, "consumerkey:tokenkey:wrong").await, ReasonCode::Credential, "HTTP 401");
-    failed(row(&lab.entry, "not-a-key").await, ReasonCode::SecretMissing, "no API key of MAAS");
+    failed(row(&lab.entry, "not-a-key").await, ReasonCode::SecretMissing, "not a MAAS API key");
     failed(row(&uuid, API_KEY).await, ReasonCode::UuidMismatch, UUID);
     failed(row(&system, API_KEY).await, ReasonCode::NoSystem, "no machine with this system id");
     for (field, value, usual, found) in [
@@ -166,7 +178,7 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
     lab.maas().set(SYSTEM_ID, "hardware_uuid", Value::Null);
     failed(row(&lab.entry, API_KEY).await, ReasonCode::UuidMissing, "no system UUID");
     lab.maas().set(SYSTEM_ID, "hardware_uuid", UUID.into());
-    lab.maas().set_fault(Some(Fault::Says("error".to_owned())));
+    lab.maas().set_fault(Some(MaasFault::Says("error".to_owned())));
     failed(row(&lab.entry, API_KEY).await, ReasonCode::PowerStateUnknown, "power state error");
     assert_eq!(lab.maas().power_offs_asked(), 0);
 }
@@ -175,11 +187,11 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
 async fn a_slow_maas_is_found_by_day() {
     let site = Site::new();
     let lab = site.maas().await;
-    lab.maas().set_fault(Some(Fault::Slow(Duration::from_millis(3200))));
+    lab.maas().set_fault(Some(MaasFault::Slow(Duration::from_millis(3200))));
     let slow = row(&lab.entry, API_KEY).await;
     assert!(slow.is_good() && slow.advice[0].contains("MAAS needed 3 s"), "{slow:?}");
     // This delay exceeds the timeout of a reading.
-    lab.maas().set_fault(Some(Fault::Slow(Duration::from_secs(60))));
+    lab.maas().set_fault(Some(MaasFault::Slow(Duration::from_secs(60))));
     let row = row(&lab.entry, API_KEY).await;
     assert_eq!(row.failure.unwrap().reason, ReasonCode::Deadline);
     assert!(row.took_ms < 15_000, "{}", row.took_ms);

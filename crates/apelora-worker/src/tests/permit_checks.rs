@@ -7,7 +7,7 @@ use apelora_fencing::event::Target;
 use apelora_fencing::map::BmcMap;
 use apelora_fencing::proof::{Reading, SendAnswer, SendPermit, SendReport};
 use apelora_fencing::{BootTime, Clock, ReasonCode, Ticket};
-use apelora_lab::ipmi::{Bmc, Suite};
+use apelora_lab::ipmi::{IpmiBmc, Suite};
 use serde_json::Value;
 
 use super::harness::{ManualClock, permit};
@@ -38,7 +38,8 @@ impl BmcPair {
     }
 }
 
-/// An open session with a running server, a fresh reading, and a permit.
+/// Everything needed for a power-off: an open session with a running server's BMC, a fresh reading, and a
+/// permit.
 struct ReadySession {
     session: ProviderSession,
     reading: Reading,
@@ -151,8 +152,8 @@ async fn a_permit_for_another_map_sends_nothing() {
 #[tokio::test]
 async fn a_reading_permits_one_request() {
     let both = BmcPair::new().await;
-    both.redfish.bmc().set_fault(Some(apelora_lab::redfish::Fault::Ignores));
-    both.ipmi.bmc.set_fault(Some(apelora_lab::ipmi::Fault::Rejects(0xc0)));
+    both.redfish.bmc().set_fault(Some(apelora_lab::redfish::RedfishFault::Ignores));
+    both.ipmi.bmc.set_fault(Some(apelora_lab::ipmi::IpmiFault::Rejects(0xc0)));
     for (entry, answer) in both.entries().into_iter().zip([SendAnswer::Accepted, SendAnswer::Declined]) {
         let mut ready = ready(entry).await;
         let before = ready.clock.boot();
@@ -171,14 +172,14 @@ async fn a_reading_that_is_not_the_latest_sends_nothing() {
     let both = BmcPair::new().await;
     for entry in both.entries() {
         let mut ready = ready(entry).await;
-        both.redfish.bmc().set_power(0, apelora_lab::redfish::Power::Off);
-        both.ipmi.bmc.set_power(apelora_lab::ipmi::Power::Off);
+        both.redfish.bmc().set_power(0, apelora_lab::redfish::RedfishPower::Off);
+        both.ipmi.bmc.set_power(apelora_lab::ipmi::IpmiPower::Off);
         // A newer reading (Off) makes the earlier one (On) stale.
         ready.session.read(soon()).await.unwrap();
         let report = ready.send().await;
         assert!(not_sent(&report, ReasonCode::PermitExpired), "{report:?}");
-        both.redfish.bmc().set_power(0, apelora_lab::redfish::Power::On);
-        both.ipmi.bmc.set_power(apelora_lab::ipmi::Power::On);
+        both.redfish.bmc().set_power(0, apelora_lab::redfish::RedfishPower::On);
+        both.ipmi.bmc.set_power(apelora_lab::ipmi::IpmiPower::On);
     }
     assert_eq!(both.power_offs(), 0);
 }
@@ -199,7 +200,7 @@ async fn suite_3_is_not_accepted_from_a_bmc_that_spoke_17() {
             Err(error) => Err(error),
         }
     };
-    let old = ipmi_like(Bmc::new(UUID_BYTES, account(), [9; 32]).with_suites(&[Suite::Three])).await;
+    let old = ipmi_like(IpmiBmc::new(UUID_BYTES, account(), [9; 32]).with_suites(&[Suite::Three])).await;
     assert_eq!(open(&old.entry).await, Ok(Some(3)), "never spoken 17: 3 is what there is");
     assert_eq!(open(&modern.entry).await, Ok(Some(17)));
     let refused = open(&old.entry).await.unwrap_err();
@@ -213,12 +214,12 @@ async fn suite_3_is_not_accepted_from_a_bmc_that_spoke_17() {
     providers.open(Ticket(1), &other, soon()).await.unwrap().close().await;
 }
 
-/// After a restart, a BMC may read Off although its server runs.
+/// A BMC that has just restarted may report Off although its server is running.
 #[tokio::test]
 async fn a_reading_of_off_permits_one_request() {
     let both = BmcPair::new().await;
-    both.redfish.bmc().set_power(0, apelora_lab::redfish::Power::Off);
-    both.ipmi.bmc.set_power(apelora_lab::ipmi::Power::Off);
+    both.redfish.bmc().set_power(0, apelora_lab::redfish::RedfishPower::Off);
+    both.ipmi.bmc.set_power(apelora_lab::ipmi::IpmiPower::Off);
     for entry in both.entries() {
         let mut ready = ready(entry).await;
         assert!(ready.send().await.may_have_been_sent());

@@ -1,10 +1,10 @@
-//! Complete power-offs over each provider, from Offline to the end of the record.
+//! End-to-end power-off tests for each provider, from the member going Offline until its record is closed.
 
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::proof::{PowerWord, SendAnswer};
-use apelora_fencing::write::{Outcome, Saw};
+use apelora_fencing::proof::{PowerState, SendAnswer};
+use apelora_fencing::write::{EvidenceKind, RecordOutcome};
 use apelora_lab::{ipmi, redfish};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ async fn fenced(entry: &Value) -> PowerOffEnd {
     fence(&providers(), &map_of([("s1", entry.clone())])).await
 }
 
-fn said(ended: &PowerOffEnd) -> (Outcome, ReasonCode, bool) {
+fn said(ended: &PowerOffEnd) -> (RecordOutcome, ReasonCode, bool) {
     (ended.last.outcome, ended.last.reason, ended.last.sent)
 }
 
@@ -29,17 +29,20 @@ async fn a_server_is_switched_off_and_read_back_over_redfish() {
     let bmc = site.redfish().await;
     bmc.bmc().set_delay(Duration::from_millis(20));
     let ended = fenced(&bmc.entry).await;
-    assert_eq!(said(&ended), (Outcome::Success, ReasonCode::PoweredOff, true));
-    assert_eq!((bmc.bmc().resets(), bmc.bmc().power(0)), (1, Some(redfish::Power::Off)));
+    assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
+    assert_eq!((bmc.bmc().resets(), bmc.bmc().power(0)), (1, Some(redfish::RedfishPower::Off)));
     assert_eq!(ended.sends.len(), 1);
     assert!(ended.last.proof.is_some() && ended.pause.is_none());
     let seen: Vec<_> = ended.last.evidence.iter().map(|e| e.what).collect();
-    assert_eq!(seen[..3], [Saw::Opened, Saw::Power(PowerWord::On), Saw::Sent(SendAnswer::Accepted)]);
-    assert_eq!(seen.last(), Some(&Saw::Power(PowerWord::Off)));
+    assert_eq!(
+        seen[..3],
+        [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On), EvidenceKind::Sent(SendAnswer::Accepted)]
+    );
+    assert_eq!(seen.last(), Some(&EvidenceKind::Power(PowerState::Off)));
     let detail = &ended.last.evidence.last().unwrap().detail;
     assert!(detail.contains("PowerState Off, certificate sha256 "), "{detail}");
     // One session for the whole power-off.
-    assert_eq!(seen.iter().filter(|what| **what == Saw::Opened).count(), 1);
+    assert_eq!(seen.iter().filter(|what| **what == EvidenceKind::Opened).count(), 1);
 }
 
 #[tokio::test]
@@ -48,12 +51,12 @@ async fn a_server_is_switched_off_and_read_back_over_ipmi() {
         (&[ipmi::Suite::Seventeen, ipmi::Suite::Three][..], ipmi::ByteOrder::Smbios, "cipher suite 17"),
         (&[ipmi::Suite::Three], ipmi::ByteOrder::Ipmi, "cipher suite 3"),
     ] {
-        let bmc = ipmi::Bmc::new(super::simulated_bmcs::UUID_BYTES, account(), [7; 32]);
+        let bmc = ipmi::IpmiBmc::new(super::simulated_bmcs::UUID_BYTES, account(), [7; 32]);
         let bmc = ipmi_like(bmc.with_suites(suites).with_byte_order(order)).await;
         bmc.bmc.set_delay(Duration::from_millis(20));
         let ended = fenced(&bmc.entry).await;
-        assert_eq!(said(&ended), (Outcome::Success, ReasonCode::PoweredOff, true));
-        assert_eq!((bmc.bmc.power_offs(), bmc.bmc.power(Instant::now())), (1, ipmi::Power::Off));
+        assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
+        assert_eq!((bmc.bmc.power_offs(), bmc.bmc.power(Instant::now())), (1, ipmi::IpmiPower::Off));
         assert_eq!(bmc.bmc.sessions(), 0, "the session was not closed");
         assert!(ended.last.evidence.last().unwrap().detail.starts_with(spoken));
     }
@@ -63,12 +66,12 @@ async fn a_server_is_switched_off_and_read_back_over_ipmi() {
 async fn a_server_that_reads_off_is_switched_off_all_the_same() {
     let site = Site::new();
     let over_redfish = site.redfish().await;
-    over_redfish.bmc().set_power(0, redfish::Power::Off);
+    over_redfish.bmc().set_power(0, redfish::RedfishPower::Off);
     let over_ipmi = ipmi().await;
-    over_ipmi.bmc.set_power(ipmi::Power::Off);
+    over_ipmi.bmc.set_power(ipmi::IpmiPower::Off);
     for entry in [&over_redfish.entry, &over_ipmi.entry] {
         let ended = fenced(entry).await;
-        assert_eq!(said(&ended), (Outcome::Success, ReasonCode::AlreadyOff, true));
+        assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::AlreadyOff, true));
         assert!(ended.sends.len() == 1 && ended.last.proof.is_some());
     }
     assert_eq!((over_redfish.bmc().resets(), over_ipmi.bmc.power_offs_asked()), (1, 1));
@@ -83,7 +86,7 @@ async fn another_server_is_left_alone() {
     let by_path = with(&over_redfish.entry, "uuid", OTHER_UUID);
     for entry in [without(&by_path, "system"), by_path, with(&over_ipmi.entry, "uuid", OTHER_UUID)] {
         let ended = fenced(&entry).await;
-        assert_eq!(said(&ended), (Outcome::Refused, ReasonCode::UuidMismatch, false), "{entry}");
+        assert_eq!(said(&ended), (RecordOutcome::Refused, ReasonCode::UuidMismatch, false), "{entry}");
         assert!(ended.sends.is_empty());
     }
     assert_eq!((over_redfish.bmc().resets(), over_ipmi.bmc.power_offs()), (0, 0));
@@ -94,7 +97,7 @@ async fn a_system_is_found_by_its_uuid() {
     let site = Site::new();
     let bmc = site.redfish().await;
     let ended = fenced(&without(&bmc.entry, "system")).await;
-    assert_eq!(said(&ended), (Outcome::Success, ReasonCode::PoweredOff, true));
+    assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
 }
 
 #[tokio::test]
@@ -102,22 +105,22 @@ async fn a_server_that_turns_into_another_is_an_alarm() {
     let site = Site::new();
     let providers = providers();
     let bmc = site.redfish().await;
-    bmc.bmc().set_fault(Some(redfish::Fault::Ignores));
+    bmc.bmc().set_fault(Some(redfish::RedfishFault::Ignores));
     let map = map_of([("s1", bmc.entry.clone())]);
     let ended = fence_with_events(&providers, &map, |happened| {
         assert_eq!(happened, PowerOffEvent::Sent);
-        bmc.bmc().set_fault(Some(redfish::Fault::Impostor(OTHER_UUID.to_owned())));
+        bmc.bmc().set_fault(Some(redfish::RedfishFault::Impostor(OTHER_UUID.to_owned())));
     });
-    assert_eq!(said(&ended.await), (Outcome::Failed, ReasonCode::UuidChanged, true));
+    assert_eq!(said(&ended.await), (RecordOutcome::Failed, ReasonCode::UuidChanged, true));
 
     let bmc = ipmi().await;
-    bmc.bmc.set_fault(Some(ipmi::Fault::Ignores));
+    bmc.bmc.set_fault(Some(ipmi::IpmiFault::Ignores));
     let map = map_of([("s1", bmc.entry.clone())]);
     let ended = fence_with_events(&providers, &map, |happened| {
         assert_eq!(happened, PowerOffEvent::Sent);
-        bmc.bmc.set_fault(Some(ipmi::Fault::Impostor(*b"0123456789abcdef")));
+        bmc.bmc.set_fault(Some(ipmi::IpmiFault::Impostor(*b"0123456789abcdef")));
     });
-    assert_eq!(said(&ended.await), (Outcome::Failed, ReasonCode::UuidChanged, true));
+    assert_eq!(said(&ended.await), (RecordOutcome::Failed, ReasonCode::UuidChanged, true));
 }
 
 #[tokio::test]
@@ -126,7 +129,7 @@ async fn a_wrong_password_pauses_longest() {
     let over_redfish = site.redfish().await;
     let over_ipmi = ipmi().await;
     let user = ipmi::Account { level: ipmi::Level::User, ..account() };
-    let low = ipmi_like(ipmi::Bmc::new(super::simulated_bmcs::UUID_BYTES, user, [8; 32])).await;
+    let low = ipmi_like(ipmi::IpmiBmc::new(super::simulated_bmcs::UUID_BYTES, user, [8; 32])).await;
     for (entry, password, reason) in [
         (&over_redfish.entry, "not-the-password", ReasonCode::Credential),
         (&over_ipmi.entry, "not-the-password", ReasonCode::IpmiAuth),
@@ -134,7 +137,7 @@ async fn a_wrong_password_pauses_longest() {
     ] {
         let map = map_of([("s1", entry.clone())]);
         let ended = fence(&providers_with(&[(SECRET, password)]), &map).await;
-        assert_eq!(said(&ended), (Outcome::Refused, reason, false));
+        assert_eq!(said(&ended), (RecordOutcome::Refused, reason, false));
         let pause = ended.pause.unwrap();
         assert_eq!(pause.reason, reason);
         assert!(pause.left > Duration::from_secs(30), "{pause:?}");
@@ -155,7 +158,11 @@ async fn a_missing_secret_is_known_before_the_bmc_is_asked() {
     ] {
         for entry in [&over_redfish.entry, &over_ipmi.entry] {
             let ended = fence(&providers_with(secrets), &map_of([("s1", entry.clone())])).await;
-            assert_eq!(said(&ended), (Outcome::Refused, ReasonCode::SecretMissing, false), "{secrets:?}");
+            assert_eq!(
+                said(&ended),
+                (RecordOutcome::Refused, ReasonCode::SecretMissing, false),
+                "{secrets:?}"
+            );
             let detail = &ended.last.evidence[0].detail;
             assert!(detail.contains(said_of_it) && !detail.contains("feed"), "{detail}");
         }
@@ -177,7 +184,7 @@ async fn a_bmc_that_is_not_there_says_nothing_about_its_server() {
         let mut providers = providers();
         providers.timers.step = Duration::from_millis(20);
         let ended = fence(&providers, &map_of([("s1", entry.clone())])).await;
-        assert_eq!(said(&ended), (Outcome::Refused, ReasonCode::BmcUnreachable, false), "{entry}");
+        assert_eq!(said(&ended), (RecordOutcome::Refused, ReasonCode::BmcUnreachable, false), "{entry}");
         assert_eq!(ended.pause.unwrap().reason, ReasonCode::BmcUnreachable);
         assert!(ended.last.evidence[0].detail.contains(remedy), "{:?}", ended.last.evidence);
     }
@@ -188,7 +195,7 @@ async fn a_bmc_that_restarts_is_read_again_when_it_is_back() {
     let site = Site::new();
     let bmc = site.redfish().await;
     // The BMC stops answering when the power-off is sent, and answers again after three attempts.
-    bmc.bmc().set_fault(Some(redfish::Fault::Restarts(Duration::from_secs(3600))));
+    bmc.bmc().set_fault(Some(redfish::RedfishFault::Restarts(Duration::from_secs(3600))));
     let mut troubles = 0;
     let providers = providers();
     let map = map_of([("s1", bmc.entry.clone())]);
@@ -199,8 +206,8 @@ async fn a_bmc_that_restarts_is_read_again_when_it_is_back() {
         }
     });
     let ended = ended.await;
-    assert_eq!(said(&ended), (Outcome::Success, ReasonCode::PoweredOff, true));
-    let seen = ended.last.evidence.iter().filter(|e| matches!(e.what, Saw::Trouble(_))).count();
+    assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
+    let seen = ended.last.evidence.iter().filter(|e| matches!(e.what, EvidenceKind::Error(_))).count();
     assert_eq!((seen, bmc.bmc().resets()), (3, 1));
 }
 
@@ -209,29 +216,29 @@ async fn an_answer_is_no_evidence() {
     let site = Site::new();
     let bmc = site.redfish().await;
     for (fault, expected) in [
-        (redfish::Fault::Ignores, (Outcome::Failed, ReasonCode::NeverOff, true)),
-        (redfish::Fault::Rejects(409), (Outcome::Failed, ReasonCode::ResetRejected, true)),
-        (redfish::Fault::Rejects(403), (Outcome::Failed, ReasonCode::Credential, true)),
-        (redfish::Fault::Hangs, (Outcome::Success, ReasonCode::PoweredOff, true)),
-        (redfish::Fault::Tasks, (Outcome::Success, ReasonCode::PoweredOff, true)),
+        (redfish::RedfishFault::Ignores, (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
+        (redfish::RedfishFault::Rejects(409), (RecordOutcome::Failed, ReasonCode::ResetRejected, true)),
+        (redfish::RedfishFault::Rejects(403), (RecordOutcome::Failed, ReasonCode::Credential, true)),
+        (redfish::RedfishFault::Hangs, (RecordOutcome::Success, ReasonCode::PoweredOff, true)),
+        (redfish::RedfishFault::Tasks, (RecordOutcome::Success, ReasonCode::PoweredOff, true)),
         (
-            redfish::Fault::Target("/redfish/v1/x".to_owned()),
-            (Outcome::Refused, ReasonCode::TargetForeign, false),
+            redfish::RedfishFault::Target("/redfish/v1/x".to_owned()),
+            (RecordOutcome::Refused, ReasonCode::TargetForeign, false),
         ),
     ] {
-        bmc.bmc().set_power(0, redfish::Power::On);
+        bmc.bmc().set_power(0, redfish::RedfishPower::On);
         bmc.bmc().set_fault(Some(fault.clone()));
         let ended = fenced(&bmc.entry).await;
         assert_eq!(said(&ended), expected, "{fault:?}");
-        assert_eq!(ended.last.proof.is_some(), expected.0 == Outcome::Success, "{fault:?}");
+        assert_eq!(ended.last.proof.is_some(), expected.0 == RecordOutcome::Success, "{fault:?}");
     }
     for (fault, expected) in [
-        (ipmi::Fault::Ignores, (Outcome::Failed, ReasonCode::NeverOff, true)),
-        (ipmi::Fault::Rejects(0xd5), (Outcome::Failed, ReasonCode::ResetRejected, true)),
-        (ipmi::Fault::Rejects(0xd4), (Outcome::Failed, ReasonCode::IpmiPrivilege, true)),
-        (ipmi::Fault::ControlFault, (Outcome::Refused, ReasonCode::PowerStateUnknown, false)),
-        (ipmi::Fault::NoGuid, (Outcome::Refused, ReasonCode::UuidMissing, false)),
-        (ipmi::Fault::OffersSuiteZero, (Outcome::Refused, ReasonCode::CipherSuite, false)),
+        (ipmi::IpmiFault::Ignores, (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
+        (ipmi::IpmiFault::Rejects(0xd5), (RecordOutcome::Failed, ReasonCode::ResetRejected, true)),
+        (ipmi::IpmiFault::Rejects(0xd4), (RecordOutcome::Failed, ReasonCode::IpmiPrivilege, true)),
+        (ipmi::IpmiFault::ControlFault, (RecordOutcome::Refused, ReasonCode::PowerStateUnknown, false)),
+        (ipmi::IpmiFault::NoGuid, (RecordOutcome::Refused, ReasonCode::UuidMissing, false)),
+        (ipmi::IpmiFault::OffersSuiteZero, (RecordOutcome::Refused, ReasonCode::CipherSuite, false)),
     ] {
         let bmc = ipmi().await;
         bmc.bmc.set_fault(Some(fault.clone()));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::map::BmcMap;
-use apelora_fencing::write::Outcome;
+use apelora_fencing::write::RecordOutcome;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -62,7 +62,8 @@ impl Hardware {
         Providers::new(ProviderSettings::default(), std::sync::Arc::new(self.secrets))
     }
 
-    /// Checks all BMCs twice, because some faults only show the second time. Returns the last rows.
+    /// Checks all BMCs twice, because some faults only show the second time. Returns the results of the
+    /// second check.
     pub(super) async fn read_all(self, provider: &str) -> Vec<CheckRow> {
         let entries = self.entries(provider);
         let map = map_of(entries.iter().map(|(name, entry)| (*name, (*entry).clone())));
@@ -94,14 +95,14 @@ impl Hardware {
             println!("{:>8} ms  {:?}  {}", evidence.offset.as_millis(), evidence.what, evidence.detail);
         }
         let last = &ended.last;
-        assert_eq!(last.outcome, Outcome::Success);
+        assert_eq!(last.outcome, RecordOutcome::Success);
         assert!(matches!(last.reason, ReasonCode::PoweredOff | ReasonCode::AlreadyOff), "{}", last.reason);
         assert!(last.sent && last.proof.is_some());
         ended
     }
 }
 
-/// Treats simulated BMCs like real ones.
+/// Wraps simulated BMCs so that the tests for real hardware can run against them.
 fn simulated(entries: &[(&str, &Value)], off: Option<&str>) -> Hardware {
     let members: serde_json::Map<_, _> =
         entries.iter().map(|(name, entry)| ((*name).to_owned(), (*entry).clone())).collect();

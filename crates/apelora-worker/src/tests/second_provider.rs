@@ -1,9 +1,9 @@
-//! Tests of entries with a second provider: it is used only if the first one does not answer.
+//! Tests of BMC map entries with a second provider, which is used only if the first provider does not answer.
 
 use std::time::Duration;
 
 use apelora_fencing::event::BmcError;
-use apelora_fencing::proof::{PowerWord, Reported};
+use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::{ReasonCode, Ticket};
 use apelora_lab::{ipmi, redfish};
 use serde_json::Value;
@@ -41,7 +41,7 @@ async fn the_second_is_used_only_if_the_first_does_not_answer() {
     for redfish_first in [true, false] {
         let (redfish, ipmi, entry) = both(&site, redfish_first).await;
         let reported = read(&entry).await.unwrap();
-        assert_eq!(reported.power, PowerWord::On);
+        assert_eq!(reported.power, PowerState::On);
         let asked = |redfish: &Redfish, ipmi: &Ipmi| {
             if redfish_first { u64::from(ipmi.bmc.received()) } else { redfish.server.stats().requests() }
         };
@@ -50,14 +50,17 @@ async fn the_second_is_used_only_if_the_first_does_not_answer() {
         // The first BMC either accepts connections and hangs, or is unreachable.
         for hangs in [true, false] {
             if redfish_first {
-                let fault =
-                    if hangs { redfish::Fault::Slow(Duration::from_secs(600)) } else { redfish::Fault::Gone };
+                let fault = if hangs {
+                    redfish::RedfishFault::Slow(Duration::from_secs(600))
+                } else {
+                    redfish::RedfishFault::Gone
+                };
                 redfish.bmc().set_fault(Some(fault));
             } else {
-                ipmi.bmc.set_fault(Some(ipmi::Fault::Silent));
+                ipmi.bmc.set_fault(Some(ipmi::IpmiFault::Silent));
             }
             let reported = read(&entry).await.unwrap();
-            assert_eq!(reported.power, PowerWord::On);
+            assert_eq!(reported.power, PowerState::On);
             assert!(reported.detail.contains("did not answer"), "{}", reported.detail);
         }
         assert!(asked(&redfish, &ipmi) > 0);
@@ -84,11 +87,11 @@ async fn the_second_must_be_the_same_server() {
     for redfish_first in [true, false] {
         let (redfish, ipmi, entry) = both(&site, redfish_first).await;
         if redfish_first {
-            redfish.bmc().set_fault(Some(redfish::Fault::Gone));
-            ipmi.bmc.set_fault(Some(ipmi::Fault::Impostor(*b"0123456789abcdef")));
+            redfish.bmc().set_fault(Some(redfish::RedfishFault::Gone));
+            ipmi.bmc.set_fault(Some(ipmi::IpmiFault::Impostor(*b"0123456789abcdef")));
         } else {
-            ipmi.bmc.set_fault(Some(ipmi::Fault::Silent));
-            redfish.bmc().set_fault(Some(redfish::Fault::Impostor(OTHER_UUID.to_owned())));
+            ipmi.bmc.set_fault(Some(ipmi::IpmiFault::Silent));
+            redfish.bmc().set_fault(Some(redfish::RedfishFault::Impostor(OTHER_UUID.to_owned())));
         }
         let why = read(&entry).await.unwrap_err();
         assert_eq!((why.reason, why.transient), (ReasonCode::UuidMismatch, false), "{why:?}");
@@ -99,7 +102,7 @@ async fn the_second_must_be_the_same_server() {
 async fn each_provider_is_checked_on_its_own() {
     let site = Site::new();
     let (redfish, _ipmi, entry) = both(&site, true).await;
-    redfish.bmc().set_fault(Some(redfish::Fault::Gone));
+    redfish.bmc().set_fault(Some(redfish::RedfishFault::Gone));
     let map = super::simulated_bmcs::map_of([("s1", entry)]);
     assert_eq!(targets(&map, &[]).unwrap().len(), 2);
     let providers = super::simulated_bmcs::providers_with(&[(SECRET, PASSWORD)]);

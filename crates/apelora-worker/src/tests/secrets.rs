@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use apelora_fencing::event::BmcError;
 use apelora_fencing::{ReasonCode, Ticket};
-use apelora_lab::redfish::{CertificatePlan, Fault, Reply, Seen, Service, Whole};
+use apelora_lab::redfish::{
+    CertificatePlan, FullResponse, Handler, HttpReply, ReceivedRequest, RedfishFault,
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::json;
@@ -18,7 +20,7 @@ use crate::check::check;
 use crate::secret::EnvironmentSecrets;
 use crate::{ProviderSettings, Providers};
 
-/// Returns a secret in all encodings that may appear.
+/// Returns `secret` in every encoding in which it could leak.
 fn forms(secret: &str) -> Vec<String> {
     let pair = format!("{USER}:{secret}");
     let hex = |text: &str| text.bytes().map(|b| format!("{b:02x}")).collect::<String>();
@@ -37,7 +39,7 @@ fn clean(said: &str) {
     }
 }
 
-/// A BMC that echoes the credentials in each field that a client may quote.
+/// A BMC that echoes the credentials in response fields that a client might quote in its messages.
 struct EchoBmc(u16, EchoField);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -52,19 +54,19 @@ enum EchoField {
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
 
-impl Service for EchoBmc {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for EchoBmc {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let sent = request.header("authorization").unwrap();
         let encoded = sent.trim_start_matches("Basic ").trim_end_matches('=');
         let error = json!({"error": {"code": sent, "message": PASSWORD, "@Message.ExtendedInfo": [
             {"MessageId": encoded, "Message": sent, "MessageArgs": [sent, PASSWORD]}]}});
         if self.0 != 200 {
-            return Reply::Whole(Whole::json(self.0, &error).with_header("Location", sent));
+            return HttpReply::Whole(FullResponse::json(self.0, &error).with_header("Location", sent));
         }
         let echoing = format!("/redfish/v1/Systems/{encoded}");
         let listed = if self.1 == EchoField::Members { echoing.as_str() } else { SYSTEM };
         if request.path == "/redfish/v1/Systems" {
-            return Reply::Whole(Whole::json(200, &json!({"Members": [{"@odata.id": listed}]})));
+            return HttpReply::Whole(FullResponse::json(200, &json!({"Members": [{"@odata.id": listed}]})));
         }
         let mut body = json!({"@odata.id": listed, "UUID": super::simulated_bmcs::UUID, "PowerState": "On",
             "Actions": {"#ComputerSystem.Reset": {"target": format!("{listed}/Actions/ComputerSystem.Reset")}}});
@@ -75,7 +77,7 @@ impl Service for EchoBmc {
             EchoField::Maker => body["Manufacturer"] = sent.into(),
             EchoField::Members | EchoField::Location => {}
         }
-        Reply::Whole(Whole::json(200, &body).with_header("Location", sent))
+        HttpReply::Whole(FullResponse::json(200, &body).with_header("Location", sent))
     }
 }
 
@@ -142,7 +144,7 @@ async fn no_error_and_no_type_shows_a_secret() {
         let providers = Arc::new(providers());
         let mut session = providers.open(Ticket(1), &target(entry), soon()).await.unwrap();
         if fault {
-            over_redfish.bmc().set_fault(Some(Fault::Bomb));
+            over_redfish.bmc().set_fault(Some(RedfishFault::Bomb));
         }
         let read = session.read(soon()).await;
         let said = format!("{providers:?} {session:?} {read:?} {:?}", session.details());
@@ -155,7 +157,7 @@ async fn a_secret_is_asked_for_at_each_opening() {
     let bmc = ipmi().await;
     let there = Arc::new(std::sync::atomic::AtomicBool::new(true));
     let looked = there.clone();
-    let secrets = EnvironmentSecrets::looked_up(move |name| {
+    let secrets = EnvironmentSecrets::from_lookup(move |name| {
         let found = name == super::simulated_bmcs::SECRET && looked.load(std::sync::atomic::Ordering::SeqCst);
         found.then(|| PASSWORD.into())
     });

@@ -12,7 +12,8 @@ use apelora_lab::ipmi::{self, Account, Level};
 use apelora_lab::maas;
 use apelora_lab::power::Switch;
 use apelora_lab::redfish::{
-    Authority, Bmc, CertificatePlan, Identity, Listening, Personality, Server, Service, TlsVersion,
+    CertificateAuthority, CertificatePlan, Handler, HttpsServer, ListenerHandle, Personality, RedfishBmc,
+    TlsIdentity, TlsVersion,
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -42,32 +43,32 @@ pub(crate) fn soon() -> Instant {
 
 pub(crate) struct Site {
     folder: TempDir,
-    authority: Authority,
+    authority: CertificateAuthority,
 }
 
 /// A Redfish BMC on loopback.
-pub(crate) struct Redfish<S = Bmc> {
-    pub(crate) server: Arc<Server<S>>,
+pub(crate) struct Redfish<S = RedfishBmc> {
+    pub(crate) server: Arc<HttpsServer<S>>,
     /// Its entry in the BMC map.
     pub(crate) entry: Value,
-    _listening: Listening,
+    _listening: ListenerHandle,
 }
 
 /// An IPMI BMC on loopback.
 pub(crate) struct Ipmi {
-    pub(crate) bmc: Arc<ipmi::Bmc>,
+    pub(crate) bmc: Arc<ipmi::IpmiBmc>,
     /// Its entry in the BMC map.
     pub(crate) entry: Value,
-    _listening: Listening,
+    _listening: ListenerHandle,
 }
 
 /// A MAAS on loopback with one running machine.
 pub(crate) struct Maas {
-    pub(crate) server: Arc<Server<maas::Maas>>,
+    pub(crate) server: Arc<HttpsServer<maas::Maas>>,
     pub(crate) power: Arc<Switch>,
     /// The machine's entry in the BMC map.
     pub(crate) entry: Value,
-    _listening: Listening,
+    _listening: ListenerHandle,
 }
 
 impl Maas {
@@ -77,7 +78,7 @@ impl Maas {
 }
 
 impl Redfish {
-    pub(crate) fn bmc(&self) -> &Bmc {
+    pub(crate) fn bmc(&self) -> &RedfishBmc {
         self.server.service()
     }
 }
@@ -88,7 +89,7 @@ impl Site {
     }
 
     pub(crate) fn of(authority: &str) -> Self {
-        let authority = Authority::new(authority).unwrap();
+        let authority = CertificateAuthority::new(authority).unwrap();
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("ca.pem"), authority.pem()).unwrap();
         Self { folder, authority }
@@ -100,9 +101,9 @@ impl Site {
 
     /// Starts the BMC of a running Dell server, with a valid certificate.
     pub(crate) async fn redfish(&self) -> Redfish {
-        let bmc = Bmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
+        let bmc = RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
         bmc.set_uuid(0, UUID);
-        bmc.set_power(0, apelora_lab::redfish::Power::On);
+        bmc.set_power(0, apelora_lab::redfish::RedfishPower::On);
         let path = bmc.path(0).unwrap();
         self.serve(bmc, &path, &CertificatePlan::for_address([127, 0, 0, 1].into())).await
     }
@@ -117,7 +118,7 @@ impl Site {
         Maas { server, power, entry, _listening }
     }
 
-    pub(crate) async fn serve<S: Service>(
+    pub(crate) async fn serve<S: Handler>(
         &self,
         service: S,
         path: &str,
@@ -126,13 +127,13 @@ impl Site {
         self.serve_as(service, path, &self.authority.issue(plan).unwrap()).await
     }
 
-    pub(crate) async fn serve_as<S: Service>(
+    pub(crate) async fn serve_as<S: Handler>(
         &self,
         service: S,
         path: &str,
-        identity: &Identity,
+        identity: &TlsIdentity,
     ) -> Redfish<S> {
-        let server = Server::new(service, identity.server(TlsVersion::V13).unwrap());
+        let server = HttpsServer::new(service, identity.server(TlsVersion::V13).unwrap());
         let listening = server.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let entry = json!({"provider": "redfish", "address": listening.address().to_string(), "system": path,
             "user": USER, "secret": SECRET, "ca_file": self.ca_file(), "uuid": UUID});
@@ -146,12 +147,12 @@ pub(crate) fn account() -> Account {
 
 /// Starts the IPMI BMC of a running server.
 pub(crate) async fn ipmi() -> Ipmi {
-    ipmi_like(ipmi::Bmc::new(UUID_BYTES, account(), [7; 32])).await
+    ipmi_like(ipmi::IpmiBmc::new(UUID_BYTES, account(), [7; 32])).await
 }
 
-pub(crate) async fn ipmi_like(bmc: ipmi::Bmc) -> Ipmi {
+pub(crate) async fn ipmi_like(bmc: ipmi::IpmiBmc) -> Ipmi {
     let bmc = Arc::new(bmc);
-    let listening = ipmi::Server::listen(Arc::clone(&bmc), ([127, 0, 0, 1], 0).into()).await.unwrap();
+    let listening = ipmi::IpmiServer::listen(Arc::clone(&bmc), ([127, 0, 0, 1], 0).into()).await.unwrap();
     let entry = json!({"provider": "ipmi", "address": listening.address().to_string(), "user": USER,
         "secret": SECRET, "uuid": UUID});
     Ipmi { bmc, entry, _listening: listening }
@@ -171,14 +172,14 @@ pub(crate) fn without(entry: &Value, key: &str) -> Value {
     entry
 }
 
-/// Creates a BMC map of these members.
+/// Creates a BMC map from `entries`, which pairs each member's name with its JSON entry.
 pub(crate) fn map_of<'a>(entries: impl IntoIterator<Item = (&'a str, Value)>) -> Arc<BmcMap> {
     let members: BTreeMap<_, _> = entries.into_iter().collect();
     let text = json!({ "members": members }).to_string();
     Arc::new(BmcMap::parse(text.as_bytes(), &["apelora-san".to_owned()]).unwrap())
 }
 
-/// Creates a target for the member `s1` with this entry.
+/// Creates a target for the member `s1`, with `entry` as its BMC map entry.
 pub(crate) fn target(entry: &Value) -> Target {
     let map = map_of([("s1", entry.clone())]);
     Target { member: "s1".into(), entry: Arc::clone(map.get(&"s1".into()).unwrap()), map: map.sha() }

@@ -1,11 +1,12 @@
-//! Regular BMC checks find faults in time. A power-off is refused for the same reasons.
+//! Tests that the regular BMC checks detect faults before a server fails, and that the same faults block a
+//! power-off.
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::write::Outcome;
-use apelora_lab::https::Authority;
-use apelora_lab::site::{BmcKind, MemberPlan, Trouble};
+use apelora_fencing::write::RecordOutcome;
+use apelora_lab::https::CertificateAuthority;
+use apelora_lab::site::{BmcFault, BmcKind, MemberPlan};
 use apelora_store::ConfirmError;
 use apelora_worker::Notice;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -15,7 +16,7 @@ use crate::harness::{Harness, Log, TestWorker, TimeLapse, time_lapse};
 const CHECKED: &str = "cluster.bmc.checked";
 const POWER_OFF: &str = "cluster.member.power_off";
 
-/// Each member with a fault, and the expected reason.
+/// The members with a faulty BMC setup: name, kind of BMC, and the reason code that the check should report.
 const MISTAKES: [(&str, BmcKind, ReasonCode); 7] = [
     ("wrong-uuid", BmcKind::Redfish, ReasonCode::UuidMismatch),
     ("swapped-1", BmcKind::Redfish, ReasonCode::UuidMismatch),
@@ -26,7 +27,7 @@ const MISTAKES: [(&str, BmcKind, ReasonCode); 7] = [
     ("no-secret", BmcKind::Ipmi, ReasonCode::SecretMissing),
 ];
 
-/// Creates five good members and those with faults.
+/// Creates a site with five correctly configured members, plus the members in [`MISTAKES`].
 async fn site_of_mistakes() -> Harness {
     let mut harness = Harness::start(|plan| {
         plan.members = ["s1", "s2", "s3", "s4", "s5"].map(|m| MemberPlan::new(m, BmcKind::Ipmi)).to_vec();
@@ -34,7 +35,7 @@ async fn site_of_mistakes() -> Harness {
     })
     .await;
     let other = harness.site.bmc_map().with_file_name("other-ca.pem");
-    std::fs::write(&other, Authority::new("Somebody else").unwrap().pem()).unwrap();
+    std::fs::write(&other, CertificateAuthority::new("Somebody else").unwrap().pem()).unwrap();
     harness.edit_map(|members| {
         members["wrong-uuid"]["uuid"] = "0d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27".into();
         let first = members["swapped-1"]["address"].take();
@@ -130,7 +131,7 @@ async fn dies_and_is_refused(
         let ended = worker.wait_for("its end", told("ended")).await;
         pace.set(20);
         assert!(
-            matches!(ended, Notice::Ended { outcome: Outcome::Refused, reason, .. } if reason == wanted),
+            matches!(ended, Notice::Ended { outcome: RecordOutcome::Refused, reason, .. } if reason == wanted),
             "{member}: {ended:?}"
         );
     }
@@ -148,7 +149,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     let _logged = tracing_subscriber::fmt().with_writer(log.clone()).with_ansi(false).set_default();
     let pace = time_lapse(1);
     let harness = Harness::start(|_| {}).await;
-    harness.site.bmc("s3").unwrap().set_trouble(Some(&Trouble::Reads(false)));
+    harness.site.bmc("s3").unwrap().set_trouble(Some(&BmcFault::Reads(false)));
     pace.set(20);
     let mut worker = harness.start_worker(harness.config()).await;
     let distrusted = worker.wait_for_kind("distrusted").await;
@@ -157,7 +158,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     assert_eq!(warnings(&log.text(), "s3").len(), 1, "{}", log.text());
     assert_eq!(harness.audited("s3", CHECKED).await, [("failed".into(), "distrusted".into())]);
     assert_eq!(harness.audited("s3", "cluster.bmc.distrusted").await.len(), 1);
-    let reason = |status: &apelora_fencing::status::Status| {
+    let reason = |status: &apelora_fencing::status::StatusDocument| {
         let s3 = status.members.iter().find(|member| member.member.as_str() == "s3").unwrap();
         s3.check.as_ref().and_then(|check| check.reason.clone())
     };
@@ -196,7 +197,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     };
     tokio::time::timeout(std::time::Duration::from_secs(300), written).await.expect("a good reading");
     assert!(harness.trust("s3").await.unwrap());
-    let is_healthy = |status: &apelora_fencing::status::Status| {
+    let is_healthy = |status: &apelora_fencing::status::StatusDocument| {
         let s3 = status.members.iter().find(|member| member.member.as_str() == "s3");
         s3.and_then(|s3| s3.condition.as_ref()).is_some_and(|s3| s3.state == MemberState::Healthy)
     };

@@ -1,4 +1,4 @@
-//! Evacuates a member for planned work, and restores it.
+//! Tests of evacuating a member for planned work and restoring it.
 
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::status::Status;
+use apelora_fencing::status::StatusDocument;
 use apelora_fencing::{BootTime, Clock};
 use apelora_lab::site::{Site, SitePlan};
 use apelora_maintenance::{Authority, Scope, Stamp};
@@ -36,7 +36,7 @@ impl Clock for VirtualClock {
     }
 }
 
-/// Advances the virtual time at a fixed speed during real I/O. Stops when dropped.
+/// Advances the virtual time at a fixed speed during real I/O. Dropping this value stops the time lapse.
 pub(crate) struct TimeLapse(Arc<AtomicU32>, JoinHandle<()>);
 
 /// Lets the virtual time pass `factor` times as fast as real time.
@@ -168,13 +168,17 @@ impl Harness {
     }
 
     /// Returns the latest status document.
-    pub(crate) async fn published(&self) -> Option<Status> {
+    pub(crate) async fn published(&self) -> Option<StatusDocument> {
         let row = self.store.leader_status().await.unwrap()?;
         Some(serde_json::from_str(&row.text).unwrap())
     }
 
     /// Waits until the status document meets a condition. Panics after ten minutes.
-    pub(crate) async fn wait_for_status(&self, what: &str, is: impl Fn(&Status) -> bool) -> Status {
+    pub(crate) async fn wait_for_status(
+        &self,
+        what: &str,
+        is: impl Fn(&StatusDocument) -> bool,
+    ) -> StatusDocument {
         let shown = async {
             loop {
                 if let Some(status) = self.published().await.filter(&is) {
@@ -188,7 +192,8 @@ impl Harness {
             .unwrap_or_else(|_| panic!("never shown: {what}"))
     }
 
-    /// Returns outcome and reason code of a member's audit rows with this action, oldest first.
+    /// Returns the outcome and the reason code of each audit row that matches `member` and `action`, oldest
+    /// first.
     pub(crate) async fn audited(&self, member: &str, action: &str) -> Vec<(String, String)> {
         let query = AuditQuery {
             limit: 1_000,
@@ -275,7 +280,7 @@ impl TestWorker {
         }
     }
 
-    /// Waits for a notice of this kind.
+    /// Waits for a notice whose kind is `kind`.
     pub(crate) async fn wait_for_kind(&mut self, kind: &str) -> Notice {
         self.wait_for(kind, |notice| notice.kind() == kind).await
     }

@@ -1,12 +1,13 @@
-//! A person confirms a member off: during a power-off, without a worker, in a dry run.
+//! Tests in which a person confirms that a member is off: during a power-off, with no worker running, and in
+//! a dry run.
 
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::write::Outcome;
+use apelora_fencing::write::RecordOutcome;
 use apelora_lab::incus::InstancePlan;
-use apelora_lab::site::{SitePlan, Trouble};
+use apelora_lab::site::{BmcFault, SitePlan};
 use apelora_worker::Notice;
 
 use crate::harness::{Harness, TestWorker, time_lapse};
@@ -36,7 +37,7 @@ async fn a_word_supersedes_a_power_off_that_was_not_sent() {
     // The inventory is stored once a minute.
     tokio::time::sleep(Duration::from_secs(90)).await;
     // The member's BMC is slow, so the power-off waits for its permit for some seconds.
-    harness.site.bmc("s2").unwrap().set_trouble(Some(&Trouble::Slow(Duration::from_millis(500))));
+    harness.site.bmc("s2").unwrap().set_trouble(Some(&BmcFault::Slow(Duration::from_millis(500))));
     harness.site.cluster().crash("s2").unwrap();
     worker.wait_for_kind("grace").await;
     tokio::time::sleep(Duration::from_secs(24)).await;
@@ -46,7 +47,10 @@ async fn a_word_supersedes_a_power_off_that_was_not_sent() {
     assert_eq!(harness.proof("s2").await, Some(ProofKind::Person));
     let ended = worker.wait_for_kind("ended").await;
     assert!(
-        matches!(ended, Notice::Ended { outcome: Outcome::Refused, reason: ReasonCode::PersonConfirmed, .. }),
+        matches!(
+            ended,
+            Notice::Ended { outcome: RecordOutcome::Refused, reason: ReasonCode::PersonConfirmed, .. }
+        ),
         "{ended:?}"
     );
     // Now the server is really off. Until then, its storage lease blocks the start elsewhere.
@@ -76,7 +80,7 @@ async fn a_power_off_that_was_sent_is_read_to_its_end_beside_a_persons_word() {
     assert!(harness.site.cluster().has_power("s3").unwrap(), "it goes off later");
     assert_eq!(harness.proof("s3").await, Some(ProofKind::Person), "the word does not wait");
     let ended = worker.wait_for_kind("ended").await;
-    assert!(matches!(ended, Notice::Ended { outcome: Outcome::Success, .. }), "{ended:?}");
+    assert!(matches!(ended, Notice::Ended { outcome: RecordOutcome::Success, .. }), "{ended:?}");
     assert!(!harness.site.cluster().has_power("s3").unwrap());
     assert_eq!(harness.power_off_requests(), 1);
     assert_eq!(harness.audited("s3", POWER_OFF).await.pop(), Some(("success".into(), "powered_off".into())));
@@ -126,7 +130,7 @@ async fn a_dry_run_stops_before_the_permit_and_recovers_nothing() {
     pace.set(4);
     let ended = worker.wait_for_kind("ended").await;
     assert!(
-        matches!(ended, Notice::Ended { outcome: Outcome::Refused, reason: ReasonCode::DryRun, .. }),
+        matches!(ended, Notice::Ended { outcome: RecordOutcome::Refused, reason: ReasonCode::DryRun, .. }),
         "{ended:?}"
     );
     assert_eq!(harness.audited("s3", POWER_OFF).await.pop(), Some(("refused".into(), "dry_run".into())));

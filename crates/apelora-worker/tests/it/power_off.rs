@@ -1,6 +1,7 @@
-//! A complete power-off with a SQLite database, and cluster and BMCs over sockets.
+//! End-to-end test of a power-off, with an SQLite database and a simulated cluster and BMCs reached over
+//! sockets.
 
-use apelora_fencing::status::Status;
+use apelora_fencing::status::StatusDocument;
 use apelora_store::{AuditQuery, RecordQuery};
 use apelora_worker::Notice;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -26,7 +27,7 @@ async fn from_online_to_fenced() {
     // Wait until each BMC was checked.
     let published = || async {
         let row = harness.store.leader_status().await.unwrap()?;
-        Some(serde_json::from_str::<Status>(&row.text).unwrap())
+        Some(serde_json::from_str::<StatusDocument>(&row.text).unwrap())
     };
     let all_read = async {
         loop {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::config::{
-    ClientSettings, Configuration, DatabaseOptions, Environment, Flags, Provenance, Sources, UsageError, load,
+    ClientSettings, Configuration, DatabaseOptions, EnvVars, Flags, Provenance, Sources, UsageError, load,
 };
 use crate::output::Format;
 
@@ -23,8 +23,8 @@ impl<C: Configuration> ConfigArgs<C> {
     /// Loads the configuration from all sources.
     ///
     /// # Errors
-    /// The first setting that is unknown, out of range or contradictory.
-    pub(crate) fn load(self, environment: Environment) -> Result<(C, Provenance), UsageError> {
+    /// Fails on the first setting that is unknown, out of range or in conflict with another.
+    pub(crate) fn load(self, environment: EnvVars) -> Result<(C, Provenance), UsageError> {
         load(&Sources { file: self.config, environment, flags: self.settings })
     }
 }
@@ -40,7 +40,7 @@ pub(crate) struct CommandArgs<C: Configuration> {
 
 /// Options of commands that use the database.
 pub(crate) type DbArgs = CommandArgs<DatabaseOptions>;
-/// Options of commands that use a server.
+/// Options of the client commands, which call the HTTP API.
 pub(crate) type Remote = CommandArgs<ClientSettings>;
 
 /// The output format.

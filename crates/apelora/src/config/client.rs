@@ -1,4 +1,4 @@
-//! Settings of the commands that use a server, combined with the `OS_*` variables.
+//! Settings of the client commands, which call the HTTP API. They are combined with the `OS_*` variables.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ settings! {
         /// PEM file with the only certificates to trust for the API and Keystone, and for the services behind the gateway
         /// (default: OS_CACERT for commands, else the system's)
         ca_file: Option<String> = Example("/etc/apelora/ca.pem"), "FILE", Resolved::optional;
-        /// 1 allows http to other hosts: anybody on the network path can then read passwords and tokens, and change
+        /// The value 1 allows http to other hosts: anybody on the network path can then read passwords and tokens, and change
         /// responses
         plain_http: bool = Default("0"), "0|1", Resolved::flag;
         /// Timeout of a request in seconds (1 to 3600)
@@ -46,7 +46,7 @@ impl ClientSettings {
 /// Parses the `OS_*` variables.
 ///
 /// # Errors
-/// A variable is missing, contradicts another one, or is not UTF-8.
+/// Fails if a variable is missing, contradicts another one, or is not UTF-8.
 pub(crate) fn openstack(environment: &[(OsString, OsString)]) -> Result<Variables, UsageError> {
     let ours =
         || environment.iter().filter(|(name, _)| name.to_str().is_some_and(|name| name.starts_with("OS_")));

@@ -1,4 +1,4 @@
-//! Settings for the database and the log, which most processes read.
+//! Database and logging settings, which are shared by most commands.
 
 use apelora_store::DatabaseUrl;
 

@@ -1,10 +1,10 @@
-//! The error of an invalid option or setting.
+//! The error type for invalid options and settings.
 
 use std::fmt;
 
 use crate::printable::printable;
 
-/// An invalid option or setting. The one-line message gives its name, its source and the remedy.
+/// An invalid option or setting. The one-line message names the setting, where it was set, and how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct UsageError(String);
 

@@ -7,7 +7,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use super::resolve::Configuration;
 use super::setting::Setting;
 
-/// The settings of process `C` that were given as flags.
+/// The command-line flags that were given for the configuration type `C`.
 #[derive(Debug, Clone)]
 pub(crate) struct Flags<C> {
     given: Vec<(&'static Setting, String)>,

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use apelora_client::{Address, Trust};
-use apelora_server::{GatewayConfig, Limits, ServiceAddress};
+use apelora_client::{BaseUrl, Trust};
+use apelora_server::{GatewayConfig, ServerLimits, ServiceAddress};
 
 use super::client::ClientSettings;
 use super::database::LogSettings;
@@ -47,7 +47,7 @@ impl Configuration for GatewayOptions {
             ironic: gateway_ironic_url,
             apelora: gateway_apelora_url,
             trust: ca_file.map_or(Trust::SystemRoots, Trust::OnlyFile),
-            limits: Limits::default(),
+            limits: ServerLimits::default(),
         };
         Ok(Self { gateway, log: LogSettings::build(values)? })
     }
@@ -57,6 +57,6 @@ fn service(values: &Resolved, setting: &Setting) -> Result<ServiceAddress, Usage
     let plain_http = values.flag(ClientSettings::plain_http())?;
     let url = values.text(setting)?;
     let address =
-        Address::read(&values.label(setting), &url, plain_http).map_err(UsageError::new)?.without("v1");
+        BaseUrl::read(&values.label(setting), &url, plain_http).map_err(UsageError::new)?.without("v1");
     Ok(ServiceAddress { endpoint: address.endpoint, prefix: address.base })
 }

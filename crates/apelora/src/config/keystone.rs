@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apelora_keystone::{Config, Credentials, Limits, Trust, Validator};
+use apelora_keystone::{Config, Credentials, Trust, Validator, ValidatorLimits};
 use apelora_server::KeystoneAuth;
 use secrecy::SecretString;
 
@@ -37,7 +37,7 @@ settings! {
         keystone_project_domain_name: String = Default("Default"), "NAME", Resolved::text;
         /// PEM file with the only certificates to trust for Keystone (default: the system's)
         keystone_ca_file: Option<PathBuf> = Example("/etc/apelora/keystone-ca.pem"), "FILE", Resolved::readable;
-        /// 1 allows http to a Keystone on another host: anybody on the network path can then read the password and all
+        /// The value 1 allows http to a Keystone on another host: anybody on the network path can then read the password and all
         /// tokens
         keystone_plain_http: bool = Default("0"), "0|1", Resolved::flag;
         /// Seconds for which a valid token is cached. A revoked token can remain usable for that long (0 to
@@ -47,7 +47,7 @@ settings! {
 }
 
 impl KeystoneSettings {
-    /// Refuses settings that have no effect, because Keystone is not used.
+    /// Returns an error if Keystone settings are given although Keystone authentication is not enabled.
     pub(super) fn refuse_unused(values: &Resolved) -> Result<(), UsageError> {
         match Self::settings().iter().find(|setting| values.is_chosen(setting) && setting.default().is_none())
         {
@@ -60,10 +60,11 @@ impl KeystoneSettings {
         }
     }
 
-    /// Builds the Keystone configuration. `strategy` is the setting that chose Keystone.
+    /// Builds the Keystone configuration. `strategy` is the setting that enabled Keystone authentication;
+    /// error messages name it.
     ///
     /// # Errors
-    /// A setting is missing or invalid.
+    /// Fails if a setting is missing or invalid.
     pub(super) fn auth(self, values: &Resolved, strategy: &Setting) -> Result<KeystoneAuth, UsageError> {
         let missing = |setting: &Setting| {
             values.refuse(
@@ -85,9 +86,9 @@ impl KeystoneSettings {
             },
             service_type: SERVICE_TYPE.to_owned(),
             service_token_roles: vec![SERVICE_ROLE.to_owned()],
-            limits: Limits {
+            limits: ValidatorLimits {
                 cache: Duration::from_secs(self.keystone_cache_secs.into()),
-                ..Limits::default()
+                ..ValidatorLimits::default()
             },
         };
         // Check the address here, so that the error can name the setting.

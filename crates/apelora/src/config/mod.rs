@@ -3,8 +3,9 @@
 //! The sources are parameters, so that tests can supply them. Only `main` reads the real environment. An
 //! invalid setting aborts startup with a one-line error that names the setting, its source and what to do.
 //!
-//! To add a setting, declare it in the struct of the processes that read it. Flag, environment variable, file key,
-//! sample file, documents and the table of effective settings follow from the declaration.
+//! To add a setting, add a field to the appropriate settings struct. The flag, environment variable and file
+//! key are generated from that field, as are the entries in the sample file, the documentation and the table
+//! of effective settings.
 
 mod client;
 mod database;
@@ -42,14 +43,14 @@ pub(crate) use setting::{BMC_SECRET_PREFIX, Setting};
 pub(crate) use worker::{BmcCheckOptions, BmcSettings, LeaseCheckOptions, WorkerOptions};
 
 /// Environment variables: names and values.
-pub(crate) type Environment = Vec<(OsString, OsString)>;
+pub(crate) type EnvVars = Vec<(OsString, OsString)>;
 
 /// The sources of a process's configuration.
 pub(crate) struct Sources<C> {
-    /// The file from `--config`. Without it, `APELORA_CONFIG` names the file.
+    /// The path given with `--config`. If `None`, the path is taken from `APELORA_CONFIG`.
     pub(crate) file: Option<PathBuf>,
     /// The complete environment.
-    pub(crate) environment: Environment,
+    pub(crate) environment: EnvVars,
     /// The flags on the command line.
     pub(crate) flags: Flags<C>,
 }
@@ -70,7 +71,7 @@ static READERS: [Reader; 9] = [
     ("policy", PolicyOptions::settings),
 ];
 
-/// All settings, in the order of the documents.
+/// All settings, in the order in which the documentation lists them.
 static SETTINGS: LazyLock<Vec<&'static Setting>> = LazyLock::new(|| {
     let mut all = Vec::new();
     for setting in READERS.iter().flat_map(|(_, settings)| settings()) {
@@ -84,7 +85,8 @@ static SETTINGS: LazyLock<Vec<&'static Setting>> = LazyLock::new(|| {
 /// Loads the configuration of a process from its sources.
 ///
 /// # Errors
-/// One line about the first setting that is unknown, out of range or contradictory.
+/// Fails on the first setting that is unknown, out of range or in conflict with another. The message is one
+/// line.
 pub(crate) fn load<C: Configuration>(sources: &Sources<C>) -> Result<(C, Provenance), UsageError> {
     let Sources { file, environment, flags } = sources;
     let values = Resolved::new(&SETTINGS, file.as_deref(), environment, flags.given())?;

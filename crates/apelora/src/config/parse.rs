@@ -12,12 +12,12 @@ use super::resolve::Resolved;
 use super::setting::Setting;
 
 impl Resolved {
-    /// Creates the error for a setting: the problem, and what to do.
+    /// Builds the error for an invalid setting from a description of the problem and its remedy.
     pub(crate) fn refuse(&self, setting: &Setting, problem: &str, remedy: &str) -> UsageError {
         UsageError::new(format_args!("{}: {problem}; {remedy}", self.label(setting)))
     }
 
-    /// Returns the text of a mandatory setting, or of one with a default.
+    /// Returns the string value of a setting that is either mandatory or has a default.
     pub(crate) fn text(&self, setting: &Setting) -> Result<String, UsageError> {
         match self.get(setting).map(|v| v.text.as_str()) {
             None => Err(UsageError::new(format_args!(
@@ -54,7 +54,7 @@ impl Resolved {
         Ok(items)
     }
 
-    /// Returns a switch, which is 0 or 1.
+    /// Parses a boolean setting, written as 0 or 1.
     pub(crate) fn flag(&self, setting: &Setting) -> Result<bool, UsageError> {
         choice(&[("0", false), ("1", true)])(self, setting)
     }
@@ -70,7 +70,8 @@ impl Resolved {
         })
     }
 
-    /// Returns the path of a file after checking that it is readable. A wrong path is thus reported at the start.
+    /// Returns a file path setting, after checking that the file is readable so that mistakes show up at
+    /// startup.
     pub(crate) fn readable(&self, setting: &Setting) -> Result<Option<PathBuf>, UsageError> {
         let Some(path) = self.optional(setting)?.map(PathBuf::from) else { return Ok(None) };
         // Opening a pipe would block until it has a writer.
@@ -89,7 +90,7 @@ impl Resolved {
     }
 }
 
-/// Returns a parser for a whole number in this range.
+/// Returns a parser for a whole number in `range`.
 pub(super) fn number(range: RangeInclusive<u32>) -> impl Fn(&Resolved, &Setting) -> Result<u32, UsageError> {
     move |values, setting| {
         let text = values.text(setting)?;

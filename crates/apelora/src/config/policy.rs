@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use apelora_policy::{AuthoritySettings, Settings};
+use apelora_policy::{AuthoritySettings, RuleSettings};
 use apelora_server::PolicyFiles;
 
 use super::client::ClientSettings;
@@ -11,15 +11,15 @@ use super::resolve::{Configuration, Resolved};
 use super::setting::{Setting, settings};
 
 settings! {
-    /// What callers may do.
+    /// The settings of the authorization policy.
     struct PolicySettings {
         /// Policy file: YAML, from rule names to rules. Files in the directory `policy.d` next to it are applied after it
         policy_file: Option<PathBuf> = Example("/etc/apelora/policy.yaml"), "FILE", Resolved::readable;
-        /// 0 also accepts callers that the older default rules accept, and treats project administrators as operators
+        /// The value 0 also accepts callers that the older default rules accept, and treats project administrators as operators
         enforce_new_defaults: bool = Default("1"), "0|1", Resolved::flag;
-        /// 0 gives project administrators the authority of operators, as in older deployments
+        /// The value 0 gives project administrators the authority of operators, as in older deployments
         enforce_scope: bool = Default("1"), "0|1", Resolved::flag;
-        /// 1 treats callers with the role `service` in the project service_project as operators
+        /// The value 1 treats callers with the role `service` in the project service_project as operators
         service_role_elevated: bool = Default("0"), "0|1", Resolved::flag;
         /// Name of the project for service_role_elevated
         service_project: String = Default("service"), "NAME", Resolved::text;
@@ -34,7 +34,7 @@ impl From<PolicySettings> for PolicyFiles {
         let PolicySettings { enforce_new_defaults, enforce_scope, .. } = settings;
         Self {
             file: settings.policy_file,
-            settings: Settings { enforce_new_defaults, ..Settings::default() },
+            settings: RuleSettings { enforce_new_defaults, ..RuleSettings::default() },
             authority: AuthoritySettings {
                 one_trust_domain: false,
                 project_admin_is_system: !(enforce_new_defaults && enforce_scope),

@@ -19,7 +19,7 @@ pub(crate) trait Configuration: Sized {
     /// Builds the typed configuration from the resolved values.
     ///
     /// # Errors
-    /// The first value that is out of range or contradicts another one.
+    /// Fails on the first value that is out of range or contradicts another one.
     fn build(values: &Resolved) -> Result<Self, UsageError>;
 }
 
@@ -28,7 +28,7 @@ pub(crate) trait Configuration: Sized {
 pub(crate) enum Origin {
     /// The built-in default.
     Default,
-    /// The TOML file with this path.
+    /// The TOML file at the given path.
     File(PathBuf),
     /// The environment.
     Environment,
@@ -51,7 +51,7 @@ pub(crate) struct Resolved {
 
 /// The effective settings and their sources, for the log and the API.
 pub(crate) struct Provenance {
-    /// The settings that do not have their built-in default: name, printable value and source.
+    /// The settings that the user set explicitly, each as name, printable value and source.
     pub(crate) chosen: Vec<(&'static str, String, String)>,
     /// All settings of the process as the API shows them. An empty value means that the setting is not set.
     pub(crate) effective: Vec<SettingStatus>,
@@ -60,7 +60,8 @@ pub(crate) struct Provenance {
 }
 
 impl Resolved {
-    /// Resolves the values of all settings. Without a file, the environment can name one.
+    /// Resolves the values of all settings. If `file` is `None`, `APELORA_CONFIG` may name the configuration
+    /// file.
     pub(crate) fn new(
         all: &[&'static Setting],
         file: Option<&Path>,
@@ -172,7 +173,7 @@ impl Resolved {
         self.values.get(setting.name)
     }
 
-    /// Whether the value of a setting comes from the user.
+    /// Whether the user set `setting` explicitly, in the file, the environment or a flag.
     pub(crate) fn is_chosen(&self, setting: &Setting) -> bool {
         self.get(setting).is_some_and(|value| value.origin != Origin::Default)
     }
@@ -268,7 +269,7 @@ fn is_bmc_secret(key: &str) -> bool {
     as_variable(key).starts_with(BMC_SECRET_PREFIX)
 }
 
-/// Converts a key of the file to the name of its environment variable.
+/// Converts a configuration file key to the name of the corresponding environment variable.
 fn as_variable(key: &str) -> String {
     let key = key.to_ascii_uppercase();
     if key.starts_with(ENV_PREFIX) { key } else { format!("{ENV_PREFIX}{key}") }

@@ -33,7 +33,7 @@ pub(crate) fn sample() -> String {
     text
 }
 
-/// Returns the line that sets a setting, and the comment on its value.
+/// Formats the `name = value` line of the sample file, preceded by a note on the default where needed.
 fn line(setting: &Setting) -> String {
     let name = setting.name;
     match setting.preset {

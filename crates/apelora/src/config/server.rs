@@ -27,7 +27,7 @@ settings! {
         /// Address of the API for links in responses, with the path prefix if a proxy adds one (default: the address that the
         /// client used)
         public_endpoint: Option<String> = Example("https://cloud.example.org/baremetal"), "URL", public_endpoint;
-        /// 1 takes the address for links from the headers Forwarded or X-Forwarded-Proto, -Host and -Prefix. Set it
+        /// The value 1 takes the address for links from the headers Forwarded or X-Forwarded-Proto, -Host and -Prefix. Set it
         /// only behind a proxy that sets these headers itself
         proxy_headers: bool = Default("0"), "0|1", Resolved::flag;
         /// Highest API version to serve while older services use the same database, 1.1 to 1.115. The first start without
@@ -102,7 +102,8 @@ pub(crate) enum Reconcile {
 pub(crate) struct ServerOptions {
     pub(crate) database: DatabaseSettings,
     pub(crate) server: ServerSettings,
-    /// How callers are authenticated. Without authentication, the server listens on a loopback address.
+    /// How callers are authenticated. If authentication is off, the API may listen only on a loopback
+    /// address.
     pub(crate) auth: AuthStrategy,
     /// What authenticated callers may do.
     pub(crate) policy: PolicyFiles,
@@ -115,7 +116,7 @@ pub(crate) struct ServerOptions {
 const HIGHEST_PIN: u16 = Microversion::TYPED_MAINTENANCE.minor() - 1;
 
 impl ServerSettings {
-    /// Returns the highest version of the Bare Metal API to serve.
+    /// Returns the highest Bare Metal API microversion that the server should offer.
     pub(crate) fn max_microversion(&self, is_beside_ironic: bool) -> Microversion {
         let has_maintenance = self.maintenance_microversion.unwrap_or(!is_beside_ironic);
         let highest = if has_maintenance { Microversion::MAX } else { Microversion::new(HIGHEST_PIN) };

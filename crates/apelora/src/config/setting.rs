@@ -1,4 +1,4 @@
-//! What a setting is, and the macro that declares settings.
+//! The [`Setting`] type, and the macro that declares settings.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub(crate) struct Setting {
     pub(crate) exposure: Exposure,
 }
 
-/// The built-in value of a setting, or a valid example if it has none. Written as in the configuration file.
+/// A setting's default value, or an example value if it has no default. Both use configuration file syntax.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Preset {
     Default(&'static str),
@@ -61,14 +61,14 @@ impl fmt::Display for Setting {
 pub(crate) const ENV_PREFIX: &str = "APELORA_";
 /// The variable that names the TOML file. The file itself cannot contain this setting.
 pub(crate) const CONFIG_FILE_ENV: &str = "APELORA_CONFIG";
-/// The prefix of BMC passwords. Only the worker may read them.
+/// The prefix of the environment variables that hold BMC passwords. Only the worker may read them.
 pub(crate) const BMC_SECRET_PREFIX: &str = "APELORA_BMC_SECRET_";
 
 /// Declares a struct whose fields are settings.
 ///
-/// Each field is declared as `name: Type = Preset, "PLACEHOLDER", parser;` below its help text. An exposure other than
-/// `Shown` may follow the parser. The struct implements `Configuration`, and for each field there is a function of the
-/// same name that returns its [`Setting`], for error messages.
+/// Each field is declared as `name: Type = Preset, "PLACEHOLDER", parser;` below its help text. An optional
+/// [`Exposure`] may follow the parser; the default is `Shown`. The struct implements `Configuration`, and for
+/// each field there is a function of the same name that returns its [`Setting`], for error messages.
 macro_rules! settings {
     ($(#[$about:meta])* struct $Group:ident { $(
         $(#[doc = $help:literal])+

@@ -348,7 +348,7 @@ fn a_message_stays_one_line() {
     assert!(line.contains(r"a\nb\r\u{1b}[31m") && !line.chars().any(char::is_control), "{line}");
 }
 
-/// `docs/settings.md` contains the generated table of settings.
+/// Checks that `docs/settings.md` contains the generated table of settings.
 #[test]
 fn the_document_lists_every_setting() {
     let mut rows = String::from("| file key | environment | default | used by | |\n|---|---|---|---|---|\n");

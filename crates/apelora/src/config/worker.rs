@@ -25,9 +25,9 @@ settings! {
         /// Longest boot time of a server in seconds. A server whose power came back by itself is not switched off before
         /// that time has passed (60 to 3600)
         bmc_boot_secs: u32 = Default("1200"), "SECONDS", number(60..=3_600);
-        /// 1 switches off only members whose own hardware UUID was compared with the BMC map
+        /// The value 1 switches off only members whose own hardware UUID was compared with the BMC map
         bmc_require_verified: bool = Default("0"), "0|1", Resolved::flag;
-        /// 1 sends no power-off while all members of a failure domain with two or more members are Offline
+        /// The value 1 sends no power-off while all members of a failure domain with two or more members are Offline
         failure_domain_rule: bool = Default("0"), "0|1", Resolved::flag;
         /// Seconds between two polls of the cluster (1 to 10). After a gap of more than two intervals, the
         /// grace period of an Offline member restarts from zero
@@ -54,9 +54,9 @@ settings! {
 settings! {
     /// Facts about the cluster that the operator vouches for.
     struct IncusAttestations {
-        /// 1 attests that one endpoint is enough: no second member confirms that a member has failed
+        /// The value 1 attests that one endpoint is enough: no second member confirms that a member has failed
         incus_single_view: bool = Default("0"), "0|1", Resolved::flag;
-        /// 1 attests that cluster.healing_threshold is 0. Used only if the worker's certificate is not
+        /// The value 1 attests that cluster.healing_threshold is 0. Used only if the worker's certificate is not
         /// allowed to read that value
         incus_healing_off: bool = Default("0"), "0|1", Resolved::flag;
         /// Attests that all members can access these storage pools. Used only if the worker's certificate is
@@ -66,12 +66,13 @@ settings! {
 }
 
 settings! {
-    /// The path of the BMC map, and the restrictions on the `lima` provider for labs.
+    /// The path of the BMC map, and the restrictions on the `lima` power provider, which is meant only for
+    /// test labs.
     struct BmcSettings {
         /// BMC map (JSON): which members may be switched off, and through which BMC. Without it, nothing is ever switched
         /// off
         bmc_map: Option<PathBuf> = Example("/etc/apelora/bmc.json"), "FILE", Resolved::readable;
-        /// 1 allows the provider `lima`, which stops virtual machines of this host. For labs, never in production
+        /// The value 1 allows the provider `lima`, which stops virtual machines of this host. For labs, never in production
         bmc_allow_lab: bool = Default("0"), "0|1", Resolved::flag;
         /// Virtual machines that the provider `lima` never stops, separated by commas
         lab_san_vms: Vec<String> = Default("apelora-san"), "NAME,...", Resolved::list;
@@ -79,7 +80,7 @@ settings! {
 }
 
 settings! {
-    /// The storage leases.
+    /// Settings for reading the members' storage leases.
     struct LeaseSettings {
         /// Storage leases (JSON): the lockspaces, and for each member its host ids and whether its watchdog is attested.
         /// Without it, no lease is read
@@ -126,7 +127,8 @@ impl Configuration for WorkerOptions {
     }
 }
 
-/// `apelora member work` and `apelora bmc check` need only the connection, so they have no flags for the attestations.
+/// Loads only the Incus connection settings, without the [`IncusAttestations`]. That is all that `apelora
+/// member work` and `apelora bmc check` need.
 impl Configuration for IncusConfig {
     fn settings() -> Vec<&'static Setting> {
         IncusSettings::settings()
@@ -225,9 +227,10 @@ fn check_certificates(values: &Resolved, settings: &IncusSettings, https: bool) 
 /// Configuration of `apelora bmc check`.
 #[derive(Debug, Clone)]
 pub(crate) struct BmcCheckOptions {
-    /// The BMC settings. The map is mandatory.
+    /// The BMC settings. This command requires a BMC map.
     pub(crate) bmcs: BmcSettings,
-    /// The connection for reading the members' own hardware UUIDs, or why there is none.
+    /// The Incus connection settings, or the error from loading them. The command uses the connection to ask
+    /// members for their hardware UUIDs.
     pub(crate) incus: Result<IncusConfig, UsageError>,
     pub(crate) log: LogSettings,
 }
@@ -248,7 +251,8 @@ impl Configuration for BmcCheckOptions {
 #[derive(Debug, Clone)]
 pub(crate) struct LeaseCheckOptions {
     pub(crate) leases: LeaseSettings,
-    /// The database in which the worker recorded live storage leases. `None` if the user named no database.
+    /// The database in which the worker recorded live storage leases, or `None` if the user named no
+    /// database.
     pub(crate) database: Option<DatabaseSettings>,
     pub(crate) log: LogSettings,
 }

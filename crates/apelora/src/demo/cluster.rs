@@ -1,4 +1,4 @@
-//! The demo's cluster: four simulated servers with BMCs, and the failures that users cause.
+//! The demo's cluster: four simulated servers with BMCs, which the user can break and repair.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -15,9 +15,9 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::control::{Event, Request, Response};
 use super::nodes::MEMBERS;
-use crate::config::Environment;
+use crate::config::EnvVars;
 
-/// The member whose BMC still has its factory certificate. The BMC map pins it.
+/// The member whose BMC still has its factory certificate. The BMC map pins that certificate.
 const WITH_FACTORY_CERTIFICATE: &str = "s3";
 
 /// The simulated cluster and its current failures. Clones share the same cluster.
@@ -26,15 +26,16 @@ pub(crate) struct DemoCluster {
     site: Arc<Site>,
     /// The current simulated failure of each broken member.
     broken: Arc<Mutex<BTreeMap<String, Event>>>,
-    /// Receives a sentence about each failure and each recovery.
+    /// The channel on which each simulated failure and repair is announced to the user.
     events: UnboundedSender<String>,
 }
 
 impl DemoCluster {
-    /// Starts the cluster with its files in this directory. Ids and passwords are derived from `seed`.
+    /// Starts the simulated cluster and writes its files to `folder`. Ids and passwords are derived from
+    /// `seed`.
     ///
     /// # Errors
-    /// It cannot listen on loopback or write its files.
+    /// Fails if it cannot listen on loopback or write its files.
     pub(crate) async fn start(
         folder: &Path,
         seed: u64,
@@ -56,12 +57,13 @@ impl DemoCluster {
         Ok(Self { site, broken: Arc::default(), events })
     }
 
-    /// Writes a file with the worker's environment, for commands that use the BMC map. Returns its path.
+    /// Writes the worker's environment variables to a file in `folder`, and returns the file's path.
     ///
-    /// The passwords in it are those of simulated BMCs.
+    /// Commands that use the BMC map need these variables. The passwords in the file belong to simulated
+    /// BMCs.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub(crate) fn write_environment(&self, folder: &Path) -> io::Result<PathBuf> {
         let path = folder.join("worker.env");
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
@@ -76,9 +78,9 @@ impl DemoCluster {
         Ok(path)
     }
 
-    /// Returns the environment variables for a worker of this cluster. The values of password variables are
-    /// omitted.
-    pub(crate) fn environment(&self) -> Environment {
+    /// Returns the environment variables for a worker of this cluster. Password variables are included, but
+    /// with empty values.
+    pub(crate) fn environment(&self) -> EnvVars {
         let site = &self.site;
         let path = |path: PathBuf| path.into_os_string();
         let settings = [
@@ -98,12 +100,12 @@ impl DemoCluster {
         self.site.bmc(member).ok().map(|bmc| bmc.uuid().to_owned())
     }
 
-    /// Returns the BMC passwords by their names in the BMC map.
+    /// Returns the BMC passwords, keyed by the variable names used in the BMC map.
     pub(crate) fn secrets(&self) -> &BTreeMap<String, String> {
         self.site.secrets()
     }
 
-    /// Carries out a request.
+    /// Handles a request from the control socket to break or repair a member.
     pub(crate) fn handle(&self, request: &Request) -> Response {
         let member = request.member.as_str();
         if !MEMBERS.contains(&member) {
@@ -169,7 +171,7 @@ impl Simulation for DemoCluster {
     }
 }
 
-/// Describes a member's state, as the end of a sentence that begins with its name.
+/// Returns a phrase that describes a member's state after `event`. Callers put the member's name in front.
 const fn describe_state(event: Event) -> &'static str {
     match event {
         Event::Break => "has crashed",

@@ -24,15 +24,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of parallel connections.
 const MAX_CONNECTIONS: usize = 8;
 
-/// A failure of a member in the demo's cluster, or its recovery.
+/// A failure or repair that the user can apply to a member of the demo's cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Event {
-    /// The server crashes. Its power stays on.
+    /// The machine crashes. Its power stays on.
     Break,
     /// The server loses its power.
     LosePower,
-    /// The server freezes. It answers nothing, but keeps its locks and memory.
+    /// The machine freezes. It stops answering, but keeps its storage locks and memory.
     Hang,
     /// The server loses the cluster network, but keeps running.
     Cut,
@@ -53,19 +53,19 @@ pub(crate) struct Request {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Response {
-    /// The request succeeded. Contains a message for the user.
+    /// The request succeeded. The string is a message for the user.
     Done(String),
-    /// The request was refused. Contains the reason and the remedy.
+    /// The request was refused. The string gives the reason and the remedy.
     Refused(String),
 }
 
-/// Errors of the control socket, on either side.
+/// An error on the control socket, in either the demo or the command that connects to it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ControlError {
     /// No demo is running.
     #[error("no demo is running; start one in another terminal with `apelora demo`")]
     NoDemo,
-    /// No demo serves its API at this port.
+    /// No demo serves its API on the given port.
     #[error("no demo serves its API at port {0}; leave --demo out for the newest one")]
     NoDemoAt(u16),
     /// The directory belongs to another user, or others can access it.
@@ -84,7 +84,8 @@ pub(crate) enum ControlError {
     InvalidResponse,
 }
 
-/// Returns the directory of the demos' sockets. It is in `XDG_RUNTIME_DIR` if that exists.
+/// Returns the directory for control sockets: under `XDG_RUNTIME_DIR` if available, otherwise under
+/// `temporary`.
 pub(crate) fn socket_folder(environment: &[(OsString, OsString)], temporary: &Path) -> PathBuf {
     let runtime = environment.iter().find(|(name, _)| name == "XDG_RUNTIME_DIR").map(|(_, value)| value);
     match runtime.map(Path::new).filter(|folder| folder.is_absolute() && folder.is_dir()) {
@@ -93,7 +94,7 @@ pub(crate) fn socket_folder(environment: &[(OsString, OsString)], temporary: &Pa
     }
 }
 
-/// The socket of a running demo. Dropping it removes the socket.
+/// The socket of a running demo. Dropping this value removes the socket file.
 pub(crate) struct Control {
     folder: PathBuf,
     socket: PathBuf,
@@ -101,10 +102,10 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    /// Opens the socket of the demo whose API is at this port.
+    /// Creates a control socket in `folder` for the demo whose API listens on `port`.
     ///
     /// # Errors
-    /// The directory is not private, or the operating system refuses the socket.
+    /// Fails if `folder` is not private to the user, or if the socket cannot be created.
     pub(crate) fn open(folder: &Path, port: u16) -> Result<Self, ControlError> {
         let socket = folder.join(format!("{port}.sock"));
         // Retry, because another demo may be exiting and removing the directory at this moment.
@@ -175,7 +176,8 @@ impl Drop for Control {
     }
 }
 
-/// Sends a request to the newest demo, or to the one at this port.
+/// Sends a request to the demo whose API listens on `port`. If `port` is `None`, the request goes to the most
+/// recently started demo.
 pub(crate) fn send(folder: &Path, port: Option<u16>, request: &Request) -> Result<Response, ControlError> {
     match fs::symlink_metadata(folder) {
         Ok(_) => check_private(folder)?,

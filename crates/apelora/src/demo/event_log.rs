@@ -14,9 +14,10 @@ use crate::printable::printable;
 const READ_EVERY: Duration = Duration::from_secs(1);
 /// Maximum number of audit rows read at once.
 const ROWS: u32 = 100;
-/// The audit action of periodic BMC checks. Successful checks are not printed.
+/// The audit action of periodic BMC checks. The demo does not print successful checks.
 const ROUTINE: &str = "cluster.bmc.checked";
-/// Audit actions that the worker's own messages already cover. Their summaries are not printed.
+/// Audit actions whose summaries are not printed, because the worker's messages already report the same
+/// events.
 const DESCRIBED: [&str; 6] = [
     "cluster.member.power_off",
     "cluster.member.fenced",
@@ -27,12 +28,12 @@ const DESCRIBED: [&str; 6] = [
 ];
 
 /// Reads new rows of the audit trail.
-pub(crate) struct AuditTrail {
+pub(crate) struct AuditReader {
     store: Store,
     after: Option<i64>,
 }
 
-impl AuditTrail {
+impl AuditReader {
     /// Starts at the current end of the audit trail.
     pub(crate) async fn from_now(store: Store) -> Self {
         let mut this = Self { store, after: None };
@@ -52,11 +53,11 @@ impl AuditTrail {
 
 /// Prints events until the worker's channel closes.
 ///
-/// These are the worker's messages, the failures that users caused, and new audit rows.
+/// The events are the worker's messages, the failures that users caused, and new audit rows.
 pub(crate) async fn print_events<S: ToString>(
     mut notices: UnboundedReceiver<S>,
     mut failures: UnboundedReceiver<String>,
-    mut trail: AuditTrail,
+    mut trail: AuditReader,
     now: fn() -> PrimitiveDateTime,
 ) {
     let mut due = tokio::time::interval(READ_EVERY);
@@ -77,13 +78,13 @@ pub(crate) async fn print_events<S: ToString>(
     }
 }
 
-/// Formats a line with its time.
+/// Prefixes `sentence` with the timestamp `at`.
 fn line(at: PrimitiveDateTime, sentence: &str) -> String {
     let clock = at.format(format_description!("[hour]:[minute]:[second]")).unwrap_or_default();
     format!("{clock}  {}", printable(sentence))
 }
 
-/// Formats audit rows. Equal ones are combined.
+/// Formats audit rows as lines. Consecutive identical lines are merged into one line with a count.
 fn audit_lines(rows: &[AuditRecord]) -> Vec<String> {
     let news = rows.iter().filter(|row| row.action != ROUTINE || row.outcome != "success");
     let mut lines: Vec<(String, usize)> = Vec::new();

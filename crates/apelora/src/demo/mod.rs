@@ -1,4 +1,4 @@
-//! `apelora demo`: a complete Apelora on loopback with temporary data.
+//! `apelora demo`: runs a complete Apelora deployment on loopback, with temporary data.
 
 mod cluster;
 pub(crate) mod control;

@@ -1,6 +1,6 @@
 //! The demo's nodes and their maintenance entries.
 //!
-//! There are a dozen nodes of three projects, and the servers of the cluster.
+//! A dozen nodes are spread over three projects. In addition, each cluster member has a node.
 
 use apelora_maintenance::registry::{HARDWARE_FAILURE, OPERATOR_HOLD};
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Scope};

@@ -1,4 +1,4 @@
-//! Fills an empty database with the demo's nodes. It uses the same functions as any other change.
+//! Fills an empty database with the demo's nodes, using the store's regular write functions.
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
@@ -8,7 +8,7 @@ use apelora_store::{Cell, ChangeError, NodeChange, NodeColumn, NodeKey, NodePatc
 
 use super::nodes::{DemoNode, MEMBERS, NODES, entries};
 
-/// Age of the demo's nodes in hours. They are older than all their entries.
+/// How many hours ago the demo's nodes were enrolled. This predates all of their maintenance entries.
 const ENROLLED_HOURS_AGO: i64 = 24 * 30;
 
 /// Why the demo's data could not be created.
@@ -28,7 +28,7 @@ pub(crate) enum PopulateError {
 /// cluster server, which becomes the UUID of its node.
 ///
 /// # Errors
-/// The first node or entry that the store refuses.
+/// Fails on the first node or maintenance entry that the store refuses.
 pub(crate) async fn populate(
     store: &Store,
     stamp: &dyn Fn(i64) -> Stamp,
@@ -54,7 +54,7 @@ pub(crate) async fn populate(
     Ok(())
 }
 
-/// Returns the columns of a node with the driver `fake-hardware`.
+/// Returns the database column values for a demo node, which uses the `fake-hardware` driver.
 fn columns(node: &DemoNode, stamp: &Stamp) -> NodePatch {
     use NodeColumn as C;
     let in_use = node.lessee.is_some() || MEMBERS.contains(&node.name);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_http::{Endpoint, Limits, Method, Network, Peer, Request, Trust};
+use apelora_http::{ConnectionLimits, Endpoint, Method, Network, Peer, Request, Trust};
 use apelora_store::{IronicDatabase, Store, StoreConfig};
 use serde_json::{Value, json};
 use time::PrimitiveDateTime;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{db, server};
 use crate::cli::Adopt;
-use crate::config::{DatabaseOptions, Environment};
+use crate::config::{DatabaseOptions, EnvVars};
 use crate::failure::Failure;
 use crate::output::{Format, print, say};
 use crate::system;
@@ -19,11 +19,11 @@ use crate::system;
 /// How long Ironic may take to answer.
 const IRONIC_WAIT: Duration = Duration::from_secs(10);
 /// Limits of the connection to Ironic.
-const LIMITS: Limits = Limits { connect: IRONIC_WAIT, head: 64 << 10, body: 1 << 20 };
-/// The largest difference between two clocks that needs no warning.
+const LIMITS: ConnectionLimits = ConnectionLimits { connect: IRONIC_WAIT, head: 64 << 10, body: 1 << 20 };
+/// The maximum clock difference that is tolerated without a warning.
 const CLOCK_TOLERANCE: time::Duration = time::Duration::seconds(5);
 
-pub(super) fn run(options: Adopt, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(options: Adopt, environment: EnvVars) -> Result<(), Failure> {
     let Adopt { ironic_url, guard, undo: _, dry_run, database } = options;
     let (config, format) = db::start(database, environment)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -102,8 +102,8 @@ fn plan_text(guard: bool) -> String {
     )
 }
 
-/// Reports whether the flag guard (a database trigger) is installed, and what to do if creating it was
-/// refused.
+/// Reports whether the flag guard (a database trigger) is installed, and what to do if the database refused
+/// to create it.
 fn guard_text(has_guard: bool, refused: Option<&str>) -> String {
     const GAP: &str =
         "If Ironic clears the flag of a held node, `apelora server` sets it again within a second";
@@ -156,7 +156,7 @@ async fn undo(config: &DatabaseOptions, dry_run: bool, format: Format) -> Result
     print(format, &text, &json)
 }
 
-/// Returns the problems that do not prevent the adoption.
+/// Returns warnings about non-fatal problems found in Ironic's database.
 fn warnings(found: &IronicDatabase, now: PrimitiveDateTime) -> Vec<String> {
     let mut warnings = Vec::new();
     if !found.is_known_revision {
@@ -202,7 +202,7 @@ fn base_url(url: &str) -> Result<String, Failure> {
     Err(Failure::Failed(format!("--ironic-url: '{url}' is not the URL of an API; give http://HOST:PORT")))
 }
 
-/// Checks that Ironic answers at this URL. On failure, returns a warning to show to the user.
+/// Checks that Ironic answers at `url`. On failure, returns a warning to show to the user.
 async fn ask_ironic(url: &str) -> Result<(), String> {
     let unsure = |problem: String| format!("Ironic could not be checked at {url}: {problem}");
     let (scheme, rest) = url.split_once("://").unwrap_or_default();

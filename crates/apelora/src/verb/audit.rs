@@ -7,13 +7,13 @@ use apelora_client::{AuditFilter, AuditForm, AuditPosition, Client, ClientError}
 
 use super::remote;
 use crate::cli::{Audit, AuditFormat, ListAudit, Output, Remote};
-use crate::config::Environment;
+use crate::config::EnvVars;
 use crate::failure::Failure;
 use crate::output::{Format, columns, print, raw};
 use crate::printable::{printable, second};
 use crate::table::{Fit, Table};
 
-pub(super) fn run(verb: Audit, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: Audit, environment: EnvVars) -> Result<(), Failure> {
     let Audit::List(options) = verb;
     let ListAudit { member, node, action, outcome, actor, from, until, newest_first, limit, format, process } =
         *options;
@@ -46,7 +46,7 @@ fn rows(client: &Client, filter: &AuditFilter, limit: Option<u32>) -> Result<Vec
     })
 }
 
-/// Prints each page as soon as it arrives. The CSV headings are printed once.
+/// Prints each page of audit rows as soon as it arrives. The CSV headings are printed once.
 fn stream(client: &Client, filter: &AuditFilter, form: AuditForm, limit: Option<u32>) -> Result<(), Failure> {
     let mut left = limit;
     let mut at = AuditPosition::default();
@@ -69,7 +69,7 @@ fn stream(client: &Client, filter: &AuditFilter, form: AuditForm, limit: Option<
     }
 }
 
-/// Counts the rows on a page of text.
+/// Counts the audit rows in one page of CSV or JSON Lines output.
 fn rows_in(form: AuditForm, headings: &str, body: &str) -> u32 {
     match form {
         AuditForm::Lines => count(body.lines().count()),
@@ -90,7 +90,7 @@ fn count(of: usize) -> u32 {
     u32::try_from(of).unwrap_or(u32::MAX)
 }
 
-/// Escapes untrusted text for a terminal. Files get the original text.
+/// Escapes untrusted text if standard output is a terminal. Otherwise returns it unchanged.
 fn shown(text: &str) -> String {
     if columns().is_none() {
         return text.to_owned();
@@ -131,14 +131,16 @@ fn table(rows: &[AuditRow]) -> String {
     table.text(columns())
 }
 
-/// A run of repeated rows: the first row, the count and the last row.
+/// A run of repeated rows: the oldest row, the count and the newest row.
 struct Repeated<'a> {
     row: &'a AuditRow,
     times: usize,
     last: &'a AuditRow,
 }
 
-/// Combines repeated refusals, as long as nothing else happened to the member in between.
+/// Merges repeated audit rows that refuse a member's power-off for the same reason.
+///
+/// Two such rows stay separate if a different row about that member lies between them.
 fn folded(rows: &[AuditRow]) -> Vec<Repeated<'_>> {
     let mut folded: Vec<Repeated<'_>> = Vec::new();
     let mut latest: BTreeMap<&str, usize> = BTreeMap::new();
@@ -148,7 +150,12 @@ fn folded(rows: &[AuditRow]) -> Vec<Repeated<'_>> {
         match before {
             Some(before) if is_same_refusal(before.row, row) => {
                 before.times += 1;
-                before.last = row;
+                // With `--newest-first`, each further row is an older one.
+                if row.seq < before.row.seq {
+                    before.row = row;
+                } else {
+                    before.last = row;
+                }
             }
             _ => {
                 latest.extend(member.map(|member| (member, folded.len())));
@@ -205,6 +212,10 @@ mod tests {
         assert_eq!(times, [3, 1, 1, 1, 1, 1]);
         let text = table(&rows);
         assert!(text.contains("3 times until 2026-11-30T02:04:00+00:00: s4 is not switched off."), "{text}");
+
+        let newest_first: Vec<_> = rows.into_iter().rev().collect();
+        let run = folded(&newest_first).into_iter().find(|run| run.times == 3).unwrap();
+        assert_eq!((run.row.seq, run.last.seq), (1, 4));
     }
 
     #[test]

@@ -16,18 +16,18 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::worker;
 use crate::cli::CheckBmc;
-use crate::config::{Environment, UsageError};
+use crate::config::{EnvVars, UsageError};
 use crate::failure::Failure;
 use crate::output::{columns, print, say};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
 use crate::{logging, system};
 
-/// Timeout for checking one BMC: enough to open a session and take one reading, using the same timeouts as a
-/// power-off.
+/// Timeout for checking one BMC. It allows as much time for opening a session and reading the power state as
+/// the worker does during a power-off.
 const BMC_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn check(options: CheckBmc, environment: Environment) -> Result<(), Failure> {
+pub(super) fn check(options: CheckBmc, environment: EnvVars) -> Result<(), Failure> {
     let format = options.asked.output.format;
     let lab = worker::provider_settings(&environment);
     let (config, _) = options.asked.process.load(environment)?;
@@ -49,7 +49,8 @@ pub(super) fn check(options: CheckBmc, environment: Environment) -> Result<(), F
     if rows.iter().all(CheckRow::is_good) { Ok(()) } else { Err(Failure::Shown) }
 }
 
-/// Compares the map with the hardware UUIDs that the members report. If the cluster is unavailable, prints a warning.
+/// Compares the BMC map with the hardware UUIDs that the members report. If the cluster is unavailable,
+/// prints a warning.
 async fn compare(incus: Result<IncusConfig, UsageError>, map: &BmcMap, rows: &mut [CheckRow]) {
     let own = match incus {
         Ok(incus) => ReportedHardware::read(&incus).await,
@@ -80,7 +81,8 @@ pub(super) async fn load(file: MapFile) -> Result<Arc<BmcMap>, Failure> {
     }
 }
 
-/// Checks all members, or only the named one. The rows are sorted by name and then by provider.
+/// Checks the BMCs of all members, or just of the member `only`. The result is sorted by member name and then
+/// by provider.
 async fn check_all(
     providers: &Providers,
     map: &BmcMap,
@@ -168,7 +170,7 @@ fn text(rows: &[CheckRow]) -> String {
     text
 }
 
-/// Returns further details about a BMC.
+/// Formats the additional details shown in a BMC's result row.
 fn details(row: &CheckRow) -> String {
     let suite = row.suite.map(|suite| format!("cipher suite {suite}"));
     // If the map names the system's path, the target already contains it.

@@ -12,8 +12,8 @@ use apelora_worker::{CertificateSummary, shown_certificate};
 use serde::Serialize;
 
 use super::{bmc, confirm_off};
-use crate::cli::BmcCertificate;
-use crate::config::Environment;
+use crate::cli::{BmcCertificate, ConfigArgs};
+use crate::config::{BmcCheckOptions, EnvVars};
 use crate::failure::Failure;
 use crate::logging;
 use crate::output::{columns, print, say};
@@ -33,13 +33,14 @@ struct CertificateReport {
     issuer: String,
     not_before: Option<String>,
     not_after: Option<String>,
-    /// The fingerprints in the BMC map.
+    /// The certificate fingerprints currently pinned in the BMC map.
     pinned: Vec<String>,
 }
 
-pub(super) fn run(options: BmcCertificate, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(options: BmcCertificate, environment: EnvVars) -> Result<(), Failure> {
     let BmcCertificate { member, yes, replace, asked } = options;
     let format = asked.output.format;
+    let check = check_command(&member, &asked.process);
     let (config, _) = asked.process.load(environment)?;
     logging::start(&config.log);
     let lab_vms = config.bmcs.lab_san_vms;
@@ -73,8 +74,24 @@ pub(super) fn run(options: BmcCertificate, environment: Environment) -> Result<(
         return Ok(());
     }
     write(&path, &lab_vms, &name, entry, &found)?;
-    say(&format!("Pinned in {}. Now check it: apelora bmc check {member}", path.display()));
+    say(&format!("Pinned in {}. Now check it: {check}", path.display()));
     Ok(())
+}
+
+/// Returns the `bmc check` command line for `member`, repeating the settings that were given as flags.
+fn check_command(member: &str, args: &ConfigArgs<BmcCheckOptions>) -> String {
+    let mut words = vec![format!("apelora bmc check {}", shell_word(member))];
+    words.extend(args.config.iter().map(|file| format!("--config {}", shell_word(&file.to_string_lossy()))));
+    for (setting, value) in args.settings.given() {
+        words.push(format!("--{} {}", setting.flag(), shell_word(value)));
+    }
+    words.join(" ")
+}
+
+/// Quotes `text` for a shell, if necessary.
+fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-:,=".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes errors by value")]
@@ -149,9 +166,10 @@ fn is_confirmed(found: &CertificateSummary, yes: Option<&str>, path: &Path) -> R
     }
 }
 
-/// Writes the fingerprint to the BMC map file, provided that `entry` is unchanged and the result is valid.
+/// Pins the certificate `found` for `member` in the BMC map file.
 ///
-/// Other entries may have been edited while the user was comparing fingerprints; that is allowed.
+/// Fails if the member's entry in the file no longer equals `entry`, or if the new map would be invalid.
+/// Edits to the entries of other members do not cause a failure.
 fn write(
     path: &Path,
     lab_vms: &[String],
@@ -180,4 +198,22 @@ fn write(
             Err(failed("nothing was written: the entry could not be changed; write the line by hand"))
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{BmcSettings, Flags};
+
+    #[test]
+    fn the_suggested_check_reads_the_same_map() {
+        let mut args = ConfigArgs { config: None, settings: Flags::default() };
+        assert_eq!(check_command("s1", &args), "apelora bmc check s1");
+        args.config = Some("a.toml".into());
+        args.settings = Flags::of(vec![(BmcSettings::bmc_map(), "my map.json".to_owned())]);
+        assert_eq!(
+            check_command("s1", &args),
+            "apelora bmc check s1 --config a.toml --bmc-map 'my map.json'"
+        );
+    }
 }

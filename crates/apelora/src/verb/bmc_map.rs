@@ -5,7 +5,7 @@ use apelora_worker::check::ReportedHardware;
 use serde_json::{Value, json};
 
 use crate::cli::{GenerateMap, MapProvider};
-use crate::config::{Environment, UsageError};
+use crate::config::{EnvVars, UsageError};
 use crate::failure::Failure;
 use crate::output::{raw, say};
 use crate::printable::printable;
@@ -13,7 +13,7 @@ use crate::printable::printable;
 /// The part of `--address` that is replaced by the member's name.
 const MEMBER: &str = "{member}";
 
-pub(super) fn run(options: GenerateMap, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(options: GenerateMap, environment: EnvVars) -> Result<(), Failure> {
     let GenerateMap { address, user, provider, process } = options;
     if !address.contains(MEMBER) {
         return Err(UsageError::new(format_args!(

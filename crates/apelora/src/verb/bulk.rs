@@ -27,7 +27,7 @@ const NOT_TRIED: &str = "not tried";
 pub(super) enum BulkChange {
     /// Asserts an entry.
     Add(NewMaintenanceEntry),
-    /// Releases the entries with this reason.
+    /// Releases the maintenance entries whose reason equals `reason`.
     Remove { reason: String, entry_type: Option<String>, note: Option<String> },
     /// Releases all entries of a node atomically.
     RemoveAll,
@@ -37,15 +37,15 @@ pub(super) enum BulkChange {
 #[derive(Debug, Serialize)]
 struct NodeResult {
     node: String,
-    /// `held`, `released`, `unchanged`, `refused` or `not tried`.
+    /// The outcome for this node: `held`, `released`, `unchanged`, `refused` or `not tried`.
     result: &'static str,
     /// The uuids of the entries.
     entries: Vec<String>,
-    /// Why the change was refused. Empty otherwise.
+    /// Why the change was refused, or an empty string if it was not refused.
     details: String,
 }
 
-/// Returns the selected nodes by name or uuid, each once.
+/// Returns the names or UUIDs of the selected nodes, without duplicates.
 pub(super) fn select(
     client: &Client,
     named: Vec<String>,
@@ -73,7 +73,7 @@ pub(super) fn select(
     }
 }
 
-/// Returns a query for names and uuids.
+/// Builds a query that fetches only the name and UUID of the nodes matching `filter`.
 pub(super) fn names(filter: NodeFilter) -> NodeQuery {
     node::query(filter, ["uuid", "name"].map(str::to_owned).to_vec())
 }
@@ -90,10 +90,10 @@ fn read(file: &Path) -> Result<Vec<String>, Failure> {
     Ok(lines.filter(|node| !node.is_empty()).map(str::to_owned).collect())
 }
 
-/// Changes the nodes and prints a table with the result of each.
+/// Applies `change` to each of `nodes`, and prints a table of the results.
 ///
 /// # Errors
-/// [`Failure::Shown`] if the change of a node was refused.
+/// Returns [`Failure::Shown`] if the API refused the change for any node.
 pub(super) fn run(
     client: &Client,
     format: Format,
@@ -127,10 +127,11 @@ fn table(results: &[NodeResult]) -> String {
     format!("{}\n\n{}", table.text(columns()), counts.join(", "))
 }
 
-/// Changes the nodes one by one. Stops at an error that would affect all remaining nodes too.
+/// Applies `change` to the nodes one by one. Stops early at an error that would affect all remaining nodes,
+/// such as a failed login.
 ///
 /// # Errors
-/// The first node already failed with an error that would affect all nodes.
+/// Fails only if such an error occurs on the first node.
 async fn change_all(
     client: &Client,
     nodes: &[String],
@@ -164,7 +165,7 @@ fn progress(text: &str) {
     let _ = write!(err, "\r\u{1b}[K{text}").and_then(|()| err.flush());
 }
 
-/// Whether the next node may succeed in spite of this error.
+/// Whether the error is specific to one node, so that the remaining nodes are still worth trying.
 fn concerns_one_node(error: &ClientError) -> bool {
     match error {
         ClientError::Refused(refusal) => !matches!(refusal.status, 401 | 502..=504),
@@ -219,10 +220,12 @@ impl BulkChange {
     }
 }
 
-/// Asserts an entry. If an identical entry already exists, returns the existing entry and `false`.
+/// Creates a maintenance entry, and returns it with `true`. If an identical entry already exists, returns
+/// that entry with `false`.
 ///
 /// # Errors
-/// [`ClientError`]. 409 if another entry of this type exists. The message then ends with that entry's reason.
+/// Returns a [`ClientError`] if the request fails. The status is 409 if a different entry of the same type
+/// exists. The message then ends with that entry's reason.
 pub(super) async fn assert(
     client: &Client,
     node: &str,

@@ -3,18 +3,18 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use apelora_client::api::{FenceRecord, Member, MemberDetail, Power};
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 
 use super::member::{ago, check, status};
 use super::remote;
 use crate::cli::ConfirmOff;
-use crate::config::{Environment, UsageError};
+use crate::config::{EnvVars, UsageError};
 use crate::failure::Failure;
 use crate::output::{columns, say};
 use crate::printable::{printable, second};
 use crate::table::fields;
 
-pub(super) fn run(options: ConfirmOff, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(options: ConfirmOff, environment: EnvVars) -> Result<(), Failure> {
     let ConfirmOff { member, reason: given, yes, incarnation, although_it_reads_on, remote } = options;
     if yes.is_none() && !io::stdin().is_terminal() {
         return Err(UsageError::new(format_args!(
@@ -58,9 +58,9 @@ pub(super) fn run(options: ConfirmOff, environment: Environment) -> Result<(), F
     remote::done(format, &sentence, &confirmed)
 }
 
-/// Returns the BMC's last power reading, if it means that the server runs.
+/// Returns the BMC's latest power reading if it shows the server as running, otherwise `None`.
 fn running_power(member: &Member) -> Option<&Power> {
-    member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerWord::is_running))
+    member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerState::is_running))
 }
 
 /// Describes what the operator is about to confirm, and any evidence to the contrary.

@@ -12,15 +12,16 @@ use serde_json::{Value, json};
 
 use super::server;
 use crate::cli::{Db, DbArgs};
-use crate::config::{DatabaseOptions, Environment};
+use crate::config::{DatabaseOptions, EnvVars};
 use crate::failure::Failure;
 use crate::output::{Format, print, say};
 use crate::{logging, system};
 
-/// Nodes per transaction of a backfill. This is fast enough, and other requests do not wait long.
+/// The number of nodes per backfill transaction, chosen to be efficient without blocking other requests for
+/// long.
 pub(super) const BACKFILL_BATCH: u32 = 100;
 
-pub(super) fn run(verb: Db, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: Db, environment: EnvVars) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     match verb {
         Db::Upgrade(options) => {
@@ -42,7 +43,7 @@ pub(super) fn run(verb: Db, environment: Environment) -> Result<(), Failure> {
     }
 }
 
-pub(super) fn start(options: DbArgs, environment: Environment) -> Result<(DatabaseOptions, Format), Failure> {
+pub(super) fn start(options: DbArgs, environment: EnvVars) -> Result<(DatabaseOptions, Format), Failure> {
     let (config, _) = options.process.load(environment)?;
     logging::start(&config.log);
     Ok((config, options.output.format))
@@ -105,7 +106,8 @@ async fn backfill(config: &DatabaseOptions, format: Format) -> Result<(), Failur
     print(format, &report_text(&report), &report_json(&report))
 }
 
-/// Records that the database was restored. A backup lacks everything that happened after it was made.
+/// Records that the database was restored from a backup. This invalidates the stored proofs that members are
+/// off, because they may be outdated.
 async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
     let store_config = StoreConfig::new(config.database.database_url.clone());
     let status = Store::status(&store_config).await?;
@@ -213,7 +215,8 @@ fn status_text(status: &SchemaStatus, database: &str) -> String {
     )
 }
 
-/// Lists the nodes whose maintenance flag another service changed, and the command that reconciles them.
+/// Formats the nodes whose maintenance flag was changed by another service, with a hint on how to reconcile
+/// them.
 fn contradictions_text(found: &Contradictions) -> String {
     let mut text = String::new();
     for (problem, nodes) in [
@@ -247,19 +250,19 @@ fn status_json(status: &SchemaStatus) -> Value {
     })
 }
 
-/// Returns the counters of a backfill with their names in JSON and text.
+/// Returns each backfill counter as a tuple of JSON key, text label and value.
 fn counts(report: &BackfillReport) -> [(&'static str, &'static str, u64); 7] {
     [
         ("legacy_made", "legacy entries made for a flag without an entry", report.legacy_made),
         ("fault_made", "fault entries made for a fault without an entry", report.fault_made),
-        ("legacy_ended", "legacy entries ended because the flag was down", report.legacy_ended),
+        ("legacy_ended", "legacy entries ended because the flag was unset", report.legacy_ended),
         (
             "fault_ended",
-            "fault entries ended because the flag was down or the fault was cleared",
+            "fault entries ended because the flag was unset or the fault was cleared",
             report.fault_ended,
         ),
         ("flags_raised", "flags set again for typed entries", report.flags_raised),
-        ("amended", "entries whose reason or fault was taken over from the node", report.amended),
+        ("amended", "entries whose reason or fault was copied from the node", report.amended),
         ("refreshed", "nodes whose reason or fault was written again", report.refreshed),
     ]
 }

@@ -6,10 +6,10 @@ use apelora_fencing::replay::{ReplayError, replay};
 
 use super::member;
 use crate::cli::Fence;
-use crate::config::Environment;
+use crate::config::EnvVars;
 use crate::failure::Failure;
 
-pub(super) fn run(verb: Fence, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: Fence, environment: EnvVars) -> Result<(), Failure> {
     match verb {
         Fence::Explain(options) => member::explain(options, environment),
         Fence::Replay => match replay(io::stdin().lock(), io::stdout().lock()) {

@@ -2,13 +2,13 @@
 
 use super::remote;
 use crate::cli::{History, OneNode};
-use crate::config::Environment;
+use crate::config::EnvVars;
 use crate::failure::Failure;
 use crate::output::{columns, print};
 use crate::printable::second;
 use crate::table::{Fit, Table};
 
-pub(super) fn run(verb: History, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: History, environment: EnvVars) -> Result<(), Failure> {
     let History::List(OneNode { node, remote }) = verb;
     let (client, format) = remote::client(remote, environment)?;
     let records = remote::wait(client.history(&node))?;

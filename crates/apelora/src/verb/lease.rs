@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_fencing::lease::{LeaseConfig, LeaseRow, LeaseSeen, LeaseWatch, Proves};
+use apelora_fencing::lease::{LeaseConfig, LeaseReportRow, LeaseWatch, ProofProgress, RecordedLease};
 use apelora_fencing::{Limits, MemberName};
 use apelora_store::{LeaderConfig, Store, StoreConfig};
 use apelora_worker::leases::{LeaseReadings, LeaseSource};
@@ -11,17 +11,17 @@ use tokio::time::Instant;
 
 use super::{server, worker};
 use crate::cli::Lease;
-use crate::config::{DatabaseSettings, Environment};
+use crate::config::{DatabaseSettings, EnvVars};
 use crate::failure::Failure;
 use crate::output::{columns, print};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
 use crate::{logging, system};
 
-/// Overall timeout for reading the leases. Each sanlock request also has its own, shorter timeout.
+/// Overall timeout for reading the storage leases. Each sanlock request also has its own, shorter timeout.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(super) fn run(verb: Lease, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: Lease, environment: EnvVars) -> Result<(), Failure> {
     let Lease::Check(options) = verb;
     let format = options.output.format;
     let (config, _) = options.process.load(environment)?;
@@ -33,11 +33,12 @@ pub(super) fn run(verb: Lease, environment: Environment) -> Result<(), Failure> 
     if problems.is_empty() { Ok(()) } else { Err(Failure::Shown) }
 }
 
-/// Reads the leases from this host's daemon. Also returns the lockspaces that it cannot read.
+/// Reads the storage leases from the local sanlock daemon. Also returns the lockspaces that could not be
+/// read.
 async fn read_leases(
     hosts: &LeaseConfig,
     database: Option<DatabaseSettings>,
-) -> Result<(Vec<LeaseRow>, BTreeMap<String, String>), Failure> {
+) -> Result<(Vec<LeaseReportRow>, BTreeMap<String, String>), Failure> {
     let source = LeaseSource::Sanlock(apelora_sanlock::DEFAULT_SOCKET.into());
     let look: LeaseReadings =
         source.read_with_problems(&system::BootClock, Instant::now() + READ_TIMEOUT).await;
@@ -51,8 +52,11 @@ async fn read_leases(
     Ok((watch.rows(hosts, seen.as_ref(), &problems), problems))
 }
 
-/// Returns the leases that the worker stored for each member while it was Online.
-async fn stored_leases(database: DatabaseSettings) -> Result<BTreeMap<MemberName, Vec<LeaseSeen>>, Failure> {
+/// Returns each member's storage leases, as the worker recorded them in the database while the member was
+/// Online.
+async fn stored_leases(
+    database: DatabaseSettings,
+) -> Result<BTreeMap<MemberName, Vec<RecordedLease>>, Failure> {
     let store = Store::connect(&StoreConfig::new(database.database_url)).await?;
     let host = database.host.unwrap_or_else(system::host_name);
     let stored = store.persisted(&LeaderConfig::new(Limits::PRODUCTION, host)).await;
@@ -61,7 +65,7 @@ async fn stored_leases(database: DatabaseSettings) -> Result<BTreeMap<MemberName
     Ok(stored.members.into_iter().map(|(member, row)| (member, row.leases)).collect())
 }
 
-fn text(rows: &[LeaseRow]) -> String {
+fn text(rows: &[LeaseReportRow]) -> String {
     let mut table = Table::new(&[
         ("Lockspace", Fit::Whole),
         ("Host", Fit::Whole),
@@ -107,11 +111,11 @@ fn text(rows: &[LeaseRow]) -> String {
     text
 }
 
-const fn proves(what: Proves) -> &'static str {
+const fn proves(what: ProofProgress) -> &'static str {
     match what {
-        Proves::Nothing => "nothing",
-        Proves::OneOfTwo => "one_of_two",
-        Proves::ThisLockspace => "this_lockspace",
-        Proves::Dead => "dead",
+        ProofProgress::Nothing => "nothing",
+        ProofProgress::OneOfTwo => "one_of_two",
+        ProofProgress::ThisLockspace => "this_lockspace",
+        ProofProgress::Dead => "dead",
     }
 }

@@ -13,7 +13,7 @@ use super::remote;
 use crate::cli::{
     self, AddEntry, ListEntries, NodeFilter, NodeSelection, OneNode, RemoveEntries, SetMaintenance,
 };
-use crate::config::{Environment, UsageError};
+use crate::config::{EnvVars, UsageError};
 use crate::failure::Failure;
 use crate::output::{Format, columns, print, say};
 use crate::printable::printable;
@@ -22,7 +22,7 @@ use crate::table::{Fit, Table, fields};
 /// The placeholder for a name that the caller may not see.
 const HIDDEN: &str = "(hidden)";
 
-pub(super) fn run(verb: cli::Maintenance, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: cli::Maintenance, environment: EnvVars) -> Result<(), Failure> {
     match verb {
         cli::Maintenance::Set(options) => set(options, environment),
         cli::Maintenance::Unset(options) => unset(options, environment),
@@ -32,7 +32,7 @@ pub(super) fn run(verb: cli::Maintenance, environment: Environment) -> Result<()
     }
 }
 
-fn set(options: SetMaintenance, environment: Environment) -> Result<(), Failure> {
+fn set(options: SetMaintenance, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     let SetMaintenance { node, reason, .. } = options;
     remote::wait(client.set_maintenance(&node, reason.as_deref()))?;
@@ -42,7 +42,7 @@ fn set(options: SetMaintenance, environment: Environment) -> Result<(), Failure>
     Ok(())
 }
 
-fn unset(options: OneNode, environment: Environment) -> Result<(), Failure> {
+fn unset(options: OneNode, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     let node = options.node;
     remote::wait(client.clear_maintenance(&node))?;
@@ -50,7 +50,7 @@ fn unset(options: OneNode, environment: Environment) -> Result<(), Failure> {
     remote::done(format, &format!("Released every maintenance entry of node {node}."), &json)
 }
 
-fn add(options: AddEntry, environment: Environment) -> Result<(), Failure> {
+fn add(options: AddEntry, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     let new = NewMaintenanceEntry {
         entry_type: options.entry_type,
@@ -79,7 +79,8 @@ fn add(options: AddEntry, environment: Environment) -> Result<(), Failure> {
     done
 }
 
-/// Warns that an entry on these nodes does not prevent a power-off of cluster members.
+/// If any of `nodes` is a cluster member, warns that an ordinary maintenance entry does not prevent a
+/// power-off.
 fn warn_of_power(client: &Client, nodes: &[String], format: Format) {
     if format != Format::Text {
         return;
@@ -127,7 +128,7 @@ fn one(entry: &MaintenanceEntry) -> String {
     )
 }
 
-fn list(options: ListEntries, environment: Environment) -> Result<(), Failure> {
+fn list(options: ListEntries, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     match options.node {
         Some(node) => {
@@ -203,7 +204,7 @@ fn who(known: Option<&str>) -> Option<&str> {
     known.or(Some(HIDDEN))
 }
 
-fn remove(options: RemoveEntries, environment: Environment) -> Result<(), Failure> {
+fn remove(options: RemoveEntries, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     let RemoveEntries { nodes, more, all, reason, entry_type, note, .. } = options;
     let only_named = more == NodeSelection::default();

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 
 use super::{confirm_off, evidence, member_list, member_work, remote};
 use crate::cli::{self, EndBoot, ExplainMember, ShowMember, TrustBmc};
-use crate::config::Environment;
+use crate::config::EnvVars;
 use crate::failure::Failure;
 use crate::output::{Format, columns, print, raw};
 use crate::printable::{printable, printable_json, second};
 use crate::table::{Fit, Table, fields, hanging};
 
-pub(super) fn run(verb: cli::Member, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: cli::Member, environment: EnvVars) -> Result<(), Failure> {
     match verb {
         cli::Member::List(remote) => list(remote, environment),
         cli::Member::Show(options) => show(options, environment),
@@ -26,19 +26,19 @@ pub(super) fn run(verb: cli::Member, environment: Environment) -> Result<(), Fai
     }
 }
 
-fn list(remote: cli::Remote, environment: Environment) -> Result<(), Failure> {
+fn list(remote: cli::Remote, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(remote, environment)?;
     let members = remote::wait(client.members())?;
     print(format, &member_list::text(&members, columns()), &members)
 }
 
-/// Formats the member's condition, the leader and the age of its report.
+/// Formats the heading: the member's condition, the leading worker, and the age of that worker's last report.
 fn heading(name: &str, condition: &Condition, leader: &Leader) -> String {
     let now = hanging("", &format!("{name}: {}.", condition.sentence), columns());
     format!("{now}\n{}\n\n", hanging("", &leader.sentence, columns()))
 }
 
-/// Formats the member's cluster status, and marks it if it is stale.
+/// Formats the status that the cluster reports for a member, with a note if the status is stale.
 pub(super) fn status(member: &Member) -> String {
     let last = member.last_judged.as_ref();
     match (&member.status, last) {
@@ -98,7 +98,7 @@ pub(super) fn ago(secs: f64) -> String {
     format!("{} ago", in_words(age))
 }
 
-fn show(options: ShowMember, environment: Environment) -> Result<(), Failure> {
+fn show(options: ShowMember, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     let detail = remote::wait(client.member(&options.member))?;
     print(format, &detail_text(&detail), &detail)
@@ -255,7 +255,7 @@ fn instance_table(of: &[Instance]) -> String {
 }
 
 /// Runs `member end-boot`.
-fn end_boot(options: EndBoot, environment: Environment) -> Result<(), Failure> {
+fn end_boot(options: EndBoot, environment: EnvVars) -> Result<(), Failure> {
     let EndBoot { member, reason, remote } = options;
     let reason = confirm_off::reason(reason, "How do you know that it hangs?")?;
     let (client, format) = remote::client(remote, environment)?;
@@ -269,7 +269,7 @@ fn end_boot(options: EndBoot, environment: Environment) -> Result<(), Failure> {
 }
 
 /// Runs `bmc trust`.
-pub(super) fn trust(options: TrustBmc, environment: Environment) -> Result<(), Failure> {
+pub(super) fn trust(options: TrustBmc, environment: EnvVars) -> Result<(), Failure> {
     let reason = confirm_off::reason(options.reason, "What was wrong, and how was it put right?")?;
     let (client, format) = remote::client(options.remote, environment)?;
     let trusted = remote::wait(client.trust(&options.member, &reason))?;
@@ -282,7 +282,7 @@ pub(super) fn trust(options: TrustBmc, environment: Environment) -> Result<(), F
 }
 
 /// Runs `fence explain`.
-pub(super) fn explain(options: ExplainMember, environment: Environment) -> Result<(), Failure> {
+pub(super) fn explain(options: ExplainMember, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     let known = remote::wait(client.explain(&options.member))?;
     if options.world {
@@ -317,7 +317,7 @@ pub(super) fn explain(options: ExplainMember, environment: Environment) -> Resul
     print(format, &text, &json!(null))
 }
 
-/// Formats all guards with their complete sentences, reason codes and remedies.
+/// Formats every guard with its full explanation, reason code and remedy.
 fn guards(of: &[Guard]) -> String {
     let widest = of.iter().map(|guard| guard.guard.chars().count()).max().unwrap_or(0);
     let mut lines = Vec::new();
@@ -335,7 +335,7 @@ fn guards(of: &[Guard]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use apelora_client::api::Word;
+    use apelora_client::api::OpenEnum;
     use apelora_fencing::ReasonCode;
 
     use super::*;
@@ -346,7 +346,7 @@ mod tests {
             let guard = Guard {
                 guard: "offline".to_owned(),
                 holds: false,
-                reason: Some(Word::Known(*reason)),
+                reason: Some(OpenEnum::Known(*reason)),
                 sentence: reason.sentence().to_owned(),
                 remedy: Some(reason.remedy().to_owned()),
             };

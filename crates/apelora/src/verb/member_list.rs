@@ -1,5 +1,7 @@
-//! Formats `apelora member list`. After a one-sentence summary come the members that need an operator, then
-//! the other unhealthy members, then the healthy ones.
+//! Formats the output of `apelora member list`.
+//!
+//! The output starts with a one-sentence summary. Members that need an operator are listed first, then other
+//! unhealthy members, then healthy ones.
 
 use apelora_client::api::{Condition, Member, Members};
 use apelora_fencing::condition::MemberState;
@@ -16,7 +18,8 @@ struct Group<'a> {
 }
 
 impl Group<'_> {
-    /// Formats the group as `s1, s2: sentence.` Wrapped lines are indented.
+    /// Formats the group as the member names, a colon and their condition's explanation. Wrapped lines are
+    /// indented.
     fn text(&self, columns: Option<usize>) -> String {
         let text = format!("{}: {}.", self.members.join(", "), self.condition.sentence);
         let lines = hanging("  ", &text, columns.map(|columns| columns.saturating_sub(2)));
@@ -43,7 +46,7 @@ pub(super) fn text(of: &Members, columns: Option<usize>) -> String {
         of.members.iter().partition(|member| member.condition.sentence == MemberState::Healthy.as_str());
     let (urgent, others): (Vec<_>, Vec<_>) =
         groups(&others).into_iter().partition(|group| group.condition.needs_person);
-    for (heading, groups) in [("Somebody is needed:", urgent), ("Going on, nobody is needed:", others)] {
+    for (heading, groups) in [("Somebody is needed:", urgent), ("In progress, no action needed:", others)] {
         if !groups.is_empty() {
             let lines: Vec<_> = groups.iter().map(|group| group.text(columns)).collect();
             text.push_str(&format!("\n{heading}\n{}\n", lines.join("\n")));

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::remote;
 use crate::cli::{self, StartWork, StopWork};
-use crate::config::{Environment, Flags, Sources, UsageError, load};
+use crate::config::{EnvVars, Flags, Sources, UsageError, load};
 use crate::failure::Failure;
 use crate::output::{print, say};
 use crate::printable::{printable, second};
@@ -25,14 +25,14 @@ use crate::system;
 /// Timeout for an evacuation. Moving a virtual machine with much memory takes minutes.
 const EVACUATION_LIMIT: Duration = Duration::from_secs(4 * 3_600);
 
-pub(super) fn run(verb: cli::Work, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: cli::Work, environment: EnvVars) -> Result<(), Failure> {
     match verb {
         cli::Work::Start(options) => start(options, environment),
         cli::Work::Stop(options) => stop(options, environment),
     }
 }
 
-/// Summarizes a power lock: for whom, why and until when.
+/// Summarizes a power lock: its holder, its reason and its planned end.
 pub(super) fn describe_lock(lock: &PowerLock) -> String {
     let PowerLock { reason, asserted_by, until, overdue, .. } = lock;
     let why = reason.as_deref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -44,7 +44,7 @@ pub(super) fn describe_lock(lock: &PowerLock) -> String {
     format!("stays on for {asserted_by}{why}{until}")
 }
 
-fn start(options: StartWork, environment: Environment) -> Result<(), Failure> {
+fn start(options: StartWork, environment: EnvVars) -> Result<(), Failure> {
     let StartWork { member, reason, until, evacuate, incus, remote } = options;
     if let Some(until) = until.filter(|until| *until <= system::now()) {
         let (until, now) = (iso(until), second(&iso(system::now())));
@@ -53,7 +53,7 @@ fn start(options: StartWork, environment: Environment) -> Result<(), Failure> {
         );
     }
     if !reason.chars().any(char::is_alphanumeric) {
-        return Err(UsageError::new("--reason: describe the work; others will read it at night").into());
+        return Err(UsageError::new("--reason: describe the work; whoever is on call will read it").into());
     }
     // Validate the cluster settings before anything is changed.
     let file = remote.process.config.clone();
@@ -124,7 +124,8 @@ fn start(options: StartWork, environment: Environment) -> Result<(), Failure> {
     print(format, &lines.join("\n"), &json)
 }
 
-/// Asserts the power lock. If somebody else has locked the member, the error explains what that means.
+/// Creates a power lock on the member's node. If somebody else has already locked the member, adds an
+/// explanation to the error.
 async fn assert_lock(
     client: &Client,
     member: &str,
@@ -165,7 +166,7 @@ fn no_node(of: &MemberDetail) -> String {
     )
 }
 
-fn stop(options: StopWork, environment: Environment) -> Result<(), Failure> {
+fn stop(options: StopWork, environment: EnvVars) -> Result<(), Failure> {
     let StopWork { member, note, switch_off, evacuate, incus, remote } = options;
     let file = remote.process.config.clone();
     let (client, format) = remote::client(remote, environment.clone())?;
@@ -213,7 +214,7 @@ fn stop(options: StopWork, environment: Environment) -> Result<(), Failure> {
             })? == Evacuated::Done;
             text.push_str(if restored { " Its instances are back." } else { " It was not evacuated." });
         } else if before.status.as_deref() == Some("Evacuated") {
-            text.push_str(" It is still evacuated, which --evacuate ends.");
+            text.push_str(" It is still evacuated; --evacuate brings its instances back.");
         }
     }
     let json = json!({
@@ -223,9 +224,10 @@ fn stop(options: StopWork, environment: Environment) -> Result<(), Failure> {
     remote::done(format, &text, &json)
 }
 
-/// Releases the caller's own locks.
+/// Releases those of `locks` that the caller may release without a note, and returns them.
 ///
-/// With a note, it also releases another person's lock, if that is the only one.
+/// If the member's only power lock belongs to another person, tries to release that lock with `note`, if one
+/// is given.
 async fn release_locks<'l>(
     client: &Client,
     locks: &'l [PowerLock],
@@ -252,7 +254,7 @@ async fn release_locks<'l>(
 /// Loads the connection settings of the cluster, in the same way as the worker.
 fn incus_config(
     file: Option<PathBuf>,
-    environment: Environment,
+    environment: EnvVars,
     flags: Flags<IncusConfig>,
 ) -> Result<IncusConfig, UsageError> {
     Ok(load(&Sources { file, environment, flags })?.0)

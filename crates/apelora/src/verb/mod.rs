@@ -29,14 +29,14 @@ mod version;
 mod worker;
 
 use crate::cli::{Bmc, Cli, Verb};
-use crate::config::Environment;
+use crate::config::EnvVars;
 use crate::failure::Failure;
 
 /// Runs a command. `environment` is the complete environment of the process.
 ///
 /// # Errors
-/// Why the command did not succeed.
-pub(crate) fn run(cli: Cli, environment: Environment) -> Result<(), Failure> {
+/// Returns a [`Failure`] that says why the command did not succeed.
+pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), Failure> {
     match cli.verb {
         Verb::Server(process) => {
             let (config, provenance) = process.load(environment)?;

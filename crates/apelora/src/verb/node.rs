@@ -7,16 +7,16 @@ use serde_json::{Map, Value, json};
 
 use super::{maintenance, remote};
 use crate::cli::{self, CreateNode, DeleteNode, ListNodes, NodeFields, NodeFilter, OneNode, SetNode};
-use crate::config::{Environment, UsageError};
+use crate::config::{EnvVars, UsageError};
 use crate::failure::Failure;
 use crate::output::{Format, columns, print};
 use crate::table::{Fit, Table, fields};
 
-/// The default fields of a list.
+/// The fields that `node list` shows by default.
 const LISTED: [&str; 7] =
     ["uuid", "name", "provision_state", "maintenance", "maintenance_reason", "owner", "lessee"];
 
-pub(super) fn run(verb: cli::Node, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: cli::Node, environment: EnvVars) -> Result<(), Failure> {
     match verb {
         cli::Node::List(options) => list(options, environment),
         cli::Node::Show(options) => show(options, environment),
@@ -27,7 +27,7 @@ pub(super) fn run(verb: cli::Node, environment: Environment) -> Result<(), Failu
     }
 }
 
-fn list(options: ListNodes, environment: Environment) -> Result<(), Failure> {
+fn list(options: ListNodes, environment: EnvVars) -> Result<(), Failure> {
     let chosen = !options.fields.is_empty();
     let fields = if chosen { options.fields.clone() } else { LISTED.map(str::to_owned).to_vec() };
     let query = query(options.filter, fields);
@@ -37,7 +37,7 @@ fn list(options: ListNodes, environment: Environment) -> Result<(), Failure> {
     print(format, &text, &nodes)
 }
 
-/// Returns the query for these fields of the selected nodes.
+/// Builds a query that fetches `fields` of the nodes that match `filter`.
 pub(super) fn query(filter: NodeFilter, fields: Vec<String>) -> NodeQuery {
     let NodeFilter { maintenance, no_maintenance, owner, lessee, fault } = filter;
     let maintenance = (maintenance || no_maintenance).then_some(maintenance);
@@ -91,7 +91,7 @@ fn shown(value: &Value) -> String {
     }
 }
 
-fn show(options: OneNode, environment: Environment) -> Result<(), Failure> {
+fn show(options: OneNode, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     one(format, &remote::wait(client.node(&options.node))?)
 }
@@ -103,12 +103,12 @@ fn one(format: Format, node: &Node) -> Result<(), Failure> {
     print(format, &text, node)
 }
 
-/// Whether a field contains only links, which people do not need.
+/// Whether a node field contains only API links. Such fields are omitted from text output.
 fn is_link(name: &str) -> bool {
     matches!(name, "links" | "ports" | "portgroups" | "states" | "volume")
 }
 
-fn create(options: CreateNode, environment: Environment) -> Result<(), Failure> {
+fn create(options: CreateNode, environment: EnvVars) -> Result<(), Failure> {
     let mut fields = Map::new();
     fields.insert("driver".to_owned(), options.driver.into());
     if let Some(uuid) = options.uuid {
@@ -124,7 +124,7 @@ fn create(options: CreateNode, environment: Environment) -> Result<(), Failure> 
     one(format, &remote::wait(client.create_node(&fields))?)
 }
 
-fn set(options: SetNode, environment: Environment) -> Result<(), Failure> {
+fn set(options: SetNode, environment: EnvVars) -> Result<(), Failure> {
     let driver = options.driver.as_deref().map(|driver| ("driver", driver));
     let mut patch: Vec<_> = driver
         .into_iter()
@@ -149,7 +149,7 @@ fn set(options: SetNode, environment: Environment) -> Result<(), Failure> {
     one(format, &remote::wait(client.update_node(&options.node, &patch))?)
 }
 
-/// Returns the string fields that were given.
+/// Returns the string-valued node fields that were set on the command line.
 fn texts(of: &NodeFields) -> impl Iterator<Item = (&'static str, &str)> {
     let all = [
         ("name", &of.name),
@@ -161,7 +161,8 @@ fn texts(of: &NodeFields) -> impl Iterator<Item = (&'static str, &str)> {
     all.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)))
 }
 
-/// Returns the object fields that were given.
+/// Returns `properties`, `driver_info` and `extra` as JSON objects, omitting those not set on the command
+/// line.
 fn objects(of: NodeFields) -> impl Iterator<Item = (&'static str, Map<String, Value>)> {
     let all = [("properties", of.property), ("driver_info", of.driver_info), ("extra", of.extra)];
     let given = all.into_iter().filter(|(_, parts)| !parts.is_empty());
@@ -173,7 +174,7 @@ fn pointer(key: &str) -> String {
     key.replace('~', "~0").replace('/', "~1")
 }
 
-fn delete(options: DeleteNode, environment: Environment) -> Result<(), Failure> {
+fn delete(options: DeleteNode, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = remote::client(options.remote, environment)?;
     if !options.yes && io::stdin().is_terminal() && !confirmed(&options.node)? {
         return Err(Failure::Failed("not deleted".to_owned()));

@@ -1,6 +1,6 @@
 //! `apelora package-files`: generates a package's sample configuration, manual pages and shell completions.
 //!
-//! They are generated from the command line and the table of settings, so they always match the program.
+//! They are generated from the clap definitions and the table of settings, so they always match the program.
 
 use std::fs;
 use std::path::Path;

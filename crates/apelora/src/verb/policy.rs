@@ -2,18 +2,20 @@
 
 use std::io;
 
-use apelora_policy::{Creds, EntryTarget, Explanation, Identity, Rules, Standing, Target, authority, sample};
+use apelora_policy::{
+    Creds, EntryTarget, Identity, PolicyExplanation, PolicyTarget, Rank, Rules, authority, sample,
+};
 use apelora_server::PolicyFiles;
 use serde_json::{Value, json};
 
 use super::remote;
 use crate::cli::{CheckPolicy, Persona, Policy};
-use crate::config::{Environment, UsageError, openstack};
+use crate::config::{EnvVars, UsageError, openstack};
 use crate::failure::Failure;
 use crate::output::print;
 use crate::printable::printable;
 
-pub(super) fn run(verb: Policy, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: Policy, environment: EnvVars) -> Result<(), Failure> {
     match verb {
         Policy::Check(options) => check(*options, environment),
         Policy::Sample => crate::output::raw(&sample()),
@@ -25,13 +27,13 @@ pub(super) fn run(verb: Policy, environment: Environment) -> Result<(), Failure>
     }
 }
 
-/// Owner and lessee of the node to evaluate rules for.
+/// The owner and lessee of the node against which policy rules are evaluated.
 struct Ownership {
     owner: Option<String>,
     lessee: Option<String>,
 }
 
-fn check(options: CheckPolicy, environment: Environment) -> Result<(), Failure> {
+fn check(options: CheckPolicy, environment: EnvVars) -> Result<(), Failure> {
     let variables = openstack(&environment);
     let (config, _) = options.asked.process.load(environment)?;
     let rules = compile(&config.policy)?;
@@ -48,7 +50,7 @@ fn check(options: CheckPolicy, environment: Environment) -> Result<(), Failure> 
         }
     };
     let creds = creds(options.persona, &config.policy);
-    let mut target = Target::node(&creds, place.owner.as_deref(), place.lessee.as_deref());
+    let mut target = PolicyTarget::node(&creds, place.owner.as_deref(), place.lessee.as_deref());
     if let Some(kind) = &options.entry_type {
         target = target.with_entry(EntryTarget {
             uuid: "",
@@ -72,7 +74,7 @@ fn check(options: CheckPolicy, environment: Environment) -> Result<(), Failure> 
     if allowed { Ok(()) } else { Err(Failure::Shown) }
 }
 
-fn text(rules: &Rules, explained: &[Explanation], standing: Option<Standing>) -> String {
+fn text(rules: &Rules, explained: &[PolicyExplanation], standing: Option<Rank>) -> String {
     let mut lines: Vec<_> = rules.warnings().iter().map(|warning| format!("warning: {warning}")).collect();
     if explained.is_empty() {
         lines.push(format!("The policy can be used; it has {} rules.", rules.names().len()));
@@ -85,7 +87,7 @@ fn text(rules: &Rules, explained: &[Explanation], standing: Option<Standing>) ->
     lines.iter().map(|line| printable(line).into_owned()).collect::<Vec<_>>().join("\n")
 }
 
-fn explanation_json(one: &Explanation) -> Value {
+fn explanation_json(one: &PolicyExplanation) -> Value {
     let steps = one
         .steps
         .iter()
@@ -100,11 +102,11 @@ fn explanation_json(one: &Explanation) -> Value {
     })
 }
 
-const fn word(standing: Standing) -> &'static str {
+const fn word(standing: Rank) -> &'static str {
     match standing {
-        Standing::System => "system",
-        Standing::Owner => "owner",
-        Standing::Lessee => "lessee",
+        Rank::System => "system",
+        Rank::Owner => "owner",
+        Rank::Lessee => "lessee",
     }
 }
 

@@ -1,16 +1,16 @@
-//! Common functions of the commands that use a server.
+//! Helpers shared by the client commands, which call the HTTP API.
 
 use apelora_client::{Client, ClientError};
 use serde::Serialize;
 
 use crate::cli::Remote;
-use crate::config::{ClientSettings, Environment, UsageError, openstack};
+use crate::config::{ClientSettings, EnvVars, UsageError, openstack};
 use crate::failure::Failure;
 use crate::output::{Format, print};
 use crate::printable::printable;
 
 /// Creates the client for a command. Also returns the output format.
-pub(super) fn client(remote: Remote, environment: Environment) -> Result<(Client, Format), Failure> {
+pub(super) fn client(remote: Remote, environment: EnvVars) -> Result<(Client, Format), Failure> {
     let variables = openstack(&environment)?;
     let (settings, _) = remote.process.load(environment)?;
     Ok((of(settings, variables)?, remote.output.format))

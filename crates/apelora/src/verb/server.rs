@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apelora_fencing::status::SettingStatus;
-use apelora_server::{Server, ServerConfig, Sources, StartError};
+use apelora_server::{ClockAndIds, Server, ServerConfig, StartError};
 use apelora_store::{BackfillProgress, Store, StoreConfig};
 
 use super::db::{BACKFILL_BATCH, Tenths};
@@ -73,7 +73,7 @@ async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<()
     Ok(())
 }
 
-/// How long running requests and tasks may delay closing the database.
+/// How long shutdown waits for running requests and tasks to release their database connections.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);
 
 /// Closes the database.
@@ -99,12 +99,12 @@ async fn backfill(store: &Store, host: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Binds a server that uses the real clock and real ids.
+/// Creates the API server, with the system clock and random ids, and binds its listening socket.
 pub(super) async fn bind(config: ServerConfig, store: Store) -> Result<Server, Failure> {
-    Server::bind(config, store, Sources::new(system::now, system::new_id)).await.map_err(
-        |error| match error {
+    Server::bind(config, store, ClockAndIds::new(system::now, system::new_id)).await.map_err(|error| {
+        match error {
             StartError::Listen { .. } => Failure::Failed(error.to_string()),
             setting => Failure::Usage(UsageError::new(setting)),
-        },
-    )
+        }
+    })
 }

@@ -4,13 +4,13 @@ use apelora_client::api::{Setting, Settings};
 
 use super::remote;
 use crate::cli;
-use crate::config::Environment;
+use crate::config::EnvVars;
 use crate::failure::Failure;
 use crate::output::{columns, print};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
 
-pub(super) fn run(verb: cli::Settings, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(verb: cli::Settings, environment: EnvVars) -> Result<(), Failure> {
     let cli::Settings::Show(remote) = verb;
     let (client, format) = remote::client(remote, environment)?;
     let settings = remote::wait(client.settings())?;

@@ -15,12 +15,12 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::server;
 use crate::cli;
-use crate::config::{BmcSettings, Environment, Provenance, UsageError, WorkerOptions};
+use crate::config::{BmcSettings, EnvVars, Provenance, UsageError, WorkerOptions};
 use crate::failure::Failure;
 use crate::systemd::{self, NotifyState};
 use crate::{filesystem, logging, signals, system};
 
-pub(super) fn run(options: cli::Worker, environment: Environment) -> Result<(), Failure> {
+pub(super) fn run(options: cli::Worker, environment: EnvVars) -> Result<(), Failure> {
     let lab = provider_settings(&environment);
     let (settings, provenance) = options.process.load(environment)?;
     let warning = filesystem::check(&settings.database.database_url)?;
@@ -67,7 +67,7 @@ async fn connect(settings: &WorkerOptions) -> Result<Store, Failure> {
     Ok(Store::connect(&StoreConfig::new(url.clone())).await?)
 }
 
-/// Logs warnings about the configuration that an operator should see at the start.
+/// Logs configuration warnings for the operator at startup.
 async fn log_warnings(settings: &WorkerOptions, provenance: &Provenance) {
     let BmcSettings { bmc_map, bmc_allow_lab, lab_san_vms } = &settings.bmcs;
     if bmc_map.is_none() {
@@ -94,7 +94,9 @@ async fn log_warnings(settings: &WorkerOptions, provenance: &Provenance) {
     }
 }
 
-/// Returns a function that builds the provider settings. The lab provider's command needs `PATH` and `HOME`.
+/// Returns a function that builds the BMC provider settings.
+///
+/// It captures `PATH` and `HOME` from `environment`, because the `lima` provider runs an external command.
 pub(super) fn provider_settings(
     environment: &[(OsString, OsString)],
 ) -> impl Fn(&BmcSettings) -> ProviderSettings + use<> {
@@ -114,9 +116,9 @@ pub(super) fn lease_hosts(file: Option<&Path>) -> Result<LeaseConfig, UsageError
     file.map_or_else(|| Ok(LeaseConfig::default()), |path| load_hosts(path).map_err(UsageError::new))
 }
 
-/// Returns the source of BMC passwords. It reads them from the environment each time they are needed.
+/// Returns a secret source that reads each BMC password from the environment on demand.
 pub(super) fn secrets() -> Arc<EnvironmentSecrets> {
-    Arc::new(EnvironmentSecrets::looked_up(system::bmc_secret))
+    Arc::new(EnvironmentSecrets::from_lookup(system::bmc_secret))
 }
 
 /// Builds the worker's configuration from its settings.
@@ -143,7 +145,7 @@ pub(super) fn worker_config(
     }
 }
 
-/// Binds a worker that uses the real clocks and real ids.
+/// Creates the worker, with the system clocks and random ids, and binds its listening socket.
 pub(super) async fn bind(
     config: WorkerConfig,
     store: Store,

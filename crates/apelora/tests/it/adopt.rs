@@ -1,4 +1,4 @@
-//! Tests `apelora adopt` on Ironic's database, and a server on the same database.
+//! Tests `apelora adopt` on an Ironic database, and `apelora server` on the adopted database.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ const DATABASE: [&str; 2] = ["--database-url", "sqlite://ironic.db"];
 /// An Ironic URL on which nothing listens.
 const IRONIC: [&str; 2] = ["--ironic-url", "http://127.0.0.1:1/v1"];
 
-/// Changes the database as Ironic would.
+/// Executes an SQL statement directly, to simulate a write by Ironic.
 fn sql(folder: &Path, statement: &str) {
     let url = format!("sqlite://{}?mode=rwc", folder.join("ironic.db").display());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -23,7 +23,7 @@ fn sql(folder: &Path, statement: &str) {
     });
 }
 
-/// Creates the database of an Ironic with two nodes. One is in maintenance.
+/// Creates an Ironic database with two nodes, one of which is in maintenance.
 fn ironic() -> tempfile::TempDir {
     let here = folder();
     let schema = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/ironic/schema.sql");

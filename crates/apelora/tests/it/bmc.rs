@@ -1,4 +1,4 @@
-//! `apelora bmc check` against simulated BMCs.
+//! Tests `apelora bmc check` against simulated BMCs.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ impl Bmcs {
         self.run_with(incus, &[&["check"], arguments].concat())
     }
 
-    /// Runs `apelora bmc` with these arguments.
+    /// Runs `apelora bmc` with `arguments`.
     fn run(&self, arguments: &[&str]) -> CommandOutput {
         self.run_with(&self.site.incus_urls().join(","), arguments)
     }
@@ -144,7 +144,7 @@ fn each_common_mistake_has_its_remedy_and_is_exit_code_1() {
         "s2: The BMC belongs to another server",
         "Correct address or UUID in the BMC map",
         "s3: The BMC rejected the user",
-        "s4: The environment of the worker does not hold the BMC's secret.",
+        "s4: The environment of the worker lacks the BMC's secret.",
         "APELORA_BMC_SECRET_S4",
     ] {
         assert!(text.out.contains(words), "{words} in {}", text.out);

@@ -17,7 +17,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Four members, with an instance on `s3`.
+    /// Starts a cluster of four members, with one instance on `s3`.
     pub(crate) fn start() -> Self {
         let served = TestServer::start(&[]);
         let mut plan = SitePlan::new(&["s1", "s2", "s3", "s4"], &served.here.path().join("site"));
@@ -70,7 +70,7 @@ impl Cluster {
         members.map(|member| self.site.bmc(member).unwrap().power_offs_asked()).sum()
     }
 
-    /// The rows of the audit trail about `s3` with this action.
+    /// Returns the audit rows about `s3` whose action is `action`.
     fn audit(&self, action: &str) -> Vec<Value> {
         let list = ["audit", "list", "--member", "s3", "--action", action, "--format", "json"];
         self.served.ok(&list).json().as_array().unwrap().clone()

@@ -1,4 +1,4 @@
-//! `apelora db upgrade|status|backfill` on the embedded database.
+//! Tests `apelora db upgrade|status|backfill` on SQLite.
 
 use crate::command::{folder, run};
 

@@ -63,7 +63,7 @@ impl Demo {
         done.json()
     }
 
-    /// Standard output and standard error of a command that uses the demo's API.
+    /// Runs a command against the demo's API and returns its output.
     fn say(&self, arguments: &[&str]) -> CommandOutput {
         let endpoint = format!("http://{}", self.at);
         let done = run(self.temporary.path(), &[("APELORA_ENDPOINT", endpoint.as_str())], arguments);
@@ -172,8 +172,8 @@ fn half_of_the_cluster_is_never_switched_off_and_is_proven_off_when_its_power_is
     demo.stop();
 }
 
-/// Two of four servers fail, so neither is switched off. An operator confirms that one is off, and the audit
-/// trail records every step.
+/// Two of four servers fail, which is too many for an automatic power-off. An operator confirms that one of
+/// them is off, and the audit trail records every step.
 #[test]
 fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
     let demo = Demo::start();
@@ -220,7 +220,7 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
         "s2 is proven off by a person's confirmation",
         "audit: cluster.member.confirmed_off of s2, success",
         "Instance web2 (project default) runs again on s",
-        "The recovery of s2 is complete: 1 instances restarted elsewhere",
+        "The recovery of s2 is complete: 1 instance restarted elsewhere",
         "audit: cluster.member.recovered of s2, success",
     ]);
     let shown = demo.say(&["member", "show", "s2"]).out;

@@ -1,4 +1,4 @@
-//! Tests the SQLite file of `apelora server`: disk full, file removed, file copied.
+//! Tests how `apelora server` behaves when the disk is full, or its SQLite file is removed or copied.
 
 use std::process::{Command, Stdio};
 

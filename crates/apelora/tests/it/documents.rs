@@ -31,7 +31,8 @@ const NEW_DEMO: &str = " in a new demo";
 /// The address that documents show instead of the demo's actual, randomly assigned one.
 const USUAL_ADDRESS: &str = "http://127.0.0.1:6385";
 
-/// The user name reported without authentication. Documents show a realistic name instead.
+/// The user name that the API reports when authentication is off. The documents show a realistic name
+/// instead.
 const NOBODY: &str = "noauth";
 
 const SHELL: &str = r#"
@@ -46,7 +47,7 @@ await() {
 }
 "#;
 
-/// The shell of a document, with a running demo.
+/// The shell environment and running demo in which a document's example commands are executed.
 struct Shell {
     folder: tempfile::TempDir,
     address: String,
@@ -73,7 +74,7 @@ impl Shell {
         assert!(is_ready, "{script}\n{printed}");
     }
 
-    /// Runs a script. Returns whether it succeeded, and what it printed, as a document shows it.
+    /// Runs a script. Returns whether it succeeded, and its output formatted for inclusion in a document.
     fn run(&self, script: &str) -> (bool, String) {
         let script = script.replace(USUAL_ADDRESS, &self.address);
         let mut command = command(self.folder.path(), &format!("exec 2>&1\n{SHELL}\n{script}"));
@@ -186,7 +187,7 @@ fn masked(text: &str) -> String {
     masked
 }
 
-/// The documents with marked code blocks.
+/// Returns the paths of the documents that contain `<!-- run … -->` markers.
 fn documents() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let folders = ["docs", "docs/runbooks"].map(|folder| fs::read_dir(root.join(folder)).unwrap());

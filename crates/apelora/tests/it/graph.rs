@@ -1,4 +1,5 @@
-//! Checks which crates may depend on which, directly or through others. `deny.toml` only checks direct dependencies.
+//! Checks the rules for dependencies between workspace crates, including transitive dependencies. `deny.toml`
+//! covers only direct ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

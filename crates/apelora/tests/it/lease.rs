@@ -1,4 +1,4 @@
-//! `apelora lease check` on a host without a sanlock daemon.
+//! Tests `apelora lease check` on a host without a sanlock daemon.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Tests the real command: its output and exit codes.
+//! Integration tests that run the `apelora` binary and check its output and exit codes.
 
 // Test helpers may panic, just like tests.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

@@ -1,4 +1,4 @@
-//! `apelora node maintenance …` and `apelora history list`, against a real `apelora server`.
+//! Tests `apelora node maintenance …` and `apelora history list` against a real `apelora server`.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! Commands about members, the audit trail and settings, against a real `apelora server` on a database that a worker has
-//! written to.
+//! Tests the member, audit and settings commands against a real `apelora server`. The tests fill the database
+//! as a worker would.
 
 use std::io::{Read as _, Write as _};
 use std::sync::Arc;
@@ -10,23 +10,23 @@ use apelora_fencing::name::HolderId;
 use apelora_fencing::record::BootSign;
 use apelora_fencing::status::{
     CheckStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
-    PowerStatus, Status,
+    PowerStatus, StatusDocument,
 };
-use apelora_fencing::view::{Healing, Status as Word};
+use apelora_fencing::view::{Healing, ListedStatus};
 use apelora_fencing::world::{LeaseFacts, MemberFacts, ViewFacts};
-use apelora_fencing::write::{Check, Details, Found, Observation, Seen};
+use apelora_fencing::write::{Check, CheckFinding, Observation, ObservedMember, OnlineDetails};
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
-use apelora_store::{DatabaseUrl, Leader, LeaderConfig, Store, StoreConfig};
+use apelora_store::{DatabaseUrl, LeaderConfig, LeaderHandle, Store, StoreConfig};
 use serde_json::{Value, json};
 
 use crate::command::{apelora, run_with_input};
 use crate::nodes::TestServer;
 use crate::terminal::{shown, terminal, widest};
 
-/// An API server, and the leading worker of its database.
+/// An API server, plus a handle for writing to its database as the leading worker.
 struct Night {
     served: TestServer,
-    leader: Leader,
+    leader: LeaderHandle,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -38,14 +38,14 @@ impl Clock for Frozen {
     }
 }
 
-/// Builds a status report of the given age in which two of five members have failed.
-fn report(age: Duration) -> Status {
+/// Builds a worker status report that is `age` old and shows two of five members as failed.
+fn report(age: Duration) -> StatusDocument {
     let facts = |name: &str, word: &str| MemberFacts {
         offline_for: (word == "Offline").then_some(Duration::from_secs(65)),
         second_view_agrees: true,
         mapped: name != "s3",
         ever_online: true,
-        ..MemberFacts::new(MemberName::from(name), Some(Word::from_word(word)))
+        ..MemberFacts::new(MemberName::from(name), Some(ListedStatus::from_word(word)))
     };
     let world = World {
         fence_after: Duration::from_secs(30),
@@ -111,7 +111,7 @@ fn report(age: Duration) -> Status {
         uuid: None,
         secrets: vec![format!("APELORA_BMC_SECRET_{}", member.to_uppercase())],
     });
-    Status {
+    StatusDocument {
         worker: "w1".to_owned(),
         dry_run: false,
         pass: Some(PassStatus {
@@ -148,8 +148,8 @@ impl Night {
             store.campaign(&config, me, Arc::new(Frozen)).await.unwrap().unwrap()
         });
         let night = Self { served, leader, runtime };
-        night.see(&["s1", "s2", "s3", "s4", "s5"], &Seen::Online(Details::default()));
-        night.see(&["s2", "s3"], &Seen::Away(None));
+        night.see(&["s1", "s2", "s3", "s4", "s5"], &ObservedMember::Online(OnlineDetails::default()));
+        night.see(&["s2", "s3"], &ObservedMember::Away(None));
         night.report(Duration::from_secs(1));
         night
     }
@@ -158,7 +158,7 @@ impl Night {
         self.runtime.block_on(self.leader.commit(write)).result.unwrap();
     }
 
-    fn see(&self, members: &[&str], seen: &Seen) {
+    fn see(&self, members: &[&str], seen: &ObservedMember) {
         let seen = members
             .iter()
             .map(|m| Observation { member: MemberName::from(*m), seen: seen.clone() })
@@ -170,7 +170,7 @@ impl Night {
         self.publish(&report(age));
     }
 
-    fn publish(&self, report: &Status) {
+    fn publish(&self, report: &StatusDocument) {
         let text = serde_json::to_string(report).unwrap();
         self.runtime.block_on(self.leader.publish(&text)).unwrap();
     }
@@ -197,7 +197,7 @@ fn members_are_listed_shown_and_explained() {
     assert_eq!(
         conditions,
         "\nSomebody is needed:\n  s3: NOT PROVEN OFF, silent for 65 s: the BMC map does not name it. Look at the server; if \
-         it is off: `apelora member confirm-off s3`.\n\nGoing on, nobody is needed:\n  s2: silent for 65 s; it is being \
+         it is off: `apelora member confirm-off s3`.\n\nIn progress, no action needed:\n  s2: silent for 65 s; it is being \
          switched off now.\n\n3 healthy: s1, s4, s5\n"
     );
     let settings = served.ok(&["settings", "show"]).out;
@@ -385,10 +385,10 @@ fn a_distrusted_bmc_is_trusted_again() {
     let served = &night.served;
     let found = |found| night.write(Write::Checked(vec![Check { member: "s1".into(), found }]));
     let trust = ["bmc", "trust", "s1", "--reason", "cables were swapped"];
-    found(Found::Contradiction);
+    found(CheckFinding::Contradiction);
     assert_eq!(night.member("s1")["distrusted"], true);
     assert!(served.refused(&trust).contains("stays distrusted"));
-    found(Found::Good);
+    found(CheckFinding::Good);
     assert_eq!(served.ok(&trust).out, "The BMC of s1 is trusted again.\n");
     assert_eq!(night.member("s1")["distrusted"], false);
     let again = served.ok(&[&trust[..], &["--format", "json"]].concat()).json();

@@ -1,4 +1,4 @@
-//! `apelora node list|show|create|set|delete`, against a real `apelora server`.
+//! Tests `apelora node list|show|create|set|delete` against a real `apelora server`.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! A running command: its output, requests to it, and signals.
+//! Helpers for a running `apelora` process: read its output, and send it HTTP requests and signals.
 
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::process::{Child, Command};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-/// Timeout that fails a hung test. No passing test depends on it.
+/// The time after which a test is considered hung and fails. Passing tests never wait this long.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A process that is killed when the test ends.

@@ -1,11 +1,11 @@
-//! Tests which source of a setting wins, and the error for each invalid setting.
+//! Tests the precedence of configuration sources, and the error message for each invalid setting.
 
 use std::fs;
 use std::path::Path;
 
 use crate::command::{folder, run};
 
-/// The database that `db status` looked at.
+/// Runs `db status` and returns the URL of the database that it used.
 fn database(folder: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> String {
     let arguments = [&["db", "status", "--format", "json"], arguments].concat();
     let done = run(folder, environment, &arguments);
@@ -63,7 +63,7 @@ fn every_wrong_setting_stops_the_start_with_one_line() {
             &["--auth-strategy", "http_basic", "--http-basic-user-file", "missing.htpasswd"],
             &["--http-basic-user-file (flag)", "cannot read missing.htpasswd"],
         ),
-        (&[], &["--database-url", "sqlite://a.db?mode=ro"], &["--database-url (flag)", "the path of a file"]),
+        (&[], &["--database-url", "sqlite://a.db?mode=ro"], &["--database-url (flag)", "a file path only"]),
         (
             &[("APELORA_HOST", "two words")],
             &[],

@@ -1,4 +1,4 @@
-//! `apelora member work`: planned work on a member's server.
+//! Tests `apelora member work`, which locks a member's power during planned work.
 
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use crate::running::{request, until};
 
 const START: [&str; 6] = ["member", "work", "start", "s2", "--reason", "new disk"];
 
-/// A server with two operators, both with the password `secret`, and the member `s2` that a worker has seen.
+/// An API server with two operator accounts (password `secret`) and one known cluster member, `s2`.
 struct Operators(TestServer);
 
 impl Operators {

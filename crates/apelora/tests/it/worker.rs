@@ -79,8 +79,10 @@ fn a_schema_that_is_not_known_is_refused() {
     assert!(done.err.contains("Run a newer apelora"), "{done:?}");
 }
 
-/// Counts the leader leases that were not released. Such a lease expires a full 30 s (stored in microseconds)
-/// after its last renewal.
+/// Counts the leader leases that were not released.
+///
+/// An unreleased lease is recognized by its expiry time, which is still 30 s after its last renewal. The
+/// database stores these times in microseconds.
 fn leases_kept(database: &Path) -> i64 {
     let url = format!("sqlite://{}", database.display());
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

@@ -2,18 +2,18 @@ use super::*;
 use crate::lease::LeaseHost;
 use crate::lease::tests::{config, reading, row, seen};
 
-type Stored = BTreeMap<MemberName, Vec<LeaseSeen>>;
+type Stored = BTreeMap<MemberName, Vec<RecordedLease>>;
 
 fn stored() -> Stored {
     [("b".into(), seen())].into()
 }
 
-/// Returns all report rows for these readings, and separately the row of host 2.
+/// Returns all report rows for `readings`, and separately the row of host 2.
 fn rows(
     readings: Vec<LeaseReading>,
     config: &LeaseConfig,
     stored: Option<&Stored>,
-) -> (Vec<LeaseRow>, LeaseRow) {
+) -> (Vec<LeaseReportRow>, LeaseReportRow) {
     let mut watch = LeaseWatch::default();
     readings.into_iter().for_each(|r| watch.see(vec![r]));
     let rows = watch.rows(config, stored, &BTreeMap::new());
@@ -28,7 +28,7 @@ fn page() -> String {
 }
 
 /// Returns the row's reason codes, after asserting that each one is documented.
-fn codes(row: &LeaseRow) -> Vec<&str> {
+fn codes(row: &LeaseReportRow) -> Vec<&str> {
     let page = page();
     let codes: Vec<_> = row.reasons.iter().map(|r| r.code).collect();
     for code in &codes {
@@ -44,30 +44,33 @@ fn dead() -> HostRow {
 #[test]
 fn a_dead_lease_proves_with_an_attested_watchdog_and_a_second_reading() {
     let (_, first) = rows(vec![reading(0, dead())], &config(true), Some(&stored()));
-    assert_eq!((first.proves, codes(&first)), (Proves::OneOfTwo, vec!["first_reading"]));
+    assert_eq!((first.proves, codes(&first)), (ProofProgress::OneOfTwo, vec!["first_reading"]));
     assert!(first.prepared && first.reasons[0].sentence.contains("20 s"), "{first:?}");
 
     let both = || vec![reading(0, dead()), reading(20, dead())];
     let (_, second) = rows(both(), &config(true), Some(&stored()));
-    assert_eq!((second.proves, codes(&second)), (Proves::Dead, vec![]));
+    assert_eq!((second.proves, codes(&second)), (ProofProgress::Dead, vec![]));
     assert_eq!((second.checked_s, second.unchanged_s, second.dead_after_s), (Some(0), Some(161), Some(140)));
 
     let (_, unattested) = rows(both(), &config(false), Some(&stored()));
-    assert_eq!((unattested.proves, codes(&unattested)), (Proves::Nothing, vec!["no_watchdog"]));
+    assert_eq!((unattested.proves, codes(&unattested)), (ProofProgress::Nothing, vec!["no_watchdog"]));
     assert!(!unattested.prepared);
     assert!(unattested.reasons[0].remedy.is_some_and(|r| r.contains("`watchdog` to true")));
 
     let (_, uncompared) = rows(both(), &config(true), None);
-    assert_eq!((uncompared.proves, codes(&uncompared)), (Proves::Nothing, vec!["not_compared"]));
+    assert_eq!((uncompared.proves, codes(&uncompared)), (ProofProgress::Nothing, vec!["not_compared"]));
     let (_, unseen) = rows(both(), &config(true), Some(&Stored::new()));
-    assert_eq!((unseen.proves, codes(&unseen)), (Proves::Nothing, vec!["never_seen_alive"]));
+    assert_eq!((unseen.proves, codes(&unseen)), (ProofProgress::Nothing, vec!["never_seen_alive"]));
 }
 
 #[test]
 fn a_living_host_is_prepared_or_not() {
     let live = || vec![reading(0, row(2, HostState::Live, 1_000))];
     let (all, second) = rows(live(), &config(true), Some(&stored()));
-    assert_eq!((second.proves, codes(&second), second.prepared), (Proves::Nothing, vec!["alive"], true));
+    assert_eq!(
+        (second.proves, codes(&second), second.prepared),
+        (ProofProgress::Nothing, vec!["alive"], true)
+    );
     assert_eq!(all.len(), 3);
     assert_eq!(codes(&all[0]), ["not_mapped", "alive"]);
     assert!(!rows(live(), &config(false), Some(&stored())).1.prepared);
@@ -96,7 +99,7 @@ fn every_other_state_has_its_reason() {
             Some(&stored()),
         );
         assert!(codes(&row).contains(&code), "{code}: {row:?}");
-        assert_eq!(row.proves, Proves::Nothing, "{code}");
+        assert_eq!(row.proves, ProofProgress::Nothing, "{code}");
     }
 }
 
@@ -106,7 +109,7 @@ fn doubts_about_the_observer_stand_in_every_row() {
     lost.observer.space_dead = true;
     lost.observer.renewal_last_result = -90;
     let (all, row) = rows(vec![reading(0, dead()), lost], &config(true), Some(&stored()));
-    assert_eq!(row.proves, Proves::Nothing);
+    assert_eq!(row.proves, ProofProgress::Nothing);
     for row in all {
         assert!(
             codes(&row).contains(&"space_dead") && codes(&row).contains(&"renewal_last_result"),
@@ -137,7 +140,7 @@ fn what_is_not_there_has_a_row_too() {
     assert_eq!(codes(of("vg2", None)), ["no_host_id"]);
     assert_eq!(of("vg2", None).member, Some("b".into()));
     assert_eq!(codes(of("elsewhere", Some(2))), ["lockspace_not_configured", "first_reading"]);
-    assert_eq!(of("elsewhere", Some(2)).proves, Proves::Nothing);
+    assert_eq!(of("elsewhere", Some(2)).proves, ProofProgress::Nothing);
 }
 
 #[test]
@@ -146,7 +149,7 @@ fn one_lockspace_is_not_the_member() {
     config.lockspaces.push("vg2".into());
     config.members.get_mut(&"b".into()).unwrap().host_ids.insert("vg2".into(), 2);
     let (_, row) = rows(vec![reading(0, dead()), reading(20, dead())], &config, Some(&stored()));
-    assert_eq!((row.proves, codes(&row)), (Proves::ThisLockspace, vec!["other_lockspace"]));
+    assert_eq!((row.proves, codes(&row)), (ProofProgress::ThisLockspace, vec!["other_lockspace"]));
 }
 
 #[test]
@@ -184,7 +187,7 @@ fn the_table_proves_exactly_what_a_leader_proves() {
             watch.dead(&config, &"b".into(), stored.get(&"b".into()).map_or(&[], Vec::as_slice)).is_some();
         let rows = watch.rows(&config, Some(&stored), &BTreeMap::new());
         let row = rows.iter().find(|r| r.host_id == Some(2)).unwrap();
-        assert_eq!(row.proves == Proves::Dead, leader, "{change:b}: {row:?}");
+        assert_eq!(row.proves == ProofProgress::Dead, leader, "{change:b}: {row:?}");
         assert_eq!(row.reasons.is_empty(), leader, "{change:b}: {row:?}");
         proven += usize::from(leader);
     }

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// A model: its states, its actions, and what must hold.
+/// A model to explore, defined by its states, actions and invariants.
 pub(crate) trait Model: Sync {
     type State: Clone + Send + Sync;
     type Action: Copy + std::fmt::Debug + Send;
@@ -30,7 +30,7 @@ pub(crate) struct Found<A> {
     /// Whether all states were explored.
     pub(crate) complete: bool,
     pub(crate) reached: u64,
-    /// The broken invariant and the shortest path to it.
+    /// The violated invariant, and the shortest sequence of actions that violates it.
     pub(crate) broken: Option<(String, Vec<A>)>,
 }
 
@@ -142,7 +142,7 @@ fn expand<M: Model>(model: &M, level: &[(u64, M::State)], seen: &Seen) -> (Vec<N
     (news, transitions)
 }
 
-/// Reconstructs the actions from the start to `to`.
+/// Reconstructs the actions that lead from the initial state to the state with the fingerprint `to`.
 ///
 /// Follows the parent links back to the start, then replays the steps.
 fn way<M: Model>(model: &M, seen: &Seen, root: u64, to: u64) -> Vec<M::Action> {

@@ -4,7 +4,7 @@ use super::model::*;
 use std::hash::{Hash, Hasher};
 
 use apelora_fencing::canonical_state::{StateHashers, StateSink};
-use apelora_fencing::memory::RecordRow;
+use apelora_fencing::memory_store::RecordRow;
 use apelora_fencing::view::HeartbeatTime;
 
 /// A fast hash function: it multiplies by an odd number and folds the 128-bit product.

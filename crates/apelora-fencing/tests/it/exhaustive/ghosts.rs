@@ -1,9 +1,12 @@
-//! Checks the invariants from outside the supervisor, at every write and every request.
+//! Checks the safety invariants independently of the supervisor, at every database write and power-off
+//! request.
 
 use super::model::*;
 
 use apelora_fencing::record::{BootSign, ProofKind, RecordStatus};
-use apelora_fencing::write::{AuditAction, CommitError, Committed, Contradiction, Seen, Withdrawal, Write};
+use apelora_fencing::write::{
+    AuditAction, CommitError, Committed, Contradiction, ObservedMember, Withdrawal, Write,
+};
 use apelora_fencing::{ReasonCode, RecordId};
 
 impl Exploration {
@@ -24,7 +27,7 @@ impl Exploration {
         }
         let record_of = |s: &State, id: RecordId| s.store.records.iter().find(|r| r.id == id).cloned();
         match write {
-            Write::Observed(seen) if seen.iter().any(|o| matches!(o.seen, Seen::WasBack(_))) => {
+            Write::Observed(seen) if seen.iter().any(|o| matches!(o.seen, ObservedMember::WasBack(_))) => {
                 s.reached |= bit("was back unseen");
             }
             Write::Intent(intent) => {

@@ -65,7 +65,7 @@ fn holds(name: &str, exploration: &Exploration, sometimes: &[&str]) {
     }
 }
 
-/// Situations that must be reached when a member may fail, return and fail again.
+/// Situations that the search must reach in any model where a member can fail, come back and fail again.
 const USUAL: [&str; 6] = [
     "fenced by power-off",
     "fenced although already off",
@@ -130,8 +130,9 @@ fn two_of_five_one_at_a_time() {
 
 /// A worker cannot check its clock and send a request in the same instant.
 ///
-/// If it stalls in between, the request may go out after it has ceased to be justified. All fencing that
-/// relies on power-off requests has this limitation. The test shows that the search finds it.
+/// If the worker stalls between the two, the request may go out when the power-off is no longer justified.
+/// All fencing based on power-off requests has this limitation. This test asserts that the search finds such
+/// a case.
 #[test]
 fn a_stall_between_the_clock_and_the_first_byte_is_the_limit() {
     let mut exploration = Exploration::new(3, 3, Budget { failures: 1, returns: 1, epochs: 2, ..NOTHING });

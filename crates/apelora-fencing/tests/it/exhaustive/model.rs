@@ -1,7 +1,7 @@
 //! The model: two real supervisors in a simulated environment.
 //!
 //! The environment has servers, BMCs, the cluster's member list, the database and a person. A tick of time
-//! may pass at any moment. The limits are scaled down to a few ticks with the same relations as in
+//! may pass at any moment. The limits are scaled down to a few ticks and satisfy the same constraints as in
 //! production. A separate action, possible at any moment, skips the ten minutes required between two
 //! power-offs.
 
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::map::MapState;
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{PermitRequest, SendReport};
 use apelora_fencing::write::Write;
 use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, Supervisor, Ticket};
@@ -77,13 +77,13 @@ pub(crate) struct Budget {
     pub(crate) crashes: u8,
     pub(crate) hangs: u8,
     pub(crate) lost_answers: u8,
-    /// BMCs that falsely read Off for a while although the server runs.
+    /// How many times a BMC may falsely read Off for a while although its server is running.
     pub(crate) lies: u8,
-    /// BMCs that do not answer for a while.
+    /// How many times a BMC may stop answering for a while.
     pub(crate) mute_bmcs: u8,
     /// Database outages.
     pub(crate) databases: u8,
-    /// Power failures of all members.
+    /// How many times the whole cluster may lose power.
     pub(crate) outages: u8,
     pub(crate) persons: u8,
     pub(crate) edits: u8,
@@ -97,7 +97,7 @@ pub(crate) struct Budget {
 /// The parameters of one exploration.
 pub(crate) struct Exploration {
     pub(crate) members: usize,
-    /// How many members may fail; always the first ones.
+    /// The number of members that may fail: those with an index below this value.
     pub(crate) mortal: usize,
     pub(crate) budget: Budget,
     pub(crate) own_hosts: bool,
@@ -105,15 +105,16 @@ pub(crate) struct Exploration {
     ///
     /// No fencing that relies on power-off requests can rule this out.
     pub(crate) stalls: bool,
-    /// Whether the first two members' map entries are swapped. If so, no hardware UUIDs are known.
+    /// Whether the BMC map entries of the first two members are swapped. In that case, the model provides no
+    /// hardware UUIDs that could reveal the swap.
     pub(crate) exchanged: bool,
     /// Whether the cluster reports the last heartbeat of a member that is away.
     pub(crate) tells_heartbeats: bool,
-    /// Whether all operations except power-off requests take no time.
+    /// Whether all operations except power-off requests and boots complete instantly.
     pub(crate) quick: bool,
-    /// How many ticks a boot takes. With 0, a server is back before its BMC can be read as On.
+    /// How many ticks a boot takes. With 0, servers boot instantly, so no BMC reading can observe the boot.
     pub(crate) boots: u32,
-    /// Whether states that differ only by swapped members count as equal.
+    /// Whether two states count as equal if they differ only in which member has which role.
     pub(crate) symmetric: bool,
     pub(crate) names: Vec<MemberName>,
     pub(crate) maps: [MapState; 2],
@@ -121,7 +122,7 @@ pub(crate) struct Exploration {
 }
 
 impl Exploration {
-    /// The same exploration with operations that take no time.
+    /// Makes all operations except power-off requests and boots complete instantly.
     ///
     /// A boot lasts longer than the gap between two BMC readings, so it cannot go unnoticed.
     pub(crate) fn quick(mut self) -> Self {
@@ -130,7 +131,7 @@ impl Exploration {
         self
     }
 
-    /// The same exploration with swapped map entries of the first two members.
+    /// Swaps the BMC map entries of the first two members.
     pub(crate) fn exchanged(self) -> Self {
         let mut machines = self.names.clone();
         machines.swap(0, 1);
@@ -171,7 +172,8 @@ pub(super) struct Server {
     pub(super) online: bool,
     /// Whether an instance is located on the server.
     pub(super) occupied: bool,
-    /// Stands in for the server's last heartbeat: a counter of how many times the cluster listed it again.
+    /// A counter that stands in for the time of the last heartbeat. It increases each time the server comes
+    /// back Online.
     pub(super) heartbeat: u8,
     /// A power-off that the BMC accepted but has not carried out yet.
     pub(super) off_later: Option<Late>,
@@ -181,19 +183,20 @@ pub(super) struct Server {
     pub(super) lies: u8,
     /// Whether the BMC's last reading was a false Off.
     pub(super) deceived: bool,
-    /// Ticks left until a server that runs again may be listed as Online.
+    /// After the server has come back: the ticks left until the cluster may list it as Online.
     pub(super) is_new: Option<u8>,
     /// Whether the server's power was off since it was last Online.
     ///
     /// Either its BMC read Off, or the whole cluster lost power.
     pub(super) was_off: bool,
-    /// Whether a person confirmed the server off and no worker has noticed that yet.
+    /// Whether a person has confirmed that the server is off, but no worker has seen the confirmation yet.
     pub(super) is_word_new: bool,
-    /// Whether a power-off request was sent since its last intent.
+    /// Whether a power-off request was sent since the latest intent for this server.
     pub(super) requested: bool,
     /// Whether a power-off was permitted within the last ten minutes.
     ///
-    /// Cleared when the member is listed as Online again, or when it is certain that nothing was sent.
+    /// The flag is cleared when the member is listed as Online again, or when it is certain that nothing was
+    /// sent.
     pub(super) sent_lately: bool,
 }
 
@@ -201,9 +204,9 @@ pub(super) struct Server {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Power {
     Off,
-    /// On for this many ticks, but nothing runs yet.
+    /// The server has been booting for the given number of ticks. Its instances are not running yet.
     Boots(u32),
-    /// The server's instances run, even if it hangs or is cut off.
+    /// The server's instances are running. This includes a server that is hung or cut off from the network.
     Runs,
 }
 
@@ -235,14 +238,15 @@ pub(super) enum Doing {
     Send(Ticket, usize),
     /// The permit was checked, but the first byte is not sent yet.
     Stalled(Ticket, usize),
-    /// The request was sent, but its result is held back while the worker's loop is frozen.
+    /// The power-off request was sent, but its result is held back while the worker's loop is frozen.
     Report(Ticket, usize, SendReport),
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Task {
     pub(super) doing: Doing,
-    /// Whether a tick has passed since the operation started. If so, it must end before the next tick.
+    /// Whether a tick has passed since the operation started. If so, the operation must end before the next
+    /// tick.
     pub(super) late: bool,
 }
 
@@ -366,7 +370,7 @@ pub(crate) enum Taking {
     Fails,
 }
 
-/// Situations that the search must reach, indexed by bit number.
+/// Situations that the search must reach. Each index is a bit position in `State::reached`.
 pub(crate) const SOMETIMES: [&str; 23] = [
     "fenced by power-off",
     "fenced although already off",
@@ -404,7 +408,10 @@ impl State {
         }
     }
 
-    /// Reports a broken invariant, unless a known limitation explains it.
+    /// Handles a violation of `invariant` that a known limitation may excuse.
+    ///
+    /// `limit` names the limitation, which is marked as reached. The violation is reported only if `applies`
+    /// is `false`.
     pub(super) fn unless(&mut self, invariant: &str, limit: &str, applies: bool) {
         self.must(invariant, applies);
         self.reached |= bit(limit);
@@ -424,7 +431,7 @@ pub(super) fn power_off(s: &mut State, m: usize) {
     s.servers[m] = Server { power: Power::Off, off_later: None, ..s.servers[m] };
 }
 
-/// Ends a server's heartbeats now, if they have not ended before.
+/// Stops the heartbeats of server `m`. Does nothing if they have already stopped.
 pub(super) fn falls_silent(s: &mut State, m: usize) {
     if std::mem::take(&mut s.servers[m].alive) {
         s.beats[m] = s.now;

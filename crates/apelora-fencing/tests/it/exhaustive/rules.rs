@@ -1,4 +1,4 @@
-//! Explores each rule that keeps an instance from running twice.
+//! Exhaustive tests of the rules that prevent an instance from running on two servers at once.
 //!
 //! Here only power-off requests and boots take time. That shrinks the state space, so much longer sequences
 //! of external events can be explored.
@@ -6,7 +6,8 @@
 use super::model::{Budget, Exploration};
 use super::{NOTHING, holds};
 
-/// A member fails, comes back, gets an instance and fails again. Any part of that may go unnoticed.
+/// Scenario: a member fails, comes back, receives an instance and fails again. The leading worker may miss
+/// any of these events.
 pub(super) const GAP: Budget = Budget { failures: 2, returns: 1, crashes: 1, epochs: 2, ..NOTHING };
 
 #[test]
@@ -59,7 +60,8 @@ fn exchanged_entries_of_the_map() {
     holds("exchanged", &exploration, &[limit, "another fell silent"]);
 }
 
-/// The wrongly mapped server is already off. The member itself is listed as Offline although it answers.
+/// Two BMC map entries are swapped. One member is running but wrongly listed as Offline, and its entry points
+/// to the other server, which is really off.
 #[test]
 fn exchanged_entries_and_a_member_that_answers() {
     let budget = Budget { failures: 1, false_offline: 1, ..NOTHING };

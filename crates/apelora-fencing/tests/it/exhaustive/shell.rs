@@ -3,11 +3,13 @@
 use super::model::*;
 use std::time::Duration;
 
-use apelora_fencing::event::{BmcError, Effect, Event, MemberReport, Outcome, Pass, ReadDone};
+use apelora_fencing::event::{BmcError, Effect, EffectOutcome, Event, MemberReport, Pass, ReadDone};
 use apelora_fencing::identity::RawIdentity;
-use apelora_fencing::proof::{PowerWord, Reported, SendAnswer, SendReport};
+use apelora_fencing::proof::{PowerState, Reported, SendAnswer, SendReport};
 use apelora_fencing::record::Boot;
-use apelora_fencing::view::{ClusterView, Healing, HeartbeatTime, LastHeartbeat, Listed, SecondView, Status};
+use apelora_fencing::view::{
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView,
+};
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{MemberName, ReasonCode, RecordId};
 use uuid::Uuid;
@@ -17,7 +19,7 @@ impl Exploration {
         self.names.iter().position(|n| n == name).expect("a member of the model")
     }
 
-    /// The server behind the BMC that the map names for member `m`.
+    /// Returns the index of the server that is actually controlled by the BMC mapped to member `m`.
     pub(super) fn behind(&self, m: usize) -> usize {
         if self.exchanged && m < 2 { 1 - m } else { m }
     }
@@ -35,7 +37,7 @@ impl Exploration {
         let now = s.now;
         let worker = &mut s.workers[w];
         match effect {
-            Effect::Look(ticket) => {
+            Effect::StartPass(ticket) => {
                 worker.doing.retain(|t| !matches!(t.doing, Doing::Look(..)));
                 worker.begin(Doing::Look(ticket, now));
             }
@@ -79,14 +81,15 @@ impl Exploration {
                 worker.talks.clear();
                 worker.permit = None;
                 worker.wake = None;
-                worker.barred = why == apelora_fencing::event::Why::OwnHostOffline;
+                worker.barred = why == apelora_fencing::event::StepDownCause::OwnHostOffline;
             }
         }
     }
 
     /// Immediately carries out the operations that the search need not branch on.
     ///
-    /// These are passes while nothing is in progress, and writes that only change the audit.
+    /// There are two kinds: passes that run while nothing else is in progress, and writes that only add audit
+    /// rows.
     pub(super) fn at_once(&self, s: &mut State, w: usize) {
         let Some(supervisor) = &s.workers[w].supervisor else { return };
         let in_progress = supervisor.in_progress().map(|(member, _)| self.index(member));
@@ -130,12 +133,12 @@ impl Exploration {
         let list = |by: usize| {
             let listed = (0..self.members).map(|m| {
                 let server = &s.servers[m];
-                let status = if server.online { Status::Online } else { Status::Offline };
+                let status = if server.online { ListedStatus::Online } else { ListedStatus::Offline };
                 let beat = if server.alive { s.now } else { s.beats[m] };
                 let heartbeat =
                     LastHeartbeat { at: HeartbeatTime(server.heartbeat.into()), ago: s.now.since(beat) };
                 let heartbeat = (!server.online && self.tells_heartbeats).then_some(heartbeat);
-                Listed { heartbeat, ..Listed::new(self.names[m].clone(), status) }
+                ListedMember { heartbeat, ..ListedMember::new(self.names[m].clone(), status) }
             });
             ClusterView::new(asked, self.names[by].clone(), None, listed.collect()).unwrap()
         };
@@ -195,7 +198,7 @@ impl Exploration {
         if let (Write::Permit(request), Ok(_)) = (&write, &result) {
             s.workers[w].permit = Some(request.clone());
         }
-        self.tell(s, w, Event::Done(ticket, Outcome::Committed(result)));
+        self.tell(s, w, Event::Done(ticket, EffectOutcome::Committed(result)));
     }
 
     pub(super) fn send(&self, s: &mut State, w: usize, taking: Taking) {
@@ -214,7 +217,7 @@ impl Exploration {
         if s.workers[w].hung {
             s.workers[w].begin(Doing::Report(ticket, m, report));
         } else {
-            self.tell(s, w, Event::Done(ticket, Outcome::Sent(report)));
+            self.tell(s, w, Event::Done(ticket, EffectOutcome::Sent(report)));
         }
     }
 
@@ -284,7 +287,7 @@ impl Exploration {
             s.workers[w].talks.retain(|(t, _)| *t != ticket);
         }
         let result = if opens { Ok(()) } else { Err(unreachable_bmc()) };
-        self.tell(s, w, Event::Done(ticket, Outcome::Opened(result)));
+        self.tell(s, w, Event::Done(ticket, EffectOutcome::Opened(result)));
     }
 
     pub(super) fn read(&self, s: &mut State, w: usize, m: usize) {
@@ -292,20 +295,20 @@ impl Exploration {
         let Some(Doing::Read(ticket, _)) = Self::take(s, w, which) else { return };
         let behind = self.behind(m);
         let server = &mut s.servers[behind];
-        let power = if server.reads_off() { PowerWord::Off } else { PowerWord::On };
+        let power = if server.reads_off() { PowerState::Off } else { PowerState::On };
         let identity = RawIdentity::LabName(format!("apelora-{}", self.names[behind]));
         let result = match server.bmc_mute {
             true => Err(unreachable_bmc()),
             false => {
                 server.was_off |= server.power == Power::Off;
                 // An On reading does not cancel a person's confirmation that the worker has not seen yet.
-                server.was_off &= !(server.is_word_new && power == PowerWord::On);
-                server.deceived = server.power != Power::Off && power == PowerWord::Off;
+                server.was_off &= !(server.is_word_new && power == PowerState::On);
+                server.deceived = server.power != Power::Off && power == PowerState::Off;
                 Ok(Reported { identity, power, detail: String::new() })
             }
         };
         let done = ReadDone { began: s.now, ended: s.now, result };
-        self.tell(s, w, Event::Done(ticket, Outcome::Read(done)));
+        self.tell(s, w, Event::Done(ticket, EffectOutcome::Read(done)));
     }
 
     /// Resumes a frozen worker, which then receives all pending events.
@@ -314,7 +317,7 @@ impl Exploration {
         while let Some(Doing::Report(ticket, _, report)) =
             Self::take(s, w, |d| matches!(d, Doing::Report(..)))
         {
-            self.tell(s, w, Event::Done(ticket, Outcome::Sent(report)));
+            self.tell(s, w, Event::Done(ticket, EffectOutcome::Sent(report)));
         }
         self.tell(s, w, Event::Woke);
     }

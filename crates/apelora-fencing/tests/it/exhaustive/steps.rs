@@ -4,7 +4,7 @@ use super::model::*;
 use std::time::Duration;
 
 use apelora_fencing::event::Event;
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::supervisor::{Leadership, Settings};
 use apelora_fencing::write::Write;
 use apelora_fencing::{BootTime, Epoch, Incarnation, Supervisor};
@@ -267,9 +267,9 @@ impl Model for Exploration {
     }
 }
 
-/// How many ticks pass before a returned server is listed as Online.
+/// The number of ticks between a server coming back and the cluster listing it as Online.
 ///
-/// By then, every write that started before its return has ended, including retries.
+/// By then, every write that started before the server came back has ended, including retries.
 const NEW: u8 = 6;
 
 impl Exploration {

@@ -1,17 +1,17 @@
-//! Checks the invariants of every simulated night from outside the supervisor.
+//! Checks the safety invariants during each simulation run ("night"), independently of the supervisor.
 //!
-//! It also counts situations that must occur in some nights.
+//! For coverage, it also counts how often certain notable situations occur.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::event::Pass;
-use apelora_fencing::memory::MemoryStore;
-use apelora_fencing::proof::{Ground, PowerOffProof};
+use apelora_fencing::memory_store::MemoryStore;
+use apelora_fencing::proof::{OffOrigin, PowerOffProof};
 use apelora_fencing::record::{Boot, ProofKind, RecordStatus};
-use apelora_fencing::view::Status;
+use apelora_fencing::view::ListedStatus;
 use apelora_fencing::write::{
-    AuditAction, AuditRow, CommitError, Committed, Final, NewProof, ProofGround, Seen, Write,
+    AuditAction, AuditRow, CommitError, Committed, FinalRecord, NewProof, ObservedMember, ProofSource, Write,
 };
 use apelora_fencing::{MemberName, ReasonCode, RecordId};
 
@@ -26,7 +26,7 @@ struct LastView {
     total: usize,
 }
 
-/// The last answer of a member's mapped BMC, and whether it was true.
+/// The last reading of a member's BMC: when it was taken, and whether it matched the real power state.
 #[derive(Clone, Copy, Debug)]
 struct LastReading {
     at: u64,
@@ -47,20 +47,21 @@ pub(crate) struct Ghosts {
     looked: BTreeMap<usize, LastView>,
     /// The last permit for each member.
     permits: BTreeMap<MemberName, Sent>,
-    /// The time and the worker of the last Off reading, by member. Removed when the member is Online.
+    /// For each member, when its BMC last read Off and which worker read it. A member is removed from this
+    /// map once it is Online.
     reads_off: BTreeMap<usize, (u64, usize)>,
     told: BTreeMap<usize, LastReading>,
     /// When each member was last listed as Online.
     online: BTreeMap<usize, u64>,
-    /// Members that a person confirmed as off while they were running.
+    /// Members that a person wrongly confirmed to be off.
     pub(crate) wrong_word: Vec<MemberName>,
     finals: BTreeMap<RecordId, usize>,
-    /// When each record was begun.
+    /// When each power-off record was opened.
     begun: BTreeMap<RecordId, u64>,
-    /// When each member was first listed as Offline.
+    /// When the cluster first listed each member as Offline.
     ///
-    /// The next fields contain when a power-off was sent to it, when it was proven off, and when its first
-    /// instance was restarted.
+    /// The next three fields hold the times of each member's power-off request, proof and first instance
+    /// restart.
     pub(crate) shown: BTreeMap<MemberName, u64>,
     pub(crate) sent: BTreeMap<MemberName, u64>,
     pub(crate) proven: BTreeMap<MemberName, u64>,
@@ -83,12 +84,13 @@ impl Ghosts {
     pub(crate) fn looked(&mut self, w: usize, now: u64, pass: &Pass, took: Duration) {
         let Ok(view) = &pass.view else { return };
         for (n, listed) in view.members().iter().enumerate() {
-            if listed.status == Status::Online {
+            if listed.status == ListedStatus::Online {
                 self.reads_off.remove(&n);
                 self.online.insert(n, now);
             }
         }
-        let offline = view.members().iter().filter(|l| l.status == Status::Offline).map(|l| l.name.clone());
+        let offline =
+            view.members().iter().filter(|l| l.status == ListedStatus::Offline).map(|l| l.name.clone());
         let offline: Vec<_> = offline.collect();
         for member in &offline {
             self.shown.entry(member.clone()).or_insert(now);
@@ -106,7 +108,7 @@ impl Ghosts {
         self.reads_off.retain(|n, (_, reader)| *reader != w || is_stored(*n));
     }
 
-    /// Records a reading of the BMC that the map names for member `n`.
+    /// Records that worker `w` has read the BMC mapped to member `n`.
     pub(crate) fn read(&mut self, w: usize, n: usize, now: u64, said: &BmcAnswer, site: &Site) {
         let power = said.result.as_ref().ok().map(|reported| reported.power.is_running());
         let is_true = said.is_true && power == Some(site.servers[n].powered);
@@ -116,7 +118,7 @@ impl Ghosts {
         }
     }
 
-    /// Checks a power-off request for member `n`.
+    /// Checks the invariants when a power-off request is sent for member `n`.
     pub(crate) fn sends(&mut self, now: u64, n: usize, site: &Site, store: &MemoryStore, boot_time: u64) {
         self.count("sent");
         let member = &site.servers[n].name;
@@ -168,7 +170,7 @@ impl Ghosts {
         }
     }
 
-    /// Checks a write that was committed or refused.
+    /// Checks the invariants after a write was committed or refused.
     pub(crate) fn committed(
         &mut self,
         (now, db_now): (u64, u64),
@@ -203,7 +205,7 @@ impl Ghosts {
                     });
                 }
             }
-            Write::Final(Final { record, sent, proof, .. }) => {
+            Write::Final(FinalRecord { record, sent, proof, .. }) => {
                 let member = member_of(*record);
                 if let Some(proof) = proof.as_ref().filter(|_| is_proven) {
                     self.proves(now, &member, proof, site);
@@ -216,12 +218,12 @@ impl Ghosts {
             Write::Adopt(_) => self.count("adopted"),
             Write::Withdraw(_) => self.count("withdrawn"),
             Write::RecoveryStarted { .. } => self.count("recovered"),
-            Write::Proof(NewProof { member, ground: ProofGround::Watched(proof), .. }) if is_proven => {
+            Write::Proof(NewProof { member, ground: ProofSource::Watched(proof), .. }) if is_proven => {
                 self.count("proven by watching");
                 self.proves(now, member, proof, site);
             }
             Write::Observed(seen) => {
-                let was_back = seen.iter().filter(|o| matches!(o.seen, Seen::WasBack(_))).count();
+                let was_back = seen.iter().filter(|o| matches!(o.seen, ObservedMember::WasBack(_))).count();
                 (0..was_back).for_each(|_| self.count("was back unseen"));
             }
             _ => {}
@@ -254,8 +256,8 @@ impl Ghosts {
         let is_limit = match proof.ground() {
             _ if site.behind(n) != n => !site.traits.tells_hardware,
             // A BMC that reads Off after the request, but acts late or never, looks like a good one.
-            Ground::Sent(_) => lies,
-            Ground::Watched => false,
+            OffOrigin::Sent(_) => lies,
+            OffOrigin::Watched => false,
         };
         self.must("PROOF-READBACK", is_limit, || format!("{member} runs at {now}, {:?}", proof.ground()));
         self.count("limit: proven off by readings that were not true");
@@ -299,7 +301,7 @@ impl Ghosts {
         self.count("limit: started twice, because the BMC did not tell the truth");
     }
 
-    /// Whether the record was begun before this time.
+    /// Whether the record `id` was opened before `time`.
     pub(crate) fn is_begun_before(&self, id: RecordId, time: u64) -> bool {
         self.begun.get(&id).is_some_and(|at| *at < time)
     }

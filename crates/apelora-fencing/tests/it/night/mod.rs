@@ -1,8 +1,9 @@
-//! Simulates nights: random incidents with real timings.
+//! Simulates random incidents with realistic timings. Each simulation run is called a night.
 //!
-//! They contain slow and lying BMCs, outages, suspended workers, wrong clocks, returning members and people.
-//! A night is one incident of at most about 200 passes. A seed determines it. To print its events, run
-//! `APELORA_NIGHT=<seed> cargo test -p apelora-fencing --test it night::one -- --ignored --nocapture`.
+//! The incidents involve slow or misreporting BMCs, outages, suspended workers, wrong clocks, members that
+//! come back, and operator actions. A night lasts up to about 200 passes and is fully determined by its seed.
+//! To print a night's events, run `APELORA_NIGHT=<seed> cargo test -p apelora-fencing --test it night::one --
+//! --ignored --nocapture`.
 
 mod ghosts;
 mod recovery;
@@ -21,14 +22,15 @@ use server::{BmcBehaviour, Cut, Server};
 use shell::{Act, Night};
 use site::Site;
 
-/// The length of a night in milliseconds, which is 200 passes.
+/// The length of a simulation run in milliseconds, enough for 200 passes.
 const END: u64 = 1_000_000;
-/// No record stays open longer than this under one leader, in milliseconds.
+/// The maximum time that a power-off record may stay open under one leader, in milliseconds.
 const LONGEST_RECORD: u64 = 200_000;
 
-/// Simulates the night of `seed`.
+/// Runs one simulation ("night") with the given random seed.
 ///
-/// Returns the finished night, and whether exactly one fault was simulated. With `tell` it records the events.
+/// Returns the final state, and whether exactly one fault was simulated. If `tell` is set, the events are
+/// logged.
 fn night(seed: u64, tell: bool) -> (Night, bool) {
     let mut rng = Rng::new(seed);
     let clean = rng.once_in(5);
@@ -98,11 +100,11 @@ fn long_ago_led(night: &Night) -> bool {
     night.workers.iter().all(|w| w.away_until + LONGEST_RECORD < night.now)
 }
 
-/// LIVE-POSSIBLE: if nothing else is wrong, a failed member is proven off in time.
+/// Checks the liveness property LIVE-POSSIBLE: without other faults, a failed member is proven off in time.
 ///
-/// The conditions are one healthy leader, a good BMC, and one Offline member of three or more. The member is
-/// proven off within the grace period and 60 s after it was first listed as Offline, and within 5 s after its
-/// BMC switched it off. Its instances start within 15 s after that.
+/// This assumes a healthy leader, a working BMC, and a cluster of at least three members with one Offline.
+/// The proof must come at most 60 s after the grace period ends, and at most 5 s after the power goes off.
+/// The first instance must restart at most 15 s after the proof.
 fn liveness(night: &mut Night) {
     let grace = night.limits.fence_after.as_millis() as u64;
     let away = |server: &&Server| server.beats_since.is_none();
@@ -160,10 +162,10 @@ impl Tally {
     }
 }
 
-/// The number of nights after which a long run reports its progress.
+/// The number of simulation runs between two progress reports of a long test.
 const CHUNK: u64 = 50_000;
 
-/// Distributes the seeds over two threads.
+/// Simulates `many` consecutive seeds, starting at `from`, on two threads.
 fn run(from: u64, many: u64) {
     let start = std::time::Instant::now();
     let (mut tally, end) = (Tally::default(), from + many);
@@ -189,7 +191,8 @@ fn run(from: u64, many: u64) {
     assert!(!tally.counts.contains_key("open at the end"), "a record stayed open under a leader");
 }
 
-/// Situations that must occur. A supervisor that never acts would break no invariant.
+/// Situations that must occur in at least one run. Without this check, a supervisor that does nothing would
+/// pass.
 const SOMETIMES: [&str; 24] = [
     "sent",
     "fenced and restarted in time",

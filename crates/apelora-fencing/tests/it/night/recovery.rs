@@ -5,7 +5,7 @@ use apelora_fencing::Write;
 use super::shell::Night;
 
 impl Night {
-    /// Starts or continues a recovery where the supervisor allows it.
+    /// Lets worker `w` start or continue restarting instances, if its supervisor allows that.
     pub(super) fn recover(&mut self, w: usize) {
         if self.now < self.next_restart || !self.db_is_up() {
             return;

@@ -1,8 +1,8 @@
-//! A small random number generator. Its seed determines the whole night.
+//! A small random number generator. Its seed determines the whole simulation run.
 
 use std::ops::Range;
 
-/// SplitMix64.
+/// The SplitMix64 random number generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 

@@ -1,4 +1,4 @@
-//! The faults of a night, and what people do about them.
+//! The faults injected into a simulation run, and the operators' reactions to them.
 
 use apelora_fencing::Incarnation;
 use apelora_fencing::map::MapState;
@@ -18,34 +18,35 @@ pub(super) enum Fault {
     Cut(Cut),
     Reboot(u64),
     HalfOfAll,
-    /// All members lose power. Each gets it back after at most this time.
+    /// All members lose power. Power returns to each member within the given number of milliseconds.
     Outage(u64),
     SkewedResponder(u64),
     MuteCluster(u64),
     OneEndpoint(u64),
     BmcAway(u64),
-    /// The BMC restarts and reads Off for this time.
+    /// The BMC restarts and falsely reads Off for the given number of milliseconds.
     BmcRestarts(u64),
     Evacuated,
     Database(u64),
     DatabaseClock(u64),
     Restored,
     Suspend(u64),
-    /// No worker runs for this time.
+    /// All workers are down for the given number of milliseconds.
     NoWorker(u64),
     Kill,
     InvalidMap(u64),
     EditedMap,
     Lock(u64),
     Return,
-    /// The server comes back, gets an instance, and is cut off after this time.
+    /// The server comes back and receives an instance. After the given number of milliseconds, the server is
+    /// cut off from the network.
     BackForAMoment(u64),
     Person(u64),
-    /// The server hangs. After this delay, a person wrongly confirms that it is off.
+    /// The server hangs. After the given delay, a person wrongly confirms that it is off.
     WrongPerson(u64),
 }
 
-/// An event that undoes a fault or follows it.
+/// A scheduled follow-up to a fault, such as its repair.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ScriptEvent {
     Fault(Fault, usize),
@@ -223,7 +224,7 @@ fn loses_power(night: &mut Night, whom: usize) {
     host_dies(night, whom);
 }
 
-/// Stops a worker together with its host, and starts it again with the host.
+/// Stops any worker that runs on the failed server `whom`. The worker starts again when that server does.
 fn host_dies(night: &mut Night, whom: usize) {
     let server = &night.site.servers[whom];
     let back = server.back_at.map_or(u64::MAX / 2, |back| back + server.boots_for);

@@ -3,7 +3,7 @@
 use apelora_fencing::MemberName;
 use apelora_fencing::event::BmcError;
 use apelora_fencing::identity::{RawIdentity, SystemUuid};
-use apelora_fencing::proof::{PowerWord, Reported, SendAnswer};
+use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::reason::ReasonCode;
 
 use super::rng::Rng;
@@ -15,18 +15,20 @@ const ROUND: u64 = 10_000;
 /// The behaviour of a BMC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BmcBehaviour {
-    /// Switches off after this time.
+    /// The BMC switches the server off the given number of milliseconds after the request.
     Good(u64),
-    /// Switches off, but answers 409 or nothing.
+    /// The BMC declines the request (like HTTP 409), but switches the server off anyway after the given
+    /// number of milliseconds.
     Declines(u64),
     Silent(u64),
-    /// Switches off after this time, but reads Off as soon as it gets the request.
+    /// The BMC reads Off as soon as it gets the request, but switches the server off only after the given
+    /// number of milliseconds.
     Early(u64),
     /// Accepts requests but never switches off.
     Ignores,
     /// Offers no forced power-off.
     CannotSwitch,
-    /// Rejects the user.
+    /// Rejects the credentials.
     Rejects,
     /// Belongs to a server that is not a member.
     Stranger,
@@ -34,7 +36,7 @@ pub(crate) enum BmcBehaviour {
     Flickers,
 }
 
-/// What a server can no longer reach.
+/// A network partition: who the server is cut off from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cut {
     Cluster,
@@ -46,32 +48,34 @@ pub(crate) struct Server {
     pub(crate) name: MemberName,
     pub(crate) hardware: SystemUuid,
     pub(crate) powered: bool,
-    /// When its power last came on.
+    /// When the server's power last came on.
     pub(crate) on_at: u64,
-    /// When its power last went off.
+    /// When the server's power last went off.
     pub(crate) off_since: u64,
     /// Duration of a boot.
     pub(crate) boots_for: u64,
-    /// Whether it started its instances. After a boot it needs the cluster's database for that.
+    /// Whether the server has started its instances. After a boot, it can only do so once the cluster's
+    /// database is available.
     started: bool,
-    /// Whether it hangs: it has power and its instances in memory, but is silent.
+    /// Whether the server is hung: it is powered on and its instances are still in memory, but it does not
+    /// respond.
     pub(crate) hung: bool,
     pub(crate) cut: Option<Cut>,
     pub(crate) evacuated: bool,
-    /// The number of instances located on it.
+    /// The number of instances on the server.
     pub(crate) instances: u8,
-    /// The last heartbeat that the cluster knows.
+    /// The time of the last heartbeat that the cluster received from the server.
     pub(crate) heartbeat: u64,
-    /// When it started to send heartbeats.
+    /// When the server started sending heartbeats; `None` while it sends none.
     pub(crate) beats_since: Option<u64>,
     pub(crate) bmc: BmcBehaviour,
-    /// Until when its BMC does not answer.
+    /// The time until which the server's BMC does not answer.
     pub(crate) bmc_away_until: u64,
-    /// Until when its restarted BMC falsely reads Off.
+    /// The time until which the server's BMC falsely reads Off after a BMC restart.
     pub(crate) reads_off_until: u64,
     /// When an accepted power-off takes effect.
     pub(crate) off_at: Option<u64>,
-    /// When its power comes back.
+    /// When the server's power will come back.
     pub(crate) back_at: Option<u64>,
 }
 
@@ -99,7 +103,7 @@ impl Server {
         }
     }
 
-    /// Cuts its power now.
+    /// Cuts the server's power at `now`.
     pub(crate) fn goes_off(&mut self, now: u64) {
         self.off_at = None;
         if self.powered {
@@ -108,24 +112,25 @@ impl Server {
         }
     }
 
-    /// Whether its operating system runs, or hangs.
+    /// Whether the server's operating system has booted. A hung server also counts as up.
     pub(crate) fn is_up(&self, now: u64) -> bool {
         self.powered && (self.on_at == 0 || now >= self.on_at + self.boots_for)
     }
 
-    /// Whether its instances run, whatever the cluster or its BMC reports.
+    /// Whether the server's instances are really running, regardless of what the cluster or the BMC reports.
     ///
-    /// A server that hangs may continue to run them, but one that hangs while it boots never starts them.
+    /// The instances of a hung server may still be running, unless the server hung while booting and never
+    /// started them.
     pub(crate) fn runs(&self, now: u64) -> bool {
         self.is_up(now) && self.started
     }
 
-    /// Whether it is booting.
+    /// Whether the server is booting.
     pub(crate) fn is_booting(&self, now: u64) -> bool {
         self.powered && !self.is_up(now)
     }
 
-    /// Whether it answers a worker at its own address.
+    /// Whether the server answers requests that a worker sends directly to its address.
     pub(crate) fn answers(&self, now: u64) -> bool {
         self.is_up(now) && !self.hung && self.cut != Some(Cut::ClusterAndWorkers)
     }
@@ -157,7 +162,7 @@ impl Server {
     }
 }
 
-/// An answer of a BMC, and whether it is true of the server.
+/// A BMC's answer, and whether that answer matches the server's real state.
 pub(crate) struct BmcAnswer {
     pub(crate) result: Result<Reported, BmcError>,
     pub(crate) is_true: bool,
@@ -172,7 +177,7 @@ impl Server {
         if now < self.bmc_away_until { Err(unreachable()) } else { Ok(()) }
     }
 
-    /// Reads its BMC.
+    /// Simulates a reading of the server's BMC.
     pub(crate) fn read(&self, now: u64, rng: &mut Rng) -> BmcAnswer {
         let failed = |error| BmcAnswer { result: Err(error), is_true: false };
         if let Err(error) = self.open(now) {
@@ -192,10 +197,10 @@ impl Server {
             _ => now < self.reads_off_until,
         };
         let power = match self.powered {
-            true if lies => PowerWord::Off,
-            true if self.off_at.is_some() => PowerWord::PoweringOff,
-            true => PowerWord::On,
-            false => PowerWord::Off,
+            true if lies => PowerState::Off,
+            true if self.off_at.is_some() => PowerState::PoweringOff,
+            true => PowerState::On,
+            false => PowerState::Off,
         };
         let identity = RawIdentity::Text(owner.to_string());
         let is_true = self.powered == power.is_running();

@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use apelora_fencing::event::{Effect, Event, Outcome, Pass, ReadDone, Why};
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::event::{Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause};
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
 use apelora_fencing::supervisor::{Leadership, Settings};
-use apelora_fencing::view::Status;
+use apelora_fencing::view::ListedStatus;
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{
     BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket,
@@ -21,11 +21,13 @@ use super::site::{Site, ms};
 /// A scheduled event of the simulation.
 #[derive(Debug)]
 pub(crate) enum Act {
-    /// An answer reaches a worker. It is lost if the worker restarted in between.
+    /// An answer reaches a worker. The answer is dropped if the worker has restarted since it sent the
+    /// request.
     Answer(usize, u64, Answer),
     /// A worker renews or acquires its lease.
     Lease(usize),
-    /// A worker's timer, with its number.
+    /// A worker's timer fires. The fields are the worker's index, its election count and the timer's sequence
+    /// number.
     Wake(usize, u64, u64),
     /// A scripted event, by its number in the script.
     Script(usize),
@@ -45,15 +47,15 @@ pub(crate) enum Answer {
 #[derive(Debug)]
 pub(crate) struct Worker {
     pub(crate) holder: HolderId,
-    /// How far its boot clock is ahead of the simulated time.
+    /// How far the worker's boot-time clock is ahead of the simulated time.
     boot_offset: u64,
     pub(crate) host: Option<MemberName>,
     pub(crate) supervisor: Option<Supervisor>,
     pub(super) epoch: Epoch,
-    /// Counts elections, so that answers to an earlier one are ignored.
+    /// The worker's election count, used to ignore answers to requests from an earlier term as leader.
     term: u64,
     wakes: u64,
-    /// Until when it is down or suspended.
+    /// The time until which the worker is down or suspended.
     pub(crate) away_until: u64,
     talks: BTreeMap<Ticket, MemberName>,
     permit: Option<SendPermit>,
@@ -70,9 +72,9 @@ pub(crate) struct Night {
     pub(crate) ghosts: Ghosts,
     queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
     acts: Vec<Option<Act>>,
-    /// Until when the database does not answer.
+    /// The time until which the database does not answer.
     pub(crate) db_away_until: u64,
-    /// How far the database's clock is ahead.
+    /// How far the database's clock is ahead of the simulated time.
     pub(crate) db_offset: u64,
     ids: u128,
     pub(crate) passes: u64,
@@ -153,7 +155,7 @@ impl Night {
         (self.now, self.now + self.db_offset)
     }
 
-    /// Returns `true` once in `n` times on average, but never in a calm night.
+    /// Returns `true` with probability 1/`n`. Always returns `false` if `calm` is set.
     fn seldom(&mut self, n: u64) -> bool {
         !self.calm && self.rng.once_in(n)
     }
@@ -170,7 +172,7 @@ impl Night {
         self.now >= self.db_away_until
     }
 
-    /// Postpones an event of a worker that is away until it is back.
+    /// Postpones `act` if worker `w` is down or suspended. Otherwise returns `act` for immediate handling.
     pub(crate) fn put_off(&mut self, w: usize, act: Act) -> Option<Act> {
         let until = self.workers[w].away_until;
         if self.now < until {
@@ -234,10 +236,10 @@ impl Night {
         }
     }
 
-    /// Whether a worker may not try to lead because its own host is Offline.
+    /// Whether worker `w` is barred from becoming leader because its own host is Offline.
     fn is_barred(&mut self, w: usize) -> bool {
         let status = |host| self.site.status(self.site.index(host), self.now);
-        let is_online = self.workers[w].host.as_ref().is_none_or(|host| status(host) == Status::Online);
+        let is_online = self.workers[w].host.as_ref().is_none_or(|host| status(host) == ListedStatus::Online);
         self.workers[w].barred &= !is_online;
         self.workers[w].barred
     }
@@ -259,7 +261,7 @@ impl Night {
     fn carry_out(&mut self, w: usize, effect: Effect) {
         let boot = self.boot(w);
         match effect {
-            Effect::Look(ticket) => {
+            Effect::StartPass(ticket) => {
                 let after =
                     if self.seldom(40) { self.rng.range(2_000..9_000) } else { self.rng.range(20..800) };
                 self.answer(w, after, Answer::Pass(ticket, boot));
@@ -321,7 +323,7 @@ impl Night {
                 self.ghosts.leadership_ends(w, &self.site, &self.store);
                 self.workers[w].supervisor = None;
                 self.workers[w].permit = None;
-                self.workers[w].barred = why == Why::OwnHostOffline;
+                self.workers[w].barred = why == StepDownCause::OwnHostOffline;
                 self.ghosts.count("stepped down");
             }
         }
@@ -363,7 +365,7 @@ impl Night {
                 if let Some(member) = self.workers[w].talks.get(&ticket).cloned() {
                     let behind = self.site.behind(self.site.index(&member));
                     let result = self.site.servers[behind].open(self.now);
-                    self.tell_worker(w, Event::Done(ticket, Outcome::Opened(result)));
+                    self.tell_worker(w, Event::Done(ticket, EffectOutcome::Opened(result)));
                 }
             }
             Answer::Read(ticket, began) => {
@@ -373,11 +375,13 @@ impl Night {
                     let said = self.site.servers[behind].read(self.now, &mut self.rng);
                     self.ghosts.read(w, n, self.now, &said, &self.site);
                     let done = ReadDone { began, ended: boot, result: said.result };
-                    self.tell_worker(w, Event::Done(ticket, Outcome::Read(done)));
+                    self.tell_worker(w, Event::Done(ticket, EffectOutcome::Read(done)));
                 }
             }
             Answer::Renew => self.renew(w),
-            Answer::Sent(ticket, report) => self.tell_worker(w, Event::Done(ticket, Outcome::Sent(report))),
+            Answer::Sent(ticket, report) => {
+                self.tell_worker(w, Event::Done(ticket, EffectOutcome::Sent(report)))
+            }
         }
     }
 
@@ -405,10 +409,11 @@ impl Night {
         if matches!(write, Write::Final(_)) {
             self.workers[w].permit = None;
         }
-        self.tell_worker(w, Event::Done(ticket, Outcome::Committed(result)));
+        self.tell_worker(w, Event::Done(ticket, EffectOutcome::Committed(result)));
     }
 
-    /// Whether a record is still open that was begun before this time, although a worker leads.
+    /// Whether a power-off record opened before `begun_before` is still open, although some worker is the
+    /// leader.
     pub(crate) fn forgot_a_record(&self, begun_before: u64) -> bool {
         let led = self.workers.iter().any(|w| w.supervisor.is_some());
         let mut open = self.store.records.iter().filter(|r| r.status.is_open());

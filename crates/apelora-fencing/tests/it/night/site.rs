@@ -7,7 +7,7 @@ use apelora_fencing::event::MemberReport;
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::map::MapState;
 use apelora_fencing::view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, Listed, SecondView, Status, ViewError,
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
 };
 use apelora_fencing::{BootTime, MemberName};
 
@@ -17,7 +17,7 @@ use crate::data::redfish_map;
 
 /// How old a member's last heartbeat is when the cluster reports the member as Offline.
 pub(crate) const OFFLINE_AFTER: u64 = 20_000;
-/// How long healthy members are listed as Offline after a change of the cluster's leader.
+/// How long healthy members are wrongly listed as Offline after the Incus database leader changes.
 const FALSE_PICTURE: u64 = 3_000;
 
 /// Properties of the whole site.
@@ -37,15 +37,15 @@ pub(crate) struct Site {
     pub(crate) traits: Traits,
     /// Two members whose map entries are swapped.
     pub(crate) exchanged: Option<(usize, usize)>,
-    /// Until when a member with a wrong clock may list all others as Offline.
+    /// The time until which a member with a wrong clock may list all other members as Offline.
     pub(crate) skewed_until: u64,
-    /// Until when the cluster's API does not answer.
+    /// The time until which the cluster's API does not answer.
     pub(crate) mute_until: u64,
-    /// Until when there is no second endpoint.
+    /// The time until which no second member list is available.
     pub(crate) alone_until: u64,
     /// When all members lost power.
     pub(crate) outage_at: Option<u64>,
-    /// The cluster's database leader, and since when it leads.
+    /// The index of the Incus database leader, and the time when it took over.
     leader: (usize, u64),
     pub(crate) map: MapState,
     edits: usize,
@@ -93,7 +93,7 @@ impl Site {
         site
     }
 
-    /// The server behind the BMC that the map names for member `n`.
+    /// Returns the index of the server that is actually controlled by the BMC mapped to member `n`.
     pub(crate) fn behind(&self, n: usize) -> usize {
         match self.exchanged {
             Some((a, b)) if n == a => b,
@@ -124,30 +124,30 @@ impl Site {
     }
 
     /// The status that the cluster reports for server `n`.
-    pub(crate) fn status(&self, n: usize, now: u64) -> Status {
+    pub(crate) fn status(&self, n: usize, now: u64) -> ListedStatus {
         let server = &self.servers[n];
         let is_false = now < self.leader.1 + FALSE_PICTURE && self.leader.1 > 0 && n % 2 == 1;
         match server.evacuated {
-            true => Status::from_word("Evacuated"),
-            false if is_false || now > server.heartbeat + OFFLINE_AFTER => Status::Offline,
-            false => Status::Online,
+            true => ListedStatus::from_word("Evacuated"),
+            false if is_false || now > server.heartbeat + OFFLINE_AFTER => ListedStatus::Offline,
+            false => ListedStatus::Online,
         }
     }
 
-    fn listed(&self, n: usize, now: u64, skewed: bool) -> Listed {
-        let status = if skewed { Status::Offline } else { self.status(n, now) };
+    fn listed(&self, n: usize, now: u64, skewed: bool) -> ListedMember {
+        let status = if skewed { ListedStatus::Offline } else { self.status(n, now) };
         let heartbeat = self.servers[n].heartbeat;
-        let told = status == Status::Offline && self.traits.tells_heartbeats;
-        Listed {
+        let told = status == ListedStatus::Offline && self.traits.tells_heartbeats;
+        ListedMember {
             heartbeat: told.then(|| LastHeartbeat {
                 at: HeartbeatTime((heartbeat / 1_000) as i64),
                 ago: ms(now - heartbeat),
             }),
-            ..Listed::new(self.servers[n].name.clone(), status)
+            ..ListedMember::new(self.servers[n].name.clone(), status)
         }
     }
 
-    /// The member lists that a pass receives at `now` if it asked at `asked`.
+    /// Returns the two member lists for a request that was sent at `asked` and is answered at `now`.
     pub(crate) fn views(
         &self,
         asked: BootTime,
@@ -180,7 +180,8 @@ impl Site {
     pub(crate) fn reports(&self, now: u64) -> BTreeMap<MemberName, MemberReport> {
         let report = |(n, server): (usize, &Server)| {
             let answers = server.answers(now);
-            let hardware = answers && self.traits.tells_hardware && self.status(n, now) == Status::Online;
+            let hardware =
+                answers && self.traits.tells_hardware && self.status(n, now) == ListedStatus::Online;
             let report = MemberReport {
                 answers: self.traits.asks_members.then_some(answers),
                 hardware: if hardware { OwnUuid::Is(server.hardware) } else { OwnUuid::Unread },
@@ -192,17 +193,18 @@ impl Site {
     }
 }
 
-/// How long servers have been running when a night starts.
+/// The uptime of all servers at the start of a simulation run.
 const LONG_BEFORE: u64 = 1_000_000_000;
 
 impl Server {
-    /// When its operating system started, on a clock that started long before the night.
+    /// When the server's operating system started, on a clock that is `LONG_BEFORE` ahead of the simulated
+    /// time.
     fn up_since(&self) -> u64 {
         if self.on_at == 0 { 0 } else { LONG_BEFORE + self.on_at + self.boots_for / 2 }
     }
 }
 
-/// A duration in milliseconds.
+/// Converts milliseconds to a `Duration`.
 pub(crate) fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }

@@ -1,6 +1,6 @@
-//! Tests that no member is switched off while it boots. The times are those of real servers.
+//! Tests that no member is switched off while it boots. The tests use the timings of real servers.
 
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::Boot;
 use apelora_fencing::supervisor::Settings;
 use apelora_fencing::view::ViewError;
@@ -10,22 +10,24 @@ use super::rig::{Rig, START, power, trouble};
 
 const BOOT: u64 = Limits::PRODUCTION.boot_time.as_secs() * 1_000;
 
-/// Returns the power state of a server that both people and the supervisor can switch.
+/// Returns the current power state of `member`, considering both manual switching and the supervisor's
+/// power-offs.
 ///
-/// `switched` lists when people switch it, and to which state.
-fn power_of(rig: &Rig, member: &str, switched: &[(u64, PowerWord)]) -> PowerWord {
+/// `switched` lists the manual changes as pairs of time and new power state.
+fn power_of(rig: &Rig, member: &str, switched: &[(u64, PowerState)]) -> PowerState {
     let by_hand = switched.iter().rfind(|(at, _)| *at <= rig.now);
     let sent = rig.calls.iter().rfind(|call| call.what == "send" && call.member == member);
     match (by_hand, sent) {
-        (Some((at, _)), Some(call)) if call.at >= *at => PowerWord::Off,
+        (Some((at, _)), Some(call)) if call.at >= *at => PowerState::Off,
         (Some((_, word)), _) => *word,
-        (None, Some(_)) => PowerWord::Off,
-        (None, None) => PowerWord::On,
+        (None, Some(_)) => PowerState::Off,
+        (None, None) => PowerState::On,
     }
 }
 
-/// Three members. `m000` hangs and is switched off at 30 s; then its power changes as given.
-fn switched_on_again(switched: Vec<(u64, PowerWord)>) -> Rig {
+/// Sets up three members. `m000` hangs and is switched off at 30 s. Its later power changes are listed in
+/// `switched`.
+fn switched_on_again(switched: Vec<(u64, PowerState)>) -> Rig {
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
     rig.answers = Some(Box::new(move |rig, member, _| (0, power(member, power_of(rig, member, &switched)))));
@@ -42,7 +44,7 @@ fn comes_back(rig: &mut Rig, at: u64) {
 #[test]
 fn measured_boots_are_survived() {
     for took in [100, 550, 650, 820, 1_190] {
-        let mut rig = switched_on_again(vec![(100_000, PowerWord::On)]);
+        let mut rig = switched_on_again(vec![(100_000, PowerState::On)]);
         comes_back(&mut rig, 100_000 + took * 1_000);
         assert_eq!(rig.times("send"), [30_000], "a boot of {took} s");
         let row = &rig.store.members[&rig.names[0]];
@@ -52,7 +54,7 @@ fn measured_boots_are_survived() {
 
 #[test]
 fn a_server_that_hangs_is_switched_off_right_after_the_end() {
-    let mut rig = switched_on_again(vec![(100_000, PowerWord::On)]);
+    let mut rig = switched_on_again(vec![(100_000, PowerState::On)]);
     rig.run(100_000 + BOOT + 60_000);
     let sends = rig.times("send");
     assert_eq!(sends.len(), 2);
@@ -63,7 +65,7 @@ fn a_server_that_hangs_is_switched_off_right_after_the_end() {
 #[test]
 fn a_boot_longer_than_the_time_needs_a_power_lock() {
     for locked in [false, true] {
-        let mut rig = switched_on_again(vec![(100_000, PowerWord::On)]);
+        let mut rig = switched_on_again(vec![(100_000, PowerState::On)]);
         rig.run(90_000);
         let name = rig.names[0].clone();
         rig.store.set_held(&name, locked);
@@ -77,7 +79,7 @@ fn every_start_of_a_firmware_update_begins_the_time_anew() {
     // The server boots four times in 26 minutes. In between, it is off for less than a minute each time.
     let mut switched = Vec::new();
     for start in [100, 460, 880, 1_300] {
-        switched.extend([(start * 1_000 - 35_000, PowerWord::Off), (start * 1_000, PowerWord::On)]);
+        switched.extend([(start * 1_000 - 35_000, PowerState::Off), (start * 1_000, PowerState::On)]);
     }
     let mut rig = switched_on_again(switched);
     comes_back(&mut rig, 1_660_000);
@@ -87,7 +89,7 @@ fn every_start_of_a_firmware_update_begins_the_time_anew() {
 
 #[test]
 fn a_person_ends_the_time_of_a_server_that_hangs() {
-    let mut rig = switched_on_again(vec![(100_000, PowerWord::On)]);
+    let mut rig = switched_on_again(vec![(100_000, PowerState::On)]);
     rig.run(300_000);
     let name = rig.names[0].clone();
     assert!(rig.store.end_boot(&name));
@@ -101,7 +103,7 @@ fn a_person_ends_the_time_of_a_server_that_hangs() {
 
 #[test]
 fn a_new_leader_does_not_move_the_end() {
-    let mut rig = switched_on_again(vec![(100_000, PowerWord::On)]);
+    let mut rig = switched_on_again(vec![(100_000, PowerState::On)]);
     for at in [105_000, 400_000, 1_200_000] {
         rig.run(at);
         rig.elect(Settings { allow_lab: true, ..Settings::default() });
@@ -124,7 +126,7 @@ fn a_change_of_the_worker_alone_starts_no_boot_time() {
 }
 
 /// All six members lose power. The cluster answers again at `back`, but `m000` and `m001` are still down.
-fn outage(back: u64, switched: Vec<(u64, PowerWord)>) -> Rig {
+fn outage(back: u64, switched: Vec<(u64, PowerState)>) -> Rig {
     let mut rig = Rig::new(6);
     rig.answers = Some(Box::new(move |rig, member, _| {
         let of_it: &[_] = if member == "m000" { &switched } else { &[] };
@@ -144,7 +146,7 @@ fn outage(back: u64, switched: Vec<(u64, PowerWord)>) -> Rig {
 fn after_an_outage_each_member_has_its_own_boot_time() {
     // Power-on can be delayed by up to ten minutes, and the slowest real boot took 820 s.
     let on = 300_000 + 600_000;
-    let mut rig = outage(300_000, vec![(7_000, PowerWord::Off), (on, PowerWord::On)]);
+    let mut rig = outage(300_000, vec![(7_000, PowerState::Off), (on, PowerState::On)]);
     rig.run(on + 820_000);
     assert!(rig.calls.iter().all(|call| (call.what, call.member.as_str()) != ("send", "m000")));
     rig.set(0, "Online");
@@ -186,7 +188,7 @@ fn an_outage_is_known_to_a_leader_that_was_away_itself() {
 
 #[test]
 fn a_member_that_is_off_after_an_outage_is_proven_by_reading() {
-    let mut rig = outage(100_000, vec![(7_000, PowerWord::Off)]);
+    let mut rig = outage(100_000, vec![(7_000, PowerState::Off)]);
     rig.run(220_000);
     assert!(rig.is_fenced(0) && !rig.is_fenced(1));
     assert!(rig.times("send").is_empty());
@@ -198,7 +200,7 @@ fn an_off_that_was_read_before_a_refused_send_is_remembered() {
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
     rig.answers = Some(Box::new(|rig, member, n| {
-        let word = if rig.now < 36_000 { PowerWord::Off } else { PowerWord::On };
+        let word = if rig.now < 36_000 { PowerState::Off } else { PowerState::On };
         (if n == 0 { 5_500 } else { 0 }, power(member, word))
     }));
     rig.run(200_000);
@@ -213,7 +215,7 @@ fn an_off_that_could_not_be_stored_at_once_is_remembered_without_heartbeats() {
     let mut rig = Rig::drilling(3);
     rig.answers = Some(Box::new(|rig, member, _| {
         let is_off = member == "m000" && (12_000..30_000).contains(&rig.now);
-        (0, power(member, if is_off { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if is_off { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(12_000);
     rig.database = false;
@@ -233,7 +235,7 @@ fn a_power_cut_that_ends_before_the_member_counts_as_away_is_a_boot() {
         let mut rig = Rig::drilling(3);
         rig.answers = Some(Box::new(|rig, member, _| {
             let is_off = member == "m000" && rig.now < 30_000;
-            (0, power(member, if is_off { PowerWord::Off } else { PowerWord::On }))
+            (0, power(member, if is_off { PowerState::Off } else { PowerState::On }))
         }));
         let (away, back) = database_away.unwrap_or((offline_at, offline_at));
         rig.run(away);
@@ -260,7 +262,7 @@ fn a_second_request_is_not_sent_to_a_server_that_was_switched_on_again() {
     // The first request works, but a power restore policy switches the server on half a second later.
     rig.answers = Some(Box::new(|rig, member, _| {
         let is_off = rig.times("send").first().is_some_and(|sent| rig.now < sent + 500);
-        (0, power(member, if is_off { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if is_off { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(300_000);
     assert_eq!(rig.times("send").len(), 1);

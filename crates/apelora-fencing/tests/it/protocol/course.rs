@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::identity::RawIdentity;
-use apelora_fencing::proof::{PowerWord, Reported, SendAnswer};
+use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::record::{ProofKind, RecordStatus};
 use apelora_fencing::supervisor::Settings;
 use apelora_fencing::write::CommitError;
@@ -14,8 +14,9 @@ use crate::data::lab_map;
 
 /// Creates three members; `m000` has just failed.
 ///
-/// `by_send` returns its power state, depending on the number of readings since the power-off request.
-pub(super) fn failed(mut by_send: impl FnMut(usize, Option<usize>) -> PowerWord + 'static) -> Rig {
+/// The `by_send` callback supplies the power state of `m000`. It receives the number of readings so far, and
+/// the number of readings since the power-off request, if one was sent.
+pub(super) fn failed(mut by_send: impl FnMut(usize, Option<usize>) -> PowerState + 'static) -> Rig {
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
     let mut before = 0;
@@ -29,8 +30,8 @@ pub(super) fn failed(mut by_send: impl FnMut(usize, Option<usize>) -> PowerWord 
     rig
 }
 
-pub(super) fn on_until_sent(n: usize) -> impl FnMut(usize, Option<usize>) -> PowerWord {
-    move |_, since| if since.is_some_and(|s| s >= n) { PowerWord::Off } else { PowerWord::On }
+pub(super) fn on_until_sent(n: usize) -> impl FnMut(usize, Option<usize>) -> PowerState {
+    move |_, since| if since.is_some_and(|s| s >= n) { PowerState::Off } else { PowerState::On }
 }
 
 #[test]
@@ -55,7 +56,7 @@ fn the_order_of_a_switch_off() {
 
 #[test]
 fn the_pace_and_the_end_of_a_read_back() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.run(120_000);
     assert_eq!(rig.ends(), [("failed", ReasonCode::NeverOff, true)]);
     let sent = rig.times("send")[0];
@@ -71,7 +72,7 @@ fn the_pace_and_the_end_of_a_read_back() {
 
 #[test]
 fn a_member_that_reads_off_already_is_sent_the_power_off_all_the_same() {
-    let mut rig = failed(|_, _| PowerWord::Off);
+    let mut rig = failed(|_, _| PowerState::Off);
     rig.run(60_000);
     assert_eq!(rig.ends(), [("success", ReasonCode::AlreadyOff, true)]);
     assert_eq!(rig.times("final")[0] - rig.times("send")[0], 1_000, "the reading before it does not count");
@@ -82,8 +83,8 @@ fn a_member_that_reads_off_already_is_sent_the_power_off_all_the_same() {
 fn an_on_between_two_offs_counts_from_the_start() {
     // Off at 0, On at 250 ms, Off from 500 ms on.
     let mut rig = failed(|_, since| match since {
-        None | Some(1) => PowerWord::On,
-        Some(_) => PowerWord::Off,
+        None | Some(1) => PowerState::On,
+        Some(_) => PowerState::Off,
     });
     rig.run(60_000);
     assert_eq!(rig.times("final")[0] - rig.times("send")[0], 1_500);
@@ -92,24 +93,24 @@ fn an_on_between_two_offs_counts_from_the_start() {
 
 #[test]
 fn off_and_on_again_is_came_back_on() {
-    let mut rig = failed(|_, since| if since == Some(0) { PowerWord::Off } else { PowerWord::On });
+    let mut rig = failed(|_, since| if since == Some(0) { PowerState::Off } else { PowerState::On });
     rig.run(120_000);
     assert_eq!(rig.ends(), [("failed", ReasonCode::CameBackOn, true)]);
 }
 
 #[test]
 fn every_word_but_off_is_not_off() {
-    for word in [PowerWord::PoweringOff, PowerWord::PoweringOn, PowerWord::Paused, PowerWord::Unknown] {
-        let mut rig = failed(move |_, since| if since.is_some() { word } else { PowerWord::On });
+    for word in [PowerState::PoweringOff, PowerState::PoweringOn, PowerState::Paused, PowerState::Unknown] {
+        let mut rig = failed(move |_, since| if since.is_some() { word } else { PowerState::On });
         rig.run(120_000);
         assert_eq!(rig.ends()[0].0, "failed", "{word:?}");
     }
-    for word in [PowerWord::PoweringOff, PowerWord::PoweringOn, PowerWord::Paused] {
-        let mut rig = failed(move |_, since| if since.is_some() { PowerWord::Off } else { word });
+    for word in [PowerState::PoweringOff, PowerState::PoweringOn, PowerState::Paused] {
+        let mut rig = failed(move |_, since| if since.is_some() { PowerState::Off } else { word });
         rig.run(60_000);
         assert_eq!(rig.ends(), [("success", ReasonCode::PoweredOff, true)], "{word:?} still runs");
     }
-    let mut rig = failed(|_, _| PowerWord::Unknown);
+    let mut rig = failed(|_, _| PowerState::Unknown);
     rig.run(60_000);
     assert_eq!(rig.ends(), [("refused", ReasonCode::PowerStateUnknown, false)]);
 }
@@ -117,11 +118,11 @@ fn every_word_but_off_is_not_off() {
 #[test]
 fn a_second_request_only_after_silence_and_on_under_the_same_permit() {
     let posts = |send: SendAnswer, slow: u64| {
-        let mut rig = failed(|_, _| PowerWord::On);
+        let mut rig = failed(|_, _| PowerState::On);
         rig.send = send;
         rig.answers = Some(Box::new(move |rig, member, _| {
             let after_send = !rig.times("send").is_empty();
-            (if after_send { slow } else { 0 }, power(member, PowerWord::On))
+            (if after_send { slow } else { 0 }, power(member, PowerState::On))
         }));
         rig.run(60_000);
         rig.times("send").len()
@@ -137,7 +138,7 @@ fn a_second_request_only_after_silence_and_on_under_the_same_permit() {
 fn what_the_bmc_says_to_the_request() {
     let end = |send: SendAnswer, off: bool| {
         let mut rig =
-            failed(move |_, since| if off && since.is_some() { PowerWord::Off } else { PowerWord::On });
+            failed(move |_, since| if off && since.is_some() { PowerState::Off } else { PowerState::On });
         rig.send = send;
         rig.run(120_000);
         rig.ends()[0]
@@ -154,9 +155,9 @@ fn what_the_bmc_says_to_the_request() {
 #[test]
 fn a_permit_that_ends_before_the_reading_does_sends_nothing() {
     for (slow, sends) in [(4_999, 1), (5_000, 0)] {
-        let mut rig = failed(|_, _| PowerWord::On);
+        let mut rig = failed(|_, _| PowerState::On);
         rig.answers = Some(Box::new(move |rig, member, _| {
-            (if rig.times("send").is_empty() { slow } else { 0 }, power(member, PowerWord::On))
+            (if rig.times("send").is_empty() { slow } else { 0 }, power(member, PowerState::On))
         }));
         rig.run(45_000);
         assert_eq!(rig.times("send").len(), sends, "{slow}");
@@ -166,14 +167,15 @@ fn a_permit_that_ends_before_the_reading_does_sends_nothing() {
     }
 }
 
-/// A pass that runs between permit and request must not mistake the stored permit for an earlier power-off.
+/// A pass can run after the permit is committed but before the request is sent. That pass must not mistake
+/// the permit for an earlier power-off.
 #[test]
 fn the_own_permit_does_not_speak_against_the_own_send() {
     for (interval, slow) in [(1, 1_500), (1, 4_000), (2, 2_500), (5, 4_500)] {
         let mut rig = failed(on_until_sent(0)).limited(|l| l.pass_interval = Duration::from_secs(interval));
         rig.answers = Some(Box::new(move |rig, member, _| {
             let sent = !rig.times("send").is_empty();
-            let word = if sent { PowerWord::Off } else { PowerWord::On };
+            let word = if sent { PowerState::Off } else { PowerState::On };
             (if sent { 0 } else { slow }, power(member, word))
         }));
         rig.run(90_000);
@@ -189,11 +191,11 @@ fn another_server_is_refused_and_left_alone() {
         (ReasonCode::Credential, 60_000),
         (ReasonCode::IpmiAuth, 60_000),
     ] {
-        let mut rig = failed(|_, _| PowerWord::On);
+        let mut rig = failed(|_, _| PowerState::On);
         rig.answers = Some(Box::new(move |_, _, _| {
             let stranger = RawIdentity::LabName("apelora-other".into());
             let result = if reason == ReasonCode::UuidMismatch {
-                Ok(Reported { identity: stranger, power: PowerWord::Off, detail: String::new() })
+                Ok(Reported { identity: stranger, power: PowerState::Off, detail: String::new() })
             } else {
                 trouble(reason, false)
             };
@@ -210,11 +212,11 @@ fn another_server_is_refused_and_left_alone() {
 
 #[test]
 fn another_server_after_the_send_is_an_alarm() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.answers = Some(Box::new(|rig, member, _| {
         let changed = !rig.times("send").is_empty();
         let name = if changed { "apelora-other".into() } else { format!("apelora-{member}") };
-        let power = if changed { PowerWord::Off } else { PowerWord::On };
+        let power = if changed { PowerState::Off } else { PowerState::On };
         (0, Ok(Reported { identity: RawIdentity::LabName(name), power, detail: String::new() }))
     }));
     rig.run(60_000);
@@ -223,10 +225,10 @@ fn another_server_after_the_send_is_an_alarm() {
 
 #[test]
 fn a_bmc_that_dies_after_the_send_proves_nothing() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.answers = Some(Box::new(|rig, member, _| {
         let result = if rig.times("send").is_empty() {
-            power(member, PowerWord::On)
+            power(member, PowerState::On)
         } else {
             trouble(ReasonCode::BmcUnreachable, true)
         };
@@ -238,7 +240,7 @@ fn a_bmc_that_dies_after_the_send_proves_nothing() {
 
 #[test]
 fn a_starting_bmc_is_tried_again_within_the_permit() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.answers = Some(Box::new(|rig, member, n| {
         let off = !rig.times("send").is_empty();
         (
@@ -246,7 +248,7 @@ fn a_starting_bmc_is_tried_again_within_the_permit() {
             if n < 2 {
                 trouble(ReasonCode::HttpStatus, true)
             } else {
-                power(member, if off { PowerWord::Off } else { PowerWord::On })
+                power(member, if off { PowerState::Off } else { PowerState::On })
             },
         )
     }));
@@ -258,8 +260,8 @@ fn a_starting_bmc_is_tried_again_within_the_permit() {
 fn seen_online_before_the_send_refuses_and_after_it_proves_nothing() {
     // The reading takes four seconds. Passes run every two seconds, so one notices the member's return before
     // the permit could be used.
-    let mut rig = failed(|_, _| PowerWord::On).limited(|l| l.pass_interval = Duration::from_secs(2));
-    rig.answers = Some(Box::new(|_, member, _| (4_000, power(member, PowerWord::On))));
+    let mut rig = failed(|_, _| PowerState::On).limited(|l| l.pass_interval = Duration::from_secs(2));
+    rig.answers = Some(Box::new(|_, member, _| (4_000, power(member, PowerState::On))));
     rig.run(30_500);
     assert_eq!(rig.times("intent").len(), 1);
     rig.set(0, "Online");
@@ -268,7 +270,7 @@ fn seen_online_before_the_send_refuses_and_after_it_proves_nothing() {
     assert_eq!(rig.ends(), [("refused", ReasonCode::BackOnline, false)]);
 
     let mut rig =
-        failed(|_, since| if since.is_some_and(|s| s > 15) { PowerWord::Off } else { PowerWord::On });
+        failed(|_, since| if since.is_some_and(|s| s > 15) { PowerState::Off } else { PowerState::On });
     rig.run(31_000);
     assert_eq!(rig.times("send").len(), 1);
     rig.set(0, "Online");
@@ -315,7 +317,7 @@ fn a_proof_that_the_store_learns_too_late_proves_nothing() {
 fn what_was_seen_counts_even_if_it_could_not_be_stored() {
     // The member is Online after the request, but the database does not store that before the record ends.
     let mut rig =
-        failed(|_, since| if since.is_some_and(|s| s > 15) { PowerWord::Off } else { PowerWord::On });
+        failed(|_, since| if since.is_some_and(|s| s > 15) { PowerState::Off } else { PowerState::On });
     rig.run(31_000);
     rig.set(0, "Online");
     (0..9).for_each(|_| rig.fates.push_back(("observed", CommitError::Unavailable, false)));
@@ -328,13 +330,13 @@ fn what_was_seen_counts_even_if_it_could_not_be_stored() {
 
 #[test]
 fn a_failed_reading_between_two_offs_starts_the_count_again() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.answers = Some(Box::new(|rig, member, _| {
         let since = rig.times("send").first().map(|sent| rig.now - sent);
         let result = match since {
-            None => power(member, PowerWord::On),
+            None => power(member, PowerState::On),
             Some(750) => trouble(ReasonCode::BmcUnreachable, true),
-            Some(_) => power(member, PowerWord::Off),
+            Some(_) => power(member, PowerState::Off),
         };
         (0, result)
     }));
@@ -364,7 +366,7 @@ fn rows_that_were_read_before_the_own_write_ended_decide_nothing() {
 
 #[test]
 fn what_the_intent_excludes() {
-    type Change = fn(&mut apelora_fencing::memory::MemoryStore, &apelora_fencing::MemberName);
+    type Change = fn(&mut apelora_fencing::memory_store::MemoryStore, &apelora_fencing::MemberName);
     let changes: [Change; 4] = [
         |s, m| drop(s.confirm_off(Duration::ZERO, m, apelora_fencing::Incarnation(1), false)),
         |s, m| s.set_held(m, true),
@@ -372,7 +374,7 @@ fn what_the_intent_excludes() {
         |s, m| s.members.get_mut(m).unwrap().distrusted = true,
     ];
     for change in changes {
-        let mut rig = failed(|_, _| PowerWord::On);
+        let mut rig = failed(|_, _| PowerState::On);
         let name = rig.names[0].clone();
         rig.before = Some(Box::new(move |store, kind| {
             if kind == "intent" {
@@ -387,7 +389,7 @@ fn what_the_intent_excludes() {
 
 #[test]
 fn what_the_permit_excludes_for_the_last_time() {
-    type Change = fn(&mut apelora_fencing::memory::MemoryStore, &apelora_fencing::MemberName);
+    type Change = fn(&mut apelora_fencing::memory_store::MemoryStore, &apelora_fencing::MemberName);
     let changes: [(Change, ReasonCode); 4] = [
         (
             |s, m| drop(s.confirm_off(Duration::ZERO, m, apelora_fencing::Incarnation(1), false)),
@@ -398,7 +400,7 @@ fn what_the_permit_excludes_for_the_last_time() {
         (|s, m| s.members.get_mut(m).unwrap().distrusted = true, ReasonCode::Distrusted),
     ];
     for (change, reason) in changes {
-        let mut rig = failed(|_, _| PowerWord::On);
+        let mut rig = failed(|_, _| PowerState::On);
         let name = rig.names[0].clone();
         rig.before = Some(Box::new(move |store, kind| {
             if kind == "permit" {
@@ -429,7 +431,7 @@ fn a_person_while_a_sent_power_off_is_read_changes_nothing_of_the_record() {
 
 #[test]
 fn an_edited_map_between_intent_and_permit_refuses() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.map_after_intent = Some(lab_map(&rig.names, 1));
     rig.run(32_000);
     assert_eq!(rig.ends(), [("refused", ReasonCode::MappingChanged, false)]);
@@ -480,7 +482,7 @@ fn a_result_is_kept_while_the_database_is_away() {
 fn a_dry_run_stops_before_the_permit() {
     let mut rig = Rig::with(3, Settings { allow_lab: true, dry_run: true, ..Settings::default() });
     rig.set(0, "Offline");
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::On))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(300_000);
     assert_eq!(rig.ends(), [("refused", ReasonCode::DryRun, false)]);
     assert!(rig.times("permit").is_empty() && rig.times("send").is_empty());
@@ -488,7 +490,7 @@ fn a_dry_run_stops_before_the_permit() {
 
 #[test]
 fn the_loop_guard_holds_for_ten_minutes() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.run(1_400_000);
     let sends = rig.times("send");
     assert!(sends.len() >= 2, "{sends:?}");
@@ -502,7 +504,7 @@ fn one_member_at_a_time() {
     rig.set(1, "Offline");
     rig.answers = Some(Box::new(|rig, member, _| {
         let sent = rig.calls.iter().any(|c| c.what == "send" && c.member == member);
-        (0, power(member, if sent { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if sent { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(60_000);
     let of = |what: &str| rig.calls.iter().filter(|c| c.what == what).map(|c| c.at).collect::<Vec<_>>();

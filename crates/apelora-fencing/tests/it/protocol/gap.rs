@@ -1,7 +1,7 @@
 //! Tests how long a proof remains valid if no leader watched the member.
 
 use apelora_fencing::map::MapState;
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::supervisor::{Obstacle, Settings};
 
 use super::rig::{Rig, START, power};
@@ -10,14 +10,15 @@ fn settings() -> Settings {
     Settings { allow_lab: true, ..Settings::default() }
 }
 
-/// `m000` is proven off after 31 s. Its server runs when `runs` returns true.
+/// Sets up a rig in which `m000` is proven off at 31 s. `runs` says whether its server is running at a given
+/// time.
 fn fenced(runs: fn(u64) -> bool) -> Rig {
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
     rig.answers = Some(Box::new(move |rig, member, _| {
         let sent = rig.calls.iter().rfind(|call| call.what == "send" && call.member == member);
         let is_on = sent.is_none_or(|call| runs(rig.now) && !runs(call.at));
-        (0, power(member, if is_on { PowerWord::On } else { PowerWord::Off }))
+        (0, power(member, if is_on { PowerState::On } else { PowerState::Off }))
     }));
     rig.run(40_000);
     assert!(rig.is_fenced(0));
@@ -25,13 +26,14 @@ fn fenced(runs: fn(u64) -> bool) -> Rig {
     rig
 }
 
-/// No worker leads for 44 s. Then another one does.
+/// Simulates 44 s without a leader, then elects a new leader.
 fn nobody_leads(rig: &mut Rig) {
     rig.now += 44_000;
     rig.elect(settings());
 }
 
-/// The first time before `end` at which a restart may begin.
+/// Simulates until the instances of `m000` may be restarted, and returns that time; `None` if `end` comes
+/// first.
 fn may_recover_from(rig: &mut Rig, end: u64) -> Option<u64> {
     let name = rig.names[0].clone();
     while rig.now < end {
@@ -123,7 +125,8 @@ fn a_return_is_noted_before_the_database_can_take_it() {
     assert_eq!(rig.store.members[&rig.names[0]].incarnation.0, 2);
 }
 
-/// With an invalid map, it is unknown whether the member has a BMC that must be read again.
+/// While the BMC map is invalid, the leader cannot know whether the member has a BMC that it must read again
+/// before restarting instances.
 #[test]
 fn the_next_leader_restarts_nothing_while_the_map_is_invalid() {
     let mut rig = fenced(|_| false);

@@ -2,19 +2,19 @@
 
 use apelora_fencing::event::BmcError;
 use apelora_fencing::identity::{OwnUuid, RawIdentity};
-use apelora_fencing::proof::{PowerWord, Reported};
+use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::record::ProofKind;
 use apelora_fencing::supervisor::{Obstacle, Settings};
-use apelora_fencing::world::Hardware;
+use apelora_fencing::world::HardwareMatch;
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{Limits, ReasonCode};
 
 use super::rig::Rig;
 use crate::data::{redfish_map, uuid};
 
-/// Three members whose map entries lead to the BMCs of the `mapped` servers.
+/// Sets up three members. The BMC map points member `i` to the BMC of server `mapped[i]`.
 ///
-/// They report the UUIDs of the `reported` servers as their own.
+/// Member `i` reports the hardware UUID of server `reported[i]`.
 fn rig(mapped: [u8; 3], reported: [Option<u8>; 3], settings: Settings) -> Rig {
     let mut rig = Rig::with(3, settings);
     rig.map = redfish_map(&rig.names, &mapped, 0);
@@ -24,14 +24,14 @@ fn rig(mapped: [u8; 3], reported: [Option<u8>; 3], settings: Settings) -> Rig {
     rig.answers = Some(Box::new(move |rig, member, _| {
         let m = rig.names.iter().position(|name| name.as_str() == member).unwrap();
         let off = rig.calls.iter().any(|call| call.what == "send" && call.member == member);
-        let power = if off { PowerWord::Off } else { PowerWord::On };
+        let power = if off { PowerState::Off } else { PowerState::On };
         let identity = RawIdentity::Text(uuid(mapped[m]).to_string());
         (0, Ok(Reported { identity, power, detail: String::new() }))
     }));
     rig
 }
 
-/// Lets `m000` fail once its hardware is known, and waits for eleven minutes.
+/// Makes `m000` fail after it has reported its hardware UUID, then simulates eleven minutes.
 fn fail(rig: &mut Rig) {
     rig.run(6_000);
     rig.set(0, "Offline");
@@ -43,7 +43,7 @@ fn the_mapped_hardware_is_switched_off() {
     let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], Settings::default());
     fail(&mut rig);
     assert!(rig.is_fenced(0));
-    assert_eq!(rig.supervisor.world().unwrap().members[0].hardware, Hardware::Verified);
+    assert_eq!(rig.supervisor.world().unwrap().members[0].hardware, HardwareMatch::Verified);
 }
 
 #[test]
@@ -56,14 +56,14 @@ fn exchanged_entries_are_neither_sent_to_nor_believed() {
     assert!(!reasons(2).contains(&ReasonCode::HardwareMismatch), "the third entry is right");
 }
 
-/// The member fails before it reports its UUID. The swap is found because a neighbour reports the mapped
-/// UUID.
+/// A member fails before it has reported its UUID. The swapped map entries are still detected, because
+/// another member reports the UUID that the map assigns to the failed one.
 #[test]
 fn exchanged_entries_are_found_by_the_neighbour_alone() {
     let mut rig = rig([2, 1, 3], [None, Some(2), Some(3)], Settings::default());
     fail(&mut rig);
     assert!(rig.times("send").is_empty() && rig.times("read").is_empty());
-    assert_eq!(rig.supervisor.world().unwrap().members[0].hardware, Hardware::Different);
+    assert_eq!(rig.supervisor.world().unwrap().members[0].hardware, HardwareMatch::Different);
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn hardware_that_cannot_be_compared_is_switched_off_unless_that_is_forbidden() {
             fail(&mut rig);
             assert_eq!(rig.is_fenced(0), !verified_only, "{reported:?}");
             let facts = &rig.supervisor.world().unwrap().members[0];
-            assert_eq!(facts.hardware, Hardware::Unverified, "{reported:?}");
+            assert_eq!(facts.hardware, HardwareMatch::Unverified, "{reported:?}");
         }
     }
 }
@@ -113,7 +113,7 @@ fn a_member_on_other_hardware_is_another_member() {
     rig.map = redfish_map(&rig.names, &[9, 2, 3], 0);
     rig.answers = Some(Box::new(|_, _, _| {
         let identity = RawIdentity::Text(uuid(9).to_string());
-        (0, Ok(Reported { identity, power: PowerWord::Off, detail: String::new() }))
+        (0, Ok(Reported { identity, power: PowerState::Off, detail: String::new() }))
     }));
     rig.run(110_000);
     assert_eq!(rig.store.members[&name].proof.map(|proof| proof.kind), Some(ProofKind::PowerOff));
@@ -216,7 +216,8 @@ fn the_return_of_the_neighbour_does_not_make_an_old_off_count() {
     assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
 }
 
-/// The entries are rotated, and only `m002` reports its UUID. That exposes the entry of `m001`, but not of `m000`.
+/// Each map entry points to the next member's server, and only `m002` reports its UUID. This shows that the
+/// entry of `m001` is wrong, but says nothing about the entry of `m000`.
 #[test]
 fn a_neighbour_with_a_wrong_entry_may_be_swapped_too() {
     let rig = with_silent_neighbour([None, None, Some(2)]);

@@ -1,8 +1,8 @@
-//! Tests what ends a leadership, and what happens to its open record.
+//! Tests when a leader steps down, and what happens to a power-off record that it leaves open.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::event::Why;
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::event::StepDownCause;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::supervisor::Settings;
 use apelora_fencing::write::{AuditAction, CommitError};
 
@@ -13,9 +13,9 @@ use crate::data::lab_map;
 #[test]
 fn a_record_of_a_dead_leader_is_read_to_its_end() {
     let dead_leader = |sent: bool| {
-        let mut rig = failed(|_, _| PowerWord::On);
+        let mut rig = failed(|_, _| PowerState::On);
         if !sent {
-            rig.answers = Some(Box::new(|_, member, _| (1_000_000, power(member, PowerWord::On))));
+            rig.answers = Some(Box::new(|_, member, _| (1_000_000, power(member, PowerState::On))));
             rig.fates.push_back(("permit", CommitError::Unavailable, false));
             rig.fates.push_back(("final", CommitError::Unavailable, false));
         }
@@ -26,8 +26,8 @@ fn a_record_of_a_dead_leader_is_read_to_its_end() {
         rig
     };
     for (word, end) in [
-        (PowerWord::Off, ("success", ReasonCode::PoweredOff, true)),
-        (PowerWord::On, ("failed", ReasonCode::LeaderChanged, true)),
+        (PowerState::Off, ("success", ReasonCode::PoweredOff, true)),
+        (PowerState::On, ("failed", ReasonCode::LeaderChanged, true)),
     ] {
         let mut rig = dead_leader(true);
         rig.answers = Some(Box::new(move |_, member, _| (0, power(member, word))));
@@ -39,7 +39,7 @@ fn a_record_of_a_dead_leader_is_read_to_its_end() {
         assert_eq!(rig.ends()[0], end, "{word:?}");
         assert!(rig.times("send").is_empty(), "an adopted record is only read");
         let took = rig.times("final")[0] - rig.times("adopt")[0];
-        assert_eq!(took, if word == PowerWord::Off { 60_000 } else { 59_000 });
+        assert_eq!(took, if word == PowerState::Off { 60_000 } else { 59_000 });
     }
     let mut rig = dead_leader(false);
     rig.elect(Settings { allow_lab: true, ..Settings::default() });
@@ -50,7 +50,7 @@ fn a_record_of_a_dead_leader_is_read_to_its_end() {
 
 #[test]
 fn an_adopted_record_from_another_map_is_closed() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.run(31_000);
     rig.map = lab_map(&rig.names, 1);
     rig.elect(Settings { allow_lab: true, ..Settings::default() });
@@ -60,12 +60,12 @@ fn an_adopted_record_from_another_map_is_closed() {
 
 #[test]
 fn the_lease_ends_the_role() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.renews = false;
     rig.run(24_999);
     assert_eq!(rig.stepped_down, None);
     rig.run(25_001);
-    assert_eq!(rig.stepped_down, Some(Why::LeaseExpired));
+    assert_eq!(rig.stepped_down, Some(StepDownCause::LeaseExpired));
     let calls = rig.calls.len();
     rig.run(100_000);
     assert_eq!(rig.calls.len(), calls, "nothing after the role is over");
@@ -91,11 +91,11 @@ fn a_short_lease_is_renewed_before_the_permit() {
 
 #[test]
 fn a_write_of_a_deposed_leader_ends_the_role() {
-    let mut rig = failed(|_, _| PowerWord::On);
+    let mut rig = failed(|_, _| PowerState::On);
     rig.run(21_000);
     rig.store.lease.epoch.0 += 1;
     rig.run(31_000);
-    assert_eq!(rig.stepped_down, Some(Why::Deposed));
+    assert_eq!(rig.stepped_down, Some(StepDownCause::Deposed));
     assert!(rig.times("send").is_empty());
     assert!(rig.audit.iter().all(|(_, r)| r.action != AuditAction::PowerOff));
 }
@@ -107,5 +107,5 @@ fn the_own_host_offline_ends_the_role() {
     rig.run(10_000);
     rig.set(0, "Offline");
     rig.run(20_000);
-    assert_eq!(rig.stepped_down, Some(Why::OwnHostOffline));
+    assert_eq!(rig.stepped_down, Some(StepDownCause::OwnHostOffline));
 }

@@ -1,4 +1,4 @@
-//! Tests the protocol step by step, and every limit.
+//! Tests each step of the fencing protocol and each of its limits.
 
 mod boot;
 mod course;

@@ -1,7 +1,7 @@
-//! Tests which readings of Off count, and how an On affects a proof.
+//! Tests which Off readings count towards a proof, and how an On reading affects an existing proof.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::proof::{PowerWord, SendAnswer};
+use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::record::Boot;
 use apelora_fencing::supervisor::{Obstacle, Settings};
 use apelora_fencing::write::{AuditAction, Write};
@@ -11,7 +11,7 @@ use super::rig::{Rig, power, trouble};
 /// Creates three members, with `m000` Offline.
 ///
 /// `word` returns the power state of `m000`, given the current time and the time since the power-off request.
-fn failed(word: impl Fn(u64, Option<u64>) -> PowerWord + 'static) -> Rig {
+fn failed(word: impl Fn(u64, Option<u64>) -> PowerState + 'static) -> Rig {
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
     rig.answers = Some(Box::new(move |rig, member, _| {
@@ -26,9 +26,9 @@ fn a_bmc_that_reads_off_after_its_own_restart_proves_nothing_by_that() {
     // The BMC falsely reads Off until 55 s. It really switches the server off three seconds after the
     // request.
     let mut rig = failed(|now, sent| match sent {
-        Some(3_000..) => PowerWord::Off,
-        _ if now < 30_100 => PowerWord::Off,
-        _ => PowerWord::On,
+        Some(3_000..) => PowerState::Off,
+        _ if now < 30_100 => PowerState::Off,
+        _ => PowerState::On,
     });
     rig.run(60_000);
     assert_eq!(rig.ends(), [("success", ReasonCode::AlreadyOff, true)]);
@@ -38,7 +38,7 @@ fn a_bmc_that_reads_off_after_its_own_restart_proves_nothing_by_that() {
 
 #[test]
 fn a_bmc_that_cannot_switch_but_reads_is_proven_by_watching() {
-    let mut rig = failed(|_, _| PowerWord::Off);
+    let mut rig = failed(|_, _| PowerState::Off);
     rig.send = SendAnswer::NotSent(ReasonCode::ResetNotOffered);
     rig.run(100_000);
     assert_eq!(rig.ends(), [("refused", ReasonCode::ResetNotOffered, false)]);
@@ -50,7 +50,7 @@ fn a_bmc_that_cannot_switch_but_reads_is_proven_by_watching() {
 
 #[test]
 fn watching_proves_nothing_while_the_member_answers() {
-    let mut rig = failed(|_, _| PowerWord::Off);
+    let mut rig = failed(|_, _| PowerState::Off);
     let name = rig.names[0].clone();
     rig.store.set_held(&name, true);
     rig.server(0).answers = Some(true);
@@ -64,7 +64,7 @@ fn watching_proves_nothing_while_the_member_answers() {
 
 #[test]
 fn a_dead_leaders_record_is_no_proof_while_the_member_answers() {
-    let mut rig = failed(|_, _| PowerWord::Off);
+    let mut rig = failed(|_, _| PowerState::Off);
     rig.run(30_500);
     assert_eq!(rig.times("send").len(), 1);
     rig.server(0).answers = Some(true);
@@ -77,8 +77,8 @@ fn a_dead_leaders_record_is_no_proof_while_the_member_answers() {
 #[test]
 fn an_on_ends_the_proof_although_restarts_build_on_it() {
     let mut rig = failed(|now, sent| match sent {
-        Some(_) if now < 50_000 => PowerWord::Off,
-        _ => PowerWord::On,
+        Some(_) if now < 50_000 => PowerState::Off,
+        _ => PowerState::On,
     });
     rig.run(49_000);
     let name = rig.names[0].clone();
@@ -99,7 +99,7 @@ fn an_on_ends_the_proof_although_restarts_build_on_it() {
 fn an_on_ends_a_confirmation_unless_it_was_given_in_spite_of_it() {
     for (although_it_reads_on, was_off) in [(true, false), (true, true), (false, false), (false, true)] {
         let mut rig =
-            failed(move |now, _| if was_off && now < 80_000 { PowerWord::Off } else { PowerWord::On });
+            failed(move |now, _| if was_off && now < 80_000 { PowerState::Off } else { PowerState::On });
         rig.run(6_000);
         let name = rig.names[0].clone();
         let now = rig.db();
@@ -117,7 +117,7 @@ fn an_on_ends_a_confirmation_unless_it_was_given_in_spite_of_it() {
 
 #[test]
 fn a_bmc_that_is_gone_ends_no_proof() {
-    let mut rig = failed(|_, sent| if sent.is_some() { PowerWord::Off } else { PowerWord::On });
+    let mut rig = failed(|_, sent| if sent.is_some() { PowerState::Off } else { PowerState::On });
     rig.run(40_000);
     rig.answers = Some(Box::new(|_, _, _| (0, trouble(ReasonCode::BmcUnreachable, true))));
     rig.run(300_000);

@@ -2,7 +2,7 @@
 
 use apelora_fencing::BootTime;
 use apelora_fencing::lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::ProofKind;
 use apelora_fencing::supervisor::Settings;
 use apelora_fencing::write::AuditAction;
@@ -11,13 +11,13 @@ use apelora_fencing::{MemberName, ReasonCode};
 use super::rig::{Rig, power, trouble};
 
 /// Half of the members are Offline, so no power-off is allowed.
-fn half_dead(members: usize, word: PowerWord) -> Rig {
+fn half_dead(members: usize, word: PowerState) -> Rig {
     let mut rig = Rig::new(members);
     (0..members / 2).for_each(|m| rig.set(m, "Offline"));
     rig.answers = Some(Box::new(move |rig, member, _| {
         let offline =
             rig.names.iter().position(|n| n.as_str() == member).is_some_and(|m| m < rig.names.len() / 2);
-        (0, power(member, if offline { word } else { PowerWord::On }))
+        (0, power(member, if offline { word } else { PowerState::On }))
     }));
     rig
 }
@@ -29,7 +29,7 @@ fn reads_of(rig: &Rig, member: usize) -> Vec<u64> {
 
 #[test]
 fn half_a_rack_without_power_is_proven_by_reading() {
-    let mut rig = half_dead(6, PowerWord::Off);
+    let mut rig = half_dead(6, PowerState::Off);
     rig.run(120_000);
     for m in 0..3 {
         assert!(rig.is_fenced(m), "{m}");
@@ -43,17 +43,17 @@ fn half_a_rack_without_power_is_proven_by_reading() {
 
 #[test]
 fn a_watched_member_that_runs_is_proven_nothing() {
-    for word in [PowerWord::On, PowerWord::PoweringOff, PowerWord::Unknown] {
+    for word in [PowerState::On, PowerState::PoweringOff, PowerState::Unknown] {
         let mut rig = half_dead(4, word);
         rig.run(400_000);
         assert!(!rig.is_fenced(0) && rig.times("send").is_empty(), "{word:?}");
     }
     // A failed reading restarts the one-minute wait between the two Off readings.
-    let mut rig = half_dead(2, PowerWord::Off);
+    let mut rig = half_dead(2, PowerState::Off);
     rig.answers = Some(Box::new(|rig, member, _| {
         let fails = (75_000..85_000).contains(&rig.now);
         let result =
-            if fails { trouble(ReasonCode::BmcUnreachable, true) } else { power(member, PowerWord::Off) };
+            if fails { trouble(ReasonCode::BmcUnreachable, true) } else { power(member, PowerState::Off) };
         (0, result)
     }));
     rig.run(149_000);
@@ -64,8 +64,8 @@ fn a_watched_member_that_runs_is_proven_nothing() {
 
 #[test]
 fn at_most_eight_are_watched_at_once() {
-    let mut rig = half_dead(40, PowerWord::Off);
-    rig.answers = Some(Box::new(|_, member, _| (3_000, power(member, PowerWord::Off))));
+    let mut rig = half_dead(40, PowerState::Off);
+    rig.answers = Some(Box::new(|_, member, _| (3_000, power(member, PowerState::Off))));
     rig.run(200_000);
     let from = rig.times("observed")[0];
     let mut most = 0;
@@ -86,7 +86,7 @@ fn watching_delays_no_send() {
     rig.set(1, "Offline");
     rig.answers = Some(Box::new(|rig, member, _| {
         let sent = rig.calls.iter().any(|c| c.what == "send" && c.member == member);
-        (0, power(member, if sent { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if sent { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(50_000);
     assert!(!reads_of(&rig, 1).is_empty());
@@ -100,7 +100,7 @@ fn a_locked_member_is_watched_and_never_sent() {
     rig.set(0, "Offline");
     let name = rig.names[0].clone();
     rig.store.set_held(&name, true);
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::Off))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::Off))));
     rig.run(110_000);
     assert!(rig.is_fenced(0) && rig.times("intent").is_empty());
 }
@@ -108,7 +108,7 @@ fn a_locked_member_is_watched_and_never_sent() {
 fn fenced_by_power() -> Rig {
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::Off))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::Off))));
     rig.run(70_000);
     assert!(rig.is_fenced(0));
     rig.calls.clear();
@@ -128,7 +128,7 @@ fn a_proof_of_an_earlier_leader_is_read_once_more() {
 
     let mut rig = fenced_by_power();
     rig.elect(Settings { allow_lab: true, ..Settings::default() });
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::On))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(81_000);
     assert!(rig.audit.iter().any(|(_, r)| r.action == AuditAction::ProofWithdrawn));
     assert!(!rig.is_fenced(0) && !rig.supervisor.may_recover(rig.boot(), &rig.names[0].clone()));
@@ -145,7 +145,7 @@ fn a_proof_of_an_earlier_leader_is_read_once_more() {
 fn a_contradicted_proof_stops_recovery_before_the_next_pass() {
     let mut rig = fenced_by_power();
     rig.elect(Settings { allow_lab: true, ..Settings::default() });
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::On))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     let name = rig.names[0].clone();
     while rig.now < 90_000 {
         rig.run(rig.now + 10);
@@ -158,7 +158,7 @@ fn a_contradicted_proof_stops_recovery_before_the_next_pass() {
 fn a_restart_may_begin_at_once_and_not_after_a_return() {
     let mut rig = Rig::new(3);
     rig.set(0, "Offline");
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::Off))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::Off))));
     let name = rig.names[0].clone();
     while !rig.is_fenced(0) {
         assert!(rig.now < 120_000, "never fenced");
@@ -236,14 +236,14 @@ fn a_return_that_could_not_be_stored_stops_recovery_all_the_same() {
 #[test]
 fn the_drill_reads_one_bmc_every_ten_seconds_and_all_within_a_quarter_of_an_hour() {
     let mut rig = Rig::drilling(3);
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::On))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(100_000);
     let reads = rig.times("read");
     assert!(reads.windows(2).all(|w| (10_000..15_000).contains(&(w[1] - w[0]))), "{reads:?}");
     assert!((0..3).all(|m| !reads_of(&rig, m).is_empty()));
 
     let mut rig = Rig::drilling(150);
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::On))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(930_000);
     let unread = (0..150).filter(|m| reads_of(&rig, *m).is_empty()).count();
     assert_eq!(unread, 0);
@@ -257,7 +257,7 @@ fn only_news_of_the_drill_is_written() {
         (
             0,
             if rig.now < 200_000 {
-                power(member, PowerWord::On)
+                power(member, PowerState::On)
             } else {
                 trouble(ReasonCode::Credential, false)
             },
@@ -273,7 +273,7 @@ fn a_bmc_that_says_off_of_an_online_member_is_distrusted_after_two_minutes() {
     let distrusted = |off_until: u64, away_at: Option<u64>| {
         let mut rig = Rig::drilling(3);
         rig.answers = Some(Box::new(move |rig, member, _| {
-            let word = if member == "m000" && rig.now < off_until { PowerWord::Off } else { PowerWord::On };
+            let word = if member == "m000" && rig.now < off_until { PowerState::Off } else { PowerState::On };
             (0, power(member, word))
         }));
         if let Some(at) = away_at {
@@ -294,7 +294,8 @@ fn a_bmc_that_says_off_of_an_online_member_is_distrusted_after_two_minutes() {
     assert_eq!(distrusted(u64::MAX, Some(112_000)), None, "not Online all along");
 }
 
-/// The times since `from` at which the drill found that the BMC of `m000` contradicts the cluster.
+/// Returns the times, starting at `from`, at which the periodic BMC check found that the BMC of `m000`
+/// contradicts the cluster.
 fn contradictions(rig: &Rig, from: u64) -> Vec<u64> {
     let rows = rig.audit.iter().filter(|(at, r)| *at >= from && r.action == AuditAction::BmcDistrusted);
     rows.map(|(at, _)| *at).collect()
@@ -313,7 +314,7 @@ fn other_findings(rig: &Rig, from: u64) -> usize {
 fn a_new_leader_does_not_call_a_contradiction_good() {
     let mut rig = Rig::drilling(3);
     rig.answers = Some(Box::new(|_, member, _| {
-        (0, power(member, if member == "m000" { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if member == "m000" { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(200_000);
     assert_eq!((contradictions(&rig, 0).len(), other_findings(&rig, 0)), (1, 0));
@@ -330,7 +331,7 @@ fn a_new_leader_does_not_call_a_contradiction_good() {
 fn off_is_no_finding_while_the_cluster_cannot_be_read_and_good_once_the_member_is_away() {
     let mut rig = Rig::drilling(3);
     rig.answers = Some(Box::new(|_, member, _| {
-        (0, power(member, if member == "m000" { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if member == "m000" { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(4_000);
     rig.view = Err(apelora_fencing::view::ViewError::Empty);
@@ -349,7 +350,7 @@ fn a_contradiction_that_outlives_a_persons_trust_is_found_again() {
     for members in [1, 3] {
         let mut rig = Rig::drilling(members);
         rig.answers = Some(Box::new(|_, member, _| {
-            (0, power(member, if member == "m000" { PowerWord::Off } else { PowerWord::On }))
+            (0, power(member, if member == "m000" { PowerState::Off } else { PowerState::On }))
         }));
         // Stop between two BMC readings.
         rig.run(303_000);
@@ -369,7 +370,7 @@ fn the_latest_finding_is_written_when_the_database_answers_again() {
     let mut rig = Rig::drilling(3);
     rig.answers = Some(Box::new(|rig, member, _| {
         let well = rig.now < 60_000 || rig.now > 100_000;
-        (0, if well { power(member, PowerWord::On) } else { trouble(ReasonCode::Credential, false) })
+        (0, if well { power(member, PowerState::On) } else { trouble(ReasonCode::Credential, false) })
     }));
     rig.run(59_000);
     rig.database = false;
@@ -383,14 +384,15 @@ fn the_latest_finding_is_written_when_the_database_answers_again() {
 
 #[test]
 fn a_proof_by_watching_is_a_power_off_proof() {
-    let mut rig = half_dead(2, PowerWord::Off);
+    let mut rig = half_dead(2, PowerState::Off);
     rig.run(120_000);
     assert_eq!(rig.store.members[&rig.names[0]].proof.unwrap().kind, ProofKind::PowerOff);
 }
 
-/// Three hosts in one lockspace.
+/// Returns the storage lease readings of three hosts in one lockspace.
 ///
-/// `m000` (host 1) renews its lease until 20 s, and the observer reports it dead 141 s later.
+/// `m000` (host 1) renews its lease for the first 20 s. The sanlock daemon reports the lease as dead 141 s
+/// later.
 fn leases(now: u64) -> Vec<LeaseReading> {
     let seconds = 10_000 + now / 1_000;
     let host = |id: u64| {
@@ -468,7 +470,7 @@ fn a_lease_that_died_before_the_power_came_back_proves_nothing_during_the_boot()
     let mut rig = Rig::with(2, Settings { leases: config, allow_lab: true, ..Settings::default() });
     rig.leases = leases;
     rig.answers = Some(Box::new(|rig, member, _| {
-        (0, power(member, if rig.now < 230_000 { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if rig.now < 230_000 { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(30_000);
     rig.set(0, "Offline");
@@ -485,9 +487,9 @@ fn a_lease_that_died_before_the_power_came_back_proves_nothing_during_the_boot()
 
 #[test]
 fn a_proof_that_could_not_be_stored_ends_with_an_on() {
-    let mut rig = half_dead(2, PowerWord::Off);
+    let mut rig = half_dead(2, PowerState::Off);
     rig.answers = Some(Box::new(|rig, member, _| {
-        (0, power(member, if rig.now < 95_000 { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if rig.now < 95_000 { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(85_000);
     rig.database = false;

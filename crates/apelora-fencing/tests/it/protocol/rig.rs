@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use apelora_fencing::event::{BmcError, Effect, Event, Outcome, Pass, ReadDone, Why};
+use apelora_fencing::event::{BmcError, Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::lease::LeaseReading;
 use apelora_fencing::map::MapState;
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::{ClusterId, Epoch, HolderId};
-use apelora_fencing::proof::{PowerWord, Reported, SendAnswer, SendReport};
+use apelora_fencing::proof::{PowerState, Reported, SendAnswer, SendReport};
 use apelora_fencing::supervisor::{Leadership, Settings};
-use apelora_fencing::view::{ClusterView, Healing, Listed, SecondView, Status, ViewError};
+use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView, ViewError};
 use apelora_fencing::write::{AuditAction, AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Incarnation, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket};
 use uuid::Uuid;
@@ -26,10 +26,10 @@ pub(crate) struct Call {
     pub(crate) member: String,
 }
 
-/// Returns the BMC's answer to the n-th reading of a member, with its delay.
+/// A callback that returns the delay and the result of the n-th reading of a member's BMC.
 pub(crate) type Answers = Box<dyn FnMut(&Rig, &str, usize) -> (u64, Result<Reported, BmcError>)>;
 
-/// Changes the database before a commit of the given kind.
+/// A callback that can change the database before each commit. It receives the kind of write.
 pub(crate) type Before = Box<dyn FnMut(&mut MemoryStore, &'static str)>;
 
 pub(crate) struct Rig {
@@ -37,10 +37,10 @@ pub(crate) struct Rig {
     pub(crate) store: MemoryStore,
     pub(crate) limits: Limits,
     pub(crate) names: Vec<MemberName>,
-    pub(crate) status: Vec<Status>,
-    /// The real state of each member, apart from its status.
+    pub(crate) status: Vec<ListedStatus>,
+    /// The simulated server of each member. The status that the cluster reports is kept separately.
     pub(crate) servers: BTreeMap<MemberName, Server>,
-    /// The cluster that answers, if known.
+    /// The cluster id that each pass reports, if any.
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) map: MapState,
     pub(crate) database_leader: Option<MemberName>,
@@ -62,13 +62,13 @@ pub(crate) struct Rig {
     pub(crate) open_takes: u64,
     /// How long the answer to a power-off request takes.
     pub(crate) send_takes: u64,
-    /// How long a pass takes. It reads the database at its start.
+    /// How long a pass takes. A pass sees the database as it was when the pass started.
     pub(crate) look_takes: u64,
     /// How far each member list is backdated, in milliseconds.
     pub(crate) asked_before: u64,
     /// A BMC map that replaces the current one after the next intent.
     pub(crate) map_after_intent: Option<MapState>,
-    /// Called before each commit with its kind, so that a test can change the environment.
+    /// Called before each commit, so that a test can change the database.
     pub(crate) before: Option<Before>,
     todo: VecDeque<(u64, Todo)>,
     wake: Option<u64>,
@@ -77,10 +77,10 @@ pub(crate) struct Rig {
     reads: usize,
     ids: u128,
     permit: Option<BootTime>,
-    pub(crate) stepped_down: Option<Why>,
+    pub(crate) stepped_down: Option<StepDownCause>,
 }
 
-/// The age of a member's last heartbeat when the cluster reports it as Offline.
+/// The age of a member's last heartbeat when the cluster first reports the member as Offline.
 const HEARTBEAT_AGE: u64 = 20_000;
 
 enum Todo {
@@ -91,7 +91,7 @@ enum Todo {
 /// The boot-time clock at the election, in milliseconds.
 pub(super) const START: u64 = 1_000_000;
 
-pub(crate) fn power(member: &str, power: PowerWord) -> Result<Reported, BmcError> {
+pub(crate) fn power(member: &str, power: PowerState) -> Result<Reported, BmcError> {
     Ok(Reported { identity: RawIdentity::LabName(format!("apelora-{member}")), power, detail: String::new() })
 }
 
@@ -146,7 +146,7 @@ impl Rig {
             store,
             limits,
             map: crate::data::lab_map(&names, 0),
-            status: vec![Status::Online; members],
+            status: vec![ListedStatus::Online; members],
             servers: names.iter().map(|name| (name.clone(), Server::default())).collect(),
             cluster: None,
             database_leader: names.last().cloned(),
@@ -221,9 +221,9 @@ impl Rig {
         Duration::from_millis(START * 3 + self.now)
     }
 
-    /// Changes a member's status. Its heartbeats stop or start with it.
+    /// Changes a member's status in the cluster, and stops or starts the member's heartbeats accordingly.
     pub(crate) fn set(&mut self, member: usize, status: &str) {
-        let status = Status::from_word(status);
+        let status = ListedStatus::from_word(status);
         if self.status[member].is_alive() && !status.is_alive() {
             self.server(member).last_heartbeat = START + self.now - HEARTBEAT_AGE;
         }
@@ -326,7 +326,7 @@ impl Rig {
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::Look(ticket) => {
+            Effect::StartPass(ticket) => {
                 self.call("look", "");
                 self.look(ticket);
             }
@@ -335,7 +335,7 @@ impl Rig {
             Effect::Open(ticket, target, _) => {
                 self.call("open", target.member.as_str());
                 self.talks.push((ticket, target.member));
-                self.answer(self.open_takes, Event::Done(ticket, Outcome::Opened(Ok(()))));
+                self.answer(self.open_takes, Event::Done(ticket, EffectOutcome::Opened(Ok(()))));
             }
             Effect::Read(ticket, _) => {
                 let member = self.member_of(ticket);
@@ -346,7 +346,7 @@ impl Rig {
                 self.reads += 1;
                 let ended = self.boot() + Duration::from_millis(took);
                 let done = ReadDone { began: self.boot(), ended, result };
-                self.answer(took, Event::Done(ticket, Outcome::Read(done)));
+                self.answer(took, Event::Done(ticket, EffectOutcome::Read(done)));
             }
             Effect::SendOff(ticket, reading, _) => {
                 assert_eq!(reading.session(), ticket);
@@ -359,7 +359,7 @@ impl Rig {
                 let began = self.boot();
                 let ended = began + Duration::from_millis(self.send_takes);
                 let report = SendReport { began, ended, answer: self.send, detail: String::new() };
-                self.answer(self.send_takes, Event::Done(ticket, Outcome::Sent(report)));
+                self.answer(self.send_takes, Event::Done(ticket, EffectOutcome::Sent(report)));
             }
             Effect::Close(ticket) => self.talks.retain(|(t, _)| *t != ticket),
             Effect::Renew => {
@@ -383,15 +383,20 @@ impl Rig {
     fn look(&mut self, ticket: Ticket) {
         self.ids += 1;
         let list = |by: &MemberName| {
-            let listed = self.names.iter().zip(&self.status).map(|(n, s)| Listed {
+            let listed = self.names.iter().zip(&self.status).map(|(n, s)| ListedMember {
                 heartbeat: self.servers[n].heartbeat(s, self.now),
-                ..Listed::new(n.clone(), s.clone())
+                ..ListedMember::new(n.clone(), s.clone())
             });
             let asked = self.boot().earlier(Duration::from_millis(self.asked_before));
             ClusterView::new(asked, by.clone(), self.database_leader.clone(), listed.collect()).unwrap()
         };
-        let mut online =
-            self.names.iter().zip(&self.status).rev().filter(|(_, s)| **s == Status::Online).map(|(n, _)| n);
+        let mut online = self
+            .names
+            .iter()
+            .zip(&self.status)
+            .rev()
+            .filter(|(_, s)| **s == ListedStatus::Online)
+            .map(|(n, _)| n);
         let first = online.next().unwrap_or(&self.names[0]);
         let second = online.next().filter(|_| self.second);
         let reports = self.names.iter().zip(&self.status);
@@ -437,6 +442,6 @@ impl Rig {
         if let (Write::Permit(request), Ok(_)) = (write, &answer) {
             self.permit = Some(request.until());
         }
-        self.answer(0, Event::Done(ticket, Outcome::Committed(answer)));
+        self.answer(0, Event::Done(ticket, EffectOutcome::Committed(answer)));
     }
 }

@@ -1,16 +1,16 @@
-//! Tests how long a member counts as Offline, and what restarts the count.
+//! Tests how the leader measures the time that a member has been Offline, and what resets this timer.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::supervisor::Settings;
 use apelora_fencing::view::ViewError;
-use apelora_fencing::write::{AuditAction, Outcome};
+use apelora_fencing::write::{AuditAction, RecordOutcome};
 
 use super::rig::{Rig, power};
 
 fn rig() -> Rig {
     let mut rig = Rig::new(3);
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::On))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.set(0, "Offline");
     rig
 }
@@ -48,7 +48,7 @@ fn whatever_is_not_an_unbroken_series_starts_again() {
                 },
                 |r| {
                     r.names.push("m000".into());
-                    r.status.push(apelora_fencing::view::Status::Offline);
+                    r.status.push(apelora_fencing::view::ListedStatus::Offline);
                 },
             ),
         ),
@@ -99,7 +99,7 @@ fn without_a_second_view_nothing_is_sent_unless_attested() {
     rig.run(100_000);
     assert!(rig.times("intent").is_empty());
     let mut rig = Rig::with(3, Settings { allow_lab: true, single_view: true, ..Settings::default() });
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::On))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.set(0, "Offline");
     rig.second = false;
     assert_eq!(first_intent(&mut rig), 30_000);
@@ -109,7 +109,7 @@ fn without_a_second_view_nothing_is_sent_unless_attested() {
 fn the_lab_needs_its_switch() {
     let mut rig = Rig::with(3, Settings::default());
     rig.set(0, "Offline");
-    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerWord::On))));
+    rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(100_000);
     assert!(rig.times("intent").is_empty() && rig.times("read").is_empty());
 }
@@ -126,7 +126,7 @@ fn a_refusal_is_audited_when_it_changes_and_every_ten_minutes() {
     };
     let rows = refused(&rig);
     assert_eq!(rows.len(), 3, "{rows:?}");
-    assert!(rows.iter().all(|r| r.1 == Some(ReasonCode::Held) && r.2 == Some(Outcome::Refused)));
+    assert!(rows.iter().all(|r| r.1 == Some(ReasonCode::Held) && r.2 == Some(RecordOutcome::Refused)));
     assert!(rows.windows(2).all(|w| (600_000..606_000).contains(&(w[1].0 - w[0].0))), "{rows:?}");
     rig.set(1, "Offline");
     rig.run(1_310_000);
@@ -138,7 +138,7 @@ fn a_renamed_member_does_not_escape_the_loop_guard() {
     // Power-offs are also tracked by hardware UUID. Lab members have no UUID, so the store is asked directly.
     use apelora_fencing::identity::SystemUuid;
     use apelora_fencing::map::{MapSha, Provider};
-    use apelora_fencing::write::{CommitError, Intent, Numbers, Write};
+    use apelora_fencing::write::{CommitError, GuardValues, Intent, Write};
     use apelora_fencing::{Incarnation, RecordId};
     let mut rig = rig();
     rig.run(24_000);
@@ -153,7 +153,7 @@ fn a_renamed_member_does_not_escape_the_loop_guard() {
             provider: Provider::Redfish,
             target: String::new(),
             map: MapSha::from_bytes([0; 32]),
-            numbers: Numbers::default(),
+            numbers: GuardValues::default(),
             witnesses: ("m001".into(), None),
         })
     };

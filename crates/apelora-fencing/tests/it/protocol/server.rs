@@ -4,19 +4,20 @@ use std::time::Duration;
 
 use apelora_fencing::event::MemberReport;
 use apelora_fencing::identity::OwnUuid;
-use apelora_fencing::view::{HeartbeatTime, LastHeartbeat, Status};
+use apelora_fencing::view::{HeartbeatTime, LastHeartbeat, ListedStatus};
 
 use super::rig::START;
 
 const TEN_DAYS: Duration = Duration::from_secs(864_000);
 
-/// The real state of a member, apart from its status. Times are milliseconds on the boot-time clock.
+/// The simulated server of a member. Times are milliseconds on the boot-time clock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Server {
     pub(crate) last_heartbeat: u64,
     /// If true, the cluster does not report this member's last heartbeat.
     pub(crate) is_mute: bool,
-    /// Whether the member answers at its own address. If `None`, this follows from its status.
+    /// Whether the member answers direct requests. If `None`, the member's status in the cluster determines
+    /// this.
     pub(crate) answers: Option<bool>,
     /// If true, the member is never probed at its own address.
     pub(crate) is_unasked: bool,
@@ -26,13 +27,13 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(super) fn heartbeat(&self, status: &Status, now: u64) -> Option<LastHeartbeat> {
+    pub(super) fn heartbeat(&self, status: &ListedStatus, now: u64) -> Option<LastHeartbeat> {
         let ago = Duration::from_millis(START + now - self.last_heartbeat);
         let at = HeartbeatTime(i64::try_from(self.last_heartbeat / 1_000).unwrap());
-        (*status == Status::Offline && !self.is_mute).then_some(LastHeartbeat { at, ago })
+        (*status == ListedStatus::Offline && !self.is_mute).then_some(LastHeartbeat { at, ago })
     }
 
-    pub(super) fn report(&self, status: &Status, now: u64) -> MemberReport {
+    pub(super) fn report(&self, status: &ListedStatus, now: u64) -> MemberReport {
         let is_alive = status.is_alive();
         MemberReport {
             answers: (!self.is_unasked).then(|| self.answers.unwrap_or(is_alive)),

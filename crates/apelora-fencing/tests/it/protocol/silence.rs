@@ -1,20 +1,21 @@
 //! Tests what happens if a second member falls silent right after a power-off.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::supervisor::{Obstacle, Settings};
 use apelora_fencing::write::AuditAction;
 
 use super::rig::{Rig, START, power};
 
-/// Four members. `m000` fails and is proven off at 31 s, but its BMC may have switched off `m001`.
+/// Sets up four members. `m000` fails and is proven off at 31 s, but its BMC may have switched off `m001`
+/// instead.
 fn switched() -> Rig {
     let mut rig = Rig::new(4);
     rig.run(1_000);
     rig.set(0, "Offline");
     rig.answers = Some(Box::new(|rig, member, _| {
         let sent = rig.calls.iter().any(|call| call.what == "send" && call.member == member);
-        (0, power(member, if sent { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if sent { PowerState::Off } else { PowerState::On }))
     }));
     while rig.times("send").is_empty() {
         rig.run(rig.now + 10);
@@ -26,7 +27,7 @@ fn obstacle(rig: &Rig) -> Option<Obstacle> {
     rig.supervisor.recovery_obstacle(rig.boot(), &rig.names[0])
 }
 
-/// Simulates until `end` and checks that no restart may begin.
+/// Simulates until `end`, asserting that instance restarts stay blocked.
 fn holds_until(rig: &mut Rig, end: u64) {
     while rig.now < end {
         assert_ne!(obstacle(rig), None, "at {} ms", rig.now);
@@ -56,13 +57,14 @@ fn it_holds_the_recovery_at_once_and_ends_the_proof_when_it_is_offline() {
     assert_eq!(rig.times("send").len(), 1, "nobody is switched off by a map in doubt");
 }
 
-/// The power-off of `m001` is in preparation when its silence puts the BMC map in doubt.
+/// `m001` falls silent right after `m000` is switched off, which suggests that the BMC map is wrong. The
+/// leader notices this while it is already preparing the power-off of `m001`.
 #[test]
 fn a_power_off_in_preparation_ends_with_the_doubt() {
     let mut rig = Rig::new(6);
     rig.answers = Some(Box::new(|rig, member, _| {
         let sent = rig.calls.iter().any(|call| call.what == "send" && call.member == member);
-        (0, power(member, if sent { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if sent { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(1_000);
     rig.set(0, "Offline");
@@ -141,7 +143,7 @@ fn a_member_that_failed_before_contradicts_nothing() {
     rig.set(1, "Offline");
     rig.answers = Some(Box::new(|rig, member, _| {
         let sent = rig.calls.iter().any(|call| call.what == "send" && call.member == member);
-        (0, power(member, if sent { PowerWord::Off } else { PowerWord::On }))
+        (0, power(member, if sent { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(60_000);
     assert!(rig.is_fenced(0) && rig.is_fenced(1));
@@ -152,9 +154,9 @@ fn a_member_that_failed_before_contradicts_nothing() {
     assert_eq!(withdrawn(&rig), []);
 }
 
-/// After a change of the database leader, healthy members are briefly listed as Offline.
+/// After a change of its database leader, Incus briefly lists healthy members as Offline.
 ///
-/// Their last heartbeat may then be as old as the power-off.
+/// Their last heartbeat may then date from the time of the power-off, as if they had been switched off.
 #[test]
 fn a_false_picture_of_the_cluster_ends_no_proof() {
     for asked in [true, false] {
@@ -182,7 +184,8 @@ fn a_false_picture_of_the_cluster_ends_no_proof() {
     }
 }
 
-/// The cluster never lists an evacuated member as Offline, so only its own address shows the failure.
+/// The cluster never lists an evacuated member as Offline, so only direct requests to the member reveal its
+/// failure.
 #[test]
 fn an_evacuated_member_that_stays_silent_ends_the_proof() {
     let mut rig = switched();
@@ -192,7 +195,8 @@ fn an_evacuated_member_that_stays_silent_ends_the_proof() {
     assert_eq!(withdrawn(&rig), [Some(ReasonCode::AnotherFellSilent)]);
 }
 
-/// The member may have been off for days.
+/// An evacuated member that never answered this leader may have been off for days, so its silence does not
+/// suggest that the wrong server was switched off.
 #[test]
 fn an_evacuated_member_that_never_answered_this_leader_ends_no_proof() {
     let mut rig = switched();

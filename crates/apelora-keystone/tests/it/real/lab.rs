@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
-use apelora_http::{Answer, Endpoint, Limits as HttpLimits, Method, Network, Peer, Request, Trust};
-use apelora_keystone::{Config, Credentials, Identity, Limits, Question, Refusal, Validator};
+use apelora_http::{Answer, ConnectionLimits, Endpoint, Method, Network, Peer, Request, Trust};
+use apelora_keystone::{AuthRequest, Config, Credentials, Identity, Refusal, Validator, ValidatorLimits};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep};
@@ -24,7 +24,8 @@ const DEFAULT_LIFETIME: u32 = 3600;
 pub(crate) struct Real {
     folder: PathBuf,
     known: Value,
-    /// A file lock that serialises the tests across processes, as they stop and freeze the shared Keystone.
+    /// A file lock that lets only one test run at a time, even across processes, because tests stop or
+    /// suspend the shared Keystone.
     _turn: File,
 }
 
@@ -109,7 +110,7 @@ impl Real {
             },
             service_type: "baremetal".to_owned(),
             service_token_roles: vec!["service".to_owned()],
-            limits: Limits::default(),
+            limits: ValidatorLimits::default(),
         }
     }
 
@@ -155,7 +156,7 @@ impl Real {
     ) -> Answer {
         let url = self.known["url"].as_str().unwrap();
         let address = url.trim_start_matches("http://").trim_end_matches("/v3");
-        let limits = HttpLimits { connect: PATIENCE, head: 64 * 1024, body: 1 << 20 };
+        let limits = ConnectionLimits { connect: PATIENCE, head: 64 * 1024, body: 1 << 20 };
         let by = Instant::now() + PATIENCE;
         let endpoint = Endpoint::plain_http(address).unwrap();
         let peer =
@@ -216,7 +217,7 @@ pub(crate) async fn ask_for(
     path: &str,
 ) -> Result<Identity, Refusal> {
     let (token, service) = (token(raw), service.map(token));
-    let question = Question { token: &token, service_token: service.as_ref(), method, path };
+    let question = AuthRequest { token: &token, service_token: service.as_ref(), method, path };
     validator.validate(&question, now(), far()).await
 }
 

@@ -5,16 +5,16 @@ mod lab;
 use std::time::Duration;
 
 use apelora_http::Method;
-use apelora_keystone::{AccountError, Invalid, KeystoneError, Refusal, Validator};
+use apelora_keystone::{AccountError, InvalidToken, KeystoneError, Refusal, Validator};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::{sleep, timeout};
 
 use lab::{Real, ask, ask_for, decision, now};
 
-const UNKNOWN: Refusal = Refusal::Invalid(Invalid::Unknown);
+const UNKNOWN: Refusal = Refusal::Invalid(InvalidToken::Unknown);
 
-/// Time limit for the 503 when Keystone does not answer: the 5 s timeout, plus 1 s for the server.
+/// How soon the 503 must arrive when Keystone hangs: the validator's 5 s timeout plus a margin of 1 s.
 const UNAVAILABLE_WITHIN: Duration = Duration::from_secs(6);
 
 #[tokio::test]
@@ -133,7 +133,7 @@ async fn real_access_rules_and_service_tokens() {
         ("PUT", "/v1/nodes/a/maintenance", false),
         ("GET", "/v1/chassis", false),
     ] {
-        let refused = Err(Refusal::Invalid(Invalid::AccessRules));
+        let refused = Err(Refusal::Invalid(InvalidToken::AccessRules));
         let outcome = ask_for(&validator, &token, None, method, path).await;
         assert_eq!(outcome.map(drop), if allowed { Ok(()) } else { refused }, "{method} {path}");
     }
@@ -149,9 +149,9 @@ async fn real_access_rules_and_service_tokens() {
     let passed_on = ask_for(&validator, &user, Some(&system), "GET", "/v1/nodes").await.unwrap();
     assert_eq!(passed_on.system_scope, None);
     let refused = ask_for(&validator, &user, Some(&reader), "GET", "/v1/nodes").await;
-    assert_eq!(refused, Err(Refusal::Invalid(Invalid::ServiceRole)));
+    assert_eq!(refused, Err(Refusal::Invalid(InvalidToken::ServiceRole)));
     let refused = ask_for(&validator, &user, Some("garbage"), "GET", "/v1/nodes").await;
-    assert_eq!(refused, Err(Refusal::Invalid(Invalid::ServiceToken)));
+    assert_eq!(refused, Err(Refusal::Invalid(InvalidToken::ServiceToken)));
 }
 
 #[tokio::test]
@@ -217,8 +217,8 @@ async fn real_expired_tokens_and_our_own_short_one() {
     assert!(decision(&validator, &fresh).await.is_ok());
 }
 
-/// Returns a short-lived token that `validator` has accepted once, and its expiry time. The validator's own
-/// token expires no later.
+/// Returns a short-lived token that `validator` has accepted once, and its expiry time. By that time, the
+/// validator's own token has expired too.
 async fn short_token(real: &Real, validator: &Validator) -> (String, OffsetDateTime) {
     // Retry with longer lifetimes: under load, tokens may expire before two logins and a validation finish.
     for life in [10, 30, 90] {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::name::MemberName;
-use apelora_fencing::write::{CommitError, Details, Intent, Observation, Seen};
+use apelora_fencing::write::{CommitError, Intent, Observation, ObservedMember, OnlineDetails};
 use apelora_fencing::{ReasonCode, Write};
 use apelora_maintenance::{Authority, Operation, Scope};
 use apelora_store::{Cell, MemberNode, NodeColumn, NodePatch, Store};
@@ -153,7 +153,8 @@ async fn a_power_lock_refuses_intent_and_permit_whatever_becomes_of_the_binding(
     .await;
 }
 
-/// A firmware update can remove or change the hardware UUID of the server that somebody works on.
+/// A firmware update can remove or change a server's hardware UUID while a technician is working on the
+/// server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_power_lock_outlives_a_change_of_the_hardware_uuid() {
     on_every_engine(|lab| async move {
@@ -164,7 +165,7 @@ async fn a_power_lock_outlives_a_change_of_the_hardware_uuid() {
         bind(&lab, None, Some(&node)).await;
         let lock = operate(&store, &node, &add("power_lock", None), &system(), &stamp()).await.unwrap();
         for hardware in [OwnUuid::Missing, OwnUuid::Is(uuid(9))] {
-            let seen = Seen::Online(Details { hardware, ..Details::default() });
+            let seen = ObservedMember::Online(OnlineDetails { hardware, ..OnlineDetails::default() });
             let observation = Observation { member: "a".into(), seen };
             commit(&leader, Write::Observed(vec![observation])).await;
             assert!(is_held(&store).await, "{hardware:?}");

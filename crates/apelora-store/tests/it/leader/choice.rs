@@ -2,11 +2,12 @@
 
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::name::{Incarnation, MemberName, RecordId};
-use apelora_fencing::proof::{Ground, PowerWord};
+use apelora_fencing::proof::{OffOrigin, PowerState};
 use apelora_fencing::record::{BootSign, ProofKind, RecordStatus};
 use apelora_fencing::view::{HeartbeatTime, LastHeartbeat};
 use apelora_fencing::write::{
-    Check, Contradiction, Details, Final, Found, Numbers, Observation, Outcome, Refusal, Seen, Withdrawal,
+    AuditedRefusal, Check, CheckFinding, Contradiction, FinalRecord, GuardValues, Observation,
+    ObservedMember, OnlineDetails, RecordOutcome, Withdrawal,
 };
 use apelora_fencing::{ReasonCode, Write};
 
@@ -46,13 +47,14 @@ impl Pair {
         self.dice.of(&MEMBERS)
     }
 
-    /// Usually the current incarnation of a member, sometimes another one.
+    /// Picks an incarnation of `member` at random, usually the current one.
     pub fn life(&mut self, member: &str) -> Incarnation {
         let life = self.memory.members.get(&MemberName::from(member)).map_or(0, |m| m.incarnation.0);
         Incarnation(if self.dice.once_in(8) { (life + 1).saturating_sub(self.dice.next() % 3) } else { life })
     }
 
-    /// Usually the open record, sometimes any record, sometimes one that does not exist.
+    /// Picks a fence record id at random: usually the open record's, sometimes another record's, sometimes an
+    /// unused id.
     fn record(&mut self) -> RecordId {
         let open = self.memory.records.iter().find(|r| r.status.is_open()).map(|r| r.id);
         match open {
@@ -65,7 +67,7 @@ impl Pair {
         }
     }
 
-    /// The next step of a power-off, if there is one.
+    /// Returns the write that would advance a power-off by one step, if there is one.
     fn next_step(&mut self) -> Option<Write> {
         let by = self.memory.lease.epoch;
         if let Some(open) = self.memory.records.iter().find(|r| r.status.is_open()) {
@@ -95,7 +97,7 @@ impl Pair {
                 Some(Write::Withdraw(Withdrawal {
                     member: member.into(),
                     incarnation,
-                    by: Contradiction::Reads(PowerWord::On),
+                    by: Contradiction::Reads(PowerState::On),
                 }))
             }
             _ => Some(online(member)),
@@ -114,21 +116,24 @@ impl Pair {
                 let observations = (0..count).map(|_| Observation {
                     member: self.member().into(),
                     seen: match self.dice.below(6) {
-                        0 => Seen::Online(Details {
+                        0 => ObservedMember::Online(OnlineDetails {
                             leases: vec![lease_seen()],
                             hardware: OwnUuid::Is(uuid(1)),
                         }),
-                        1 | 2 => Seen::Online(Details::default()),
-                        3 => Seen::WasBack(Some(LastHeartbeat { at: HeartbeatTime(9), ago: secs(20) })),
-                        _ => Seen::Away(Some(HeartbeatTime(7))),
+                        1 | 2 => ObservedMember::Online(OnlineDetails::default()),
+                        3 => ObservedMember::WasBack(Some(LastHeartbeat {
+                            at: HeartbeatTime(9),
+                            ago: secs(20),
+                        })),
+                        _ => ObservedMember::Away(Some(HeartbeatTime(7))),
                     },
                 });
                 Write::Observed(observations.collect())
             }
-            6 => Write::Refused(vec![Refusal {
+            6 => Write::Refused(vec![AuditedRefusal {
                 member: self.member().into(),
                 reasons: [ReasonCode::NotMinority, ReasonCode::Held].into(),
-                numbers: Numbers::default(),
+                numbers: GuardValues::default(),
             }]),
             7..=10 => {
                 let member = self.member();
@@ -162,7 +167,7 @@ impl Pair {
                 Write::Withdraw(Withdrawal {
                     member: member.into(),
                     incarnation,
-                    by: Contradiction::Reads(PowerWord::On),
+                    by: Contradiction::Reads(PowerState::On),
                 })
             }
             22 => {
@@ -175,7 +180,11 @@ impl Pair {
                 Write::Withdraw(Withdrawal { member: member.into(), incarnation: self.life(member), by })
             }
             21 => {
-                let all = [Found::Good, Found::Bad(ReasonCode::BmcUnreachable), Found::Contradiction];
+                let all = [
+                    CheckFinding::Good,
+                    CheckFinding::Bad(ReasonCode::BmcUnreachable),
+                    CheckFinding::Contradiction,
+                ];
                 let checks =
                     (0..2).map(|_| Check { member: self.member().into(), found: self.dice.of(&all) });
                 Write::Checked(checks.collect())
@@ -191,7 +200,7 @@ impl Pair {
         }
     }
 
-    fn last(&mut self) -> Final {
+    fn last(&mut self) -> FinalRecord {
         let record = self.record();
         let sent = match self.memory.records.iter().find(|r| r.id == record) {
             Some(r) if !self.dice.once_in(20) => r.status == RecordStatus::Sent,
@@ -201,11 +210,11 @@ impl Pair {
             0 => ended(record, ReasonCode::NeverOff, sent),
             1 => ended(record, ReasonCode::PersonConfirmed, sent),
             _ if sent => success(record),
-            _ => Final {
-                outcome: Outcome::Success,
+            _ => FinalRecord {
+                outcome: RecordOutcome::Success,
                 reason: ReasonCode::AlreadyOff,
                 sent: false,
-                proof: Some(off(Ground::Watched)),
+                proof: Some(off(OffOrigin::Watched)),
                 ..success(record)
             },
         }

@@ -3,15 +3,15 @@
 use apelora_fencing::Write;
 use apelora_fencing::name::Incarnation;
 use apelora_maintenance::{FaultKind, Operation, Scope};
-use apelora_store::{Engine, Leader, NodeColumn, NodeRow, OffConfirmation, Store, Warning};
+use apelora_store::{Engine, LeaderHandle, NodeColumn, NodeRow, OffConfirmation, Store, Warning};
 use serde_json::Value;
 
 use super::permits::request;
 use super::rig::{HeldNode, away, commit, failed, intent, lead, online, record_id, success, watched};
 use crate::lab::{Lab, add, by_uuid, make_node, on_every_engine, operate, stamp, system, who};
 
-/// Proves a failed member off. Returns the warnings.
-async fn fence(leader: &Leader, member: &str, life: u64) -> Vec<Warning> {
+/// Stores a proof that the failed `member` is off. Returns the warnings from that write.
+async fn fence(leader: &LeaderHandle, member: &str, life: u64) -> Vec<Warning> {
     let record = record_id();
     let mut intent = intent(member, life, record);
     intent.uuid = None;
@@ -20,7 +20,7 @@ async fn fence(leader: &Leader, member: &str, life: u64) -> Vec<Warning> {
     commit(leader, Write::Final(success(record))).await.warnings
 }
 
-/// Returns the type of each entry of a node, and the reference of `fault` entries.
+/// Returns the type of each entry of `node`. A `fault` entry comes with the id of its fence record or proof.
 async fn entries(store: &Store, node: &str) -> Vec<(String, Value)> {
     let on = store.entries(&by_uuid(node)).await.unwrap().unwrap();
     crate::lab::assert_invariants(&on);

@@ -1,20 +1,20 @@
 //! Compares the database with the in-memory store of `apelora_fencing`, after random writes.
 //!
-//! The writes come from random leaders and operators, with takeovers and jumps of the clock. Answers, audit rows and
-//! state must be equal.
+//! The writes come from random leaders and operators, with takeovers and jumps of the clock. Answers, audit
+//! rows and state must be the same in both stores.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::{Epoch, HolderId, MemberName, RecordId};
 use apelora_fencing::record::{Boot, MemberRow, Persisted, ProofRow};
 use apelora_fencing::time::BootTime;
-use apelora_fencing::write::{CommitError, Found, Outcome};
+use apelora_fencing::write::{CheckFinding, CommitError, RecordOutcome};
 use apelora_fencing::{Limits, ReasonCode, Write};
 use apelora_maintenance::{Operation, Scope};
-use apelora_store::{AuditQuery, ConfirmError, Leader, LeaderConfig, OffConfirmation, Store};
+use apelora_store::{AuditQuery, ConfirmError, LeaderConfig, LeaderHandle, OffConfirmation, Store};
 use uuid::Uuid;
 
 use super::choice::Dice;
@@ -26,8 +26,10 @@ use crate::lab::{
 pub const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
 /// Members that have a node of the same name.
 const NODES: [&str; 2] = ["a", "b"];
-/// The step by which the clock jumps. All time limits lie between two multiples of it. It is much longer than
-/// the test takes, so real elapsed time never crosses a limit.
+/// How far the clock advances in one jump.
+///
+/// No time limit is a multiple of this step, and the step is much longer than the test's run time. So the
+/// real time that elapses during the test never causes a limit to be crossed.
 const LEAP: Duration = secs(300);
 const TOLERANCE: Duration = secs(100);
 
@@ -54,14 +56,14 @@ pub struct Pair {
     now: Duration,
     pub dice: Dice,
     holders: Vec<HolderId>,
-    leaders: Vec<Leader>,
+    leaders: Vec<LeaderHandle>,
     pub records: Vec<RecordId>,
     nodes: BTreeMap<&'static str, String>,
     /// Number of members with a node.
     bound: usize,
     held: BTreeMap<&'static str, Uuid>,
-    /// The latest result of each BMC check, which the in-memory store does not keep.
-    found: BTreeMap<MemberName, Found>,
+    /// The latest BMC check result of each member. Tracked here because the in-memory store does not keep it.
+    found: BTreeMap<MemberName, CheckFinding>,
     audited: usize,
     told: Vec<String>,
     seen: BTreeMap<&'static str, usize>,
@@ -119,7 +121,7 @@ impl Pair {
         let epoch = self.memory.campaign(self.now, me);
         self.told.push(format!("campaign {me:?}: {epoch:?}"));
         let leader = self.store.campaign(&self.config, me, Arc::<ManualClock>::default()).await.unwrap();
-        assert_eq!(leader.as_ref().map(Leader::epoch), epoch);
+        assert_eq!(leader.as_ref().map(LeaderHandle::epoch), epoch);
         self.leaders.extend(leader);
         // Each leader has its own connection.
         if self.leaders.len() > 4 {
@@ -130,7 +132,7 @@ impl Pair {
         }
     }
 
-    /// Usually the latest leader, sometimes a deposed one.
+    /// Picks a leader at random: usually the latest, sometimes a deposed one.
     fn leader(&mut self) -> Option<usize> {
         let last = self.leaders.len().checked_sub(1)?;
         Some(if self.dice.once_in(8) { self.dice.below(last + 1) } else { last })
@@ -190,7 +192,7 @@ impl Pair {
         let was = self.memory.members.get(&name).is_some_and(|m| m.distrusted);
         let by = who(Scope::System, "anna", "ops");
         let trusted = self.store.trust(&name, &by, "recabled", &stamp()).await;
-        if was && self.found.get(&name) == Some(&Found::Contradiction) {
+        if was && self.found.get(&name) == Some(&CheckFinding::Contradiction) {
             assert!(matches!(trusted, Err(ConfirmError::Refused(ReasonCode::Distrusted))), "{trusted:?}");
             return self.count("trust refused");
         }
@@ -250,7 +252,9 @@ impl Pair {
             (Write::Intent(_), Err(_)) => "intent refused",
             (Write::Permit(_), Ok(_)) => "permit",
             (Write::Permit(_), Err(_)) => "permit refused",
-            (Write::Final(_), Ok(_)) if rows.iter().any(|row| row.outcome == Some(Outcome::Success)) => {
+            (Write::Final(_), Ok(_))
+                if rows.iter().any(|row| row.outcome == Some(RecordOutcome::Success)) =>
+            {
                 "fenced"
             }
             (Write::Final(_), Ok(_)) => "not fenced",

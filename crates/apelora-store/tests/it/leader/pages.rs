@@ -1,7 +1,7 @@
 //! Tests of queries for status, restarts and inventory.
 
 use apelora_fencing::name::{Incarnation, MemberName};
-use apelora_fencing::recovery::{RecoveryRow, Step};
+use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::{ReasonCode, Write};
 use apelora_store::{AuditQuery, Direction, RecordQuery};
 
@@ -88,19 +88,29 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
             instance: "db".into(),
             target: Some("s2".into()),
             start: true,
-            step: Step::Planned,
+            step: RestartStep::Planned,
             attempts: 0,
             detail: String::new(),
         };
-        for step in [Step::Planned, Step::Moving, Step::Starting, Step::Done, Step::Done] {
+        for step in [
+            RestartStep::Planned,
+            RestartStep::Moving,
+            RestartStep::Starting,
+            RestartStep::Done,
+            RestartStep::Done,
+        ] {
             row.step = step;
             row.attempts += 1;
             leader.note_recovery(&row).await.unwrap();
             assert_eq!(store.recoveries(None).await.unwrap()[0].row, row);
         }
         assert_eq!(store.recoveries(Some(&"s2".into())).await.unwrap(), []);
-        let other =
-            RecoveryRow { incarnation: Incarnation(2), step: Step::GaveUp, detail: "no room".into(), ..row };
+        let other = RecoveryRow {
+            incarnation: Incarnation(2),
+            step: RestartStep::GaveUp,
+            detail: "no room".into(),
+            ..row
+        };
         leader.note_recovery(&other).await.unwrap();
         let recoveries = store.recoveries(Some(&"s1".into())).await.unwrap();
         assert_eq!(recoveries.len(), 2);
@@ -119,7 +129,7 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
     on_every_engine(|lab| async move {
         let store = lab.store().await;
         let day = 86_400;
-        let restart = |member: &str, life, step: Step| RecoveryRow {
+        let restart = |member: &str, life, step: RestartStep| RecoveryRow {
             member: member.into(),
             incarnation: Incarnation(life),
             project: "default".into(),
@@ -134,7 +144,7 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
         for member in ["s1", "s2"] {
             failed(&leader, member).await;
             commit(&leader, watched(member, 1)).await;
-            for step in Step::ALL {
+            for step in RestartStep::ALL {
                 leader.note_recovery(&restart(member, 1, step)).await.unwrap();
             }
         }
@@ -148,19 +158,19 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
         commit(&leader, away("s1")).await;
         assert_eq!(prune(30).await, 0);
         commit(&leader, watched("s1", 2)).await;
-        leader.note_recovery(&restart("s1", 2, Step::Done)).await.unwrap();
+        leader.note_recovery(&restart("s1", 2, RestartStep::Done)).await.unwrap();
         assert_eq!(prune(41).await, 0, "they are not old enough");
-        let ended = Step::ALL.into_iter().filter(|step| step.is_end()).count() as u64;
+        let ended = RestartStep::ALL.into_iter().filter(|step| step.is_end()).count() as u64;
         assert_eq!(prune(30).await, ended);
         let left = async |member: &str| {
             let rows = store.recoveries(Some(&member.into())).await.unwrap();
             rows.into_iter().map(|stored| (stored.row.incarnation.0, stored.row.step)).collect::<Vec<_>>()
         };
         let mut open: Vec<_> =
-            Step::ALL.into_iter().filter(|step| !step.is_end()).map(|step| (1, step)).collect();
-        open.push((2, Step::Done));
+            RestartStep::ALL.into_iter().filter(|step| !step.is_end()).map(|step| (1, step)).collect();
+        open.push((2, RestartStep::Done));
         assert_eq!(left("s1").await, open, "what has not ended stays, however old");
-        assert_eq!(left("s2").await.len(), Step::ALL.len());
+        assert_eq!(left("s2").await.len(), RestartStep::ALL.len());
         assert_eq!(prune(30).await, 0);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_proof").await, 3);
     })

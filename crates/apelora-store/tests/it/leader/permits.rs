@@ -1,28 +1,28 @@
 //! Creates permit requests for tests.
 //!
-//! Only the state machine of `apelora_fencing` can create one. So it runs here on a cluster of three with one offline
-//! member.
+//! Only the state machine of `apelora_fencing` can create a permit request. So this module runs the state
+//! machine on a three-member cluster with one member offline.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::event::{Outcome, Pass, ReadDone};
+use apelora_fencing::event::{EffectOutcome, Pass, ReadDone};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::lease::LeaseConfig;
 use apelora_fencing::map::{BmcMap, MapSha, MapState};
 use apelora_fencing::name::{Epoch, HolderId};
-use apelora_fencing::proof::{PermitRequest, PowerWord, Reported};
+use apelora_fencing::proof::{PermitRequest, PowerState, Reported};
 use apelora_fencing::record::{MemberRow, Persisted};
 use apelora_fencing::supervisor::{Leadership, Settings};
-use apelora_fencing::view::{ClusterView, Healing, Listed, SecondView, Status};
+use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, Effect, Event, Incarnation, Limits, RecordId, Supervisor, Ticket};
 use uuid::Uuid;
 
 const MEMBERS: [(&str, &str); 3] = [("s1", "Offline"), ("s2", "Online"), ("s3", "Online")];
 
-/// Returns one of two BMC maps that differ only in a space.
+/// Returns one of two BMC maps that differ only in whitespace.
 fn map(other: bool) -> BmcMap {
     let text = r#"{"members":{"s1":{"provider":"lima","address":"apelora-s1"}}}"#;
     let text = if other { format!("{text} ") } else { text.to_owned() };
@@ -34,7 +34,7 @@ pub fn map_sha(other: bool) -> MapSha {
     map(other).sha()
 }
 
-/// Returns a permit request for a record, under one of the two maps.
+/// Returns a permit request for `record`, based on the BMC map `map(other_map)`.
 pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
     let limits = Limits::PRODUCTION;
     let far = BootTime::new(Duration::from_secs(1_000_000));
@@ -61,19 +61,21 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
                     assert_eq!(request.record(), record);
                     return request;
                 }
-                Effect::Look(ticket) => answers.push(Event::Pass(Box::new(pass(ticket, now, &map, record)))),
-                Effect::Commit(ticket, _) => {
-                    answers.push(Event::Done(ticket, Outcome::Committed(Ok(Committed::Done))));
+                Effect::StartPass(ticket) => {
+                    answers.push(Event::Pass(Box::new(pass(ticket, now, &map, record))))
                 }
-                Effect::Open(ticket, ..) => answers.push(Event::Done(ticket, Outcome::Opened(Ok(())))),
+                Effect::Commit(ticket, _) => {
+                    answers.push(Event::Done(ticket, EffectOutcome::Committed(Ok(Committed::Done))));
+                }
+                Effect::Open(ticket, ..) => answers.push(Event::Done(ticket, EffectOutcome::Opened(Ok(())))),
                 Effect::Read(ticket, _) => {
                     let reported = Reported {
                         identity: RawIdentity::LabName("apelora-s1".into()),
-                        power: PowerWord::On,
+                        power: PowerState::On,
                         detail: String::new(),
                     };
                     let read = ReadDone { began: now, ended: now, result: Ok(reported) };
-                    answers.push(Event::Done(ticket, Outcome::Read(read)));
+                    answers.push(Event::Done(ticket, EffectOutcome::Read(read)));
                 }
                 Effect::Wake(at) => wake = at,
                 Effect::Close(_) | Effect::Renew => {}
@@ -94,7 +96,8 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
 
 fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass {
     let view = |responder: &str| {
-        let listed = MEMBERS.map(|(name, word)| Listed::new(name.into(), Status::from_word(word)));
+        let listed =
+            MEMBERS.map(|(name, word)| ListedMember::new(name.into(), ListedStatus::from_word(word)));
         ClusterView::new(now, responder.into(), Some("s2".into()), listed.into()).unwrap()
     };
     let row = |online| MemberRow {

@@ -7,11 +7,11 @@ use std::time::Duration;
 use apelora_fencing::name::{Epoch, Incarnation};
 use apelora_fencing::record::{ProofKind, RecordStatus};
 use apelora_fencing::time::BootTime;
-use apelora_fencing::write::{CommitError, Committed, Numbers, Refusal};
+use apelora_fencing::write::{AuditedRefusal, CommitError, Committed, GuardValues};
 use apelora_fencing::{Limits, ReasonCode, Write};
 use apelora_maintenance::Scope;
 use apelora_store::{
-    AuditQuery, Engine, Leader, LeaderConfig, OffConfirmation, ProofQuery, Store, VoidReason,
+    AuditQuery, Engine, LeaderConfig, LeaderHandle, OffConfirmation, ProofQuery, Store, VoidReason,
 };
 use tokio::task::JoinSet;
 
@@ -24,10 +24,10 @@ use crate::lab::{Lab, make_node, on_every_engine, stamp, who};
 
 /// Returns a write that creates an audit row.
 fn trace() -> Write {
-    let refusal = Refusal {
+    let refusal = AuditedRefusal {
         member: "a".into(),
         reasons: [ReasonCode::NotMinority].into(),
-        numbers: Numbers::default(),
+        numbers: GuardValues::default(),
     };
     Write::Refused(vec![refusal])
 }
@@ -42,7 +42,7 @@ fn word(life: u64) -> OffConfirmation {
     }
 }
 
-/// Counts the rows that a refused write must not change.
+/// Returns row counts and lock counters, which must be the same before and after a refused write.
 async fn fingerprint(lab: &Lab) -> Vec<i64> {
     let mut numbers = Vec::new();
     for table in ["apelora_leader_lease", "apelora_member", "apelora_fence_record"] {
@@ -207,7 +207,7 @@ async fn an_expired_lease_is_neither_renewed_nor_written_under() {
         assert_eq!(fingerprint(&lab).await, before);
         let again = store.campaign(&config(), me, clock).await.unwrap().unwrap();
         assert_eq!(again.epoch(), Epoch(2), "a fresh acquisition, not a renewal");
-        // An old `Leader` value of the same process has an old epoch.
+        // An old `LeaderHandle` value of the same process has an old epoch.
         assert_eq!(leader.commit(online("a")).await.result, Err(CommitError::Deposed));
         again.resign().await;
         let lease = store.lease().await.unwrap();
@@ -229,7 +229,7 @@ async fn of_twenty_campaigners_one_leads_and_the_epoch_only_grows() {
                     store.campaign(&config(), holder(), Arc::<ManualClock>::default()).await
                 });
             }
-            let mut leaders: Vec<Leader> =
+            let mut leaders: Vec<LeaderHandle> =
                 campaigns.join_all().await.into_iter().filter_map(Result::unwrap).collect();
             assert_eq!(leaders.len(), 1, "round {round}");
             assert_eq!(leaders.pop().unwrap().epoch(), Epoch(round));

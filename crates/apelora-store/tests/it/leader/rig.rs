@@ -7,17 +7,21 @@ use std::time::Duration;
 
 use apelora_fencing::identity::{MappedIdentity, RawIdentity, SystemUuid};
 use apelora_fencing::lease::{
-    HostRow, HostState, LeaseConfig, LeaseDeadProof, LeaseHost, LeaseReading, LeaseSeen, LeaseWatch, Observer,
+    HostRow, HostState, LeaseConfig, LeaseDeadProof, LeaseHost, LeaseReading, LeaseWatch, Observer,
+    RecordedLease,
 };
 use apelora_fencing::map::Provider;
 use apelora_fencing::name::{HolderId, Incarnation, MemberName, RecordId};
-use apelora_fencing::proof::{Ground, OffStreak, PowerOffProof, PowerWord, Reading, Reported, SendAnswer};
+use apelora_fencing::proof::{
+    OffOrigin, OffStreak, PowerOffProof, PowerState, Reading, Reported, SendAnswer,
+};
 use apelora_fencing::time::{BootTime, Clock};
 use apelora_fencing::write::{
-    Details, Evidence, Final, Intent, NewProof, Numbers, Observation, Outcome, ProofGround, Saw, Seen,
+    Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, NewProof, Observation, ObservedMember,
+    OnlineDetails, ProofSource, RecordOutcome,
 };
 use apelora_fencing::{Limits, ReasonCode, Ticket, Write};
-use apelora_store::{Leader, LeaderConfig, NodeChange, NodeColumn, NodePatch, Store, WriteResult};
+use apelora_store::{LeaderConfig, LeaderHandle, NodeChange, NodeColumn, NodePatch, Store, WriteResult};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -57,16 +61,16 @@ pub fn record_id() -> RecordId {
 }
 
 /// Takes the lease with the production limits.
-pub async fn lead(store: &Store) -> Leader {
+pub async fn lead(store: &Store) -> LeaderHandle {
     lead_as(store, &config()).await
 }
 
-pub async fn lead_as(store: &Store, config: &LeaderConfig) -> Leader {
+pub async fn lead_as(store: &Store, config: &LeaderConfig) -> LeaderHandle {
     store.campaign(config, holder(), Arc::<ManualClock>::default()).await.unwrap().expect("nobody leads")
 }
 
 /// Commits a write that must succeed.
-pub async fn commit(leader: &Leader, write: Write) -> WriteResult {
+pub async fn commit(leader: &LeaderHandle, write: Write) -> WriteResult {
     let done = leader.commit(write).await;
     assert!(done.result.is_ok(), "{done:?}");
     done
@@ -77,19 +81,19 @@ pub fn uuid(n: u8) -> SystemUuid {
 }
 
 pub fn online(member: &str) -> Write {
-    seen(member, Seen::Online(Details::default()))
+    seen(member, ObservedMember::Online(OnlineDetails::default()))
 }
 
 pub fn away(member: &str) -> Write {
-    seen(member, Seen::Away(None))
+    seen(member, ObservedMember::Away(None))
 }
 
-fn seen(member: &str, seen: Seen) -> Write {
+fn seen(member: &str, seen: ObservedMember) -> Write {
     Write::Observed(vec![Observation { member: member.into(), seen }])
 }
 
-/// Stores that a member was online and failed.
-pub async fn failed(leader: &Leader, member: &str) {
+/// Records that `member` was online and then went offline.
+pub async fn failed(leader: &LeaderHandle, member: &str) {
     commit(leader, online(member)).await;
     commit(leader, away(member)).await;
 }
@@ -103,7 +107,7 @@ pub fn intent(member: &str, incarnation: u64, record: RecordId) -> Intent {
         provider: Provider::Redfish,
         target: "10.0.0.11:443/redfish/v1/Systems/1".into(),
         map: map_sha(false),
-        numbers: Numbers {
+        numbers: GuardValues {
             offline_for: secs(35),
             members_total: 4,
             members_offline: 1,
@@ -114,14 +118,14 @@ pub fn intent(member: &str, incarnation: u64, record: RecordId) -> Intent {
 }
 
 /// Returns a proof with two Off readings, the first one at 10 s.
-pub fn off(ground: Ground) -> PowerOffProof {
+pub fn off(ground: OffOrigin) -> PowerOffProof {
     let limits = Limits::PRODUCTION;
     let mut streak = OffStreak::new(ground);
     let at = |ms| BootTime::new(Duration::from_millis(ms));
     let reading = |began: u64| {
         let reported = Reported {
             identity: RawIdentity::Text(uuid(7).to_string()),
-            power: PowerWord::Off,
+            power: PowerState::Off,
             detail: String::new(),
         };
         let times = (at(began), at(began + 500));
@@ -133,42 +137,42 @@ pub fn off(ground: Ground) -> PowerOffProof {
 }
 
 /// Returns the write that closes the record of a successful power-off.
-pub fn success(record: RecordId) -> Final {
+pub fn success(record: RecordId) -> FinalRecord {
     let sent_at = BootTime::new(secs(9));
     let saw = |ms, what| Evidence { offset: Duration::from_millis(ms), what, detail: "200".into() };
-    Final {
+    FinalRecord {
         record,
-        outcome: Outcome::Success,
+        outcome: RecordOutcome::Success,
         reason: ReasonCode::PoweredOff,
         sent: true,
-        proof: Some(off(Ground::Sent(sent_at))),
+        proof: Some(off(OffOrigin::Sent(sent_at))),
         evidence: vec![
-            saw(300, Saw::Opened),
-            saw(700, Saw::Power(PowerWord::On)),
-            saw(1_000, Saw::Sent(SendAnswer::Accepted)),
-            saw(2_500, Saw::Power(PowerWord::Off)),
-            saw(4_000, Saw::Power(PowerWord::Off)),
+            saw(300, EvidenceKind::Opened),
+            saw(700, EvidenceKind::Power(PowerState::On)),
+            saw(1_000, EvidenceKind::Sent(SendAnswer::Accepted)),
+            saw(2_500, EvidenceKind::Power(PowerState::Off)),
+            saw(4_000, EvidenceKind::Power(PowerState::Off)),
         ],
     }
 }
 
 /// Returns the write that closes the record of a failed power-off.
-pub fn ended(record: RecordId, reason: ReasonCode, sent: bool) -> Final {
-    let outcome = if sent { Outcome::Failed } else { Outcome::Refused };
-    Final { record, outcome, reason, sent, proof: None, evidence: Vec::new() }
+pub fn ended(record: RecordId, reason: ReasonCode, sent: bool) -> FinalRecord {
+    let outcome = if sent { RecordOutcome::Failed } else { RecordOutcome::Refused };
+    FinalRecord { record, outcome, reason, sent, proof: None, evidence: Vec::new() }
 }
 
 pub fn watched(member: &str, incarnation: u64) -> Write {
     Write::Proof(NewProof {
         member: member.into(),
         incarnation: Incarnation(incarnation),
-        ground: ProofGround::Watched(off(Ground::Watched)),
+        ground: ProofSource::Watched(off(OffOrigin::Watched)),
     })
 }
 
 /// Returns a storage lease, as seen while its member was online.
-pub fn lease_seen() -> LeaseSeen {
-    LeaseSeen { lockspace: "vg0".into(), host_id: 1, generation: 4, owner_name: "host-1".into() }
+pub fn lease_seen() -> RecordedLease {
+    RecordedLease { lockspace: "vg0".into(), host_id: 1, generation: 4, owner_name: "host-1".into() }
 }
 
 /// Returns a proof that the storage lease of the member `a` is dead.
@@ -221,7 +225,7 @@ pub fn lease_dead(member: &str, incarnation: u64) -> Write {
     Write::Proof(NewProof {
         member: member.into(),
         incarnation: Incarnation(incarnation),
-        ground: ProofGround::LeaseDead(dead()),
+        ground: ProofSource::LeaseDead(dead()),
     })
 }
 
@@ -232,7 +236,7 @@ pub struct HeldNode {
 }
 
 impl HeldNode {
-    /// Locks a node by starting a change that blocks until it is released.
+    /// Locks a node by starting a change that blocks until [`Self::unlock`] is called.
     pub async fn lock(store: &Store, uuid: &str) -> Self {
         let (locked, is_locked) = oneshot::channel();
         let (free, is_free) = oneshot::channel::<()>();

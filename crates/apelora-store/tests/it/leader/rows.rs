@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use apelora_fencing::name::Incarnation;
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::{ProofKind, RecordStatus};
-use apelora_fencing::restart::{Evacuate, Instance};
+use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::write::{
-    AuditAction, Check, CommitError, Committed, Contradiction, Details, Found, Numbers, Refusal, Withdrawal,
+    AuditAction, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction, GuardValues,
+    OnlineDetails, Withdrawal,
 };
 use apelora_fencing::{ReasonCode, Write};
 use apelora_maintenance::Scope;
@@ -57,7 +58,7 @@ pub fn instance(name: &str, member: &str) -> Instance {
     }
 }
 
-/// Whether the member's valid proof says that it was seen alive afterwards.
+/// Whether the member's valid proof is marked to show that the member was later seen alive.
 async fn is_marked_alive(store: &Store, member: &str) -> bool {
     let stored = store.persisted(&config()).await.unwrap();
     stored.members[&member.into()].standing_proof().unwrap().seen_alive
@@ -73,8 +74,8 @@ fn word(member: &str, shown: u64) -> OffConfirmation {
     }
 }
 
-/// Evidence is timed from the decision, but the record begins only when the intent is stored. If that was
-/// slow, the evidence must still not be dated after the end of the record.
+/// Evidence times are offsets from the power-off decision, but the fence record opens only when the intent is
+/// stored. Even if storing is slow, no evidence may be dated later than the closing of the record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nothing_is_seen_after_the_end_of_its_record() {
     on_every_engine(|lab| async move {
@@ -268,10 +269,10 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
         let leader = lead(&store).await;
-        let refusal = Refusal {
+        let refusal = AuditedRefusal {
             member: "a".into(),
             reasons: [ReasonCode::NotMinority, ReasonCode::OfflineTooShort].into(),
-            numbers: Numbers { members_total: 4, members_offline: 2, ..Numbers::default() },
+            numbers: GuardValues { members_total: 4, members_offline: 2, ..GuardValues::default() },
         };
         let done = commit(&leader, Write::Refused(vec![refusal])).await;
         let row = &trail(&store, "a").await[0];
@@ -281,15 +282,15 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         assert_eq!(evidence(row)["guards"]["members_offline"], 2);
 
         let check = |found| Write::Checked(vec![Check { member: "a".into(), found }]);
-        commit(&leader, check(Found::Good)).await;
-        commit(&leader, check(Found::Bad(ReasonCode::TlsExpired))).await;
+        commit(&leader, check(CheckFinding::Good)).await;
+        commit(&leader, check(CheckFinding::Bad(ReasonCode::TlsExpired))).await;
         let row = &trail(&store, "a").await[0];
         assert_eq!((row.outcome.as_str(), row.reason_code.as_deref()), ("failed", Some("tls_expired")));
         commit(&leader, online("a")).await;
         let stored = store.stored_members().await.unwrap();
         let found = stored[0].check.clone().unwrap();
         assert_eq!((found.found.as_str(), found.reason.as_deref()), ("bad", Some("tls_expired")));
-        commit(&leader, check(Found::Contradiction)).await;
+        commit(&leader, check(CheckFinding::Contradiction)).await;
         assert!(store.stored_members().await.unwrap()[0].row.distrusted);
         assert_eq!(trail(&store, "a").await[0].action, "cluster.bmc.distrusted");
         let by = who(Scope::System, "anna", "ops");
@@ -298,7 +299,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
             matches!(refused, Err(ConfirmError::Refused(ReasonCode::Distrusted))),
             "it contradicts still"
         );
-        commit(&leader, check(Found::Good)).await;
+        commit(&leader, check(CheckFinding::Good)).await;
         assert!(store.trust(&"a".into(), &by, "recabled", &stamp()).await.unwrap());
         assert!(!store.trust(&"a".into(), &by, "again", &stamp()).await.unwrap(), "it is trusted already");
         assert!(!store.trust(&"nobody".into(), &by, "", &stamp()).await.unwrap());
@@ -310,9 +311,9 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
 
         let leases = apelora_fencing::write::Observation {
             member: "a".into(),
-            seen: apelora_fencing::write::Seen::Online(Details {
+            seen: apelora_fencing::write::ObservedMember::Online(OnlineDetails {
                 leases: vec![lease_seen()],
-                ..Details::default()
+                ..OnlineDetails::default()
             }),
         };
         commit(&leader, Write::Observed(vec![leases])).await;
@@ -336,7 +337,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         let withdrawal = Withdrawal {
             member: "b".into(),
             incarnation: Incarnation(1),
-            by: Contradiction::Reads(PowerWord::On),
+            by: Contradiction::Reads(PowerState::On),
         };
         commit(&leader, Write::Withdraw(withdrawal)).await;
         let row = &trail(&store, "b").await[0];

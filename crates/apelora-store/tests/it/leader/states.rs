@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apelora_fencing::condition::MemberState::{self, Healthy, Locked, Silent};
-use apelora_store::{Leader, Store};
+use apelora_store::{LeaderHandle, Store};
 use serde_json::json;
 
 use super::rig::lead;
@@ -11,7 +11,7 @@ use crate::lab::on_every_engine;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-async fn publish(leader: &Leader, members: &[(&str, MemberState)]) {
+async fn publish(leader: &LeaderHandle, members: &[(&str, MemberState)]) {
     let member = |(name, state): &(&str, MemberState)| {
         json!({
             "member": name, "action": "refuse", "sentence": "", "guards": [], "check": null, "instances": [],
@@ -26,7 +26,7 @@ async fn publish(leader: &Leader, members: &[(&str, MemberState)]) {
     leader.publish(&document.to_string()).await.unwrap();
 }
 
-/// Returns each state, and whether it still lasts.
+/// Returns the recorded member states, each with the member's name and whether it is the current state.
 async fn states(store: &Store) -> Vec<(String, MemberState, bool)> {
     let states = store.member_states(None, DAY).await.unwrap();
     states.into_iter().map(|past| (past.member.to_string(), past.state, past.ended.is_none())).collect()

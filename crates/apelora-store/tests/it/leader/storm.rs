@@ -6,7 +6,7 @@ use apelora_fencing::name::Incarnation;
 use apelora_fencing::write::{CommitError, Committed};
 use apelora_fencing::{Limits, ReasonCode, Write};
 use apelora_maintenance::{Denial, Operation, Scope, plan};
-use apelora_store::{Leader, LeaderConfig, NodeChange, NodeKey, OffConfirmation, Store};
+use apelora_store::{LeaderConfig, LeaderHandle, NodeChange, NodeKey, OffConfirmation, Store};
 use tokio::task::JoinSet;
 
 use super::permits::request;
@@ -16,7 +16,7 @@ use crate::lab::{make_node, on_every_engine, operate, set, stamp, system, who};
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const ROUNDS: u64 = 5;
 
-/// Accepts errors about a missing or replaced node, but no database errors.
+/// Panics if `done` is a database error. Errors about a missing or replaced node are allowed.
 fn must_be_decided<T: std::fmt::Debug, E: std::fmt::Display>(done: Result<T, E>) {
     if let Err(why) = done {
         let why = why.to_string();
@@ -35,7 +35,7 @@ async fn delete(store: &Store, name: &str) {
     must_be_decided(done);
 }
 
-/// Sets and clears the flag on the node that has this name at the moment, as the API does.
+/// Sets and clears the maintenance flag, as API clients would, on whichever node is currently called `name`.
 async fn people(store: Store, name: &'static str) {
     for _ in 0..6 {
         let Some(row) = store.node(&NodeKey::Name(name.to_owned()), &[]).await.unwrap() else { continue };
@@ -66,7 +66,7 @@ async fn word(store: Store, name: &'static str, life: u64) {
 }
 
 /// Switches a member off, unless an operator has already confirmed that it is off.
-async fn power_off(leader: &Leader, name: &'static str, life: u64) {
+async fn power_off(leader: &LeaderHandle, name: &'static str, life: u64) {
     let record = record_id();
     let mut intent = intent(name, life, record);
     intent.uuid = None;

@@ -1,10 +1,10 @@
-//! Changes by others during a recovery, such as returning members and moved instances.
+//! Tests of outside changes during a recovery, such as a member coming back or somebody moving an instance.
 
 use std::time::Duration;
 
-use apelora_fencing::proof::PowerWord;
-use apelora_fencing::recovery::{RecoveryRow, Step};
-use apelora_lab::incus::{InstancePlan, Lease};
+use apelora_fencing::proof::PowerState;
+use apelora_fencing::recovery::{RecoveryRow, RestartStep};
+use apelora_lab::incus::{InstancePlan, VolumeLocking};
 
 use super::harness::RecoveryHarness;
 use crate::notice::Notice;
@@ -18,7 +18,7 @@ fn plan(name: &str, member: &str) -> InstancePlan {
 async fn starting(lab: &RecoveryHarness) {
     lab.fence("s3").await;
     let is = |harness: &Harness| {
-        harness.database.restarts.lock().unwrap().iter().any(|r| r.step == Step::Starting)
+        harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
     };
     lab.harness.wait(60, "a start", is).await;
 }
@@ -41,7 +41,7 @@ async fn pools_that_cannot_be_read_for_a_moment_make_no_volume_local() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_removed_in_the_middle_leaves_nobody_in_the_dark() {
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(100));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(100));
     })
     .await;
     let mut worker = lab.settled().await;
@@ -51,17 +51,17 @@ async fn a_member_that_is_removed_in_the_middle_leaves_nobody_in_the_dark() {
     let told = waits(worker.notices());
     assert_eq!(told.len(), 1, "{told:?}");
     assert!(
-        told[0].contains("1 instances of s3") && told[0].contains("does not list it any more"),
+        told[0].contains("1 instance of s3") && told[0].contains("does not list it any more"),
         "{}",
         told[0]
     );
-    assert_eq!((lab.row("default", "db").step, lab.runs("default", "db").len()), (Step::Starting, 0));
+    assert_eq!((lab.row("default", "db").step, lab.runs("default", "db").len()), (RestartStep::Starting, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn healing_that_is_switched_on_in_the_middle_is_told_and_waited_out() {
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(60));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(60));
     })
     .await;
     let mut worker = lab.settled().await;
@@ -82,7 +82,7 @@ async fn healing_that_is_switched_on_in_the_middle_is_told_and_waited_out() {
 async fn a_restart_continues_as_soon_as_a_pass_allows_it() {
     for delay in (0..5_000).step_by(1_000) {
         let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
-            plan.lease = Lease::Exclusive(Duration::from_secs(30));
+            plan.lease = VolumeLocking::Exclusive(Duration::from_secs(30));
         })
         .await;
         let _worker = lab.settled().await;
@@ -100,7 +100,7 @@ async fn a_restart_continues_as_soon_as_a_pass_allows_it() {
 #[tokio::test(start_paused = true)]
 async fn what_goes_on_from_a_second_dead_member_is_not_called_left_to_somebody() {
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(200));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(200));
     })
     .await;
     let mut worker = lab.settled().await;
@@ -124,7 +124,7 @@ async fn what_goes_on_from_a_second_dead_member_is_not_called_left_to_somebody()
 #[tokio::test(start_paused = true)]
 async fn what_was_moved_before_a_proof_was_withdrawn_is_started_after_the_next_proof() {
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(60));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(60));
     })
     .await;
     let _worker = lab.settled().await;
@@ -132,48 +132,49 @@ async fn what_was_moved_before_a_proof_was_withdrawn_is_started_after_the_next_p
     let set_power = |power| {
         lab.harness.bmcs.power.lock().unwrap().insert("s3".into(), power);
     };
-    set_power(PowerWord::On);
+    set_power(PowerState::On);
     lab.harness.wait(60, "the withdrawal", |harness| !harness.is_fenced("s3")).await;
     wait_secs(100).await;
     assert_eq!(lab.runs("default", "db").len(), 0, "nothing is started without a proof");
-    set_power(PowerWord::Off);
+    set_power(PowerState::Off);
     lab.person_says_off("s3");
     let runs = |harness: &Harness| {
-        harness.database.restarts.lock().unwrap().iter().any(|row| row.step == Step::Done)
+        harness.database.restarts.lock().unwrap().iter().any(|row| row.step == RestartStep::Done)
     };
     lab.harness.wait(60, "the start after the next proof", runs).await;
     lab.assert_restarted("default", "db", "s3");
 }
 
-/// The instance's target fails while it is unknown whether the old server still runs the instance.
+/// An instance is moved to a second member, which then fails too. It is unknown whether the first member
+/// still runs the instance.
 #[tokio::test(start_paused = true)]
 async fn what_may_run_on_an_earlier_server_waits_for_news_of_it() {
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(60));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(60));
     })
     .await;
     let _worker = lab.settled().await;
     starting(&lab).await;
     let target = lab.row("default", "db").target.unwrap();
-    lab.harness.bmcs.power.lock().unwrap().insert("s3".into(), PowerWord::On);
+    lab.harness.bmcs.power.lock().unwrap().insert("s3".into(), PowerState::On);
     lab.harness.wait(60, "the withdrawal", |harness| !harness.is_fenced("s3")).await;
     wait_secs(100).await;
     lab.fence(target.as_str()).await;
     wait_secs(100).await;
     let row = lab.row("default", "db");
-    assert_eq!((&row.member, row.step, lab.runs("default", "db").len()), (&target, Step::Planned, 0));
+    assert_eq!((&row.member, row.step, lab.runs("default", "db").len()), (&target, RestartStep::Planned, 0));
     assert_eq!(row.detail, "It may still run on s3, which is neither Online nor proven off.");
     lab.heal("s3");
     lab.wait_ended(120, 2).await;
     lab.assert_restarted("default", "db", target.as_str());
 }
 
-/// Two servers failed one after the other. Then the BMC of the first one reads On, while the restart from the second is
-/// in progress.
+/// Two servers fail one after the other. While the second server's instances are being restarted, the first
+/// server's BMC reads On.
 #[tokio::test(start_paused = true)]
 async fn a_restart_from_a_second_server_needs_the_proof_of_the_first_one_too() {
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(300));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(300));
     })
     .await;
     let _worker = lab.settled().await;
@@ -184,10 +185,10 @@ async fn a_restart_from_a_second_server_needs_the_proof_of_the_first_one_too() {
     lab.fence(target.as_str()).await;
     let goes_on = |harness: &Harness| {
         let rows = harness.database.restarts.lock().unwrap();
-        rows.iter().any(|row| row.member == target && row.step == Step::Starting)
+        rows.iter().any(|row| row.member == target && row.step == RestartStep::Starting)
     };
     lab.harness.wait(60, "the restart from the second server", goes_on).await;
-    lab.harness.bmcs.power.lock().unwrap().insert("s3".into(), PowerWord::On);
+    lab.harness.bmcs.power.lock().unwrap().insert("s3".into(), PowerState::On);
     lab.harness.wait(60, "the withdrawal", |harness| !harness.is_fenced("s3")).await;
     wait_secs(400).await;
     assert_eq!(lab.runs("default", "db").len(), 0, "it may still run on s3");
@@ -200,7 +201,7 @@ async fn a_restart_from_a_second_server_needs_the_proof_of_the_first_one_too() {
 async fn what_was_moved_before_a_member_came_back_is_started_when_it_fails_again() {
     for obstacle in [None, Some("somebody stopped it"), Some("it may run on s2")] {
         let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
-            plan.lease = Lease::Exclusive(Duration::from_secs(300));
+            plan.lease = VolumeLocking::Exclusive(Duration::from_secs(300));
         })
         .await;
         let mut worker = lab.settled().await;
@@ -208,7 +209,7 @@ async fn what_was_moved_before_a_member_came_back_is_started_when_it_fails_again
         lab.heal("s3");
         lab.wait_ended(120, 1).await;
         let lost = lab.row("default", "db");
-        assert_eq!(lost.step, Step::ProofLost);
+        assert_eq!(lost.step, RestartStep::ProofLost);
         // Wait for the member to boot: until then, its old storage lease may still count.
         wait_secs(60).await;
         match obstacle {
@@ -252,13 +253,13 @@ async fn what_had_no_place_and_was_moved_by_hand_ends() {
     lab.fence("s3").await;
     lab.harness.wait(60, "a row", |harness| !harness.database.restarts.lock().unwrap().is_empty()).await;
     wait_secs(20).await;
-    assert_eq!(lab.row("default", "huge").step, Step::Planned);
+    assert_eq!(lab.row("default", "huge").step, RestartStep::Planned);
     let body = serde_json::json!({"migration": true});
     let path = "/1.0/instances/huge?project=default&target=s4";
     lab.cluster.ask("s1", "POST", path, Some(&body)).await.unwrap();
     lab.wait_ended(120, 1).await;
     let row = lab.row("default", "huge");
-    assert!(row.step == Step::GaveUp && row.detail.contains("somebody moved it to s4"), "{row:?}");
+    assert!(row.step == RestartStep::GaveUp && row.detail.contains("somebody moved it to s4"), "{row:?}");
     assert!(worker.notice_kinds().contains(&"recovered"));
 }
 
@@ -271,7 +272,7 @@ async fn a_member_that_boots_and_is_still_listed_offline_runs_nothing_twice() {
         let plans: Vec<_> = names.iter().map(|name| plan(name, "s3").memory(64)).collect();
         let lab = RecoveryHarness::with(&plans, |plan| {
             plan.boot_time = Duration::from_secs(1);
-            plan.lease = Lease::Shared;
+            plan.lease = VolumeLocking::Shared;
         })
         .await;
         let _worker = lab.settled().await;
@@ -297,7 +298,7 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
     for delay in (0..5_000).step_by(1_000) {
         let lab = RecoveryHarness::with(&[plan("db", "s3"), plan("web", "s3")], |plan| {
             plan.boot_time = Duration::from_secs(1);
-            plan.lease = Lease::Exclusive(Duration::from_secs(30));
+            plan.lease = VolumeLocking::Exclusive(Duration::from_secs(30));
         })
         .await;
         let mut worker = lab.settled().await;
@@ -340,8 +341,8 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
             "{condition:?}"
         );
         // Only instances that were already started run.
-        let open: Vec<_> = lab.rows().into_iter().filter(|row| row.step != Step::Done).collect();
-        assert!(!open.is_empty() && open.iter().all(|row| row.step < Step::Done), "{open:?}");
+        let open: Vec<_> = lab.rows().into_iter().filter(|row| row.step != RestartStep::Done).collect();
+        assert!(!open.is_empty() && open.iter().all(|row| row.step < RestartStep::Done), "{open:?}");
         for row in &open {
             assert_eq!(lab.runs("default", &row.instance).len(), 0, "{row:?}");
         }
@@ -366,7 +367,7 @@ async fn a_member_that_tells_nothing_of_its_instances_is_told_of_by_day() {
     wait_secs(250).await;
     let told: Vec<_> = worker.notices().iter().filter(|n| n.kind() == "instances_unreadable").collect();
     assert_eq!(told.len(), 1);
-    assert!(told[0].to_string().contains("s3 is Online and does not tell"), "{}", told[0]);
+    assert!(told[0].to_string().contains("s3 is Online but does not list"), "{}", told[0]);
     lab.cluster.set_mute("s3", false).unwrap();
     wait_secs(70).await;
     assert!(worker.notice_kinds().contains(&"instances_readable"));
@@ -375,7 +376,7 @@ async fn a_member_that_tells_nothing_of_its_instances_is_told_of_by_day() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_back_and_evacuated_is_left_and_told_of() {
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(600));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(600));
     })
     .await;
     let first = lab.settled().await;
@@ -390,7 +391,7 @@ async fn a_member_that_is_back_and_evacuated_is_left_and_told_of() {
     wait_secs(200).await;
     assert_eq!(lab.times("default", "db").1, started, "nothing is started for a member that may be back");
     lab.wait_ended(60, 1).await;
-    assert_eq!(lab.row("default", "db").step, Step::ProofLost);
+    assert_eq!(lab.row("default", "db").step, RestartStep::ProofLost);
     let told: Vec<_> = worker.notices().iter().map(ToString::to_string).collect();
     assert!(told.iter().any(|line| line.starts_with("DANGER") && line.contains("may run on s3")), "{told:?}");
 }
@@ -399,13 +400,14 @@ async fn a_member_that_is_back_and_evacuated_is_left_and_told_of() {
 async fn an_instance_that_the_certificate_does_not_show_any_more_is_told_of() {
     let plans = [InstancePlan::new("team", "db", "s3")];
     let lab =
-        RecoveryHarness::with(&plans, |plan| plan.lease = Lease::Exclusive(Duration::from_secs(600))).await;
+        RecoveryHarness::with(&plans, |plan| plan.lease = VolumeLocking::Exclusive(Duration::from_secs(600)))
+            .await;
     let mut worker = lab.settled().await;
     starting(&lab).await;
     lab.restrict(&["default"]);
     wait_secs(200).await;
     let row = lab.row("team", "db");
-    assert!(row.step == Step::Starting && row.detail.contains("restricted"), "{row:?}");
+    assert!(row.step == RestartStep::Starting && row.detail.contains("restricted"), "{row:?}");
     // Count only listing errors: the start in progress may also have been refused and reported.
     let told: Vec<_> = worker.notices().iter().map(ToString::to_string).collect();
     let unread =

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use apelora_fencing::recovery::Step;
-use apelora_lab::incus::{ApiFault, InstancePlan, Lease};
+use apelora_fencing::recovery::RestartStep;
+use apelora_lab::incus::{ApiFault, InstancePlan, VolumeLocking};
 
 use super::harness::RecoveryHarness;
 use crate::notice::Notice;
-use crate::shell::tests::fakes::BmcFault;
+use crate::shell::tests::fakes::FakeBmcFault;
 use crate::shell::tests::harness::{Harness, MEMBERS, wait_secs};
 
 fn plan(name: &str, member: &str) -> InstancePlan {
@@ -16,7 +16,7 @@ fn plan(name: &str, member: &str) -> InstancePlan {
 
 #[tokio::test(start_paused = true)]
 async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
-    let lease = Lease::Exclusive(Duration::from_secs(140));
+    let lease = VolumeLocking::Exclusive(Duration::from_secs(140));
     let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| plan.lease = lease).await;
     let mut worker = lab.settled().await;
     lab.fence("s3").await;
@@ -24,7 +24,7 @@ async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
         |harness: &Harness| harness.database.restarts.lock().unwrap().iter().any(|row| row.attempts >= 3);
     lab.harness.wait(120, "failed starts", waits).await;
     let row = lab.row("default", "db");
-    assert_eq!(row.step, Step::Starting);
+    assert_eq!(row.step, RestartStep::Starting);
     assert!(row.detail.contains("lvchange"), "{}", row.detail);
     wait_secs(6).await;
     let told = lab.instance_status("s3", "default", "db").sentence;
@@ -40,7 +40,7 @@ async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_returns_while_its_storage_is_locked_ends_the_recovery_loudly() {
-    let lease = Lease::Exclusive(Duration::from_secs(1_000));
+    let lease = VolumeLocking::Exclusive(Duration::from_secs(1_000));
     let lab = RecoveryHarness::with(&[plan("db", "s3"), plan("local", "s3").on_pool("local")], |plan| {
         plan.lease = lease;
     })
@@ -56,7 +56,7 @@ async fn a_member_that_returns_while_its_storage_is_locked_ends_the_recovery_lou
     lab.wait_ended(120, 2).await;
     wait_secs(30).await;
     let row = lab.row("default", "db");
-    assert_eq!(row.step, Step::ProofLost);
+    assert_eq!(row.step, RestartStep::ProofLost);
     assert!(row.detail.contains("may run on s3 still"), "{}", row.detail);
     let gave_up = worker.notices().iter().find(|n| matches!(n, Notice::GaveUp { doubtful: true, .. }));
     assert!(gave_up.is_some_and(|n| n.to_string().starts_with("DANGER: ")));
@@ -97,9 +97,9 @@ async fn a_member_that_returns_at_any_moment_runs_nothing_twice() {
 #[tokio::test(start_paused = true)]
 async fn a_person_who_was_wrong_is_told_loudly_when_the_member_is_back() {
     // With shared storage locks, an instance can run twice.
-    let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| plan.lease = Lease::Shared).await;
+    let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| plan.lease = VolumeLocking::Shared).await;
     let mut worker = lab.settled().await;
-    lab.harness.bmcs.faults.lock().unwrap().insert("s3".into(), BmcFault::Refuses);
+    lab.harness.bmcs.faults.lock().unwrap().insert("s3".into(), FakeBmcFault::Refuses);
     lab.cluster.cut("s3").unwrap();
     wait_secs(90).await;
     assert!(!lab.harness.is_fenced("s3") && lab.rows().is_empty(), "nothing without a proof");
@@ -122,14 +122,14 @@ async fn a_person_who_was_wrong_is_told_loudly_when_the_member_is_back() {
 #[tokio::test(start_paused = true)]
 async fn a_suspend_in_the_middle_starts_nothing_on_old_knowledge() {
     let lab = RecoveryHarness::with(&[plan("a", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(60));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(60));
     })
     .await;
     let _worker = lab.settled().await;
     lab.fence("s3").await;
     lab.harness
         .wait(60, "moved", |harness| {
-            harness.database.restarts.lock().unwrap().iter().any(|r| r.step == Step::Starting)
+            harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
         })
         .await;
     lab.harness.clock.suspend(90);
@@ -140,13 +140,13 @@ async fn a_suspend_in_the_middle_starts_nothing_on_old_knowledge() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_cannot_be_read_delays_and_nothing_more() {
-    let lease = Lease::Exclusive(Duration::from_secs(40));
+    let lease = VolumeLocking::Exclusive(Duration::from_secs(40));
     let lab = RecoveryHarness::with(&[plan("a", "s3"), plan("b", "s3")], |plan| plan.lease = lease).await;
     let _worker = lab.settled().await;
     lab.fence("s3").await;
     lab.harness
         .wait(60, "moved", |harness| {
-            harness.database.restarts.lock().unwrap().iter().any(|r| r.step == Step::Starting)
+            harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
         })
         .await;
     for member in MEMBERS {
@@ -182,14 +182,14 @@ async fn members_that_answer_slowly_after_a_power_off_do_not_stop_the_restarts()
 #[tokio::test(start_paused = true)]
 async fn a_database_that_is_away_stops_everything_until_it_is_back() {
     let lab = RecoveryHarness::with(&[plan("a", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(30));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(30));
     })
     .await;
     let _worker = lab.settled().await;
     lab.fence("s3").await;
     lab.harness
         .wait(60, "moved", |harness| {
-            harness.database.restarts.lock().unwrap().iter().any(|r| r.step == Step::Starting)
+            harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
         })
         .await;
     lab.harness.database.faults.lock().unwrap().away = true;
@@ -204,7 +204,7 @@ async fn a_database_that_is_away_stops_everything_until_it_is_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_target_that_dies_is_recovered_too() {
-    let lease = Lease::Exclusive(Duration::from_secs(60));
+    let lease = VolumeLocking::Exclusive(Duration::from_secs(60));
     let names = ["a", "b", "c", "d"];
     // A member that falls silent within a minute of the power-off would contradict the proof.
     for wait in [63, 70, 90] {
@@ -239,14 +239,14 @@ async fn a_target_that_dies_is_recovered_too() {
 #[tokio::test(start_paused = true)]
 async fn what_somebody_moved_by_hand_is_left() {
     let lab = RecoveryHarness::with(&[plan("a", "s3")], |plan| {
-        plan.lease = Lease::Exclusive(Duration::from_secs(300));
+        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(300));
     })
     .await;
     let _worker = lab.settled().await;
     lab.fence("s3").await;
     lab.harness
         .wait(60, "moved", |harness| {
-            harness.database.restarts.lock().unwrap().iter().any(|r| r.step == Step::Starting)
+            harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
         })
         .await;
     let elsewhere = if lab.row("default", "a").target.unwrap().as_str() == "s5" { "s4" } else { "s5" };
@@ -255,7 +255,7 @@ async fn what_somebody_moved_by_hand_is_left() {
     lab.cluster.ask("s1", "POST", &path, Some(&body)).await.unwrap();
     lab.wait_ended(120, 1).await;
     let row = lab.row("default", "a");
-    assert!(row.step == Step::GaveUp && row.detail.contains("left to them"), "{row:?}");
+    assert!(row.step == RestartStep::GaveUp && row.detail.contains("left to them"), "{row:?}");
     wait_secs(400).await;
     assert_eq!(lab.runs("default", "a"), [""; 0]);
 }
@@ -277,5 +277,5 @@ async fn an_instance_that_nobody_knows_is_told_and_left() {
     lab.wait_ended(60, 2).await;
     lab.assert_restarted("default", "a", "s3");
     let row = lab.row("default", "late");
-    assert!(row.step == Step::Stays && row.detail.contains("by hand"), "{row:?}");
+    assert!(row.step == RestartStep::Stays && row.detail.contains("by hand"), "{row:?}");
 }

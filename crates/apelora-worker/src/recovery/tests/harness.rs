@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use apelora_fencing::proof::PowerWord;
-use apelora_fencing::recovery::{RecoveryRow, Step};
+use apelora_fencing::proof::PowerState;
+use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::{Clock, MemberName};
 use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
-use apelora_lab::https::Identity;
-use apelora_lab::incus::{self, ClusterPlan, InstancePlan, What};
+use apelora_lab::https::TlsIdentity;
+use apelora_lab::incus::{self, ClusterPlan, EventKind, InstancePlan};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::task::AbortHandle;
@@ -41,7 +41,7 @@ impl RecoveryHarness {
         plan.instances = instances.to_vec();
         change(&mut plan);
         let cluster = Arc::new(incus::Cluster::start(plan).await.unwrap());
-        let client = Identity::client("apelora").unwrap();
+        let client = TlsIdentity::client("apelora").unwrap();
         cluster.trust(client.der(), None);
         let folder = tempfile::tempdir().unwrap();
         let pinned = folder.path().join("cluster.crt");
@@ -108,14 +108,14 @@ impl RecoveryHarness {
         store.confirm_off(now, &member.into(), shown, true).unwrap();
     }
 
-    /// Restricts the worker's certificate to these projects.
+    /// Restricts the worker's certificate to the Incus projects in `projects`.
     pub(super) fn restrict(&self, projects: &[&str]) {
         self.cluster.trust(&self.client, Some(projects));
     }
 
-    /// Switches a member on. It boots.
+    /// Switches a member on, so that it begins to boot.
     pub(super) fn heal(&self, member: &str) {
-        self.harness.bmcs.power.lock().unwrap().insert(member.into(), PowerWord::On);
+        self.harness.bmcs.power.lock().unwrap().insert(member.into(), PowerState::On);
         self.cluster.heal(member).unwrap();
     }
 
@@ -154,14 +154,14 @@ impl RecoveryHarness {
     /// Returns how many times an instance was moved and how many times it was started.
     pub(super) fn times(&self, project: &str, name: &str) -> (usize, usize) {
         let (mut moved, mut started) = (0, 0);
-        for happening in self.cluster.happenings() {
+        for happening in self.cluster.events() {
             match happening.what {
-                What::Moved { instance, .. }
+                EventKind::Moved { instance, .. }
                     if (instance.project.as_str(), instance.name.as_str()) == (project, name) =>
                 {
                     moved += 1;
                 }
-                What::Started { instance, .. }
+                EventKind::Started { instance, .. }
                     if (instance.project.as_str(), instance.name.as_str()) == (project, name) =>
                 {
                     started += 1;
@@ -188,7 +188,7 @@ impl RecoveryHarness {
     /// Checks that an instance was restarted on another member.
     pub(super) fn assert_restarted(&self, project: &str, name: &str, from: &str) {
         let row = self.row(project, name);
-        assert_eq!((row.step, row.start), (Step::Done, true), "{row:?}");
+        assert_eq!((row.step, row.start), (RestartStep::Done, true), "{row:?}");
         let target = row.target.unwrap().as_str().to_owned();
         assert_ne!(target, from);
         assert_eq!(self.runs(project, name), [target], "{project}/{name}");

@@ -1,8 +1,8 @@
-//! Kills the leader during a recovery. The next leader finishes it.
+//! Tests that kill the leader during a recovery and check that the next leader finishes the recovery.
 
 use std::time::Duration;
 
-use apelora_lab::incus::{InstancePlan, Lease};
+use apelora_lab::incus::{InstancePlan, VolumeLocking};
 
 use super::harness::RecoveryHarness;
 use crate::shell::tests::harness::wait_secs;
@@ -11,7 +11,7 @@ const NAMES: [&str; 2] = ["a", "b"];
 
 async fn lab() -> RecoveryHarness {
     let plans: Vec<_> = NAMES.iter().map(|name| InstancePlan::new("default", name, "s3")).collect();
-    RecoveryHarness::with(&plans, |plan| plan.lease = Lease::Exclusive(Duration::from_secs(8))).await
+    RecoveryHarness::with(&plans, |plan| plan.lease = VolumeLocking::Exclusive(Duration::from_secs(8))).await
 }
 
 async fn finished(lab: &RecoveryHarness) {
@@ -46,7 +46,7 @@ async fn killed_after_each_stored_step() {
     }
 }
 
-/// Kills the leader at other moments, such as during a move or a start.
+/// Kills the leader at arbitrary moments, such as during a move or a start.
 #[tokio::test(start_paused = true)]
 async fn killed_at_any_moment() {
     for moment in 0..8 {

@@ -1,8 +1,8 @@
 //! Normal recoveries: instances are moved and started, or left where they are.
 
 use apelora_fencing::MemberName;
-use apelora_fencing::recovery::Step;
-use apelora_fencing::restart::Stays;
+use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::restart_plan::StayReason;
 use apelora_lab::incus::InstancePlan;
 
 use super::harness::RecoveryHarness;
@@ -68,20 +68,20 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
     lab.fence("s3").await;
     lab.wait_ended(60, 8).await;
     for (name, stays) in [
-        ("local", Stays::LocalStorage),
-        ("key", Stays::LocalDevice),
-        ("short", Stays::Ephemeral),
-        ("stop", Stays::Evacuate),
-        ("saved", Stays::Backups),
+        ("local", StayReason::LocalStorage),
+        ("key", StayReason::LocalDevice),
+        ("short", StayReason::Ephemeral),
+        ("stop", StayReason::Evacuate),
+        ("saved", StayReason::Backups),
     ] {
         let row = lab.row("default", name);
-        assert_eq!((row.step, row.target), (Step::Stays, None), "{name}");
+        assert_eq!((row.step, row.target), (RestartStep::Stays, None), "{name}");
         assert_eq!(row.detail, stays.sentence());
         assert_eq!(lab.cluster.location("default", name).as_deref(), Some("s3"));
     }
     for name in ["quiet", "idle"] {
         let row = lab.row("default", name);
-        assert_eq!((row.step, row.start), (Step::Done, false), "{name}");
+        assert_eq!((row.step, row.start), (RestartStep::Done, false), "{name}");
         assert_eq!(lab.runs("default", name), [""; 0]);
         assert_eq!(
             lab.cluster.location("default", name).as_deref(),
@@ -92,7 +92,7 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
     let huge = lab.row("default", "huge");
     assert_eq!(
         (huge.step, huge.target, huge.detail.as_str()),
-        (Step::Planned, None, Stays::NoRoom.sentence())
+        (RestartStep::Planned, None, StayReason::NoRoom.sentence())
     );
     wait_secs(15).await;
     assert!(lab.instance_status("s3", "default", "huge").sentence.contains("enough free memory"));
@@ -170,8 +170,8 @@ async fn two_hundred_instances_a_few_at_a_time() {
     let mut most = 0;
     for row in &noted {
         match row.step {
-            Step::Moving => drop(busy.insert(row.instance.clone())),
-            Step::Done => drop(busy.remove(&row.instance)),
+            RestartStep::Moving => drop(busy.insert(row.instance.clone())),
+            RestartStep::Done => drop(busy.remove(&row.instance)),
             _ => {}
         }
         most = most.max(busy.len());

@@ -1,10 +1,11 @@
-//! Random faults of members, networks, APIs, the database and workers.
+//! Tests with random faults of members, networks, APIs, the database and workers.
 //!
-//! No instance may run twice. After all faults are repaired, each instance runs or was reported as given up.
+//! No instance may run twice. After all faults are repaired, each instance must be running, unless the worker
+//! reported that it gave up on the instance.
 
 use std::time::Duration;
 
-use apelora_lab::incus::{ApiFault, InstancePlan, Lease};
+use apelora_lab::incus::{ApiFault, InstancePlan, VolumeLocking};
 
 use super::harness::RecoveryHarness;
 use crate::notice::Notice;
@@ -32,9 +33,9 @@ async fn night(seed: u64) {
         .map(|n| InstancePlan::new(["default", "team"][n % 2], &format!("i{n}"), MEMBERS[n % 5]).memory(64))
         .collect();
     let lease = if dice.below(2) == 0 {
-        Lease::Shared
+        VolumeLocking::Shared
     } else {
-        Lease::Exclusive(Duration::from_secs(dice.below(60)))
+        VolumeLocking::Exclusive(Duration::from_secs(dice.below(60)))
     };
     let lab = RecoveryHarness::with(&plans, |plan| {
         plan.lease = lease;

@@ -1,6 +1,6 @@
 //! Recovery with a real database: checks stored restarts, inventory and audit trail.
 
-use apelora_fencing::recovery::Step;
+use apelora_fencing::recovery::RestartStep;
 use apelora_lab::incus::InstancePlan;
 use apelora_maintenance::{Authority, Operation, Scope, Stamp, plan};
 use apelora_store::{
@@ -85,7 +85,7 @@ async fn rows_inventory_and_audit_are_in_the_database() {
         tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     };
     let of = |name: &str| ended.iter().find(|stored| stored.row.instance == name).unwrap().row.clone();
-    assert_eq!((of("db").step, of("local").step), (Step::Done, Step::Stays));
+    assert_eq!((of("db").step, of("local").step), (RestartStep::Done, RestartStep::Stays));
     assert_eq!(lab.runs("default", "db"), ["s5"], "the only member out of maintenance");
     lab.assert_never_twice();
     let query = AuditQuery {

@@ -8,15 +8,15 @@ use std::time::Duration;
 use apelora_fencing::condition::PowerLock;
 use apelora_fencing::event::{BmcError, MemberReport, Target};
 use apelora_fencing::identity::RawIdentity;
-use apelora_fencing::memory::MemoryStore;
+use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{
-    PermitRequest, PowerWord, Reading, Reported, SendAnswer, SendPermit, SendReport,
+    PermitRequest, PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport,
 };
 use apelora_fencing::record::Persisted;
 use apelora_fencing::recovery::RecoveryRow;
-use apelora_fencing::restart::Instance;
+use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, Listed, SecondView, Status, ViewError,
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
 };
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, Limits, MemberName, ReasonCode, Ticket};
@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster_view::ClusterReading;
 use crate::shell::bmc_session::{BmcConnector, BmcSession};
 use crate::shell::cluster::{Cluster, ClusterInstances};
-use crate::shell::database::{Database, LeaderLease, WriteResult};
+use crate::shell::database::{AuditedWrite, DatabaseReader, LeaderLease};
 
 /// A boot clock on tokio's virtual time, plus the time spent suspended.
 pub(crate) struct VirtualClock {
@@ -59,13 +59,13 @@ impl Clock for VirtualClock {
 pub(crate) struct DatabaseFaults {
     /// Delay of every answer.
     pub(crate) delay: Duration,
-    /// Refuses all connections.
+    /// If true, the database refuses all connections.
     pub(crate) away: bool,
-    /// Number of record writes that are committed, but whose answers are lost.
+    /// How many of the next writes to power-off records will be committed but lose their response.
     pub(crate) lose_answers: u32,
-    /// Number of record writes that hang before they are committed.
+    /// How many of the next writes to fence records will hang before the commit.
     pub(crate) hang_writes: u32,
-    /// Commits a permit, and then panics in the task that is waiting for it.
+    /// If true, the task that stores a permit panics right after the commit.
     pub(crate) panic_at_permit: bool,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct FakeDatabase {
     pub(crate) restart_log: Mutex<Vec<RecoveryRow>>,
     pub(crate) in_maintenance: Mutex<BTreeSet<MemberName>>,
     pub(crate) renewals: AtomicU64,
-    /// How far the database's clock is ahead.
+    /// How many seconds the database's clock is ahead of the test's clock.
     pub(crate) ahead_secs: AtomicU64,
     clock: Arc<VirtualClock>,
     limits: Limits,
@@ -125,7 +125,7 @@ impl FakeDatabase {
     }
 }
 
-impl Database for Arc<FakeDatabase> {
+impl DatabaseReader for Arc<FakeDatabase> {
     fn campaign(
         &self,
         holder: HolderId,
@@ -200,7 +200,7 @@ impl LeaderLease for FakeLease {
         *self.deadline.lock().unwrap()
     }
 
-    fn commit(&self, write: Write) -> BoxFuture<'_, WriteResult<Committed>> {
+    fn commit(&self, write: Write) -> BoxFuture<'_, AuditedWrite<Committed>> {
         async move {
             let database = &self.database;
             let hangs = {
@@ -228,7 +228,7 @@ impl LeaderLease for FakeLease {
         .boxed()
     }
 
-    fn permit(&self, request: PermitRequest) -> BoxFuture<'_, WriteResult<SendPermit>> {
+    fn permit(&self, request: PermitRequest) -> BoxFuture<'_, AuditedWrite<SendPermit>> {
         async move {
             let (result, rows) = self.commit(Write::Permit(request.clone())).await;
             assert!(!self.database.faults.lock().unwrap().panic_at_permit, "requested by the test");
@@ -310,16 +310,18 @@ impl LeaderLease for FakeLease {
 
 /// A cluster whose member list the test sets.
 pub(crate) struct FakeCluster {
-    pub(crate) members: Mutex<BTreeMap<MemberName, Status>>,
-    /// The last heartbeat of each member that is down: an outage counter, and the time at which it was first
-    /// listed.
+    pub(crate) members: Mutex<BTreeMap<MemberName, ListedStatus>>,
+    /// The simulated last heartbeat of each member that is down.
+    ///
+    /// The first value counts the member's outages and serves as the heartbeat's timestamp. The second is
+    /// when the member was first listed as down.
     heartbeats: Mutex<BTreeMap<MemberName, (i64, Option<BootTime>)>>,
-    /// No endpoint answers.
+    /// If true, no endpoint answers.
     pub(crate) hangs: Mutex<bool>,
     /// If true, listing the instances fails.
     pub(crate) hides_instances: Mutex<bool>,
-    /// A status that only the second member reports.
-    pub(crate) second_says: Mutex<Option<(MemberName, Status)>>,
+    /// Overrides one member's status in the second member list only, so that the two lists disagree.
+    pub(crate) second_says: Mutex<Option<(MemberName, ListedStatus)>>,
     /// The member that the worker runs on.
     pub(crate) own_host: Mutex<Option<MemberName>>,
     /// Number of times that the member list was read.
@@ -329,7 +331,7 @@ pub(crate) struct FakeCluster {
 impl FakeCluster {
     pub(crate) fn new(members: &[&str]) -> Self {
         Self {
-            members: Mutex::new(members.iter().map(|m| ((*m).into(), Status::Online)).collect()),
+            members: Mutex::new(members.iter().map(|m| ((*m).into(), ListedStatus::Online)).collect()),
             heartbeats: Mutex::default(),
             hangs: Mutex::new(false),
             hides_instances: Mutex::new(false),
@@ -339,7 +341,7 @@ impl FakeCluster {
         }
     }
 
-    pub(crate) fn set(&self, member: &str, status: Status) {
+    pub(crate) fn set(&self, member: &str, status: ListedStatus) {
         let away = !status.is_alive();
         let before = self.members.lock().unwrap().insert(member.into(), status);
         if away && before.is_none_or(|before| before.is_alive()) {
@@ -352,19 +354,19 @@ impl FakeCluster {
     fn reading(&self, now: BootTime) -> ClusterReading {
         let members = self.members.lock().unwrap().clone();
         let online: Vec<_> =
-            members.iter().filter(|(_, s)| **s == Status::Online).map(|(m, _)| m.clone()).collect();
+            members.iter().filter(|(_, s)| **s == ListedStatus::Online).map(|(m, _)| m.clone()).collect();
         let heartbeat = |member: &MemberName| {
             let mut heartbeats = self.heartbeats.lock().unwrap();
             let (at, listed) = heartbeats.get_mut(member)?;
             let ago = Duration::from_secs(30) + now.since(*listed.get_or_insert(now));
             Some(LastHeartbeat { at: HeartbeatTime(*at), ago })
         };
-        let listed = |(name, status): (MemberName, Status)| Listed {
-            heartbeat: heartbeat(&name).filter(|_| status == Status::Offline),
-            ..Listed::new(name, status)
+        let listed = |(name, status): (MemberName, ListedStatus)| ListedMember {
+            heartbeat: heartbeat(&name).filter(|_| status == ListedStatus::Offline),
+            ..ListedMember::new(name, status)
         };
         let listed: Vec<_> = members.into_iter().map(listed).collect();
-        let view = |responder: &MemberName, listed: Vec<Listed>| {
+        let view = |responder: &MemberName, listed: Vec<ListedMember>| {
             ClusterView::new(now, responder.clone(), online.first().cloned(), listed)
         };
         let Some(first) = online.first() else {
@@ -428,7 +430,7 @@ impl Cluster for Arc<FakeCluster> {
 
 /// A fault of one BMC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum BmcFault {
+pub(crate) enum FakeBmcFault {
     #[default]
     None,
     HangsAtOpen,
@@ -442,8 +444,8 @@ pub(crate) type PowerOffHook = Box<dyn Fn(&MemberName) + Send>;
 
 /// The servers' BMCs.
 pub(crate) struct FakeBmcs {
-    pub(crate) power: Mutex<BTreeMap<MemberName, PowerWord>>,
-    pub(crate) faults: Mutex<BTreeMap<MemberName, BmcFault>>,
+    pub(crate) power: Mutex<BTreeMap<MemberName, PowerState>>,
+    pub(crate) faults: Mutex<BTreeMap<MemberName, FakeBmcFault>>,
     /// Every power-off that was sent, and when.
     pub(crate) sends: Mutex<Vec<(BootTime, MemberName)>>,
     pub(crate) power_off_hook: Mutex<Option<PowerOffHook>>,
@@ -453,7 +455,7 @@ pub(crate) struct FakeBmcs {
 impl FakeBmcs {
     pub(crate) fn new(members: &[&str], clock: Arc<VirtualClock>) -> Self {
         Self {
-            power: Mutex::new(members.iter().map(|m| ((*m).into(), PowerWord::On)).collect()),
+            power: Mutex::new(members.iter().map(|m| ((*m).into(), PowerState::On)).collect()),
             faults: Mutex::default(),
             sends: Mutex::default(),
             power_off_hook: Mutex::default(),
@@ -461,12 +463,12 @@ impl FakeBmcs {
         }
     }
 
-    fn fault(&self, member: &MemberName) -> BmcFault {
+    fn fault(&self, member: &MemberName) -> FakeBmcFault {
         self.faults.lock().unwrap().get(member).copied().unwrap_or_default()
     }
 
-    /// Answers after a moment, or hangs if the BMC has this fault.
-    async fn answer(&self, member: &MemberName, hangs: BmcFault) {
+    /// Simulates the BMC's response time. Never returns if the member's BMC has the fault given in `hangs`.
+    async fn answer(&self, member: &MemberName, hangs: FakeBmcFault) {
         if self.fault(member) == hangs {
             std::future::pending::<()>().await;
         }
@@ -482,8 +484,8 @@ impl BmcConnector for Arc<FakeBmcs> {
         _deadline: Instant,
     ) -> BoxFuture<'a, Result<Box<dyn BmcSession>, BmcError>> {
         async move {
-            self.answer(&target.member, BmcFault::HangsAtOpen).await;
-            if self.fault(&target.member) == BmcFault::Refuses {
+            self.answer(&target.member, FakeBmcFault::HangsAtOpen).await;
+            if self.fault(&target.member) == FakeBmcFault::Refuses {
                 let detail = "connection refused".into();
                 return Err(BmcError { reason: ReasonCode::BmcUnreachable, transient: true, detail });
             }
@@ -505,7 +507,7 @@ impl BmcSession for FakeSession {
     fn read(&mut self, _deadline: Instant) -> BoxFuture<'_, Result<Reported, BmcError>> {
         async move {
             let member = &self.target.member;
-            self.bmcs.answer(member, BmcFault::HangsAtRead).await;
+            self.bmcs.answer(member, FakeBmcFault::HangsAtRead).await;
             let power = self.bmcs.power.lock().unwrap()[member];
             let identity = RawIdentity::LabName(format!("apelora-{member}"));
             Ok(Reported { identity, power, detail: String::new() })
@@ -530,8 +532,8 @@ impl BmcSession for FakeSession {
                 return SendReport { began, ended: began, answer, detail: String::new() };
             }
             self.bmcs.sends.lock().unwrap().push((self.bmcs.clock.boot(), member.clone()));
-            self.bmcs.answer(member, BmcFault::HangsAtSend).await;
-            self.bmcs.power.lock().unwrap().insert(member.clone(), PowerWord::Off);
+            self.bmcs.answer(member, FakeBmcFault::HangsAtSend).await;
+            self.bmcs.power.lock().unwrap().insert(member.clone(), PowerState::Off);
             if let Some(hook) = &*self.bmcs.power_off_hook.lock().unwrap() {
                 hook(member);
             }

@@ -1,4 +1,6 @@
-//! Faults of database, cluster, BMCs and workers. No wrong power-off is sent, and the workers recover by themselves.
+//! Tests with faults in the database, cluster, BMCs and workers.
+//!
+//! They check that no server is wrongly switched off, and that the workers recover by themselves.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -6,13 +8,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use apelora_fencing::HolderId;
-use apelora_fencing::view::Status;
-use apelora_fencing::write::Outcome;
+use apelora_fencing::view::ListedStatus;
+use apelora_fencing::write::RecordOutcome;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::fakes::BmcFault;
+use super::fakes::FakeBmcFault;
 use super::harness::{Harness, TestWorker, wait_secs};
 use crate::shell::leader::LeaderLoop;
 use crate::shell::reporter::Reporter;
@@ -39,7 +41,7 @@ async fn a_suspend_ends_the_leadership_and_starts_every_series_again() {
 #[tokio::test(start_paused = true)]
 async fn a_suspend_in_the_middle_of_a_power_off_leaves_a_record_that_is_read_to_its_end() {
     let harness = Harness::new();
-    harness.bmcs.faults.lock().unwrap().insert("s3".into(), BmcFault::HangsAtSend);
+    harness.bmcs.faults.lock().unwrap().insert("s3".into(), FakeBmcFault::HangsAtSend);
     let mut worker = harness.start();
     wait_secs(20).await;
     harness.fail("s3");
@@ -49,7 +51,7 @@ async fn a_suspend_in_the_middle_of_a_power_off_leaves_a_record_that_is_read_to_
     wait_secs(120).await;
     assert!(worker.notice_kinds().contains(&"adopted"));
     assert_eq!((harness.sends(), harness.open_records()), (1, 0), "adopted by reading only");
-    assert_eq!(harness.audited(Outcome::Failed), 1);
+    assert_eq!(harness.audited(RecordOutcome::Failed), 1);
     worker.assert_metrics_match(&harness);
 }
 
@@ -189,7 +191,7 @@ async fn a_cluster_that_hangs_is_no_reason_to_act_and_none_to_leave() {
 async fn a_second_view_that_contradicts_refuses_whatever_is_attested() {
     for attested in [false, true] {
         let harness = Harness::new();
-        *harness.cluster.second_says.lock().unwrap() = Some(("s3".into(), Status::Online));
+        *harness.cluster.second_says.lock().unwrap() = Some(("s3".into(), ListedStatus::Online));
         let worker = harness.start_with(|context| context.config.incus.single_view = attested);
         wait_secs(20).await;
         harness.fail("s3");
@@ -204,7 +206,12 @@ async fn a_second_view_that_contradicts_refuses_whatever_is_attested() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hanging_bmc_delays_neither_looks_nor_renewals_nor_the_next_victim() {
-    for fault in [BmcFault::HangsAtOpen, BmcFault::HangsAtRead, BmcFault::HangsAtSend, BmcFault::Refuses] {
+    for fault in [
+        FakeBmcFault::HangsAtOpen,
+        FakeBmcFault::HangsAtRead,
+        FakeBmcFault::HangsAtSend,
+        FakeBmcFault::Refuses,
+    ] {
         let harness = Harness::new();
         harness.bmcs.faults.lock().unwrap().insert("s3".into(), fault);
         let worker = harness.start();
@@ -223,7 +230,7 @@ async fn a_hanging_bmc_delays_neither_looks_nor_renewals_nor_the_next_victim() {
         assert!(harness.is_fenced("s4") && !harness.is_fenced("s3"), "{fault:?}");
         assert_eq!(harness.epoch(), 1, "{fault:?}");
         let to_s3 = harness.bmcs.sends.lock().unwrap().iter().filter(|(_, m)| m.as_str() == "s3").count();
-        assert_eq!(to_s3, usize::from(fault == BmcFault::HangsAtSend), "{fault:?}");
+        assert_eq!(to_s3, usize::from(fault == FakeBmcFault::HangsAtSend), "{fault:?}");
         worker.assert_metrics_match(&harness);
     }
 }
@@ -276,7 +283,7 @@ async fn a_part_that_fails_ends_the_leadership_and_the_next_one_finishes() {
 #[tokio::test(start_paused = true)]
 async fn a_killed_leaders_record_is_adopted_by_reading() {
     let harness = Harness::new();
-    harness.bmcs.faults.lock().unwrap().insert("s3".into(), BmcFault::HangsAtSend);
+    harness.bmcs.faults.lock().unwrap().insert("s3".into(), FakeBmcFault::HangsAtSend);
     let first = harness.start();
     wait_secs(20).await;
     let mut second = harness.start();
@@ -284,7 +291,7 @@ async fn a_killed_leaders_record_is_adopted_by_reading() {
     harness.wait(120, "a send", |harness| harness.sends() == 1).await;
     first.kill().await;
     harness.bmcs.faults.lock().unwrap().clear();
-    harness.bmcs.power.lock().unwrap().insert("s3".into(), apelora_fencing::proof::PowerWord::Off);
+    harness.bmcs.power.lock().unwrap().insert("s3".into(), apelora_fencing::proof::PowerState::Off);
     wait_secs(120).await;
     assert_eq!((harness.sends(), harness.is_fenced("s3"), harness.epoch()), (1, true, 2));
     assert!(second.notice_kinds().contains(&"adopted"));
@@ -293,7 +300,7 @@ async fn a_killed_leaders_record_is_adopted_by_reading() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_returns_while_the_request_is_on_its_way_is_recorded_as_sent_to() {
     let harness = Harness::new();
-    harness.bmcs.faults.lock().unwrap().insert("s3".into(), BmcFault::HangsAtSend);
+    harness.bmcs.faults.lock().unwrap().insert("s3".into(), FakeBmcFault::HangsAtSend);
     let worker = harness.start();
     wait_secs(20).await;
     harness.fail("s3");
@@ -302,12 +309,13 @@ async fn a_member_that_returns_while_the_request_is_on_its_way_is_recorded_as_se
     wait_secs(120).await;
     let audit = harness.database.audit.lock().unwrap().clone();
     let ends: Vec<_> = audit.iter().filter(|r| r.outcome.is_some() && r.record.is_some()).collect();
-    assert!(matches!(&ends[..], [end] if end.sent && end.outcome == Some(Outcome::Failed)), "{ends:?}");
+    assert!(matches!(&ends[..], [end] if end.sent && end.outcome == Some(RecordOutcome::Failed)), "{ends:?}");
     assert!(!harness.is_fenced("s3"));
     worker.assert_metrics_match(&harness);
 }
 
-/// Operators must learn before a failure that some instances could not be restarted.
+/// If the worker cannot list the instances, it cannot restart them later. It must warn operators of that
+/// before a server fails.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_does_not_tell_what_runs_where_is_told_once_and_when_it_does_again() {
     let harness = Harness::new();

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use apelora_fencing::proof::PowerWord;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::{MemberRow, RecordStatus};
 use apelora_fencing::status;
-use apelora_fencing::view::Status;
-use apelora_fencing::write::{AuditAction, Outcome};
+use apelora_fencing::view::ListedStatus;
+use apelora_fencing::write::{AuditAction, RecordOutcome};
 use apelora_fencing::{Clock, MemberName};
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
@@ -110,7 +110,7 @@ impl Harness {
         self.start_with(|_| {})
     }
 
-    /// Starts a worker with changed dependencies.
+    /// Starts a worker after `change` has modified its dependencies.
     pub(crate) fn start_with(&self, change: impl FnOnce(&mut Context)) -> TestWorker {
         let (context, receiver) = self.context(change);
         let (stop, stopped) = watch::channel(false);
@@ -136,13 +136,13 @@ impl Harness {
 
     /// Makes the cluster report a member as Offline.
     pub(crate) fn fail(&self, member: &str) {
-        self.cluster.set(member, Status::Offline);
+        self.cluster.set(member, ListedStatus::Offline);
     }
 
     /// Switches a member on and reports it as Online.
     pub(crate) fn heal(&self, member: &str) {
-        self.bmcs.power.lock().unwrap().insert(member.into(), PowerWord::On);
-        self.cluster.set(member, Status::Online);
+        self.bmcs.power.lock().unwrap().insert(member.into(), PowerState::On);
+        self.cluster.set(member, ListedStatus::Online);
     }
 
     pub(crate) fn sends(&self) -> usize {
@@ -165,13 +165,13 @@ impl Harness {
     }
 
     /// Returns the latest status document.
-    pub(crate) fn status(&self) -> status::Status {
+    pub(crate) fn status(&self) -> status::StatusDocument {
         let statuses = self.database.statuses.lock().unwrap();
         serde_json::from_str(statuses.last().expect("nothing was published")).unwrap()
     }
 
-    /// Counts the audit rows of `cluster.member.power_off` with this outcome.
-    pub(crate) fn audited(&self, outcome: Outcome) -> usize {
+    /// Counts the audit rows of `cluster.member.power_off` whose outcome is `outcome`.
+    pub(crate) fn audited(&self, outcome: RecordOutcome) -> usize {
         let rows = self.database.audit.lock().unwrap();
         rows.iter().filter(|r| r.action == AuditAction::PowerOff && r.outcome == Some(outcome)).count()
     }
@@ -200,20 +200,21 @@ impl TestWorker {
 
     /// Checks that metrics and audit rows agree (METRIC-MATCH in tests/data/fencing/README.md).
     pub(crate) fn assert_metrics_match(&self, harness: &Harness) {
-        for outcome in [Outcome::Success, Outcome::Failed, Outcome::Refused] {
+        for outcome in [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused] {
             let series = format!("apelora_bmc_power_offs_total{{outcome=\"{}\"}}", outcome.as_str());
             assert_eq!(self.metric(&series), harness.audited(outcome) as u64, "{series}");
         }
     }
 
-    /// Stops the worker like a process that is killed.
+    /// Stops the worker abruptly, as if its process had been killed.
     pub(crate) async fn kill(self) {
         self.task.abort();
         let _ = self.task.await;
     }
 }
 
-/// Advances the virtual time at a fixed speed while sockets do real work. Stops when dropped.
+/// Advances the virtual time at a fixed speed while sockets do real work. Dropping this value stops the time
+/// lapse.
 pub(crate) struct TimeLapse(Arc<AtomicU64>, JoinHandle<()>);
 
 /// Lets the virtual time pass `factor` times as fast as real time.

@@ -1,4 +1,4 @@
-//! The leader loop with the real state machine, on virtual time.
+//! Tests of the leader loop with the real state machine, on virtual time.
 
 pub(crate) mod fakes;
 mod faults;

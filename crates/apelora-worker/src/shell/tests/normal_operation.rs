@@ -3,8 +3,8 @@
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::Permission;
 use apelora_fencing::status::MapCondition;
-use apelora_fencing::view::Status;
-use apelora_fencing::write::Outcome;
+use apelora_fencing::view::ListedStatus;
+use apelora_fencing::write::RecordOutcome;
 
 use super::harness::{Harness, wait_secs};
 
@@ -23,7 +23,7 @@ async fn a_failed_member_is_switched_off_once_and_proven_off() {
     let places: Vec<_> = order.iter().map(|w| words.iter().position(|x| x == w).expect(w)).collect();
     assert!(places.is_sorted(), "{words:?}");
     worker.assert_metrics_match(&harness);
-    assert_eq!(harness.audited(Outcome::Success), 1);
+    assert_eq!(harness.audited(RecordOutcome::Success), 1);
     assert_eq!(worker.metric("apelora_fence_proofs_total{kind=\"power-off\"}"), 1);
     assert_eq!(worker.metric("apelora_bmc_power_off_duration_seconds_count"), 1);
     assert_eq!(worker.metric("apelora_supervisor_leader"), 1);
@@ -156,7 +156,7 @@ async fn the_member_that_the_worker_runs_on_is_never_its_own_victim() {
     assert_eq!((harness.sends(), harness.epoch()), (0, epoch), "it steps down and does not campaign");
     let ready = worker.context.health.ready(worker.context.clock.boot());
     assert!(ready.is_err_and(|why| why.contains("Offline")));
-    harness.cluster.set("s3", Status::Online);
+    harness.cluster.set("s3", ListedStatus::Online);
     wait_secs(20).await;
     assert_eq!(harness.epoch(), epoch + 1, "it campaigns again");
     assert!(

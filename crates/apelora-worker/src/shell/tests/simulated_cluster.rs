@@ -1,4 +1,4 @@
-//! The leader loop with the simulated Incus cluster and BMCs over loopback sockets.
+//! Tests of the leader loop against the simulated Incus cluster and BMCs, over loopback sockets.
 
 use std::sync::Arc;
 use std::time::Duration;

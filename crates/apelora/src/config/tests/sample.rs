@@ -1,4 +1,4 @@
-//! Tests the sample configuration file and the settings that documents mention.
+//! Tests the sample configuration file, and checks that every setting named in the documentation exists.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::config::{
     UsageError, WorkerOptions, load, sample,
 };
 
-/// Returns the other settings that a setting needs.
+/// Returns the settings that must be set together with `setting`.
 fn beside(setting: &Setting) -> Vec<&'static Setting> {
     let names: &[&str] = match setting.name {
         "keystone_url"
@@ -27,9 +27,9 @@ fn beside(setting: &Setting) -> Vec<&'static Setting> {
     names.iter().filter_map(|name| find(name)).collect()
 }
 
-/// Returns the sample with these settings uncommented.
+/// Returns the sample configuration file with the lines of `settings` uncommented.
 ///
-/// `/etc/apelora` is replaced by a directory that contains all files.
+/// `/etc/apelora` is replaced by `folder`, which holds the files that the sample refers to.
 fn uncommented(settings: &[&Setting], folder: &Path) -> String {
     let line = |line: &str| {
         let of = |setting: &&Setting| line.starts_with(&format!("#{} = ", setting.name));
@@ -93,18 +93,18 @@ fn every_setting_in_the_sample_is_accepted_as_written() {
     assert_eq!(sample().lines().filter(|line| line.contains(" = ")).count(), seen);
 }
 
-/// Returns the settings that process `C` reads from a file, one per line.
+/// Loads `text` as the configuration file for `C`. Returns the explicitly set values, one per line.
 fn all_chosen<C: Configuration>(text: &str) -> Result<String, UsageError> {
     let (_, provenance) = load(&sources::<C>(Some(text), &[], &[]))?;
     Ok(provenance.chosen.iter().map(|(name, value, _)| format!("\n{name} {value}")).collect())
 }
 
-/// Prefixes of variables for tests. They are documented next to the tests.
+/// Prefixes of environment variables that only tests read. These are documented with the tests.
 const OF_TESTS: [&str; 4] = ["APELORA_TEST_", "APELORA_REAL_BMC_", "APELORA_NIGHT", "APELORA_FAILURES_TIMES"];
 
-/// Whether a name in a document is valid.
+/// Whether an `APELORA_*` variable mentioned in the documentation exists.
 ///
-/// It can be a setting, the configuration file, a secret, or a common prefix such as `APELORA_INCUS_*`.
+/// Accepts settings, `APELORA_CONFIG`, BMC secrets, and wildcards such as `APELORA_INCUS_*`.
 fn is_known(name: &str) -> bool {
     let mut known: Vec<_> = SETTINGS.iter().map(|setting| setting.env()).collect();
     known.push(CONFIG_FILE_ENV.to_owned());

@@ -18,7 +18,7 @@ pub(super) fn introduce(url: &str, needs_endpoint: bool, variables: &Path) -> Re
     Ok(())
 }
 
-/// Returns the command that starts this program from the same directory.
+/// Returns the program name for example commands: `argv[0]` if it includes a directory, otherwise `apelora`.
 fn program(first: Option<&OsStr>) -> String {
     match first.map(Path::new) {
         Some(path) if path.components().count() > 1 => path.display().to_string(),

@@ -28,11 +28,11 @@ use crate::{logging, signals, system};
 
 /// The usual port of the Bare Metal API.
 const DEFAULT_PORT: u16 = 6385;
-/// The name of the demo's services.
+/// The host name under which the demo's server and worker run.
 const HOST: &str = "demo";
-/// The log filter. The worker's notices are off, because the demo prints them itself.
+/// The log filter. It suppresses the worker's notices, because the demo prints them itself.
 const LOG: &str = "warn,apelora_worker::notice=off";
-/// How often instances are listed. The default of a minute is too slow for a demo.
+/// How often the worker refreshes its list of instances. The default of a minute is too slow for a demo.
 const INVENTORY_EVERY: Duration = Duration::from_secs(10);
 
 pub(super) fn run(options: Demo, environment: &[(OsString, OsString)]) -> Result<(), Failure> {
@@ -70,7 +70,7 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, place: &Path) -> Resul
     let control = Control::open(place, port).map_err(|e| Failure::because(&e))?;
     let variables = cluster.write_environment(folder)?;
     introduction::introduce(&url, port != DEFAULT_PORT, &variables)?;
-    let trail = event_log::AuditTrail::from_now(store.clone()).await;
+    let trail = event_log::AuditReader::from_now(store.clone()).await;
     let printer = tokio::spawn(event_log::print_events(notices, failures, trail, system::now));
 
     let (stopping, stopped) = watch::channel(false);
@@ -115,18 +115,19 @@ fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, Failu
     Ok(WorkerConfig { node_name: None, intervals, ..config })
 }
 
-/// Returns the settings that both processes share.
+/// Returns the settings shared by the demo's server and worker.
 fn shared_settings(url: &str) -> [(OsString, OsString); 2] {
     [("APELORA_DATABASE_URL".into(), url.into()), ("APELORA_HOST".into(), HOST.into())]
 }
 
-/// Creates a stamp whose time is this many hours ago.
+/// Creates the ids and the timestamp for a change made `hours` hours ago.
 fn hours_ago(hours: i64) -> Stamp {
     let stamp = system::stamp(HOST);
     Stamp { at: stamp.at - time::Duration::hours(hours), ..stamp }
 }
 
-/// Binds the server to the requested address. By default, it uses the usual port, or a free one if that is taken.
+/// Binds the API server to `listen`. If `listen` is `None`, tries [`DEFAULT_PORT`] first and then any free
+/// port.
 async fn bind(
     store: &Store,
     url: &str,

@@ -24,7 +24,7 @@ pub(crate) enum Step {
     Intent,
     /// The BMC session is open, and the cluster is being checked again.
     Open,
-    /// The permit to power off is committed, and the BMC's identity and power state are being read.
+    /// The worker has committed the permit to power off, and is reading the BMC's identity and power state.
     Permit,
     /// The BMC has answered the power-off request but still reports On.
     Sent,
@@ -45,8 +45,8 @@ pub(crate) enum Fault {
     Stop,
     /// The database is temporarily unreachable for both workers.
     Cut,
-    /// The database receives the leader's requests, but its responses are withheld until another worker
-    /// leads.
+    /// The database receives the leading worker's requests, but the test withholds the responses until
+    /// another worker leads.
     HoldResponses,
     /// The leader's requests reach the database only after another worker has taken over.
     HoldRequests,
@@ -57,8 +57,9 @@ pub(crate) struct StepMissed;
 
 /// How long the database is unreachable.
 const AWAY: Duration = Duration::from_secs(12);
-/// How long SQLite's write lock is held: longer than the leader lease. With SQLite, a test cannot disconnect
-/// just one worker.
+/// How long the test holds SQLite's write lock, chosen so that the leader lease expires.
+///
+/// The lock stands in for a network fault, because SQLite has no connection to cut.
 const HELD: Duration = Duration::from_secs(40);
 /// Maximum number of attempts to inject a fault at the targeted step.
 const TRIES: u32 = 3;
@@ -154,7 +155,8 @@ async fn once(engine: Engine, fault: Fault, step: Step, bmc: BmcKind) -> Result<
     Ok(told)
 }
 
-/// Waits until the power-off reaches `step`. Returns the database lock that keeps it there, if any.
+/// Waits until the power-off reaches `step`. If a database lock is needed to pause the worker at that step,
+/// returns the lock.
 async fn reach(ground: &Fixture, step: Step) -> Option<DatabaseLock> {
     let leader = &ground.workers[0];
     leader.says("s3: silent for").await;
@@ -214,8 +216,10 @@ async fn hit(ground: &Fixture, step: Step) -> Result<(), StepMissed> {
     if is_hit { Ok(()) } else { Err(StepMissed) }
 }
 
-/// Takes SQLite's write lock, unless it is already held. SQLite has no network connection that a test could
-/// cut.
+/// Keeps the workers from writing to SQLite by holding its write lock. Reuses the lock `held` if there is
+/// one.
+///
+/// The lock stands in for a cut connection. With other engines, this function takes no lock.
 async fn lock_out(
     ground: &Fixture,
     held: Option<DatabaseLock>,

@@ -71,7 +71,7 @@ impl Database {
         &self.url
     }
 
-    /// `HOST:PORT` of its server, if there is one.
+    /// The `HOST:PORT` of the database server. `None` for SQLite.
     pub(crate) fn server(&self) -> Option<&str> {
         self.admin.as_ref()?;
         let (_, rest) = self.url.split_once('@')?;
@@ -114,7 +114,7 @@ impl Database {
         }
     }
 
-    /// Takes the write lock of SQLite, as any other process may.
+    /// Takes SQLite's write lock, which blocks all writes by the workers.
     pub(crate) async fn hold_writes(&self) -> DatabaseLock {
         let mut conn = SqliteConnection::connect(&self.url).await.unwrap();
         execute(&mut conn, "PRAGMA busy_timeout = 5000").await;

@@ -39,7 +39,7 @@ pub(super) async fn settle_whatever(ground: &Fixture) -> String {
     in_short(&records)
 }
 
-/// Like [`settle_whatever`], but also asserts the outcome expected for this fault and step.
+/// Like [`settle_whatever`], but also asserts the outcome expected for `fault` at `step`.
 pub(super) async fn settle(ground: &Fixture, fault: Fault, step: Step) -> String {
     let (proven, records) = ended(ground).await;
     let deposes = matches!(fault, Fault::Kill | Fault::Stop);
@@ -83,13 +83,14 @@ pub(super) async fn settle(ground: &Fixture, fault: Fault, step: Step) -> String
     told
 }
 
-/// Asserts that the leader that took over the record only read the BMC and sent no power-off.
+/// Asserts that the worker that took over the fence `record` sent no power-off to the BMC.
 async fn only_read(ground: &Fixture, record: &FenceRecord) {
     let (_, evidence) = ground.store.fence_record(record.id).await.unwrap().unwrap();
     assert!(evidence.iter().all(|row| row.kind != "send"), "{evidence:?}");
 }
 
-/// Checks what happens next: recovery if the member is proven off, otherwise no second power-off.
+/// Checks the end of a scenario. If the member is `proven` off, its instances must restart elsewhere.
+/// Otherwise, no worker may send a second power-off.
 async fn finish(ground: &Fixture, proven: bool) {
     if proven {
         let marked = async || ground.entries().await.iter().any(|entry| entry == "fault").then_some(());
@@ -105,7 +106,7 @@ async fn finish(ground: &Fixture, proven: bool) {
     }
 }
 
-/// Checks that the failed member's instances now run on exactly one other member each.
+/// Asserts that each instance of the failed member now runs on exactly one other member.
 async fn restarted(ground: &Fixture) {
     for (project, name) in MOVING {
         let runs = async || {
@@ -182,8 +183,8 @@ pub(super) async fn check(ground: &Fixture, first_is_dead: bool) {
     }
 }
 
-/// Asserts that a worker's power-off counters match its audit rows. A worker that lost leadership may not
-/// have counted its last row.
+/// Asserts that a worker's power-off counters match its audit rows. If the worker lost leadership, its
+/// counters may be lower.
 async fn counts_what_it_wrote(ground: &Fixture, worker: &Process) {
     let address = worker.address().await;
     let asked = tokio::task::spawn_blocking(move || request(&address, "GET", "/metrics", "").1);
@@ -205,8 +206,8 @@ async fn counts_what_it_wrote(ground: &Fixture, worker: &Process) {
     }
 }
 
-/// Asserts that each record has exactly one closing audit row, written by the leader that closed it. Also
-/// asserts that each proof is based on two readings.
+/// Asserts that each fence record has exactly one closing audit row, written by the worker that closed the
+/// record. Also asserts that each successful power-off has at least two Off readings.
 async fn each_record_ended_once(ground: &Fixture, records: &[FenceRecord]) {
     let mut ends: BTreeMap<String, Vec<(String, Option<i64>)>> = BTreeMap::new();
     for row in ground.audit("cluster.member.power_off").await {

@@ -43,7 +43,8 @@ fn percent(text: &str) -> String {
     text.bytes().map(byte).collect()
 }
 
-/// The part of the encoded text that depends on the secret alone.
+/// Base64-encodes `before` followed by `secret`, and returns only the characters determined entirely by
+/// `secret`.
 fn core_of_base64(before: &str, secret: &str) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let all = [before.as_bytes(), secret.as_bytes()].concat();

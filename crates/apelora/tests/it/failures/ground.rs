@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_lab::incus::{ApiFault, InstancePlan, Lease};
-use apelora_lab::site::{BmcKind, MemberPlan, Site, SitePlan, Trouble};
+use apelora_lab::incus::{ApiFault, InstancePlan, VolumeLocking};
+use apelora_lab::site::{BmcFault, BmcKind, MemberPlan, Site, SitePlan};
 use apelora_maintenance::Stamp;
 use apelora_store::{
     AuditQuery, AuditRecord, Engine, FenceRecord, MemberDetails, NodeColumn, NodeKey, NodePatch, RecordQuery,
@@ -27,9 +27,10 @@ pub(crate) const VICTIM: &str = "s3";
 pub(crate) const MEMBERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
 /// The failed member's instances that must end up running on other members.
 pub(crate) const MOVING: [(&str, &str); 2] = [("shop", "db"), ("default", "queue")];
-/// Response delay of the failed member's BMC. It makes each step long enough to inject a fault.
+/// Response delay of the failed member's BMC. It makes each step of the power-off long enough to inject a
+/// fault.
 const PACE: Duration = Duration::from_millis(700);
-/// How long switching off takes.
+/// How long the simulated BMC takes to cut the power.
 const SWITCHING: Duration = Duration::from_secs(4);
 
 /// The fixture of one scenario.
@@ -52,11 +53,11 @@ impl Fixture {
         Self::over(database, folder, bmc).await
     }
 
-    /// Like [`Self::start`], but with this database.
+    /// Like [`Self::start`], but uses the existing `database`.
     pub(crate) async fn over(database: Database, folder: tempfile::TempDir, bmc: BmcKind) -> Self {
         let site = Site::start(plan(&folder.path().join("site"), bmc)).await.unwrap();
         let victim = site.bmc(VICTIM).unwrap();
-        victim.set_trouble(Some(&Trouble::Slow(PACE)));
+        victim.set_trouble(Some(&BmcFault::Slow(PACE)));
         victim.set_delay(SWITCHING);
         let store = database.store().await;
         // The node's UUID is the hardware UUID of the victim, which binds the node to that member.
@@ -112,8 +113,8 @@ impl Fixture {
         members.into_iter().find(|m| m.member == MemberName::from(VICTIM)).unwrap()
     }
 
-    /// Whether the failed member has a proof for its current incarnation. If so, asserts that it really is
-    /// off.
+    /// Whether the failed member is proven off in its current incarnation. If so, also asserts that the
+    /// simulated machine is off.
     pub(crate) async fn is_proven_off(&self) -> bool {
         let victim = self.victim().await;
         let proven = victim.row.proof.as_ref().is_some_and(|p| p.incarnation == victim.row.incarnation);
@@ -126,7 +127,7 @@ impl Fixture {
         self.site.bmc(VICTIM).unwrap().power_offs_asked()
     }
 
-    /// Types of the maintenance entries on the victim's node.
+    /// Types of the maintenance entries on the failed member's node.
     pub(crate) async fn entries(&self) -> Vec<String> {
         let node = self.store.entries(&NodeKey::Name(VICTIM.to_owned())).await.unwrap().unwrap();
         node.entries.iter().map(|entry| entry.entry_type.clone()).collect()
@@ -139,8 +140,10 @@ impl Fixture {
         }
     }
 
-    /// Suspends a worker while it is not writing. With SQLite, a suspended writer would keep the write lock
-    /// and no other worker could take over. Database servers time out such a transaction.
+    /// Suspends a worker at a moment when it has no write transaction open.
+    ///
+    /// With SQLite, a suspended writer would keep the write lock, so no other worker could take over.
+    /// PostgreSQL and MariaDB would abort its transaction after a timeout.
     pub(crate) async fn stop_between_writes(&self, worker: &Process) {
         loop {
             worker.signal(Signal::STOP);
@@ -167,7 +170,7 @@ fn plan(folder: &Path, bmc: BmcKind) -> SitePlan {
     plan.cluster.offline_threshold = Duration::from_secs(11);
     plan.cluster.boot_time = Duration::from_secs(2);
     // Use storage without exclusive locks, so that an instance started twice really runs twice.
-    plan.cluster.lease = Lease::Shared;
+    plan.cluster.lease = VolumeLocking::Shared;
     plan.cluster.instances = MOVING
         .iter()
         .map(|(project, name)| InstancePlan::new(project, name, VICTIM).autostart(true).memory(512))

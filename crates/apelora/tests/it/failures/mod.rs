@@ -176,7 +176,7 @@ mod stalled {
         )*};
     }
 
-    /// Long enough to count as a gap between passes, but too short for the leader lease to expire.
+    /// A stall that is long enough to restart the grace period, but too short for the leader lease to expire.
     const SHORT: Duration = Duration::from_secs(12);
     const LONG: Duration = Duration::from_secs(40);
 

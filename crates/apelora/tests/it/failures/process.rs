@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::running::address;
 
-/// Timeout that fails a hung scenario. No passing test depends on it.
+/// The time after which a scenario is considered hung and fails. Passing tests never wait this long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(420);
 
 /// Polls `look` until it returns `Some`.

@@ -1,4 +1,4 @@
-//! Causes all faults of BMCs, then searches files, logs and output for the passwords.
+//! Injects every kind of BMC fault, then checks that no BMC password leaked into files, logs or output.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use apelora_fencing::record::RecordStatus;
 use apelora_lab::https::{
-    Authority, CertificatePlan, Life, Listening, Reply, Seen, Server, Service, TlsVersion, Whole,
+    CertificateAuthority, CertificatePlan, FullResponse, Handler, HttpReply, HttpsServer, ListenerHandle,
+    ReceivedRequest, TlsVersion, Validity,
 };
-use apelora_lab::site::{BmcKind, MemberPlan, Site, SitePlan, Trouble};
+use apelora_lab::site::{BmcFault, BmcKind, MemberPlan, Site, SitePlan};
 use apelora_maintenance::Stamp;
 use apelora_store::{Engine, NodeColumn, NodePatch, RecordQuery, Store};
 use serde_json::{Value, json};
@@ -25,8 +26,9 @@ use crate::running::request;
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
 
-/// Tampers with a normal BMC response body, given the request number and the credential received. Returns the
-/// HTTP status.
+/// A function that alters a BMC response body and returns the HTTP status to send.
+///
+/// Its arguments are the request's sequence number, the credential that the client sent, and the body.
 type Tamper = fn(usize, &str, &mut Value) -> u16;
 
 /// A BMC that echoes the credential in fields that a client might log, using a different field each time.
@@ -36,17 +38,22 @@ struct Echo {
     asked: AtomicUsize,
 }
 
-impl Service for Echo {
-    fn answer(&self, request: &Seen) -> Reply {
+impl Handler for Echo {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let sent = request.header("authorization").unwrap_or_default().to_owned();
         let number = self.asked.fetch_add(1, Ordering::SeqCst);
         if request.path.trim_end_matches('/') == "/redfish/v1/Systems" {
-            return Reply::Whole(Whole::json(200, &json!({ "Members": [{ "@odata.id": SYSTEM }] })));
+            return HttpReply::Whole(FullResponse::json(
+                200,
+                &json!({ "Members": [{ "@odata.id": SYSTEM }] }),
+            ));
         }
         let mut body = json!({"@odata.id": SYSTEM, "UUID": self.uuid, "PowerState": "On",
             "Actions": {"#ComputerSystem.Reset": {"target": format!("{SYSTEM}/Actions/ComputerSystem.Reset")}}});
         let status = (self.says)(number, &sent, &mut body);
-        Reply::Whole(Whole::json(status, &body).with_header("Location", &sent).with_header("Server", &sent))
+        HttpReply::Whole(
+            FullResponse::json(status, &body).with_header("Location", &sent).with_header("Server", &sent),
+        )
     }
 }
 
@@ -58,7 +65,7 @@ fn in_errors(number: usize, sent: &str, body: &mut Value) -> u16 {
     [500, 503, 403, 404, 400, 401][number % 6]
 }
 
-/// Puts the secret into fields for the power state and the manufacturer.
+/// Echoes the credential in the response's power state or manufacturer field.
 fn in_words(number: usize, sent: &str, body: &mut Value) -> u16 {
     let encoded = sent.trim_start_matches("Basic ");
     match number % 3 {
@@ -72,7 +79,7 @@ fn in_words(number: usize, sent: &str, body: &mut Value) -> u16 {
     200
 }
 
-/// Puts the secret into the fields for identity, address and targets.
+/// Echoes the credential in the system's `UUID`, `@odata.id` or reset target, or responds with a redirect.
 fn in_names(number: usize, sent: &str, body: &mut Value) -> u16 {
     let encoded = sent.trim_start_matches("Basic ");
     match number % 4 {
@@ -106,7 +113,7 @@ struct Night {
     site: Site,
     /// The BMC passwords, keyed by environment variable.
     secrets: BTreeMap<String, String>,
-    _echoes: Vec<(Arc<Server<Echo>>, Listening)>,
+    _echoes: Vec<(Arc<HttpsServer<Echo>>, ListenerHandle)>,
 }
 
 impl Night {
@@ -116,11 +123,12 @@ impl Night {
         plan.members = MEMBERS.iter().map(|(name, bmc)| MemberPlan::new(name, *bmc)).collect();
         plan.cluster.offline_threshold = std::time::Duration::from_secs(11);
         let site = Site::start(plan).await.unwrap();
-        site.bmc("m05").unwrap().set_trouble(Some(&Trouble::Unreachable));
-        site.bmc("m06").unwrap().set_trouble(Some(&Trouble::Unreachable));
+        site.bmc("m05").unwrap().set_trouble(Some(&BmcFault::Unreachable));
+        site.bmc("m06").unwrap().set_trouble(Some(&BmcFault::Unreachable));
 
         let mut map: Value = serde_json::from_str(&fs::read_to_string(site.bmc_map()).unwrap()).unwrap();
-        let (ours, another) = (Authority::new("Echoes").unwrap(), Authority::new("Another").unwrap());
+        let (ours, another) =
+            (CertificateAuthority::new("Echoes").unwrap(), CertificateAuthority::new("Another").unwrap());
         let write = |name: &str, text: &str| {
             let path = folder.join(name);
             fs::write(&path, text).unwrap();
@@ -129,11 +137,11 @@ impl Night {
         map["members"]["m03"]["ca_file"] = write("another.pem", another.pem()).into();
         let ca_file = write("echoes.pem", ours.pem());
         let mut echoes = Vec::new();
-        let each: [(&str, Life, Tamper); 4] = [
-            ("m04", Life::Expired, in_errors),
-            ("m07", Life::Valid, in_errors),
-            ("m08", Life::Valid, in_words),
-            ("m09", Life::Valid, in_names),
+        let each: [(&str, Validity, Tamper); 4] = [
+            ("m04", Validity::Expired, in_errors),
+            ("m07", Validity::Valid, in_errors),
+            ("m08", Validity::Valid, in_words),
+            ("m09", Validity::Valid, in_names),
         ];
         for (name, life, says) in each {
             let plan = CertificatePlan { life, ..CertificatePlan::for_address([127, 0, 0, 1].into()) };
@@ -141,7 +149,7 @@ impl Night {
             let uuid = entry["uuid"].as_str().unwrap().to_owned();
             let identity = ours.issue(&plan).unwrap();
             let echo = Echo { uuid, says, asked: AtomicUsize::new(0) };
-            let server = Server::new(echo, identity.server(TlsVersion::V12).unwrap());
+            let server = HttpsServer::new(echo, identity.server(TlsVersion::V12).unwrap());
             let listening = server.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
             entry["address"] = listening.address().to_string().into();
             entry["system"] = SYSTEM.into();
@@ -191,7 +199,8 @@ fn borrowed(environment: &[(String, String)]) -> Vec<(&str, &str)> {
     environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
-/// All stored data, API responses and output to search, each labelled with its source.
+/// The texts to search for leaked secrets: stored data, API responses and output, each labelled with its
+/// source.
 struct Collected {
     texts: Vec<(String, String)>,
 }

@@ -1,5 +1,5 @@
-//! Tests long delays: a suspended worker, a cluster that hangs, a slow database, a database server that restarts. No
-//! power-off is sent meanwhile, and the workers recover by themselves.
+//! Tests long delays: a suspended worker, a cluster that hangs, a slow database, a database server that
+//! restarts. The workers must not send a power-off during the delay, and must recover without help.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -39,7 +39,8 @@ async fn ends_well(ground: Fixture, life: u64) -> String {
     told
 }
 
-/// Suspends the only worker for `still` during the grace period. The grace period must then restart.
+/// Suspends the only worker for the duration `still`, in the middle of the grace period. The grace period
+/// must then restart.
 pub(super) async fn alone(
     engine: Engine,
     still: Duration,
@@ -97,7 +98,7 @@ pub(super) async fn cluster_hangs(engine: Engine, fault: &ApiFault) -> Result<St
     Ok(ends_well(ground, life).await)
 }
 
-/// The database answers each statement ten seconds late.
+/// Runs a scenario in which the database delays each response by ten seconds, starting at `step`.
 pub(super) async fn database_crawls(engine: Engine, step: Step) -> Result<String, StepMissed> {
     let ground = Fixture::start(engine, BmcKind::Redfish).await;
     let life = ground.victim().await.row.incarnation.0;
@@ -118,7 +119,7 @@ pub(super) async fn database_crawls(engine: Engine, step: Step) -> Result<String
     Ok(ends_well(ground, life).await)
 }
 
-/// The database's server is restarted at this step.
+/// Runs a scenario in which the database server restarts when the power-off reaches `step`.
 pub(super) async fn server_restarts(engine: Engine, step: Step) -> Result<String, StepMissed> {
     // The server's folder outlives everything else here, so that it can be stopped.
     let of_server = tempfile::tempdir().unwrap();

@@ -19,7 +19,7 @@ pub(crate) enum Mode {
     HoldResponses,
     /// Withholds requests, and delivers all of them when normal forwarding resumes.
     HoldRequests,
-    /// Delays each response by this duration.
+    /// Delays each response by the given duration.
     Late(Duration),
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy for the server at this address.
+    /// Starts a proxy that forwards connections to the address `server`.
     pub(crate) async fn to(server: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use apelora_lab::incus::Lease;
+use apelora_lab::incus::VolumeLocking;
 use apelora_lab::site::{BmcKind, SitePlan};
 
 use super::check::{CHECKS, Check};
@@ -51,7 +51,7 @@ pub(super) struct Setup {
     pub(super) workers: usize,
     /// Settings of the workers.
     pub(super) settings: Vec<(String, String)>,
-    /// Whether worker 2 watches a cluster of its own.
+    /// Whether worker 2 is connected to a different cluster than worker 1.
     pub(super) other_cluster: bool,
     pub(super) may_run_twice: bool,
     /// Whether to create a node for each server, with the server's name and hardware UUID.
@@ -79,7 +79,7 @@ impl Setup {
         self.site = SitePlan::new(&names, Path::new("")).all_with(BmcKind::Redfish);
         self.site.cluster.offline_threshold = Duration::from_secs(11);
         self.site.cluster.boot_time = Duration::from_secs(10);
-        self.site.cluster.lease = Lease::Shared;
+        self.site.cluster.lease = VolumeLocking::Shared;
     }
 
     /// The names that later lines of the scenario may refer to.
@@ -252,7 +252,7 @@ impl Reader {
     }
 }
 
-/// The time in `after N s ...`, and the rest of the line.
+/// Parses the `N s` of a line such as `after N s ...`. Returns the duration and the remaining words.
 fn time(words: &[Word]) -> Result<(Duration, &[Word]), String> {
     let wrong = || format!("write `{} N s ...` with a whole number", words[0].text);
     let number = words.get(1).and_then(|word| word.text.parse().ok()).ok_or_else(wrong)?;

@@ -1,9 +1,9 @@
-//! A simulated Keystone that knows an operator of the deployment and the administrator of one project.
+//! A simulated Keystone with two users: a system operator and a project administrator.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use apelora_lab::https::{Authority, CertificatePlan, Listening, Server, TlsVersion};
+use apelora_lab::https::{CertificateAuthority, CertificatePlan, HttpsServer, ListenerHandle, TlsVersion};
 use apelora_lab::keystone::Keystone;
 use serde_json::Value;
 
@@ -17,13 +17,13 @@ const LATER: &str = "2099-01-01T00:00:00.000000Z";
 
 /// A running Keystone.
 pub(super) struct Cloud {
-    listening: Listening,
+    listening: ListenerHandle,
     ca_file: PathBuf,
 }
 
 impl Cloud {
     pub(super) async fn start(folder: &Path) -> Self {
-        let authority = Authority::new("Simulated Keystone").unwrap();
+        let authority = CertificateAuthority::new("Simulated Keystone").unwrap();
         let identity = authority.issue(&CertificatePlan::for_address(LOOPBACK)).unwrap();
         let keystone = Keystone::new(Keystone::account("apelora", "service-password", "service", "Default"));
         keystone.set_life("2026-01-01T00:00:00.000000Z", LATER);
@@ -33,14 +33,14 @@ impl Cloud {
             body["token"]["expires_at"] = LATER.into();
             keystone.know(token, body);
         }
-        let server = Server::new(keystone, identity.server(TlsVersion::V13).unwrap());
+        let server = HttpsServer::new(keystone, identity.server(TlsVersion::V13).unwrap());
         let listening = server.listen(SocketAddr::new(LOOPBACK, 0)).await.unwrap();
         let ca_file = folder.join("keystone-ca.pem");
         std::fs::write(&ca_file, authority.pem()).unwrap();
         Self { listening, ca_file }
     }
 
-    /// The settings for a server that authenticates against this Keystone.
+    /// The settings for an API server that authenticates against this Keystone.
     pub(super) fn settings(&self) -> Vec<(&'static str, String)> {
         vec![
             ("APELORA_AUTH_STRATEGY", "keystone".to_owned()),

@@ -1,15 +1,16 @@
 //! The phrases after `given`, which describe the site before the scenario starts.
 
-use apelora_lab::incus::{InstancePlan, Lease, OfflineMessage};
+use apelora_lab::incus::{InstancePlan, OfflineMessage, VolumeLocking};
 use apelora_lab::site::{BmcKind, SitePlan};
 
 use super::case::Setup;
 use super::phrase::{Captures, Phrase, Servers};
 
-/// A change of the set-up.
+/// A function that applies one `given` line to the scenario's setup.
 pub(super) type Given = Box<dyn Fn(&mut Setup)>;
 
-/// The phrases that are valid only after `given`. Any step phrase is valid there too.
+/// The phrases that may appear only in `given` lines. Besides these, a `given` line may contain any step
+/// phrase.
 pub(super) const GIVEN: &[Phrase<Given>] = &[
     ("N servers", |f| {
         let names: Vec<String> = (1..=f.numbers[0]).map(|number| format!("s{number}")).collect();
@@ -46,7 +47,7 @@ pub(super) const GIVEN: &[Phrase<Given>] = &[
     ("the BMC map has SERVER SERVER SERVER rotated", rotated),
     ("the storage keeps its locks until N s after a power-off", |f| {
         let time = f.seconds();
-        plan(move |plan| plan.cluster.lease = Lease::Exclusive(time))
+        plan(move |plan| plan.cluster.lease = VolumeLocking::Exclusive(time))
     }),
     ("the cluster tells heartbeats in whole seconds", |_| {
         plan(|plan| plan.cluster.offline_message = OfflineMessage::Seconds)

@@ -1,4 +1,4 @@
-//! The fixture of a scenario: a simulated site, a database, workers, and a server for commands.
+//! The fixture of a scenario: a simulated site, a database, workers, and an API server.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,14 +23,15 @@ use crate::failures::database::{Database, DatabaseLock};
 use crate::failures::process::Process;
 use crate::running::request;
 
-/// Timeout for a server or worker to start and discover the site, excluding time spent waiting for a CPU.
+/// Timeout for the API server or a worker to start and discover the site, excluding time spent waiting for a
+/// CPU.
 const START: Duration = Duration::from_secs(90);
 const NAMES: [&str; 2] = ["worker 1", "worker 2"];
 
 /// The fixture of one scenario. Dropping it stops everything that it started.
 pub(super) struct Harness {
     pub(super) site: Site,
-    /// How often the scenario itself, rather than a worker, cut each server's power.
+    /// The number of times that each server's power was cut by the scenario itself rather than by a worker.
     pub(super) by_hand: BTreeMap<String, usize>,
     workers: Vec<Worker>,
     server: Option<Process>,
@@ -174,7 +175,7 @@ impl Harness {
         Ok(())
     }
 
-    /// Applies an action to the worker with this number.
+    /// Applies the action `order` to the worker with the index `number`.
     pub(super) async fn order(&mut self, number: usize, order: WorkerAction) -> Result<(), String> {
         let folder = self.folder.path();
         let worker = self.workers.get_mut(number).ok_or("there is only one worker; say `given 2 workers`")?;
@@ -258,14 +259,15 @@ impl Harness {
         page.await.map_err(|why| why.to_string())
     }
 
-    /// Marks the current end of each worker's log. `said(_, true)` returns only the lines after the mark.
+    /// Remembers the current end of each worker's log, so that checks can be limited to newer lines.
     pub(super) fn mark(&mut self) {
         for worker in &mut self.workers {
             worker.mark = worker.said().len();
         }
     }
 
-    /// Returns the log lines of one worker or all workers. With `lately`, only those since the latest step.
+    /// Returns the log lines of one worker or all workers. If `lately` is set, returns only the lines written
+    /// since the scenario's latest step.
     pub(super) fn said(&self, worker: Option<usize>, lately: bool) -> Vec<String> {
         let chosen =
             self.workers.iter().enumerate().filter(|(number, _)| worker.is_none_or(|w| w == *number));
@@ -286,7 +288,7 @@ impl Harness {
     /// Builds the transcript: the scenario's actions and the site's events, followed by each worker's log.
     pub(super) fn story(&self) -> String {
         let mut all = self.told.clone();
-        all.extend(self.site.cluster().happenings().iter().map(|h| (h.at, format!("    {}", h.what))));
+        all.extend(self.site.cluster().events().iter().map(|h| (h.at, format!("    {}", h.what))));
         all.sort_by_key(|(at, _)| *at);
         let mut story: Vec<String> =
             all.iter().map(|(at, what)| format!("{:>5} {what}", self.clock(*at))).collect();

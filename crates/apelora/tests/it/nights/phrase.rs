@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A word of a line. Text in quotes is one word.
+/// A token of a scenario line. Quoted text counts as one token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Word {
     pub(super) text: String,
@@ -36,7 +36,7 @@ pub(super) struct Names {
     pub(super) instances: BTreeSet<String>,
 }
 
-/// One server, or all of them.
+/// The servers that a scenario line refers to: either one named server or all servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Servers {
     pub(super) names: Vec<String>,
@@ -84,7 +84,7 @@ pub(super) enum PhraseError {
     Wrong(String),
 }
 
-/// Finds the phrase that matches these words.
+/// Finds the phrase that matches `words`.
 pub(super) fn find<T>(
     phrases: &[Phrase<T>],
     words: &[Word],
@@ -115,13 +115,14 @@ pub(super) fn explain(mistake: PhraseError, words: &[Word], phrases: &[&str]) ->
     }
 }
 
-/// Returns the patterns of these phrases.
+/// Returns the patterns of `phrases`.
 pub(super) fn list<T>(phrases: &[Phrase<T>]) -> Vec<&'static str> {
     phrases.iter().map(|(phrase, _)| *phrase).collect()
 }
 
-/// Matches words against a phrase, or returns `None`. A match includes an error message if a captured value
-/// is invalid.
+/// Matches `words` against a phrase pattern. Returns `None` if they do not match.
+///
+/// Otherwise returns the captured values, plus an error message if one of them is invalid.
 fn compare(phrase: &str, words: &[Word], names: &Names) -> Option<(Captures, Option<String>)> {
     let (mut found, mut wrong) = (Captures::default(), None);
     let mut rest = words;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_lab::incus::What;
+use apelora_lab::incus::EventKind;
 use apelora_lab::site::Site;
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -20,14 +20,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between repeated checks that run a command.
 const COMMAND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A check fails after this multiple of its time limit. If it passes later than the limit itself, it is only
-/// reported as late.
+/// The factor by which a check may exceed its time limit before it fails. A check that passes during this
+/// extra time is reported as late.
 ///
-/// Time spent waiting for a CPU does not count, because everything is slower on a busy machine. The `never`
-/// conditions apply regardless of load.
+/// Time spent waiting for a CPU does not count, because everything is slower on a busy machine. A scenario's
+/// `never` conditions apply regardless of load.
 const TIMEOUT_FACTOR: u32 = 3;
 
-/// Number of scenarios that may always run concurrently. More start only while the machine keeps up.
+/// Limits the number of concurrent scenarios. If the machine has spare CPU capacity, a running scenario
+/// returns its semaphore permit early, so that more scenarios can run.
 static SLOTS: Semaphore = Semaphore::const_new(12);
 /// How long a scenario must run without CPU starvation before it lets another scenario start.
 const WATCHED: Duration = Duration::from_secs(5);
@@ -68,7 +69,7 @@ struct Night<'a> {
     watch: Stopwatch,
     case: &'a Case,
     ground: Harness,
-    /// For each `never` line, when its command last ran.
+    /// For each `never` line of the scenario, the time at which the line's command was last run.
     asked: Vec<Option<Instant>>,
     late: Vec<String>,
 }
@@ -198,18 +199,18 @@ pub(super) async fn do_step(ground: &mut Harness, step: &Step) -> Result<(), Str
     }
 }
 
-/// How often each server has lost its power.
+/// Returns the number of times that each server has lost power.
 fn lost_power(site: &Site) -> Vec<(String, usize)> {
-    let happenings = site.cluster().happenings();
+    let events = site.cluster().events();
     let times = |server: &String| {
-        let lost = |what: &What| matches!(what, What::PowerOff(name) if name == server);
-        (server.clone(), happenings.iter().filter(|happening| lost(&happening.what)).count())
+        let lost = |what: &EventKind| matches!(what, EventKind::PowerOff(name) if name == server);
+        (server.clone(), events.iter().filter(|happening| lost(&happening.what)).count())
     };
     site.cluster().members().iter().map(times).collect()
 }
 
-/// Returns why a check fails, or `None` if it passes. With `lately`, only log lines since the latest step
-/// count.
+/// Returns why a check fails, or `None` if it passes. If `lately` is set, the check sees only log lines
+/// written since the scenario's latest step.
 async fn difference(ground: &Harness, check: &Check, lately: bool) -> Result<Option<String>, String> {
     let site = &ground.site;
     let on = |instance: &str| site.cluster().running("default", instance);
@@ -282,7 +283,8 @@ impl Servers {
     }
 }
 
-/// Returns each server's name and status according to the Incus database leader. Empty if there is no leader.
+/// Returns each server's name and status according to the Incus database leader. The list is empty if that
+/// database has no leader.
 async fn listed(site: &Site) -> Vec<(String, String)> {
     let Some(leader) = site.cluster().leader() else { return Vec::new() };
     let asked = site.cluster().ask(&leader, "GET", "/1.0/cluster/members?recursion=1", None);

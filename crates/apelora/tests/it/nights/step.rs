@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use apelora_lab::incus::InstancePlan;
-use apelora_lab::site::{Site, SiteError, Trouble};
+use apelora_lab::site::{BmcFault, Site, SiteError};
 
 use super::phrase::{Captures, Phrase};
 
-/// A change of the site.
+/// A function that modifies the simulated site.
 type Change = Box<dyn Fn(&Site) -> Result<(), SiteError> + Send + Sync>;
 
 /// A failure or a user action.
@@ -20,7 +20,7 @@ pub(super) enum Step {
     Worker { number: usize, order: WorkerAction },
     /// Blocks (`true`) or unblocks all writes to the database.
     Lock(bool),
-    /// The lease of the leading worker ends after this many hours.
+    /// Sets the leader lease to expire the given number of hours from now.
     Lease(u64),
     /// Somebody runs `apelora`.
     Command { command: Command, fails: bool, says: Option<String> },
@@ -91,20 +91,22 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
             Ok(site.cluster().set_hardware_uuid(server, &swapped)?)
         })
     }),
-    ("the BMC of SERVER does not answer", |f| trouble(f, Trouble::Unreachable)),
-    ("the BMC of SERVER answers after N s", |f| trouble(f, Trouble::Slow(f.seconds()))),
-    ("the BMC of SERVER reads On", |f| trouble(f, Trouble::Reads(true))),
-    ("the BMC of SERVER reads Off", |f| trouble(f, Trouble::Reads(false))),
-    ("the BMC of SERVER reads Off for N s", |f| trouble(f, Trouble::ReadsOffFor(f.seconds()))),
-    ("the BMC of SERVER reads Off N s too early", |f| trouble(f, Trouble::OffEarly(f.seconds()))),
-    ("the BMC of SERVER reads TEXT", |f| trouble(f, Trouble::Says(Some(f.texts[0].clone())))),
-    ("the BMC of SERVER refuses power-offs", |f| trouble(f, Trouble::Rejects)),
+    ("the BMC of SERVER does not answer", |f| trouble(f, BmcFault::Unreachable)),
+    ("the BMC of SERVER answers after N s", |f| trouble(f, BmcFault::Slow(f.seconds()))),
+    ("the BMC of SERVER reads On", |f| trouble(f, BmcFault::Reads(true))),
+    ("the BMC of SERVER reads Off", |f| trouble(f, BmcFault::Reads(false))),
+    ("the BMC of SERVER reads Off for N s", |f| trouble(f, BmcFault::ReadsOffFor(f.seconds()))),
+    ("the BMC of SERVER reads Off N s too early", |f| trouble(f, BmcFault::OffEarly(f.seconds()))),
+    ("the BMC of SERVER reads TEXT", |f| trouble(f, BmcFault::Says(Some(f.texts[0].clone())))),
+    ("the BMC of SERVER refuses power-offs", |f| trouble(f, BmcFault::Rejects)),
     ("the BMC of SERVER refuses power-offs and says TEXT", |f| {
-        trouble(f, Trouble::Refuses(400, f.texts[0].clone()))
+        trouble(f, BmcFault::Refuses(400, f.texts[0].clone()))
     }),
-    ("the BMC of SERVER refuses power-offs while the server is off", |f| trouble(f, Trouble::RefusesWhenOff)),
-    ("the BMC of SERVER ignores power-offs", |f| trouble(f, Trouble::Ignores)),
-    ("the BMC of SERVER does not answer power-offs", |f| trouble(f, Trouble::LosesAnswer)),
+    ("the BMC of SERVER refuses power-offs while the server is off", |f| {
+        trouble(f, BmcFault::RefusesWhenOff)
+    }),
+    ("the BMC of SERVER ignores power-offs", |f| trouble(f, BmcFault::Ignores)),
+    ("the BMC of SERVER does not answer power-offs", |f| trouble(f, BmcFault::LosesAnswer)),
     ("the BMC of SERVER works again", |f| {
         each(f, |site, server| {
             site.bmc(server)?.set_trouble(None);
@@ -182,7 +184,7 @@ fn site(change: impl Fn(&Site) -> Result<(), SiteError> + Send + Sync + 'static)
     Ok(Step::Site(Box::new(change)))
 }
 
-/// Builds a step that applies `change` to each server in the phrase's first server placeholder.
+/// Builds a step that applies `change` to each server captured by the phrase's first server placeholder.
 fn each(
     found: &Captures,
     change: impl Fn(&Site, &str) -> Result<(), SiteError> + Send + Sync + 'static,
@@ -191,7 +193,7 @@ fn each(
     site(move |site| names.iter().try_for_each(|name| change(site, name)))
 }
 
-fn trouble(found: &Captures, trouble: Trouble) -> Result<Step, String> {
+fn trouble(found: &Captures, trouble: BmcFault) -> Result<Step, String> {
     each(found, move |site, server| {
         site.bmc(server)?.set_trouble(Some(&trouble));
         Ok(())

@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 /// Measures elapsed time, excluding the time that this thread waited for a CPU.
 ///
-/// Each scenario runs on its own thread, whose CPU wait approximates that of the scenario's workers.
+/// Each scenario runs on its own thread. That thread's waiting time is an estimate of how long the scenario's
+/// worker processes waited.
 pub(super) struct Stopwatch {
     began: Instant,
     waited: Duration,
@@ -23,7 +24,8 @@ impl Stopwatch {
         self.elapsed().saturating_sub(waited().saturating_sub(self.waited))
     }
 
-    /// Whether this thread waited for a processor for less than a quarter of the time.
+    /// Whether the machine has spare capacity: this thread spent less than 25 % of the time waiting for a
+    /// CPU.
     pub(super) fn keeps_up(&self) -> bool {
         self.counted() * 4 > self.elapsed() * 3
     }
@@ -34,7 +36,7 @@ impl Stopwatch {
     }
 }
 
-/// The total time that this thread has waited for a CPU. Zero if the kernel does not report it.
+/// The total time that this thread has waited for a CPU, or zero if the kernel does not report it.
 fn waited() -> Duration {
     // Three numbers: nanoseconds on a processor, nanoseconds of waiting for one, and time slices.
     let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Strict JSON deserialisation: rejects duplicate keys, and other types where a string is expected.
+//! Strict JSON deserialisation: rejects duplicate keys, and rejects non-string values where a string is
+//! expected.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,8 +14,8 @@ pub(crate) struct Object<T>(pub(crate) T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Map<T>(PhantomData<T>);
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for Map<T> {
+        struct ObjectVisitor<T>(PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
             type Value = Object<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -25,7 +26,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
                 T::deserialize(MapAccessDeserializer::new(map)).map(Object)
             }
         }
-        from.deserialize_map(Map(PhantomData))
+        from.deserialize_map(ObjectVisitor(PhantomData))
     }
 }
 
@@ -62,7 +63,7 @@ const KEPT_KEYS: [&str; 7] = [
 ];
 
 impl ConfigSubset {
-    /// Removes and returns the value of a kept key.
+    /// Removes and returns the value of `key`, which should be one of `KEPT_KEYS`.
     pub(crate) fn take(&mut self, key: &str) -> Option<String> {
         self.kept.remove(key)
     }
@@ -75,8 +76,8 @@ impl ConfigSubset {
 
 impl<'de> Deserialize<'de> for ConfigSubset {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Map;
-        impl<'de> Visitor<'de> for Map {
+        struct SubsetVisitor;
+        impl<'de> Visitor<'de> for SubsetVisitor {
             type Value = ConfigSubset;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -98,7 +99,7 @@ impl<'de> Deserialize<'de> for ConfigSubset {
                 Ok(picked)
             }
         }
-        from.deserialize_map(Map)
+        from.deserialize_map(SubsetVisitor)
     }
 }
 
@@ -108,8 +109,8 @@ pub(crate) struct UniqueMap<T>(pub(crate) BTreeMap<String, T>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for UniqueMap<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Map<T>(PhantomData<T>);
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for Map<T> {
+        struct UniqueMapVisitor<T>(PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for UniqueMapVisitor<T> {
             type Value = UniqueMap<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -127,6 +128,6 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for UniqueMap<T> {
                 Ok(UniqueMap(all))
             }
         }
-        from.deserialize_map(Map(PhantomData))
+        from.deserialize_map(UniqueMapVisitor(PhantomData))
     }
 }

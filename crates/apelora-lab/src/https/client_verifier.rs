@@ -8,9 +8,10 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-/// Requests a client certificate and accepts any or none.
+/// A TLS verifier that accepts any client certificate, and also clients without one.
 ///
-/// The client must prove that it has the certificate's key. Other code decides whom it belongs to.
+/// A client that presents a certificate must prove that it has the private key. Authorization happens
+/// elsewhere.
 #[derive(Debug)]
 pub(super) struct AnyClient(WebPkiSupportedAlgorithms);
 

@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 /// A value of an extensible string enum: a known variant, or a string from a newer version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Word<T> {
+pub enum OpenEnum<T> {
     /// A value that this version knows.
     Known(T),
     /// Any other text.
     Other(String),
 }
 
-impl<T: Copy> Word<T> {
+impl<T: Copy> OpenEnum<T> {
     /// Returns the value if this version knows it.
     pub fn known(&self) -> Option<T> {
         match self {
@@ -26,20 +26,20 @@ impl<T: Copy> Word<T> {
     }
 }
 
-impl<T: DeserializeOwned> From<&str> for Word<T> {
+impl<T: DeserializeOwned> From<&str> for OpenEnum<T> {
     fn from(text: &str) -> Self {
         let word: StrDeserializer<'_, Error> = text.into_deserializer();
         T::deserialize(word).map_or_else(|_| Self::Other(text.to_owned()), Self::Known)
     }
 }
 
-impl<T: PartialEq> PartialEq<T> for Word<T> {
+impl<T: PartialEq> PartialEq<T> for OpenEnum<T> {
     fn eq(&self, other: &T) -> bool {
         matches!(self, Self::Known(value) if value == other)
     }
 }
 
-impl<T: Serialize> fmt::Display for Word<T> {
+impl<T: Serialize> fmt::Display for OpenEnum<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
@@ -49,41 +49,41 @@ impl<T: Serialize> fmt::Display for Word<T> {
 mod tests {
     use apelora_fencing::ReasonCode;
     use apelora_fencing::decide::Action;
-    use apelora_fencing::proof::PowerWord;
+    use apelora_fencing::proof::PowerState;
     use apelora_fencing::record::{ProofKind, RecordStatus};
-    use apelora_fencing::recovery::Step;
+    use apelora_fencing::recovery::RestartStep;
     use apelora_maintenance::Scope;
 
     use super::*;
 
-    /// Checks that each value is written and read as this text.
+    /// Asserts that each value in `known` serializes to the string that `text` returns, and parses back.
     fn check<T>(known: impl IntoIterator<Item = T>, text: fn(T) -> &'static str)
     where
         T: Copy + fmt::Debug + PartialEq + Serialize + DeserializeOwned,
     {
         for value in known {
-            let word = Word::Known(value);
+            let word = OpenEnum::Known(value);
             assert_eq!(word.to_string(), text(value));
-            assert_eq!(Word::<T>::from(text(value)), word);
+            assert_eq!(OpenEnum::<T>::from(text(value)), word);
             let json = serde_json::to_string(&word).unwrap();
             assert_eq!(json, format!("\"{}\"", text(value)));
-            assert_eq!(serde_json::from_str::<Word<T>>(&json).unwrap(), word);
+            assert_eq!(serde_json::from_str::<OpenEnum<T>>(&json).unwrap(), word);
         }
-        let newer = serde_json::from_str::<Word<T>>("\"of a newer version\"").unwrap();
-        assert_eq!(newer, Word::<T>::Other("of a newer version".to_owned()));
-        assert_eq!(newer, Word::<T>::from("of a newer version"));
+        let newer = serde_json::from_str::<OpenEnum<T>>("\"of a newer version\"").unwrap();
+        assert_eq!(newer, OpenEnum::<T>::Other("of a newer version".to_owned()));
+        assert_eq!(newer, OpenEnum::<T>::from("of a newer version"));
         assert_eq!(serde_json::to_string(&newer).unwrap(), "\"of a newer version\"");
     }
 
     #[test]
     fn words_are_the_stable_names_and_unknown_ones_survive() {
-        use PowerWord::{Off, On, Paused, PoweringOff, PoweringOn, Unknown};
+        use PowerState::{Off, On, Paused, PoweringOff, PoweringOn, Unknown};
         check(RecordStatus::ALL, RecordStatus::as_str);
         check(ProofKind::ALL, ProofKind::as_str);
-        check(Step::ALL, Step::as_str);
+        check(RestartStep::ALL, RestartStep::as_str);
         check(ReasonCode::ALL.iter().copied(), ReasonCode::as_str);
         check(Scope::ALL, Scope::as_str);
         check([Action::Intent, Action::Watch, Action::Refuse], Action::as_str);
-        check([On, Off, PoweringOn, PoweringOff, Paused, Unknown], PowerWord::as_str);
+        check([On, Off, PoweringOn, PoweringOff, Paused, Unknown], PowerState::as_str);
     }
 }

@@ -20,7 +20,7 @@ pub(super) const NO_MATCHING_SUITE: u8 = 0x11;
 
 /// The values exchanged during the session handshake.
 #[derive(Debug, Default)]
-pub(super) struct Opened {
+pub(super) struct HandshakeValues {
     pub(super) console_random: [u8; 16],
     pub(super) bmc_random: [u8; 16],
     pub(super) guid: [u8; 16],
@@ -28,7 +28,7 @@ pub(super) struct Opened {
     pub(super) name: Vec<u8>,
 }
 
-impl Opened {
+impl HandshakeValues {
     fn who(&self) -> Vec<u8> {
         let length = u8::try_from(self.name.len()).unwrap_or(u8::MAX);
         [&[self.role, length][..], &self.name].concat()
@@ -115,7 +115,7 @@ impl<'a> Rakp1<'a> {
         answer(RAKP2, self.tag, status, 0, console, &[])
     }
 
-    pub(super) fn acceptance(&self, console: [u8; 4], opened: &Opened, code: &[u8]) -> Vec<u8> {
+    pub(super) fn acceptance(&self, console: [u8; 4], opened: &HandshakeValues, code: &[u8]) -> Vec<u8> {
         answer(RAKP2, self.tag, 0, 0, console, &[&opened.bmc_random, &opened.guid, code])
     }
 }

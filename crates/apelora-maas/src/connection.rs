@@ -13,20 +13,22 @@ use crate::api_key::ApiKey;
 const MAX_QUOTE_LEN: usize = 160;
 
 /// Opens and reopens the connection, and authorises the requests.
-pub(crate) struct Link {
+pub(crate) struct MaasConnection {
     peer: Peer,
     key: ApiKey,
     connection: Option<Connection>,
-    /// Connections with an unanswered power-off. They stay open, as MAAS may abort a request on disconnect.
+    /// Connections on which a power-off request got no answer. They are kept open, because MAAS may abort a
+    /// request when the client disconnects.
     unanswered: Vec<Connection>,
     certificate: Option<Vec<u8>>,
     /// The time that MAAS reported, in seconds since 1970, and the local instant when it was received.
     ///
-    /// MAAS rejects OAuth timestamps that are five minutes old. Using its clock makes clock skew irrelevant.
+    /// MAAS rejects OAuth timestamps that are five minutes old. The client therefore derives its timestamps
+    /// from MAAS's clock, not from the local one.
     clock: Option<(i64, Instant)>,
 }
 
-impl Link {
+impl MaasConnection {
     pub(crate) fn new(peer: Peer, key: ApiKey) -> Self {
         Self { peer, key, connection: None, unanswered: Vec::new(), certificate: None, clock: None }
     }
@@ -36,7 +38,8 @@ impl Link {
         self.certificate.as_deref()
     }
 
-    /// Takes MAAS's time from an answer. All later requests carry the OAuth header.
+    /// Reads MAAS's current time from `answer`, for use in OAuth timestamps. Requests carry the OAuth header
+    /// only after this call.
     pub(crate) fn set_clock(&mut self, answer: &Answer) -> Result<(), MaasError> {
         let date = answer.headers.get(header::DATE).and_then(|date| date.to_str().ok());
         let date =
@@ -71,7 +74,8 @@ impl Link {
         Ok(request.header(header::AUTHORIZATION, self.key.header(u128::from_be_bytes(nonce), now)?))
     }
 
-    /// Sends a request at the first poll, on the connection prepared by [`ready`](Self::ready).
+    /// Sends a request on the connection prepared by [`ready`](Self::ready). Writing starts as soon as the
+    /// future is polled.
     pub(crate) async fn send(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
         match &mut self.connection {
             Some(connection) => connection.send_now(request, by).await,
@@ -79,7 +83,7 @@ impl Link {
         }
     }
 
-    /// Reads a resource. Returns only answers with the status 200.
+    /// Reads a resource. Any status other than 200 is an error.
     ///
     /// Retries once on a new connection if the peer closed the idle one.
     pub(crate) async fn get(&mut self, path: &str, at_most: usize, by: Instant) -> Result<Answer, MaasError> {
@@ -126,7 +130,8 @@ impl Link {
         }
     }
 
-    /// Parks the connection of an unanswered power-off without closing it. The next request opens a new one.
+    /// Stops using the current connection, but keeps it open so that MAAS can finish an unanswered power-off.
+    /// The next request opens a new connection.
     pub(crate) fn set_aside(&mut self) {
         self.unanswered.extend(self.connection.take());
     }

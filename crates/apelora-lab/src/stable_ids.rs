@@ -17,7 +17,7 @@ pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 32] {
     hash.finalize().into()
 }
 
-/// Derives a UUID from the parts. It has the form of version 4.
+/// Derives a deterministic UUID from `parts`, with the version and variant bits of a UUIDv4.
 pub(crate) fn uuid(parts: &[&[u8]]) -> [u8; 16] {
     let mut bytes = [0; 16];
     bytes.copy_from_slice(&digest(parts)[..16]);
@@ -32,7 +32,7 @@ pub(crate) fn uuid_text(uuid: [u8; 16]) -> String {
     format!("{}-{}-{}-{}-{}", &text[..8], &text[8..12], &text[12..16], &text[16..20], &text[20..])
 }
 
-/// The default UUID of a simulated machine. Its BMC and its operating system report it.
+/// Returns a simulated machine's default UUID, which both the BMC and the operating system report.
 pub(crate) fn machine_uuid(seed: u64, name: &str) -> [u8; 16] {
     uuid(&[b"machine", &seed.to_be_bytes(), name.as_bytes()])
 }

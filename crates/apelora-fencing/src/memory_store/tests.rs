@@ -2,7 +2,7 @@ use super::*;
 use crate::map::Provider;
 use crate::proof::PermitRequest;
 use crate::time::BootTime;
-use crate::write::Numbers;
+use crate::write::GuardValues;
 
 const NOW: DbTime = Duration::from_secs(1_000);
 
@@ -24,7 +24,7 @@ fn intent() -> Write {
         provider: Provider::Lima,
         target: "apelora-a".into(),
         map: MapSha::from_bytes([1; 32]),
-        numbers: Numbers::default(),
+        numbers: GuardValues::default(),
         witnesses: ("b".into(), None),
     })
 }

@@ -19,11 +19,12 @@ pub(super) struct Fallback {
 }
 
 impl Providers {
-    /// Opens a session through the first provider that answers.
+    /// Opens a session through the BMC map entry's first provider, or through its second if the first does
+    /// not answer.
     ///
     /// The first provider gets half of the time to open a session and read once. The second is tried only if
-    /// the first is temporarily unavailable. A refusal is final: a wrong certificate, password or identity
-    /// needs a person.
+    /// the first is temporarily unavailable. There is no fallback after a wrong certificate, password or
+    /// identity, because an operator must fix those.
     pub(super) async fn open_with_fallback(
         &self,
         target: &Target,
@@ -69,10 +70,11 @@ impl Fallback {
         &self.entry
     }
 
-    /// Checks the identity, and converts it to the format of the first provider.
+    /// Checks the server identity that the second provider reported, and converts it to the first provider's
+    /// format.
     ///
-    /// The state machine compares every reading with the entry's own identity, and the providers report it differently:
-    /// Redfish as text, IPMI as bytes in one of three orders.
+    /// The state machine compares every reading with the identity configured for the first provider, but
+    /// providers report identities differently: Redfish as text, IPMI as bytes in one of three orders.
     pub(super) fn translate(&self, first: &MappedIdentity, reported: Reported) -> Result<Reported, BmcError> {
         self.entry.identity.check(&reported.identity).map_err(|why| BmcError {
             reason: why.reason(),

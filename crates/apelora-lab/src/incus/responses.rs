@@ -2,23 +2,24 @@
 
 use serde_json::{Value, json};
 
-use crate::ident::{uuid, uuid_text};
 use crate::incus::call::Caller;
-use crate::incus::clock::{At, SECOND, go_duration, go_time, go_time_in_seconds, rfc3339};
+use crate::incus::clock::{SECOND, UnixNanos, go_duration, go_time, go_time_in_seconds, rfc3339};
+use crate::incus::cluster_state::ClusterState;
 use crate::incus::instance::{Instance, ObservedState};
-use crate::incus::machine::{Machine, Os, Role};
+use crate::incus::machine::{DatabaseRole, Machine, Os};
 use crate::incus::plan::OfflineMessage;
-use crate::incus::world::World;
+use crate::stable_ids::{uuid, uuid_text};
 
-/// A recorded answer to `GET /1.0`. The parts that depend on the cluster are replaced.
+/// A recorded response to `GET /1.0`, used as a template. Cluster-specific fields are overwritten.
 const SERVER: &str = include_str!("../../../../tests/data/incus/recordings/healthy-server-info.json");
 
 /// The memory of each machine, in bytes.
 pub(super) const MEMORY: u64 = 25_276_502_016;
 
-impl World {
-    /// The status and message of a member, by the clock of the answering member.
-    pub(super) fn status(&self, asked: usize, member: usize, now: At) -> (String, String) {
+impl ClusterState {
+    /// Returns the status and status message that member `asked` reports for `member`, judged by the clock of
+    /// `asked`.
+    pub(super) fn status(&self, asked: usize, member: usize, now: UnixNanos) -> (String, String) {
         let set = self.machines.get(member).and_then(|machine| machine.status.clone());
         let (age, heartbeat) = self.heartbeat_age(asked, member, now);
         let offline = self.is_offline(asked, member, now);
@@ -31,7 +32,7 @@ impl World {
         }
     }
 
-    fn offline_message(&self, age: i64, heartbeat: At) -> String {
+    fn offline_message(&self, age: i64, heartbeat: UnixNanos) -> String {
         match self.plan.offline_message {
             OfflineMessage::Nanoseconds => {
                 format!("No heartbeat for {} ({})", go_duration(age), go_time(heartbeat))
@@ -44,7 +45,7 @@ impl World {
         }
     }
 
-    pub(super) fn show_member(&self, asked: usize, member: usize, now: At) -> Value {
+    pub(super) fn show_member(&self, asked: usize, member: usize, now: UnixNanos) -> Value {
         let Some(machine) = self.machines.get(member) else { return Value::Null };
         let (status, message) = self.status(asked, member, now);
         let mut roles = Vec::new();
@@ -52,9 +53,9 @@ impl World {
             roles.push("database-leader");
         }
         match machine.role {
-            Role::Voter => roles.push("database"),
-            Role::StandBy => roles.push("database-standby"),
-            Role::Spare => {}
+            DatabaseRole::Voter => roles.push("database"),
+            DatabaseRole::StandBy => roles.push("database-standby"),
+            DatabaseRole::Spare => {}
         }
         json!({
             "roles": roles, "failure_domain": "default", "description": "", "config": {}, "groups": ["default"],
@@ -134,7 +135,7 @@ impl World {
         config
     }
 
-    pub(super) fn show_member_state(&self, member: usize, now: At) -> Value {
+    pub(super) fn show_member_state(&self, member: usize, now: UnixNanos) -> Value {
         let here = self.instances.iter().filter(|instance| instance.runs_on.contains(&member));
         let used: u64 = here.map(|instance| u64::from(instance.plan.memory.unwrap_or(64)) << 20).sum();
         let pools: serde_json::Map<String, Value> = self
@@ -178,8 +179,8 @@ impl World {
         pools.collect()
     }
 
-    /// The warnings of a member. A leader also warns about members that do not answer.
-    pub(super) fn show_warnings(&self, now: At) -> Value {
+    /// Builds the cluster's list of warnings, including one for each member that misses heartbeats.
+    pub(super) fn show_warnings(&self, now: UnixNanos) -> Value {
         let leader = self.database.shown_leader;
         let interval = self.database.interval();
         let silent = self.machines.iter().enumerate().filter(|(index, machine)| {

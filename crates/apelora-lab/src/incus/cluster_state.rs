@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::incus::clock::{At, Clock, MILLISECOND, SECOND, nanos};
+use crate::incus::clock::{Clock, MILLISECOND, SECOND, UnixNanos, nanos};
 use crate::incus::database::Database;
-use crate::incus::event::{Event, What};
+use crate::incus::event::{ClusterEvent, EventKind};
 use crate::incus::instance::Instance;
 use crate::incus::machine::{Machine, Os};
 use crate::incus::operation::Operation;
-use crate::incus::plan::{ClusterPlan, Lease};
+use crate::incus::plan::{ClusterPlan, VolumeLocking};
 
-/// The time from a member's first answer until it starts its instances.
+/// The delay between a booted member becoming reachable and starting its instances.
 const STARTS_AFTER: i64 = SECOND;
 
 /// An event that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Due {
+enum DueEvent {
     Power { machine: usize, on: bool },
     Boot(usize),
     Elect,
@@ -29,7 +29,7 @@ enum Due {
     Operation(usize),
 }
 
-pub(super) struct World {
+pub(super) struct ClusterState {
     pub(super) plan: ClusterPlan,
     pub(super) clock: Clock,
     pub(super) machines: Vec<Machine>,
@@ -42,14 +42,14 @@ pub(super) struct World {
     /// The key is the SHA-256 digest of the certificate's DER form.
     pub(super) trusted: BTreeMap<String, Option<Vec<String>>>,
     pub(super) certificate: (String, String),
-    pub(super) happenings: Vec<Event>,
-    /// The path whose requests all fail.
+    pub(super) events: Vec<ClusterEvent>,
+    /// If set, all requests for this API path fail.
     pub(super) failing: Option<String>,
     /// Power changes that are not processed yet.
-    power: Vec<(At, usize, bool)>,
+    power: Vec<(UnixNanos, usize, bool)>,
 }
 
-impl World {
+impl ClusterState {
     /// Creates a healthy cluster. `addresses` are the API addresses of the members.
     pub(super) fn new(plan: ClusterPlan, addresses: &[String], certificate: (String, String)) -> Self {
         let clock = Clock::new(Instant::now(), plan.wall_clock);
@@ -90,14 +90,14 @@ impl World {
             made_operations: 0,
             trusted: BTreeMap::new(),
             certificate,
-            happenings: Vec::new(),
+            events: Vec::new(),
             failing: None,
             power: Vec::new(),
         }
     }
 
     /// Processes all events that are due, and returns the current time.
-    pub(super) fn settle(&mut self) -> At {
+    pub(super) fn settle(&mut self) -> UnixNanos {
         let instant = Instant::now();
         let now = self.clock.at(instant);
         for (index, machine) in self.machines.iter().enumerate() {
@@ -113,24 +113,24 @@ impl World {
         now
     }
 
-    fn next_due(&self) -> Option<(At, Due)> {
+    fn next_due(&self) -> Option<(UnixNanos, DueEvent)> {
         let power =
-            self.power.first().map(|(at, machine, on)| (*at, Due::Power { machine: *machine, on: *on }));
+            self.power.first().map(|(at, machine, on)| (*at, DueEvent::Power { machine: *machine, on: *on }));
         let boots = self.machines.iter().enumerate().filter_map(|(index, machine)| match machine.os {
-            Os::Booting { ready } => Some((ready, Due::Boot(index))),
+            Os::Booting { ready } => Some((ready, DueEvent::Boot(index))),
             _ => None,
         });
         let starts = self.machines.iter().enumerate().filter_map(|(index, machine)| {
-            machine.starts_instances.map(|at| (at, Due::StartInstances(index)))
+            machine.starts_instances.map(|at| (at, DueEvent::StartInstances(index)))
         });
-        let election = self.database.election.map(|at| (at, Due::Elect));
-        let round = self.database.leader.map(|_| (self.database.next_round, Due::Heartbeats));
+        let election = self.database.election.map(|at| (at, DueEvent::Elect));
+        let round = self.database.leader.map(|_| (self.database.next_round, DueEvent::Heartbeats));
         let operations = self
             .operations
             .iter()
             .enumerate()
             .filter(|(_, operation)| operation.outcome.is_none())
-            .map(|(index, operation)| (operation.ends, Due::Operation(index)));
+            .map(|(index, operation)| (operation.ends, DueEvent::Operation(index)));
         power
             .into_iter()
             .chain(boots)
@@ -141,22 +141,22 @@ impl World {
             .min_by_key(|(at, _)| *at)
     }
 
-    fn carry_out(&mut self, at: At, due: Due) {
+    fn carry_out(&mut self, at: UnixNanos, due: DueEvent) {
         match due {
-            Due::Power { machine, on } => {
+            DueEvent::Power { machine, on } => {
                 self.power.remove(0);
                 if on { self.power_on(at, machine) } else { self.power_off(at, machine) }
             }
-            Due::Boot(machine) => self.booted(at, machine),
-            Due::Elect => self.elect(at),
-            Due::Heartbeats => self.heartbeats(at),
-            Due::StartInstances(machine) => self.start_instances(at, machine),
-            Due::Operation(index) => self.end_operation(at, index),
+            DueEvent::Boot(machine) => self.booted(at, machine),
+            DueEvent::Elect => self.elect(at),
+            DueEvent::Heartbeats => self.heartbeats(at),
+            DueEvent::StartInstances(machine) => self.start_instances(at, machine),
+            DueEvent::Operation(index) => self.end_operation(at, index),
         }
     }
 
-    pub(super) fn note(&mut self, at: At, what: What) {
-        self.happenings.push(Event { at: self.clock.instant(at), what });
+    pub(super) fn note(&mut self, at: UnixNanos, what: EventKind) {
+        self.events.push(ClusterEvent { at: self.clock.instant(at), what });
     }
 
     /// The name of a member.
@@ -172,38 +172,38 @@ impl World {
         is_shared(&self.plan, pool)
     }
 
-    fn power_on(&mut self, at: At, index: usize) {
+    fn power_on(&mut self, at: UnixNanos, index: usize) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         machine.off_since = None;
         machine.os = Os::Booting { ready: at + machine.boot_time };
         let name = machine.name.clone();
-        self.note(at, What::PowerOn(name));
+        self.note(at, EventKind::PowerOn(name));
     }
 
-    fn power_off(&mut self, at: At, index: usize) {
+    fn power_off(&mut self, at: UnixNanos, index: usize) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         machine.off_since = Some(at);
         machine.os = Os::Off;
         let name = machine.name.clone();
-        self.note(at, What::PowerOff(name));
+        self.note(at, EventKind::PowerOff(name));
         self.everything_dies(at, index);
     }
 
     /// Crashes the operating system. The power stays on.
-    pub(super) fn crash(&mut self, at: At, index: usize) {
+    pub(super) fn crash(&mut self, at: UnixNanos, index: usize) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         if machine.os == Os::Off {
             return;
         }
         machine.os = Os::Crashed;
         let name = machine.name.clone();
-        self.note(at, What::Crashed(name));
+        self.note(at, EventKind::Crashed(name));
         self.everything_dies(at, index);
         self.reconsider(at);
     }
 
     /// Ends the instances and operations of a machine whose operating system died.
-    fn everything_dies(&mut self, at: At, index: usize) {
+    fn everything_dies(&mut self, at: UnixNanos, index: usize) {
         if let Some(machine) = self.machines.get_mut(index) {
             machine.starts_instances = None;
         }
@@ -216,18 +216,18 @@ impl World {
             }
         }
         for instance in stopped {
-            self.note(at, What::Stopped { instance, on: name.clone() });
+            self.note(at, EventKind::Stopped { instance, on: name.clone() });
         }
     }
 
     /// Restarts a crashed machine, like a reset.
-    pub(super) fn reset(&mut self, at: At, index: usize) {
+    pub(super) fn reset(&mut self, at: UnixNanos, index: usize) {
         if let Some(machine) = self.machines.get_mut(index) {
             machine.os = Os::Booting { ready: at + machine.boot_time };
         }
     }
 
-    fn booted(&mut self, at: At, index: usize) {
+    fn booted(&mut self, at: UnixNanos, index: usize) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         machine.os = Os::Up;
         machine.daemon = true;
@@ -242,10 +242,10 @@ impl World {
                 instance.lease = None;
             }
         }
-        self.note(at, What::Booted(name));
+        self.note(at, EventKind::Booted(name));
     }
 
-    pub(super) fn set_daemon(&mut self, at: At, index: usize, runs: bool) {
+    pub(super) fn set_daemon(&mut self, at: UnixNanos, index: usize, runs: bool) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         if machine.daemon == runs {
             return;
@@ -254,15 +254,15 @@ impl World {
         machine.heard = false;
         machine.starts_instances = runs.then_some(at + STARTS_AFTER);
         let name = machine.name.clone();
-        self.note(at, if runs { What::DaemonStarted(name) } else { What::DaemonDied(name) });
+        self.note(at, if runs { EventKind::DaemonStarted(name) } else { EventKind::DaemonDied(name) });
         if !runs {
             self.operations.retain(|operation| operation.location != index);
         }
         self.reconsider(at);
     }
 
-    /// Freezes a machine with everything on it, or lets it continue.
-    pub(super) fn set_frozen(&mut self, at: At, index: usize, frozen: bool) {
+    /// Freezes or unfreezes a machine and everything that runs on it.
+    pub(super) fn set_frozen(&mut self, at: UnixNanos, index: usize, frozen: bool) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         let (from, to) = if frozen { (Os::Up, Os::Frozen) } else { (Os::Frozen, Os::Up) };
         if machine.os != from {
@@ -270,26 +270,26 @@ impl World {
         }
         machine.os = to;
         let name = machine.name.clone();
-        self.note(at, if frozen { What::Hung(name) } else { What::Thawed(name) });
+        self.note(at, if frozen { EventKind::Hung(name) } else { EventKind::Thawed(name) });
         self.reconsider(at);
     }
 
     /// Disconnects a machine from the cluster's network, or connects it again.
-    pub(super) fn set_cut(&mut self, at: At, index: usize, cut: bool) {
+    pub(super) fn set_cut(&mut self, at: UnixNanos, index: usize, cut: bool) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         if machine.cut_since.is_some() == cut {
             return;
         }
         machine.cut_since = cut.then_some(at);
         let name = machine.name.clone();
-        self.note(at, if cut { What::Cut(name) } else { What::Joined(name) });
+        self.note(at, if cut { EventKind::Cut(name) } else { EventKind::Joined(name) });
         self.reconsider(at);
     }
 
-    /// Starts the instances that Incus starts when their member boots.
+    /// Starts the autostart instances of the member `index`, as Incus does after a boot.
     ///
-    /// This happens one second after the member first answers.
-    fn start_instances(&mut self, at: At, index: usize) {
+    /// The simulator calls this one second after the member's API first answers.
+    fn start_instances(&mut self, at: UnixNanos, index: usize) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         if !machine.serves() {
             machine.starts_instances = None;
@@ -330,15 +330,16 @@ impl World {
         self.instances.retain(|instance| instance.location != index);
     }
 
-    /// Starts an instance on a machine. Fails if the storage refuses.
-    pub(super) fn start_instance(&mut self, at: At, number: usize, on: usize) -> Result<(), String> {
+    /// Starts the instance with the index `number` on the machine `on`. Fails if the storage denies access to
+    /// its volume.
+    pub(super) fn start_instance(&mut self, at: UnixNanos, number: usize, on: usize) -> Result<(), String> {
         let rule = self.plan.lease;
         let Some(instance) = self.instances.get(number) else { return Err("Instance not found".to_owned()) };
         let (name, shared) = (instance.name(), is_shared(&self.plan, &instance.plan.pool));
         let holder = instance.lease.filter(|holder| shared && *holder != on && self.holds(*holder, rule, at));
         if let Some(holder) = holder {
             let volume = format!("ilvg/{}", instance.volume());
-            let what = What::Locked { instance: name, on: self.name(on), held_by: self.name(holder) };
+            let what = EventKind::Locked { instance: name, on: self.name(on), held_by: self.name(holder) };
             self.note(at, what);
             return Err(format!(
                 "Failed to activate LVM logical volume \"/dev/{volume}\": Failed to run: lvchange --activate sy \
@@ -354,22 +355,22 @@ impl World {
         instance.used = at;
         instance.runs_on.insert(on);
         let all = instance.runs_on.clone();
-        self.note(at, What::Started { instance: name.clone(), on: self.name(on) });
+        self.note(at, EventKind::Started { instance: name.clone(), on: self.name(on) });
         if all.len() > 1 {
             let on = all.iter().map(|machine| self.name(*machine)).collect();
-            self.note(at, What::RanTwice { instance: name, on });
+            self.note(at, EventKind::RanTwice { instance: name, on });
         }
         Ok(())
     }
 
-    fn holds(&self, holder: usize, rule: Lease, at: At) -> bool {
-        let Lease::Exclusive(after) = rule else { return false };
+    fn holds(&self, holder: usize, rule: VolumeLocking, at: UnixNanos) -> bool {
+        let VolumeLocking::Exclusive(after) = rule else { return false };
         let off = self.machines.get(holder).and_then(|machine| machine.off_since);
         off.is_none_or(|off| at < off.saturating_add(nanos(after)))
     }
 
     /// Stops an instance on a machine.
-    pub(super) fn stop_instance(&mut self, at: At, number: usize, on: usize) {
+    pub(super) fn stop_instance(&mut self, at: UnixNanos, number: usize, on: usize) {
         let name = self.name(on);
         let Some(instance) = self.instances.get_mut(number) else { return };
         if !instance.runs_on.remove(&on) {
@@ -379,7 +380,7 @@ impl World {
         if instance.lease == Some(on) {
             instance.lease = None;
         }
-        let what = What::Stopped { instance: instance.name(), on: name };
+        let what = EventKind::Stopped { instance: instance.name(), on: name };
         let gone = instance.plan.ephemeral;
         self.note(at, what);
         if gone {
@@ -387,11 +388,11 @@ impl World {
         }
     }
 
-    /// The delay of a simple answer.
+    /// The simulated latency of a simple request.
     pub(super) const SOON: Duration = Duration::from_millis(2);
-    /// The duration of a start or a stop.
+    /// How long it takes to start or stop an instance.
     pub(super) const START: i64 = 300 * MILLISECOND;
-    /// The duration of a move in the database.
+    /// How long it takes to reassign an instance to another member in the database.
     pub(super) const MOVE: i64 = 100 * MILLISECOND;
 }
 

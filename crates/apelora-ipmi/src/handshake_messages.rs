@@ -4,8 +4,8 @@
 
 use std::fmt;
 
+use crate::cipher_suite::{Algorithms, CipherSuite};
 use crate::frame::{Reject, Setup, build_setup, take};
-use crate::suite::{Algorithms, CipherSuite};
 
 /// Privilege level "operator" (IPMI 2.0, section 6.8).
 ///
@@ -17,7 +17,7 @@ pub(crate) const OPERATOR: u8 = 3;
 /// Without that bit, some BMCs require that the account has exactly this level, and refuse administrators.
 pub(crate) const ROLE: u8 = 0x10 | OPERATOR;
 
-/// A message of the BMC in the handshake.
+/// A handshake message that the BMC sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetupMessage {
     /// RMCP+ Open Session Response.
@@ -117,7 +117,7 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    /// Whether the next allowed suite may be tried after a proposal of `suite`.
+    /// Whether this refusal of `suite` lets the client fall back to the next allowed cipher suite.
     pub(crate) fn allows_fall_back(self, suite: CipherSuite) -> bool {
         suite == CipherSuite::Seventeen
             && match self {
@@ -127,9 +127,9 @@ impl Refusal {
             }
     }
 
-    /// Whether a duplicated datagram can explain the refusal.
+    /// Whether this refusal could have been caused by the network duplicating a datagram.
     ///
-    /// The BMC may have mixed parts of two of our handshakes.
+    /// A duplicate request can make the BMC start a second handshake and mix up the two.
     pub(crate) const fn explained_by_repetition(self) -> bool {
         match self {
             Self::Password | Self::BmcKey => true,
@@ -153,8 +153,8 @@ pub(crate) fn open_request(tag: u8, sidm: [u8; 4], suite: CipherSuite) -> Vec<u8
 
 /// Parses the answer to [`open_request`]. Returns the BMC's session id.
 ///
-/// The outer error means that the datagram is not an answer to us. The inner one means that the handshake
-/// cannot continue.
+/// `Err(_)` means that the datagram does not answer our request. `Ok(Err(_))` means that the handshake cannot
+/// continue.
 pub(crate) fn open_response(
     payload: &[u8],
     tag: u8,

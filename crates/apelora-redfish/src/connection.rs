@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::{RedfishError, factory_key, sanitise};
 
-/// The header that every request should have (DSP0266 section 6.5).
+/// The `OData-Version` header, which Redfish recommends on every request (DSP0266 section 6.5).
 const ODATA_VERSION: HeaderName = HeaderName::from_static("odata-version");
 
 /// The traffic of a conversation so far.
@@ -26,7 +26,7 @@ pub struct Traffic {
 /// Opens, verifies and reopens the connection, and adds the headers.
 ///
 /// A `ConnectionPool` is not used, because every connection must go to the BMC whose identity was read.
-pub(crate) struct Link {
+pub(crate) struct BmcConnection {
     peer: Peer,
     authorization: HeaderValue,
     connection: Option<Connection>,
@@ -36,7 +36,7 @@ pub(crate) struct Link {
     past: Traffic,
 }
 
-impl Link {
+impl BmcConnection {
     pub(crate) fn new(peer: Peer, authorization: HeaderValue) -> Self {
         Self { peer, authorization, connection: None, leaf: None, slash: false, past: Traffic::default() }
     }
@@ -51,9 +51,9 @@ impl Link {
         self.leaf.as_deref()
     }
 
-    /// Ensures that a request can be sent. Returns true if the existing connection is reused.
+    /// Connects to the BMC if there is no usable connection. Returns true if the existing one is reused.
     ///
-    /// Otherwise it opens a new connection to the same peer.
+    /// A new connection always goes to the same peer as the first one.
     pub(crate) async fn ready(&mut self, by: Instant) -> Result<bool, HttpError> {
         if let Some(connection) = &mut self.connection
             && connection.ready(by).await
@@ -165,7 +165,8 @@ impl Link {
             .header(ODATA_VERSION, HeaderValue::from_static("4.0"))
     }
 
-    /// Sends a request at the first poll, on the connection prepared by [`ready`](Self::ready).
+    /// Sends a request on the connection prepared by [`ready`](Self::ready). Writing starts as soon as the
+    /// future is polled.
     pub(crate) async fn send(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
         self.past.requests += 1;
         match &mut self.connection {

@@ -5,14 +5,14 @@ use std::net::{IpAddr, SocketAddr};
 
 use tokio::task::JoinHandle;
 
-/// A simulated system that listens until this is dropped.
+/// A handle to a simulator's listener. Dropping the handle stops the listener.
 #[derive(Debug)]
-pub struct Listening {
+pub struct ListenerHandle {
     pub(crate) address: SocketAddr,
     pub(crate) serving: JoinHandle<()>,
 }
 
-impl Listening {
+impl ListenerHandle {
     /// The address on which it listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
@@ -20,15 +20,16 @@ impl Listening {
     }
 }
 
-impl Drop for Listening {
+impl Drop for ListenerHandle {
     fn drop(&mut self) {
         self.serving.abort();
     }
 }
 
-/// Refuses addresses that strangers can reach, because simulated systems accept known passwords.
+/// Rejects listen addresses that outsiders could reach, because the simulators use well-known passwords.
 ///
-/// Allowed are loopback, and 198.18.0.0/15, which is reserved for test networks (RFC 2544) and not routed.
+/// Only loopback and 198.18.0.0/15 are allowed. RFC 2544 reserves that range for test networks, and it is not
+/// routed.
 pub(crate) fn require_test_address(address: SocketAddr) -> io::Result<()> {
     let is_test_network = matches!(address.ip(), IpAddr::V4(ip) if matches!(ip.octets(), [198, 18 | 19, ..]));
     if address.ip().is_loopback() || is_test_network {

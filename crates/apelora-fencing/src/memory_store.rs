@@ -1,8 +1,8 @@
 //! An in-memory store with the same rules as the SQL store.
 //!
-//! It checks the conditions of every [`Write`] and applies its effects. The exhaustive tests and the
-//! simulation use it, and the SQL store is compared with it. Callers pass the time on the database's clock.
-//! One call is one transaction.
+//! It checks the preconditions of every [`Write`] and applies its effects. The exhaustive tests and the
+//! simulation run on this store, and other tests compare the SQL store with it. Each method call corresponds
+//! to one transaction, and its `now` argument is the time on the database's clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,26 +14,26 @@ use crate::name::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId}
 use crate::reason::ReasonCode;
 use crate::record::{Boot, BootSign, OpenRecord, Persisted, ProofKind, RecordStatus, SendRow};
 use crate::write::{
-    AuditAction, AuditRow, CommitError, Committed, Contradiction, Final, Found, Intent, NewProof,
-    Observation, Outcome, ProofGround, Seen, Withdrawal, Write,
+    AuditAction, AuditRow, CheckFinding, CommitError, Committed, Contradiction, FinalRecord, Intent,
+    NewProof, Observation, ObservedMember, ProofSource, RecordOutcome, Withdrawal, Write,
 };
 
 mod row;
 
-pub use row::{DbTime, LeaseRow, RecordRow, StoredMember, StoredProof};
+pub use row::{DbTime, LeaderLeaseRow, RecordRow, StoredMember, StoredProof};
 
 /// The complete database.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MemoryStore {
     /// The leader lease.
-    pub lease: LeaseRow,
+    pub lease: LeaderLeaseRow,
     /// The members.
     pub members: BTreeMap<MemberName, StoredMember>,
-    /// The records, oldest first.
+    /// The power-off records, oldest first.
     ///
-    /// Closed records older than the loop guard have no effect and may be dropped.
+    /// Closed records older than `Limits::loop_guard` no longer affect decisions and may be dropped.
     pub records: Vec<RecordRow>,
-    /// When the database was restored or lost commits.
+    /// When the database lost part of its history, for example by being restored from a backup.
     pub history_gap_at: Option<DbTime>,
     /// The cluster that the database belongs to.
     pub cluster: Option<ClusterId>,
@@ -53,7 +53,7 @@ impl MemoryStore {
     /// Creates an empty database.
     pub fn new(limits: &Limits) -> Self {
         Self {
-            lease: LeaseRow::default(),
+            lease: LeaderLeaseRow::default(),
             members: BTreeMap::new(),
             records: Vec::new(),
             history_gap_at: None,
@@ -65,12 +65,12 @@ impl MemoryStore {
         }
     }
 
-    /// Acquires the lease if it has expired. Returns the new epoch.
+    /// Acquires the leader lease if it has expired. Returns the new epoch.
     pub fn campaign(&mut self, now: DbTime, holder: HolderId) -> Option<Epoch> {
         if self.lease.holder.is_some() && self.lease.expires_at >= now {
             return None;
         }
-        self.lease = LeaseRow {
+        self.lease = LeaderLeaseRow {
             holder: Some(holder),
             epoch: Epoch(self.lease.epoch.0 + 1),
             expires_at: now + self.ttl,
@@ -78,10 +78,10 @@ impl MemoryStore {
         Some(self.lease.epoch)
     }
 
-    /// Renews the lease. An expired lease cannot be renewed.
+    /// Renews the leader lease.
     ///
     /// # Errors
-    /// `Deposed` if this holder no longer has the lease.
+    /// Fails with `Deposed` if the lease has expired, or if `holder` no longer holds it.
     pub fn renew(&mut self, now: DbTime, epoch: Epoch, holder: HolderId) -> Result<(), CommitError> {
         self.check_lease(now, epoch, holder)?;
         self.lease.expires_at = now + self.ttl;
@@ -89,7 +89,7 @@ impl MemoryStore {
     }
 
     fn check_lease(&self, now: DbTime, epoch: Epoch, holder: HolderId) -> Result<(), CommitError> {
-        let LeaseRow { holder: by, epoch: in_force, expires_at } = self.lease;
+        let LeaderLeaseRow { holder: by, epoch: in_force, expires_at } = self.lease;
         if by == Some(holder) && in_force == epoch && expires_at > now {
             Ok(())
         } else {
@@ -129,11 +129,12 @@ impl MemoryStore {
 
     /// Stores a person's confirmation that `member` is off.
     ///
-    /// `shown` is the incarnation that the person saw. No lease is needed. The confirmation ends when the BMC
-    /// reads On, unless `although_it_reads_on` is set.
+    /// `shown` is the incarnation that was displayed to the person. The leader lease is not needed. The
+    /// confirmation is withdrawn if the BMC later reads On, unless `although_it_reads_on` is set.
     ///
     /// # Errors
-    /// `seen_online` if the member was Online in the last pass; `back_online` if its incarnation has changed.
+    /// Fails with `seen_online` if the member was Online in the last pass, and with `back_online` if its
+    /// incarnation has changed.
     pub fn confirm_off(
         &mut self,
         now: DbTime,
@@ -164,7 +165,7 @@ impl MemoryStore {
         Ok(vec![audit(AuditAction::ConfirmedOff, member, None), audit(AuditAction::Fenced, member, None)])
     }
 
-    /// Sets whether a maintenance entry locks `member`'s power.
+    /// Sets whether `member` has a power lock.
     pub fn set_held(&mut self, member: &MemberName, held: bool) {
         self.members.entry(member.clone()).or_default().held = held;
     }
@@ -178,7 +179,7 @@ impl MemoryStore {
 
     /// Declares, on a person's request, that `member` is no longer booting.
     ///
-    /// The member may then be switched off. Returns whether it counted as booting before.
+    /// The member may then be switched off. Returns whether the member counted as booting before this call.
     pub fn end_boot(&mut self, member: &MemberName) -> bool {
         let row = self
             .members
@@ -222,7 +223,7 @@ impl MemoryStore {
             }
             Write::Refused(refusals) => {
                 rows.extend(refusals.iter().map(|r| AuditRow {
-                    outcome: Some(Outcome::Refused),
+                    outcome: Some(RecordOutcome::Refused),
                     reason: r.reasons.first().copied(),
                     ..audit(AuditAction::PowerOff, &r.member, None)
                 }));
@@ -244,13 +245,13 @@ impl MemoryStore {
                 for check in checks {
                     rows.push(AuditRow {
                         reason: match check.found {
-                            Found::Bad(reason) => Some(reason),
-                            Found::Contradiction => Some(ReasonCode::Distrusted),
-                            Found::Good => None,
+                            CheckFinding::Bad(reason) => Some(reason),
+                            CheckFinding::Contradiction => Some(ReasonCode::Distrusted),
+                            CheckFinding::Good => None,
                         },
                         ..audit(AuditAction::BmcChecked, &check.member, None)
                     });
-                    if check.found == Found::Contradiction {
+                    if check.found == CheckFinding::Contradiction {
                         self.members.entry(check.member.clone()).or_default().distrusted = true;
                         rows.push(audit(AuditAction::BmcDistrusted, &check.member, None));
                     }
@@ -273,7 +274,7 @@ impl MemoryStore {
         (answer, rows)
     }
 
-    /// Changes the valid proof of this incarnation.
+    /// Applies `change` to the member's proof. Refuses if the member has no valid proof for `incarnation`.
     fn change_proof(
         &mut self,
         member: &MemberName,
@@ -305,11 +306,11 @@ impl MemoryStore {
                 row.start_incarnation(now);
             };
             match seen {
-                Seen::Away(heartbeat) => {
+                ObservedMember::Away(heartbeat) => {
                     row.online = false;
                     row.heartbeat = heartbeat.or(row.heartbeat);
                 }
-                Seen::WasBack(heartbeat) => {
+                ObservedMember::WasBack(heartbeat) => {
                     let StoredMember { last_online_at, boot, .. } = *row;
                     let known = heartbeat.filter(|_| row.heartbeat.is_some());
                     start(row);
@@ -323,7 +324,7 @@ impl MemoryStore {
                     row.online = false;
                     row.heartbeat = heartbeat.map(|last| last.at);
                 }
-                Seen::Online(details) => {
+                ObservedMember::Online(details) => {
                     if !row.online || details.hardware.replaces(row.hardware) {
                         start(row);
                         row.online = true;
@@ -418,7 +419,7 @@ impl MemoryStore {
         &mut self,
         now: DbTime,
         epoch: Epoch,
-        end: &Final,
+        end: &FinalRecord,
         rows: &mut Vec<AuditRow>,
     ) -> CommitResult {
         let Some(record) = self.open_record_mut(epoch, end.record).cloned() else {
@@ -427,16 +428,16 @@ impl MemoryStore {
         let (mut outcome, mut reason) = (end.outcome, end.reason);
         let proven = end.proof.is_some()
             && self.store_proof(now, &record.member, record.incarnation, ProofKind::PowerOff);
-        if outcome == Outcome::Success && !proven {
-            outcome = if end.sent { Outcome::Failed } else { Outcome::Refused };
+        if outcome == RecordOutcome::Success && !proven {
+            outcome = if end.sent { RecordOutcome::Failed } else { RecordOutcome::Refused };
             reason = ReasonCode::BackOnline;
         }
         if let Some(row) = self.open_record_mut(epoch, end.record) {
             row.status = match (outcome, reason) {
-                (Outcome::Success, _) => RecordStatus::Fenced,
-                (Outcome::Failed, _) => RecordStatus::Failed,
-                (Outcome::Refused, ReasonCode::PersonConfirmed) => RecordStatus::Superseded,
-                (Outcome::Refused, _) => RecordStatus::Refused,
+                (RecordOutcome::Success, _) => RecordStatus::Fenced,
+                (RecordOutcome::Failed, _) => RecordStatus::Failed,
+                (RecordOutcome::Refused, ReasonCode::PersonConfirmed) => RecordStatus::Superseded,
+                (RecordOutcome::Refused, _) => RecordStatus::Refused,
             };
             if !end.sent {
                 row.send_at = None;
@@ -454,10 +455,10 @@ impl MemoryStore {
         Ok(Committed::Proof(proven))
     }
 
-    /// Stores a proof for this incarnation, unless the member was Online since.
+    /// Stores a proof for `incarnation`, unless the member has come back Online in the meantime.
     ///
-    /// An existing valid proof is kept, so a person's confirmation always wins. Returns whether the member is
-    /// proven off.
+    /// An existing valid proof, such as a person's confirmation, is never replaced. Returns whether the
+    /// member is now proven off.
     fn store_proof(
         &mut self,
         now: DbTime,
@@ -479,7 +480,7 @@ impl MemoryStore {
         true
     }
 
-    /// Withdraws a contradicted proof, unless it was replaced or is for another incarnation.
+    /// Withdraws the member's current proof if the observation in `withdrawal` contradicts that proof.
     fn withdraw(&mut self, now: DbTime, withdrawal: &Withdrawal, rows: &mut Vec<AuditRow>) {
         let Withdrawal { member, incarnation, by } = withdrawal;
         let Some(row) = self.members.get_mut(member).filter(|m| m.incarnation == *incarnation) else {
@@ -516,8 +517,8 @@ impl MemoryStore {
 
     fn store_proof_without_record(&mut self, now: DbTime, new: &NewProof, rows: &mut Vec<AuditRow>) -> bool {
         let kind = match new.ground {
-            ProofGround::LeaseDead(_) => ProofKind::LeaseDead,
-            ProofGround::Watched(_) => ProofKind::PowerOff,
+            ProofSource::LeaseDead(_) => ProofKind::LeaseDead,
+            ProofSource::Watched(_) => ProofKind::PowerOff,
         };
         if self.members.get(&new.member).is_some_and(|m| m.valid_proof().is_some()) {
             return true;

@@ -1,10 +1,10 @@
-//! Cipher suites: the two supported ones, the allowed list, and the names of all others.
+//! Cipher suites: the supported suites 3 and 17, the per-BMC allow list, and the names of unsupported suites.
 
 use std::fmt;
 
 /// A supported cipher suite (IPMI 2.0, table 22-20).
 ///
-/// Others have no variant, so they can be neither proposed nor accepted.
+/// Unsupported suites cannot be represented, so the client can neither propose nor accept them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum CipherSuite {
     /// Suite 3: RAKP-HMAC-SHA1, HMAC-SHA1-96, AES-CBC-128.
@@ -69,7 +69,7 @@ pub enum Suites {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "cipher_suites {given:?} cannot be used: write [17], [3] or [17, 3] (suites without authentication, integrity or \
-     AES encryption are never spoken)"
+     AES encryption are not supported)"
 )]
 pub struct SuitesError {
     /// The configured list.
@@ -80,7 +80,7 @@ impl Suites {
     /// Parses the configured list.
     ///
     /// # Errors
-    /// The list is not `[17]`, `[3]` or `[17, 3]`.
+    /// Fails if `ids` is not `[17]`, `[3]` or `[17, 3]`.
     pub fn from_ids(ids: &[u8]) -> Result<Self, SuitesError> {
         match ids {
             [17] => Ok(Self::Only17),
@@ -90,11 +90,11 @@ impl Suites {
         }
     }
 
-    /// Returns the list to use after a session with `suite`.
+    /// Returns the suites to allow in future sessions, given that a session with `suite` has succeeded.
     ///
     /// Once a BMC has used suite 17, the fallback to 3 is disabled, because a refusal of 17 can be forged.
     #[must_use]
-    pub const fn after_speaking(self, suite: CipherSuite) -> Self {
+    pub const fn after_negotiating(self, suite: CipherSuite) -> Self {
         match (self, suite) {
             (Self::Prefer17, CipherSuite::Seventeen) => Self::Only17,
             (kept, _) => kept,
@@ -205,11 +205,11 @@ mod tests {
 
     #[test]
     fn a_member_that_spoke_17_never_falls_back_again() {
-        let narrowed = Suites::Prefer17.after_speaking(CipherSuite::Seventeen);
+        let narrowed = Suites::Prefer17.after_negotiating(CipherSuite::Seventeen);
         assert_eq!(narrowed, Suites::Only17);
         assert_eq!(narrowed.after_refusal_of(CipherSuite::Seventeen), None);
-        assert_eq!(Suites::Prefer17.after_speaking(CipherSuite::Three), Suites::Prefer17);
-        assert_eq!(Suites::Only3.after_speaking(CipherSuite::Seventeen), Suites::Only3);
+        assert_eq!(Suites::Prefer17.after_negotiating(CipherSuite::Three), Suites::Prefer17);
+        assert_eq!(Suites::Only3.after_negotiating(CipherSuite::Seventeen), Suites::Only3);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::identity::SystemUuid;
-use crate::lease::LeaseSeen;
+use crate::lease::RecordedLease;
 use crate::map::MapSha;
 use crate::name::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::reason::ReasonCode;
@@ -15,12 +15,13 @@ use crate::view::HeartbeatTime;
 /// A time on the database's clock.
 pub type DbTime = Duration;
 
-/// The only row of the leader lease. It is never deleted, and its epoch never decreases.
+/// The single database row that holds the leader lease. The row is never deleted, and its epoch never
+/// decreases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct LeaseRow {
+pub struct LeaderLeaseRow {
     /// The current or last holder.
     pub holder: Option<HolderId>,
-    /// The fencing token, which grows with every acquisition.
+    /// The fencing token, which increases each time a worker acquires the lease.
     pub epoch: Epoch,
     /// When the lease expires.
     pub expires_at: DbTime,
@@ -41,11 +42,11 @@ pub struct RecordRow {
     pub status: RecordStatus,
     /// The version of the BMC map.
     pub map: MapSha,
-    /// The epoch of the last write.
+    /// The epoch of the leader that last wrote this record.
     pub epoch: Epoch,
     /// The worker process that made the last write.
     pub holder: HolderId,
-    /// When the permit was committed, if a power-off was or may have been sent.
+    /// When the permit was committed. The field is set only if a power-off request may have reached the BMC.
     pub send_at: Option<DbTime>,
 }
 
@@ -75,13 +76,13 @@ pub struct StoredMember {
     pub last_online_at: Option<DbTime>,
     /// The latest proof that was not withdrawn.
     pub proof: Option<StoredProof>,
-    /// Whether a maintenance entry locks the member's power.
+    /// Whether the member has a power lock.
     pub held: bool,
     /// Whether the member's map entry is distrusted.
     pub distrusted: bool,
     /// The storage leases that the member held while it was Online.
-    pub leases: Vec<LeaseSeen>,
-    /// The hardware UUID that the member last reported itself.
+    pub leases: Vec<RecordedLease>,
+    /// The hardware UUID most recently reported by the member (not by its BMC).
     pub hardware: Option<SystemUuid>,
     /// The member's last heartbeat before it stopped being Online.
     pub heartbeat: Option<HeartbeatTime>,
@@ -89,12 +90,13 @@ pub struct StoredMember {
     pub boot: Boot<DbTime>,
     /// The node that the BMC map assigns to the member.
     ///
-    /// While a power lock is in place, the member stays bound to its previous node.
+    /// If the map assigns a different node while the member has a power lock, the change waits until the lock
+    /// is released.
     pub node: Option<Uuid>,
 }
 
 impl StoredMember {
-    /// Returns the row that decisions use. It has ages instead of times.
+    /// Converts this state to the [`MemberRow`] used in decisions, turning timestamps into ages.
     pub fn row(&self, now: DbTime) -> MemberRow {
         MemberRow {
             incarnation: self.incarnation,
@@ -119,7 +121,8 @@ impl StoredMember {
 
     /// Starts a new incarnation, which invalidates the member's proof and boot state.
     ///
-    /// The hardware UUID is kept until the member reports a different one or none.
+    /// The stored hardware UUID is kept until the member reports a different UUID, or reports that it has
+    /// none.
     pub(super) fn start_incarnation(&mut self, now: DbTime) {
         self.incarnation = Incarnation(self.incarnation.0 + 1);
         self.last_online_at = Some(now);

@@ -1,8 +1,8 @@
-//! Plans which instances of a failed member restart on which other member.
+//! Plans which instances of a failed member are restarted, and where.
 //!
-//! This is only the plan, which is also shown before a failure. [`crate::Supervisor::may_recover`] decides
-//! whether restarts may begin. As in Incus, an instance's evacuation and boot settings determine whether it
-//! is restarted.
+//! This module only computes the plan, which is also shown as a preview while the member is healthy.
+//! [`crate::Supervisor::may_recover`] decides whether restarts may begin. As in Incus, an instance's
+//! evacuation and boot settings determine whether it is restarted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub enum Evacuate {
 }
 
 impl Evacuate {
-    /// Parses the setting. The default is `auto`.
+    /// Parses an instance's `cluster.evacuate` setting. The default is `auto`.
     pub fn from_word(word: Option<&str>) -> Self {
         match word {
             None | Some("" | "auto") => Self::Auto,
@@ -31,7 +31,7 @@ impl Evacuate {
     }
 }
 
-/// An instance, as it was while its member was healthy.
+/// A snapshot of an instance, taken while its member was healthy.
 ///
 /// Incus does not report an instance's configuration after the member has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -46,7 +46,7 @@ pub struct Instance {
     pub architecture: String,
     /// `boot.autostart`, if set.
     pub autostart: Option<bool>,
-    /// `boot.autostart.priority`. Higher values start first.
+    /// The instance's `boot.autostart.priority` setting. Instances with higher values start first.
     pub priority: i64,
     /// Whether the instance was running (`volatile.last_state.power`).
     pub was_running: bool,
@@ -68,7 +68,7 @@ pub struct Instance {
 
 /// The capacity of a member that may take over instances.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Room {
+pub struct MemberCapacity {
     /// The member.
     pub member: MemberName,
     /// Whether the member is Online.
@@ -85,12 +85,12 @@ pub struct Room {
 
 /// Why an instance is not moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Stays {
+pub enum StayReason {
     /// The instance's member is not proven off.
     NotFenced,
     /// The instance is ephemeral, so it is lost with its server.
     Ephemeral,
-    /// A volume is on storage that only its server can use.
+    /// One of the instance's volumes is on storage that other members cannot use.
     LocalStorage,
     /// A device binds the instance to its server.
     LocalDevice,
@@ -100,13 +100,13 @@ pub enum Stays {
     Backups,
     /// No member has the instance's architecture.
     Architecture,
-    /// No member is Online and out of maintenance.
+    /// Every other member is either not Online or in maintenance.
     NoTarget,
     /// No member has enough free memory.
     NoRoom,
 }
 
-impl Stays {
+impl StayReason {
     /// The stable name.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -142,13 +142,13 @@ impl Stays {
 
 /// The plan for one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Plan {
+pub enum RestartPlan {
     /// Move the instance to this member and start it.
     Restart(MemberName),
     /// Move the instance to this member and leave it stopped.
     Move(MemberName),
     /// Do not move the instance.
-    Stay(Stays),
+    Stay(StayReason),
 }
 
 /// Sorts instances by priority, then by name, as Incus does at boot.
@@ -156,23 +156,23 @@ pub fn sort(instances: &mut [Instance]) {
     instances.sort_by(|a, b| (b.priority, &a.project, &a.name).cmp(&(a.priority, &b.project, &b.name)));
 }
 
-/// Plans the restart of every instance on `fenced` members, in the given order.
+/// Plans the restart of each of `instances`, in order.
 ///
-/// Other instances stay as `NotFenced`. Each instance goes to the member with the most free memory, counting
-/// the instances already placed. Ties are broken by fewest instances, then by name. Members whose free memory
-/// is not known come last.
-pub fn plan(instances: &[Instance], fenced: &[MemberName], rooms: &[Room]) -> Vec<Plan> {
+/// An instance whose member is not in `fenced` gets [`StayReason::NotFenced`]. Each moved instance goes to
+/// the member with the most memory left after the earlier placements. Ties are broken by fewest instances,
+/// then by name. Members whose free memory is not known come last.
+pub fn plan(instances: &[Instance], fenced: &[MemberName], rooms: &[MemberCapacity]) -> Vec<RestartPlan> {
     let mut left: BTreeMap<&MemberName, (Option<u64>, usize)> =
         rooms.iter().map(|r| (&r.member, (r.free_memory, r.instances))).collect();
     instances
         .iter()
         .map(|instance| {
             if let Some(stays) = reason_to_stay(instance, fenced) {
-                return Plan::Stay(stays);
+                return RestartPlan::Stay(stays);
             }
             let target = match choose_target(instance, fenced, rooms, &left) {
                 Ok(target) => target,
-                Err(stays) => return Plan::Stay(stays),
+                Err(stays) => return RestartPlan::Stay(stays),
             };
             if let Some((memory, count)) = left.get_mut(target) {
                 *memory = memory.map(|free| free.saturating_sub(instance.memory.unwrap_or(0)));
@@ -180,23 +180,23 @@ pub fn plan(instances: &[Instance], fenced: &[MemberName], rooms: &[Room]) -> Ve
             }
             // Incus uses the same rule at boot.
             if instance.autostart.unwrap_or(instance.was_running) {
-                Plan::Restart(target.clone())
+                RestartPlan::Restart(target.clone())
             } else {
-                Plan::Move(target.clone())
+                RestartPlan::Move(target.clone())
             }
         })
         .collect()
 }
 
 /// Why an instance cannot leave its server; `None` if it can.
-fn reason_to_stay(instance: &Instance, fenced: &[MemberName]) -> Option<Stays> {
+fn reason_to_stay(instance: &Instance, fenced: &[MemberName]) -> Option<StayReason> {
     let reasons = [
-        (!fenced.contains(&instance.member), Stays::NotFenced),
-        (instance.ephemeral, Stays::Ephemeral),
-        (!instance.shared_storage, Stays::LocalStorage),
-        (instance.local_device, Stays::LocalDevice),
-        (instance.evacuate == Evacuate::Stop, Stays::Evacuate),
-        (instance.has_backups, Stays::Backups),
+        (!fenced.contains(&instance.member), StayReason::NotFenced),
+        (instance.ephemeral, StayReason::Ephemeral),
+        (!instance.shared_storage, StayReason::LocalStorage),
+        (instance.local_device, StayReason::LocalDevice),
+        (instance.evacuate == Evacuate::Stop, StayReason::Evacuate),
+        (instance.has_backups, StayReason::Backups),
     ];
     reasons.into_iter().find(|(is, _)| *is).map(|(_, stays)| stays)
 }
@@ -204,21 +204,21 @@ fn reason_to_stay(instance: &Instance, fenced: &[MemberName]) -> Option<Stays> {
 fn choose_target<'a>(
     instance: &Instance,
     fenced: &[MemberName],
-    rooms: &'a [Room],
+    rooms: &'a [MemberCapacity],
     left: &BTreeMap<&MemberName, (Option<u64>, usize)>,
-) -> Result<&'a MemberName, Stays> {
+) -> Result<&'a MemberName, StayReason> {
     let usable: Vec<_> =
         rooms.iter().filter(|r| r.online && !r.in_maintenance && !fenced.contains(&r.member)).collect();
     if usable.is_empty() {
-        return Err(Stays::NoTarget);
+        return Err(StayReason::NoTarget);
     }
     let fitting: Vec<_> =
         usable.into_iter().filter(|r| r.architectures.contains(&instance.architecture)).collect();
     if fitting.is_empty() {
-        return Err(Stays::Architecture);
+        return Err(StayReason::Architecture);
     }
-    let of = |room: &Room| left.get(&room.member).copied().unwrap_or_default();
-    let enough = |room: &&Room| match (of(room).0, instance.memory) {
+    let of = |room: &MemberCapacity| left.get(&room.member).copied().unwrap_or_default();
+    let enough = |room: &&MemberCapacity| match (of(room).0, instance.memory) {
         (Some(free), Some(needed)) => free >= needed,
         _ => true,
     };
@@ -226,7 +226,7 @@ fn choose_target<'a>(
         let (free, count) = of(room);
         (free, Reverse(count), Reverse(&room.member))
     });
-    best.map(|room| &room.member).ok_or(Stays::NoRoom)
+    best.map(|room| &room.member).ok_or(StayReason::NoRoom)
 }
 
 #[cfg(test)]
@@ -251,8 +251,8 @@ mod tests {
         }
     }
 
-    fn room(member: &str, free: u64) -> Room {
-        Room {
+    fn room(member: &str, free: u64) -> MemberCapacity {
+        MemberCapacity {
             member: member.into(),
             online: true,
             in_maintenance: false,
@@ -262,29 +262,29 @@ mod tests {
         }
     }
 
-    fn one(instance: Instance, rooms: &[Room]) -> Plan {
+    fn one(instance: Instance, rooms: &[MemberCapacity]) -> RestartPlan {
         plan(&[instance], &["s1".into()], rooms).remove(0)
     }
 
     #[test]
     fn nothing_restarts_without_a_fenced_member() {
-        assert_eq!(plan(&[instance("a")], &[], &[room("s2", 9)]), [Plan::Stay(Stays::NotFenced)]);
+        assert_eq!(plan(&[instance("a")], &[], &[room("s2", 9)]), [RestartPlan::Stay(StayReason::NotFenced)]);
     }
 
     #[test]
     fn what_ties_an_instance_to_its_server() {
         type Change = fn(&mut Instance);
-        let changes: [(Change, Stays); 5] = [
-            (|i| i.ephemeral = true, Stays::Ephemeral),
-            (|i| i.shared_storage = false, Stays::LocalStorage),
-            (|i| i.local_device = true, Stays::LocalDevice),
-            (|i| i.evacuate = Evacuate::from_word(Some("stop")), Stays::Evacuate),
-            (|i| i.has_backups = true, Stays::Backups),
+        let changes: [(Change, StayReason); 5] = [
+            (|i| i.ephemeral = true, StayReason::Ephemeral),
+            (|i| i.shared_storage = false, StayReason::LocalStorage),
+            (|i| i.local_device = true, StayReason::LocalDevice),
+            (|i| i.evacuate = Evacuate::from_word(Some("stop")), StayReason::Evacuate),
+            (|i| i.has_backups = true, StayReason::Backups),
         ];
         for (change, stays) in changes {
             let mut tied = instance("a");
             change(&mut tied);
-            assert_eq!(one(tied, &[room("s2", 9)]), Plan::Stay(stays));
+            assert_eq!(one(tied, &[room("s2", 9)]), RestartPlan::Stay(stays));
         }
     }
 
@@ -295,7 +295,7 @@ mod tests {
         {
             let is = one(Instance { autostart, was_running, ..instance("a") }, &[room("s2", 9)]);
             let target = "s2".into();
-            assert_eq!(is, if restarts { Plan::Restart(target) } else { Plan::Move(target) });
+            assert_eq!(is, if restarts { RestartPlan::Restart(target) } else { RestartPlan::Move(target) });
         }
     }
 
@@ -307,13 +307,13 @@ mod tests {
         let targets: Vec<_> = plans
             .iter()
             .map(|p| match p {
-                Plan::Restart(m) | Plan::Move(m) => m.as_str(),
-                Plan::Stay(stays) => stays.as_str(),
+                RestartPlan::Restart(m) | RestartPlan::Move(m) => m.as_str(),
+                RestartPlan::Stay(stays) => stays.as_str(),
             })
             .collect();
         assert_eq!(targets, ["s2", "s3", "s2", "s3"]);
         let five = plan(&[many, vec![instance("e")]].concat(), &["s1".into()], &rooms);
-        assert_eq!(five[4], Plan::Stay(Stays::NoRoom));
+        assert_eq!(five[4], RestartPlan::Stay(StayReason::NoRoom));
     }
 
     #[test]
@@ -326,15 +326,15 @@ mod tests {
 
     #[test]
     fn a_target_is_online_out_of_maintenance_and_of_the_architecture() {
-        let away = Room { online: false, ..room("s2", 9) };
-        let maintained = Room { in_maintenance: true, ..room("s3", 9) };
-        let other = Room { architectures: vec!["aarch64".into()], ..room("s4", 9) };
+        let away = MemberCapacity { online: false, ..room("s2", 9) };
+        let maintained = MemberCapacity { in_maintenance: true, ..room("s3", 9) };
+        let other = MemberCapacity { architectures: vec!["aarch64".into()], ..room("s4", 9) };
         let fenced = room("s1", 9);
         let none = [away, maintained, fenced];
-        assert_eq!(one(instance("a"), &none), Plan::Stay(Stays::NoTarget));
-        assert_eq!(one(instance("a"), &[other]), Plan::Stay(Stays::Architecture));
-        let unknown = Room { free_memory: None, ..room("s2", 0) };
-        assert_eq!(one(instance("a"), &[unknown.clone(), room("s5", 4)]), Plan::Restart("s5".into()));
-        assert_eq!(one(instance("a"), &[unknown]), Plan::Restart("s2".into()));
+        assert_eq!(one(instance("a"), &none), RestartPlan::Stay(StayReason::NoTarget));
+        assert_eq!(one(instance("a"), &[other]), RestartPlan::Stay(StayReason::Architecture));
+        let unknown = MemberCapacity { free_memory: None, ..room("s2", 0) };
+        assert_eq!(one(instance("a"), &[unknown.clone(), room("s5", 4)]), RestartPlan::Restart("s5".into()));
+        assert_eq!(one(instance("a"), &[unknown]), RestartPlan::Restart("s2".into()));
     }
 }

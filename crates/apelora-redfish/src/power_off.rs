@@ -8,7 +8,7 @@ use crate::NoReset;
 use crate::error::{http_reason, in_brackets};
 use crate::sanitise::one_line;
 
-/// Maximum length of a report's description in characters.
+/// Maximum length of a formatted [`SendReport`], in characters.
 const MAX_CHARS: usize = 200;
 
 /// The outcome of a call of [`force_off`](crate::Conversation::force_off).
@@ -31,7 +31,7 @@ impl SendReport {
 impl fmt::Display for SendReport {
     /// Formats one line of at most 200 characters, without secrets.
     ///
-    /// It contains the status and message of the BMC, or the reason why there are none.
+    /// The line gives the BMC's HTTP status and message, or explains why there was no answer.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
             Self::NotSent(why) => why.to_string(),
@@ -54,7 +54,7 @@ pub enum NotSent {
     /// The reading is not the latest one, or it was already used for a power-off.
     #[error("the reading is not the latest one of this conversation: read again")]
     NotFresh,
-    /// The power state is unknown. Holds the BMC's `PowerState`.
+    /// The power state is unknown. The variant holds the BMC's `PowerState`.
     #[error("the system's PowerState is {0}, and a power-off is only sent when the state is known")]
     UnknownPower(String),
     /// The system has no usable reset action.
@@ -93,7 +93,8 @@ pub enum ResetAnswer {
         /// The status.
         status: u16,
     },
-    /// The status was 401 or 403: the account may not reset. Send no further requests with this account.
+    /// The status was 401 or 403: the account is not allowed to reset the system. Send no further requests
+    /// with this account.
     Denied {
         /// The status.
         status: u16,
