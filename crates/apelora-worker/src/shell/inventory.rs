@@ -109,6 +109,15 @@ async fn run(
             }
             None => {}
         }
+        let copied = copy_moved(&context, &*lease, &listed.instances, &mut stored);
+        match timeout(SAVE_LIMIT, copied).await.unwrap_or(Err(CommitError::Unknown)) {
+            Ok(()) => {}
+            Err(CommitError::Deposed) => return leader_loop.send(LoopMessage::LeaseLost),
+            Err(failure) => {
+                warn!(?failure, "the inventory could not be stored");
+                continue;
+            }
+        }
         for (member, instances) in inventory {
             if stored.get(&member) == Some(&instances) {
                 continue;
@@ -121,4 +130,35 @@ async fn run(
             }
         }
     }
+}
+
+/// Copies the stored settings of each moved instance to the inventory of its new member.
+///
+/// This must succeed before the old member's inventory is replaced: if the new member has failed, no other copy of the
+/// settings exists. Members whose inventory changes are removed from the cache `stored`.
+async fn copy_moved(
+    context: &Context,
+    lease: &dyn LeaderLease,
+    listed: &[apelora_incus::Instance],
+    stored: &mut BTreeMap<MemberName, Vec<Instance>>,
+) -> Result<(), CommitError> {
+    let known = context.database.inventory().await.map_err(|problem| {
+        debug!(problem, "the stored inventory could not be read");
+        CommitError::Unknown
+    })?;
+    let locations: BTreeMap<_, _> = listed.iter().map(|i| ((&i.project, &i.name), &i.location)).collect();
+    let mut arrivals: BTreeMap<MemberName, Vec<Instance>> = BTreeMap::new();
+    for instance in &known {
+        let Some(location) = locations.get(&(&instance.project, &instance.name)) else { continue };
+        let member = MemberName::from(location.as_str());
+        if member != instance.member {
+            arrivals.entry(member.clone()).or_default().push(Instance { member, ..instance.clone() });
+        }
+    }
+    for (member, mut instances) in arrivals {
+        instances.extend(known.iter().filter(|instance| instance.member == member).cloned());
+        stored.remove(&member);
+        lease.save_inventory(&member, &instances).await?;
+    }
+    Ok(())
 }

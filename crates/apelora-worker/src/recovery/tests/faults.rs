@@ -279,3 +279,18 @@ async fn an_instance_that_nobody_knows_is_told_and_left() {
     let row = lab.row("default", "late");
     assert!(row.step == Step::Stays && row.detail.contains("by hand"), "{row:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_is_restarted_again_if_its_new_server_fails_at_once() {
+    let lab = RecoveryHarness::new(&[plan("a", "s3")]).await;
+    let _worker = lab.settled().await;
+    lab.fence("s3").await;
+    lab.wait_ended(60, 1).await;
+    let second = lab.runs("default", "a").remove(0);
+    // The first server returns, and its inventory no longer contains the instance.
+    lab.heal("s3");
+    lab.fence(&second).await;
+    assert_eq!(lab.harness.database.inventory.lock().unwrap()[&"s3".into()], []);
+    lab.wait_ended(120, 2).await;
+    lab.assert_restarted("default", "a", &second);
+}
