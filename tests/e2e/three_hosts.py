@@ -16,6 +16,8 @@ import tempfile
 import threading
 import time
 
+import pymysql
+
 from harness import APELORA, ROOT, TARGET, Api, clean_environment, eventually
 from load import OwnNode, Unavailable, Worker
 
@@ -29,10 +31,24 @@ ANSWER_SECONDS = 6
 PAUSE = 0.05
 
 
-class Lab:
-    """The hosts. Everything is ended and removed by `end`."""
+def poll(check, seconds, what):
+    """Like `eventually`, with longer pauses: frequent checks would take processor time from the hosts."""
+    return eventually(lambda: check() or time.sleep(0.2), seconds, what)
 
-    def __init__(self):
+
+class NoDatabase(Exception):
+    """The database of a host is not running, or refused the query."""
+
+
+class Lab:
+    """Three hosts that share a Galera cluster. `end` stops and removes everything, and keeps the logs under `name`."""
+    # The hosts that run a worker.
+    workers = HOSTS
+    # Whether a refused change must be answered within ANSWER_SECONDS.
+    limits_refusals = True
+
+    def __init__(self, name):
+        self.name = name
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix='apelora-hosts-', dir='/tmp'))
         self.folder.chmod(0o711)  # the database's user has to get there
         self.tag = f'a{os.getpid()}h'
@@ -55,7 +71,33 @@ class Lab:
         return self.run('in', host, *words, **options)
 
     def sql(self, host, statement):
-        return self.on(host, 'mariadb', '-N', '-B', '-e', f'SET SESSION wsrep_sync_wait = 0; {statement}', limit=20).split('\n')[:-1]
+        """Runs a statement on the host's own copy of the data, even without a majority. Returns the rows."""
+        try:
+            with pymysql.connect(unix_socket=str(self.files(host) / 'run/mysqld/mysqld.sock'), user='root', database='apelora',
+                                 init_command='SET SESSION wsrep_sync_wait = 0', autocommit=True, read_timeout=20) as database:
+                cursor = database.cursor()
+                cursor.execute(statement)
+                return list(cursor.fetchall())
+        except pymysql.Error as error:
+            raise NoDatabase(f'h{host}: {error}') from error
+
+    def databases(self):
+        """The hosts whose database must have every acknowledged change."""
+        return [host for host in HOSTS if host not in self.without_power]
+
+    def readers(self):
+        """The hosts whose server never answers with outdated nodes, even if the host is cut off."""
+        return HOSTS
+
+    def may_fail(self, host):
+        """Whether this is a suitable host for the next failure of the leader."""
+        return host in self.workers
+
+    def fail_over(self):
+        """Makes the database usable after a host has failed. Galera needs no help."""
+
+    def rejoin(self, host):
+        """Reconnects the database of a host that has returned. Galera needs no help."""
 
     def address(self, host):
         return f'{self.net}.1{host}'
@@ -70,6 +112,17 @@ class Lab:
         assert self.site.stdout.readline() == 'ready\n', 'the simulated cluster did not start'
 
     def form(self):
+        """Sets up the database, and starts the servers and workers."""
+        self.create_database()
+        for host in HOSTS:
+            self.on(host, 'systemctl', 'enable', '--now', 'apelora-server')
+        for host in self.workers:
+            self.configure_worker(host)
+            self.on(host, 'systemctl', 'enable', '--now', 'apelora-worker')
+        self.healthy()
+        self.is_formed = True
+
+    def create_database(self):
         """The steps of docs/three-servers.md."""
         addresses = [self.address(host) for host in HOSTS]
         certificate = 'etc/mysql/apelora.pem'
@@ -79,11 +132,6 @@ class Lab:
             else:
                 subprocess.run(['cp', '-p', self.files(1) / certificate, self.files(host) / certificate], check=True)
                 self.on(host, 'apelora-galera', 'join')
-            self.configure_worker(host)
-            self.on(host, 'systemctl', 'enable', '--now', 'apelora-server')
-            self.on(host, 'systemctl', 'enable', '--now', 'apelora-worker')
-        self.healthy()
-        self.is_formed = True
 
     def files(self, host):
         return self.folder / 'hosts' / f'h{host}'
@@ -112,7 +160,7 @@ class Lab:
     def healthy(self, seconds=120):
         """Waits until all three databases are connected and their servers are ready; how long that took."""
         began = time.monotonic()
-        eventually(lambda: all(self.is_healthy(host) and self.is_ready(host) for host in HOSTS), seconds, 'all three hosts healthy')
+        poll(lambda: all(map(self.is_ready, HOSTS)) and all(map(self.is_healthy, HOSTS)), seconds, 'all three hosts healthy')
         return time.monotonic() - began
 
     def tell(self, line):
@@ -154,7 +202,7 @@ class Lab:
 
     def keep_logs(self):
         """For somebody who looks for the cause of a failure: .work/three-servers/."""
-        kept = ROOT / '.work/three-servers'
+        kept = ROOT / '.work/three-servers' / self.name
         shutil.rmtree(kept, ignore_errors=True)
         kept.mkdir(parents=True)
         shutil.copy(self.folder / 'lab.log', kept)
@@ -194,9 +242,9 @@ def enter(namespace):
 class Client(Worker):
     """Changes its own nodes through the servers of all hosts, whatever fails."""
 
-    def __init__(self, apis, name):
+    def __init__(self, lab, apis, name):
         super().__init__(name, [], [OwnNode(f'{name}-{n}') for n in range(3)], 'three', rides_out_503=True)
-        self.apis, self.broken = apis, 0
+        self.lab, self.apis, self.broken = lab, apis, 0
 
     def change(self, node, api):
         # A host that comes back has to catch up, and all hosts share the processors of this machine.
@@ -212,7 +260,8 @@ class Client(Worker):
     def wait_and_verify(self, node, api):
         """Reads the node as soon as one of the servers can."""
         while not self.stopping.is_set():
-            for other in random.sample(self.apis, len(self.apis)):
+            apis = [self.apis[HOSTS.index(host)] for host in self.lab.readers()]
+            for other in random.sample(apis, len(apis)):
                 try:
                     node.verify(other)
                     return
@@ -223,18 +272,20 @@ class Client(Worker):
             time.sleep(0.1)
 
 
-class TimedApi(HostApi):
-    """Notes how long changes take until they are answered."""
+class RecordingApi(HostApi):
+    """Records the duration and status of each change, and the reason of each acknowledged one."""
 
-    def __init__(self, namespace, timeout, times):
-        super().__init__(namespace, timeout)
-        self.times = times
+    def __init__(self, namespace, times, reasons):
+        super().__init__(namespace, 30)
+        self.times, self.reasons = times, reasons
 
-    def __call__(self, method, *arguments, **options):
+    def __call__(self, method, path, body=None, version=None):
         began = time.monotonic()
-        answer = super().__call__(method, *arguments, **options)
+        answer = super().__call__(method, path, body, version)
         if method != 'GET':
             self.times.append((time.monotonic() - began, answer.status))
+        if answer.status < 300 and body and 'reason' in body:
+            self.reasons.append(body['reason'])
         return answer
 
 
@@ -243,10 +294,10 @@ class Load:
     loads = itertools.count()
 
     def __init__(self, lab, clients=3):
-        self.lab, self.times = lab, []
-        load = next(self.loads)
-        self.clients = [Client([TimedApi(lab.namespace(host), 30, self.times) for host in HOSTS], f'load{load}-{number}')
-                        for number in range(clients)]
+        self.lab, self.times, self.reasons = lab, [], []
+        self.name = f'load{next(self.loads)}'
+        self.clients = [Client(lab, [RecordingApi(lab.namespace(host), self.times, self.reasons) for host in HOSTS],
+                               f'{self.name}-{number}') for number in range(clients)]
 
     def __enter__(self):
         for client in self.clients:
@@ -269,8 +320,18 @@ class Load:
             for host in set(HOSTS) - self.lab.without_power:
                 for node in client.nodes:
                     node.verify(self.lab.api(host))
+        for host in self.lab.databases():
+            self.judge_audit_trail(host)
         refused = max((seconds for seconds, status in self.times if status == 503), default=0)
-        assert refused < ANSWER_SECONDS, f'a refused change was answered after {refused:.1f} s'
+        assert refused < ANSWER_SECONDS or not self.lab.limits_refusals, f'a refused change was answered after {refused:.1f} s'
+
+    def judge_audit_trail(self, host):
+        """Finds lost changes that a later change of the same node would hide. Each reason is a random text."""
+        rows = self.lab.sql(host, f"SELECT evidence FROM apelora_audit WHERE node_name LIKE '{self.name}-%' "
+                                  "AND action IN ('maintenance.asserted', 'maintenance.amended')")
+        stored = {reason for [evidence] in rows for reason in re.findall(r'load[\d-]+ \d+', evidence)}
+        lost = set(self.reasons) - stored
+        assert not lost, f'h{host} lacks {len(lost)} acknowledged changes, such as {min(lost)}'
 
     def __str__(self):
         acknowledged, refused, broken = (sum(getattr(c, what) for c in self.clients) for what in ('acknowledged', 'refused', 'broken'))
@@ -290,17 +351,14 @@ class Leases(threading.Thread):
 
     def run(self):
         while not self.stopping.is_set():
-            for host in HOSTS:
-                try:
-                    rows = self.lab.sql(host, "SELECT epoch, holder, host FROM apelora.apelora_leader_lease")
-                    epoch, holder, name = re.fullmatch(r'(\d+)\t(\S+)\t(\S*)', rows[0]).groups()
-                except (AssertionError, subprocess.TimeoutExpired, IndexError, AttributeError):
-                    continue
-                self.see(int(epoch), holder, name)
-            time.sleep(0.1)
+            for host in self.lab.databases():
+                with contextlib.suppress(NoDatabase):
+                    for row in self.lab.sql(host, 'SELECT epoch, holder, host FROM apelora_leader_lease'):
+                        self.see(*row)
+            time.sleep(0.2)
 
     def see(self, epoch, holder, name):
-        if holder == 'NULL':
+        if holder is None:
             return
         if self.holders.setdefault(epoch, holder) != holder:
             self.problems.append(f'epoch {epoch} belongs to {self.holders[epoch]} and {holder}')
@@ -308,12 +366,13 @@ class Leases(threading.Thread):
         if epoch > self.epoch:
             self.epoch, self.host = epoch, int(name.removeprefix('h'))
 
-    def next(self, epoch, seconds=60):
+    def next(self, epoch, seconds=120):
         """Waits for a leader after that epoch; when it was first seen."""
         eventually(lambda: self.epoch > epoch, seconds, f'a leader after epoch {epoch}')
         return self.since[self.epoch]
 
     def end(self):
+        assert self.is_alive(), 'the watch of the lease ended early'
         self.stopping.set()
         self.join(60)
         assert not self.problems, self.problems

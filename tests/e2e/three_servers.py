@@ -1,8 +1,10 @@
 """Three hosts that look after each other, with what can fail: docs/three-servers.md.
 
-  three_servers.py ROUNDS MINUTES     ROUNDS: how often the leading host fails; MINUTES of random faults under load
-
-More than three rounds are a measurement: they are also made with a single database, for comparison.
+  three_servers.py short | long      the two forms of the suite, on Galera
+  three_servers.py galera ROUNDS     the leading host loses its power
+  three_servers.py single ROUNDS     the same with one MariaDB, on a host that does not fail
+  three_servers.py postgres ROUNDS   the host with the leader and the PostgreSQL primary is cut off or loses its power, in turn
+  three_servers.py random MINUTES    random faults under load, on Galera
 """
 import collections
 import concurrent.futures
@@ -15,9 +17,14 @@ import sys
 import time
 
 from harness import equal, eventually, report
-from three_hosts import ANSWER_SECONDS, HOSTS, Lab, Leases, Load
+from three_databases import PostgresLab, SingleDatabaseLab
+from three_hosts import ANSWER_SECONDS, HOSTS, Lab, Leases, Load, NoDatabase, poll
 
-LAB = Lab()
+LABS = {'short': Lab, 'long': Lab, 'galera': Lab, 'random': Lab, 'single': SingleDatabaseLab, 'postgres': PostgresLab}
+RANDOM_FAULTS = ('power', 'cut', 'in', 'out', 'pair', 'two', 'database', 'killed', 'frozen', 'worker', 'donor')
+# One in this many random faults lasts until the member is switched off.
+LONG_FAULT_EVERY = 15
+LAB = None
 
 
 def bare_hosts():
@@ -25,7 +32,8 @@ def bare_hosts():
     began = time.monotonic()
     LAB.form()
     print(f'# healthy {time.monotonic() - began:.0f} s after the first command')
-    equal([user for host in HOSTS for user in LAB.sql(host, 'SELECT count(*) FROM apelora.nodes')], ['0'] * 3)
+    for host in LAB.databases():
+        equal(LAB.sql(host, 'SELECT count(*) FROM nodes'), [(0,)])
 
 
 def no_stranger():
@@ -37,12 +45,9 @@ def no_stranger():
 
 
 def members_online():
-    """All members are Online, and it is stored what runs on each."""
-    def known():
-        [online] = LAB.sql(HOSTS[-1], 'SELECT count(*) FROM apelora.apelora_member WHERE online')
-        stored = dict(row.split('\t') for row in LAB.sql(HOSTS[-1], 'SELECT member, instances FROM apelora.apelora_inventory'))
-        return online == '3' and all(f'"{name}"' in stored.get(host, '') for name, [host] in LAB.truth()['runs'].items())
-    eventually(known, 90, 'all members Online, with their instances stored')
+    """Waits until the leader sees all members Online, and has stored its first inventory."""
+    counts = 'SELECT (SELECT count(*) FROM apelora_member WHERE online), (SELECT count(*) FROM apelora_inventory)'
+    poll(lambda: LAB.sql(LAB.databases()[-1], counts) == [(3, 3)], 90, 'all members Online')
 
 
 WATCHES = []
@@ -70,70 +75,80 @@ class Rounds:
 
 
 def leader_with_an_instance():
-    """The leader's epoch and its host, on which an instance runs. Other leaders are asked to make room."""
+    """Returns the leader's epoch and host. Hands the lead over if that host has no instance or is not meant to fail."""
     watch = leases()
-    while True:
-        members_online()
-        epoch, host = watch.epoch, watch.host
-        if [f'h{host}'] in LAB.truth()['runs'].values():
-            return epoch, host
-        LAB.on(host, 'systemctl', 'restart', 'apelora-worker')
-        watch.next(epoch)
+    members_online()
+    suitable = [host for host in HOSTS if LAB.may_fail(host) and [f'h{host}'] in LAB.truth()['runs'].values()]
+    assert suitable, f'no host that may fail has an instance: {LAB.truth()}'
+    if watch.host not in suitable:
+        others = [host for host in LAB.workers if host not in suitable]
+        for host in others:
+            LAB.on(host, 'systemctl', 'stop', 'apelora-worker')
+        poll(lambda: watch.host in suitable, 120, f'a leader on one of the hosts {suitable}')
+        for host in others:
+            LAB.on(host, 'systemctl', 'start', 'apelora-worker')
+    return watch.epoch, watch.host
 
 
-def leading_host_dies(rounds, times, load=Load, is_back=LAB.healthy):
-    """The host with the leading worker, its database and an instance loses its power. With `is_back` it returns."""
-    for number in range(rounds):
-        epoch, host = leader_with_an_instance()
-        before, proofs = LAB.truth(), count_proofs()
-        with load(LAB) as clients:
-            time.sleep(random.uniform(1, 8) if is_back else 1)
-            began = time.monotonic()
+def leading_host_fails(kind, times, returns=True):
+    """The host with the leading worker and an instance loses its power ('power'), or its network and keeps running ('cut')."""
+    epoch, host = leader_with_an_instance()
+    member, before, proofs = f'h{host}', LAB.truth(), count_proofs(host)
+    instances = [name for name, where in before['runs'].items() if where == [member]]
+    # At any moment between two renewals of the lease.
+    time.sleep(random.uniform(1, 11) if returns else 1)
+    began = time.monotonic()
+    if kind == 'power':
+        LAB.power_off(host)
+    else:
+        LAB.run('cut', host)
+        LAB.tell(f'cut {member}')
+    try:
+        LAB.fail_over()
+        leases().next(epoch)
+        times.add('next leader', began)
+        poll(lambda: count_proofs(host) > proofs, 150, 'it is proven off')
+        times.add('proven off', began)
+        poll(lambda: all(where and member not in where for where in map(LAB.truth()['runs'].get, instances)),
+             150, 'its instances run elsewhere')
+        times.add('instances run elsewhere', began)
+    finally:
+        if kind == 'cut':
+            # The simulated BMC switches off only the simulated member, not the host's processes.
             LAB.power_off(host)
-            leases().next(epoch)
-            times.add('next leader', began)
-            eventually(lambda before=proofs: count_proofs() > before, 90, 'it is proven off')
-            times.add('proven off', began)
-            instances = [name for name, where in before['runs'].items() if where == [f'h{host}']]
-            eventually(lambda i=instances, h=host: all(where and where != [f'h{h}'] for where in map(LAB.truth()['runs'].get, i)),
-                       90, 'its instances run elsewhere')
-            times.add('instances run elsewhere', began)
-            if is_back:
-                LAB.power_on(host)
-                is_back()
-        truth = LAB.truth()
-        equal(truth['twice'], 0, 'instances that ran twice')
-        assert truth['asked'][f'h{host}'] - before['asked'][f'h{host}'] <= 1, truth
-        print(f'# round {number + 1}: {", ".join(f"{what} {t[-1]:.1f} s" for what, t in times.times.items())}; {clients}', flush=True)
-    print(f'# {rounds} times, from the fault: {times}')
+            LAB.run('heal', host)
+    if returns:
+        LAB.power_on(host)
+        LAB.rejoin(host)
+        LAB.healthy()
+    assert_ran_once({**before['asked'], member: before['asked'][member] + 1})
 
 
-def count_proofs():
-    """As far as a host with a database knows."""
+def assert_ran_once(power_offs):
+    """Each instance runs on one member and never ran on two, and the BMCs received exactly these power-offs."""
+    truth = LAB.truth()
+    equal(truth['twice'], 0, 'instances that ran twice')
+    equal(truth['asked'], power_offs, 'power-offs')
+    assert all(len(where) == 1 for where in truth['runs'].values()), truth
+
+
+def failure_rounds(kinds, returns=True):
+    """One failure of the leading host for each of `kinds`, under load."""
+    times = Rounds()
+    for number, kind in enumerate(kinds, 1):
+        with Load(LAB) as load:
+            leading_host_fails(kind, times, returns)
+        print(f'# round {number}, {kind}: {", ".join(f"{what} {t[-1]:.1f} s" for what, t in times.times.items())}; {load}', flush=True)
+    print(f'# {len(kinds)} times, from the fault: {times}')
+
+
+def count_proofs(failed):
+    """How often this host was proven off, according to the database that knows most."""
     found = 0
-    for host in HOSTS:
-        with contextlib.suppress(AssertionError):
-            found = max(found, int(LAB.sql(host, 'SELECT count(*) FROM apelora.apelora_proof')[0]))
+    for host in LAB.databases():
+        with contextlib.suppress(NoDatabase):
+            found = max(found, LAB.sql(host, f"SELECT count(*) FROM apelora_proof WHERE member = 'h{failed}'")[0][0])
     return found
-
-
-def single_database(rounds):
-    """For comparison: the workers of two hosts use one database on the third host, which does not fail."""
-    *workers, database = HOSTS
-    LAB.on(database, 'systemctl', 'stop', 'apelora-worker')
-    for host in workers:
-        for service in ('apelora-worker', 'apelora-server', 'mariadb'):
-            LAB.on(host, 'systemctl', 'stop', service)
-        for service in ('apelora-server', 'mariadb'):
-            LAB.on(host, 'systemctl', 'disable', service)
-        with open(LAB.files(host) / 'etc/apelora/worker.env', 'a', encoding='utf-8') as settings:
-            settings.write(f'APELORA_DATABASE_URL=mysql://single:single@{LAB.address(database)}:3307/apelora\n')
-    # The relay's connections come from the host itself.
-    LAB.sql(database, "CREATE USER single@localhost IDENTIFIED BY 'single'; GRANT ALL ON apelora.* TO single@localhost")
-    LAB.on(database, 'sh', '-c', 'setsid socat TCP-LISTEN:3307,fork,reuseaddr UNIX-CONNECT:/run/mysqld/mysqld.sock >/dev/null 2>&1 </dev/null &')
-    for host in workers:
-        LAB.on(host, 'systemctl', 'start', 'apelora-worker')
-    leading_host_dies(rounds, Rounds(), lambda _: contextlib.nullcontext('no clients'), lambda: None)
 
 
 def says_that_it_is_alone(host, seconds):
@@ -151,6 +166,8 @@ def says_that_it_is_alone(host, seconds):
     for arguments in ([], ['--format', 'json']):
         told = LAB.on(host, 'apelora', 'member', 'list', *arguments)
         assert 'no majority' in told, told
+    page = LAB.api(host)('GET', '/ui/')
+    assert 'no majority' in page.text, page
     equal(LAB.api(host)('GET', '/readyz').status, 503)
     assert LAB.on(host, 'apelora-galera', 'status', code=1).startswith('no majority')
     return f'{refused} changes refused on h{host}, the slowest after {slowest:.1f} s'
@@ -208,7 +225,7 @@ def conflicts():
     refused_by_galera = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_local_cert_failures', 'wsrep_local_bf_aborts')"
 
     def conflicts_so_far():
-        return sum(int(row.split('\t')[1]) for host in HOSTS for row in LAB.sql(host, refused_by_galera))
+        return sum(int(count) for host in HOSTS for _, count in LAB.sql(host, refused_by_galera))
 
     before = conflicts_so_far()
     with concurrent.futures.ThreadPoolExecutor(6) as pool:
@@ -216,10 +233,10 @@ def conflicts():
     met = conflicts_so_far() - before
     assert set(statuses) <= {202, 409, 503}, statuses
     assert met, 'no two changes met'
-    [made] = LAB.sql(1, "SELECT count(*) FROM apelora.apelora_audit WHERE action IN ('maintenance.asserted', 'maintenance.amended') "
-                     f"AND node_uuid = '{node}'")
+    [[made]] = LAB.sql(1, "SELECT count(*) FROM apelora_audit WHERE action IN ('maintenance.asserted', 'maintenance.amended') "
+                       f"AND node_uuid = '{node}'")
     print(f'# {met} conflicts between hosts; answers {dict(statuses)}; {made} changes in the audit trail')
-    assert statuses[202] <= int(made) <= statuses[202] + statuses[503], f'{statuses}, {made} in the audit trail'
+    assert statuses[202] <= made <= statuses[202] + statuses[503], f'{statuses}, {made} in the audit trail'
 
 
 def each_host_and_pair():
@@ -239,6 +256,18 @@ def each_host_and_pair():
                 took[kind] = LAB.healthy()
         told = ', '.join(f'{kind} {seconds:.0f} s' for kind, seconds in took.items())
         print(f'# {" and ".join(f"h{host}" for host in hosts)}: healthy again after {told}; epoch {watch.epoch}', flush=True)
+
+
+def donor():
+    """A host gets a full copy of the data from another one, while clients use all hosts."""
+    # A full copy empties the data directory first.
+    marker = LAB.files(3) / 'mysql/marker'
+    marker.touch()
+    with Load(LAB) as load:
+        fault('donor', 3, None)
+        LAB.healthy()
+    assert not marker.exists(), 'no full copy was made'
+    print(f'# {load}')
 
 
 def all_lose_power():
@@ -291,24 +320,34 @@ def one_is_lost():
 
 def random_faults(minutes):
     """Faults of one host or a pair, one after the other, under load."""
-    watch, faults = leases(), 0
+    watch, faults, times = leases(), collections.Counter(), Rounds()
     until = time.monotonic() + 60 * minutes
     with Load(LAB) as load:
         while time.monotonic() < until:
+            if (faults.total() + 1) % LONG_FAULT_EVERY == 0:
+                kind = random.choice(['power', 'cut'])
+                leading_host_fails(kind, times)
+                faults[f'{kind} until switched off'] += 1
+                print(f'# {kind} of the leading host until it was switched off; {load}', flush=True)
+                members_online()
+                continue
             host = random.choice([watch.host, *HOSTS])
             other = random.choice([h for h in HOSTS if h != host])
-            kind = random.choice(['power', 'cut', 'in', 'out', 'pair', 'two', 'database', 'killed', 'worker', 'donor'])
+            kind, power_offs = random.choice(RANDOM_FAULTS), LAB.truth()['asked']
             fault(kind, host, other)
-            faults += 1
-            took = LAB.healthy()
-            print(f'# {kind} h{host}: healthy {took:.1f} s later, epoch {watch.epoch}', flush=True)
+            faults[kind] += 1
+            began = time.monotonic()
+            print(f'# {kind} h{host}: healthy {LAB.healthy():.1f} s later, epoch {watch.epoch}', flush=True)
+            times.add('healthy after a short fault', began)
             time.sleep(random.uniform(0, 5))
+            equal(LAB.truth()['asked'], power_offs, 'power-offs')
+        print(f'# {faults.total()} faults: {dict(faults)}\n# {times}\n# {len(watch.holders)} leaders; {load}', flush=True)
+        LAB.healthy()
     equal(LAB.truth()['twice'], 0, 'instances that ran twice')
-    print(f'# {faults} faults, {len(watch.holders)} leaders; {load}')
 
 
 def fault(kind, host, other):
-    """One fault, which has ended when this returns. Each is shorter than the grace period: no member is switched off."""
+    """One fault, which has ended when this returns. The simulated member stays Online, so it must not be switched off."""
     lasts = random.uniform(2, 15)
     match kind:
         case 'power':
@@ -329,6 +368,11 @@ def fault(kind, host, other):
             LAB.on(host, 'systemctl', 'restart', 'mariadb')
         case 'killed':
             LAB.on(host, 'systemctl', 'kill', '--signal=KILL', 'mariadb')
+        case 'frozen':
+            for signal, pause in (('STOP', lasts), ('CONT', 0)):
+                for service in ('mariadb', 'apelora-worker'):
+                    LAB.on(host, 'systemctl', 'kill', f'--signal={signal}', service)
+                time.sleep(pause)
         case 'worker':
             LAB.on(host, 'systemctl', 'restart', 'apelora-worker')
         case 'donor':
@@ -343,23 +387,36 @@ def leases_end():
     print(f'# {len(leases().holders)} epochs, each of one worker')
 
 
-def cases(rounds, minutes):
-    is_long = minutes > 0
-    yield 'three bare hosts become healthy', bare_hosts
+def suite_cases(is_long):
     yield 'nobody joins without the certificate', no_stranger
     yield 'the leading host loses its power: its instances run elsewhere', \
-        lambda: leading_host_dies(rounds, Rounds(), is_back=LAB.healthy if is_long else None)
+        lambda: failure_rounds(['power'] * (2 if is_long else 1), returns=is_long)
+    if is_long:
+        yield 'the leading host is cut off and keeps running: it is switched off once', lambda: failure_rounds(['cut'])
     yield 'without a majority nothing is sent, and every host says so', lambda: nobody_has_a_majority(60 if is_long else 5)
     if is_long:
         yield 'a host alone refuses changes in time and shows what it knew', alone
         yield 'hosts that change one node at once agree', conflicts
         yield 'each host and each pair fails and returns', each_host_and_pair
+        yield 'a host gets a full copy from a donor', donor
         yield 'all hosts lose their power and return', all_lose_power
         yield 'one of them does not return', one_is_lost
         yield 'all hosts are stopped in order', orderly_stop_of_all
-        yield f'random faults for {minutes} minutes', lambda: random_faults(minutes)
-    if rounds > 3:
-        yield 'for comparison: a single database on another host', lambda: single_database(rounds)
+        yield 'random faults for 3 minutes', lambda: random_faults(3)
+
+
+def cases(scenario, count):
+    yield 'three bare hosts become healthy', bare_hosts
+    match scenario:
+        case 'short' | 'long':
+            yield from suite_cases(scenario == 'long')
+        case 'galera' | 'single':
+            yield f'the leading host loses its power {count} times', lambda: failure_rounds(['power'] * count)
+        case 'postgres':
+            yield 'the host with the leader and the primary fails: the synchronous standby takes over', \
+                lambda: failure_rounds((['cut', 'power'] * count)[:count])
+        case 'random':
+            yield f'random faults for {count} minutes', lambda: random_faults(count)
     yield 'no epoch had two leaders', leases_end
 
 
@@ -376,13 +433,16 @@ def needs_hosts(case):
     return checked
 
 
-def main(rounds, minutes):
-    first, *others = cases(rounds, minutes)
+def main(scenario, count=1):
+    first, *others = cases(scenario, int(count))
     report([first, *((name, needs_hosts(case)) for name, case in others)])
 
 
 if __name__ == '__main__':
+    if len(sys.argv) < 2 or sys.argv[1] not in LABS:
+        sys.exit(__doc__)
+    LAB = LABS[sys.argv[1]](sys.argv[1])
     try:
-        main(int(sys.argv[1]), float(sys.argv[2]))
+        main(*sys.argv[1:])
     finally:
         LAB.end()

@@ -25,7 +25,7 @@ hosts() { seq 1 "$(cat "$DIR/hosts" 2>/dev/null || echo 0)"; }
 # The first process of a host; all others end with it.
 first() { cat "$DIR/h$1/first" 2>/dev/null; }
 is_on() { local pid; pid=$(first "$1") && [[ -n $pid && -e /proc/$pid/ns/pid ]]; }
-inside() { local pid; pid=$(first "$1"); shift; nsenter --target "$pid" --mount --uts --net --pid "$@"; }
+inside() { local pid; pid=$(first "$1"); shift; nsenter --target "$pid" --mount --uts --ipc --net --pid "$@"; }
 
 make() {
   local i
@@ -86,7 +86,7 @@ power_on() {
   install -m 755 "$ROOT/tests/labs/systemctl" "$ROOT/packaging/galera/apelora-galera" "$own/run/bin"
   : >"$own/run/bin/apelora"
   # shellcheck disable=SC2016 # the inner shell's
-  ip netns exec "$TAG$1" unshare --mount --uts --pid --fork --mount-proc setsid bash -c '
+  ip netns exec "$TAG$1" unshare --mount --uts --ipc --pid --fork --mount-proc setsid bash -c '
     own=$1
     mount --bind "$(realpath "$2/apelora")" "$own/run/bin/apelora"
     mkdir -p /var/lib/apelora /var/lib/apelora-galera /var/backups
