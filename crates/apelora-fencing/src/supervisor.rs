@@ -482,7 +482,7 @@ impl Supervisor {
                 row.online = matches!(seen, ObservedMember::Online(_));
                 match seen {
                     ObservedMember::Online(details) => {
-                        row.hardware = details.hardware.or_stored(row.hardware)
+                        row.hardware = details.hardware.or_stored(row.hardware);
                     }
                     ObservedMember::Away(heartbeat) => row.heartbeat = heartbeat.or(row.heartbeat),
                     ObservedMember::WasBack(heartbeat) => {

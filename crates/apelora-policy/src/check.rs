@@ -43,7 +43,7 @@ pub(crate) enum CheckKind {
     Unreadable(CheckFault),
 }
 
-/// Why a check or a rule cannot be evaluated for any caller.
+/// An error in the text of a check or rule that prevents its evaluation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CheckFault {
     #[error(

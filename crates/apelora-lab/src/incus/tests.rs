@@ -98,7 +98,7 @@ fn perform(world: &mut ClusterState, act: &RandomAction) {
         }
         RandomAction::On(machine) => world.machines[machine].switch.on(Instant::now()),
         RandomAction::Reset(machine) if world.machines[machine].os == Os::Crashed => {
-            world.reset(now, machine)
+            world.reset(now, machine);
         }
         RandomAction::Reset(_) => {}
         RandomAction::Move { instance, to } => {

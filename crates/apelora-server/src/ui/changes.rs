@@ -154,7 +154,7 @@ async fn change_node(page: &PageRequest, form: &Form) -> FormResult {
             page.change(Method::POST, &path, Some(&new)).await?;
         }
         Some(FormAction::Release) => {
-            page.release_hold(page.name(), form.get("hold"), form.get("note")).await?
+            page.release_hold(page.name(), form.get("hold"), form.get("note")).await?;
         }
         _ => return Err(unknown_action()),
     }

@@ -95,10 +95,7 @@ fn truncate(detail: &str) -> &str {
     detail.get(..detail.floor_char_boundary(DETAIL_MAX)).unwrap_or(detail)
 }
 
-/// Returns the time offsets of the two Off readings of a proof.
-///
-/// The second is the last Off reading in the evidence. The first is calculated by subtracting the interval
-/// stored in the proof.
+/// Returns the time offsets of the two Off readings of a proof, as `(earlier, later)`.
 pub(super) fn off_readings(proof: &PowerOffProof, evidence: &[Evidence]) -> Option<(Duration, Duration)> {
     let second = evidence.iter().rev().find(|seen| seen.what == EvidenceKind::Power(PowerState::Off))?.offset;
     let (first_off, second_off) = proof.readings();

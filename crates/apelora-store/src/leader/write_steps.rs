@@ -127,8 +127,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.record.clone().ok_or(LeaderAbort::Refused(CommitError::Refused(ReasonCode::LeaderChanged)))
     }
 
-    /// Locks the rows of the nodes that may belong to the member, then reads whether the member has a power
-    /// lock.
+    /// Refreshes the member's `held` field. Locks the row of its node, so that no power lock is added meanwhile.
     pub(super) async fn lock_power_locks(&mut self, member: &MemberName) -> Result<(), DbError> {
         if let Some(MemberWithProof { model, .. }) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;

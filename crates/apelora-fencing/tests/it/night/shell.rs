@@ -380,7 +380,7 @@ impl Night {
             }
             Answer::Renew => self.renew(w),
             Answer::Sent(ticket, report) => {
-                self.tell_worker(w, Event::Done(ticket, EffectOutcome::Sent(report)))
+                self.tell_worker(w, Event::Done(ticket, EffectOutcome::Sent(report)));
             }
         }
     }

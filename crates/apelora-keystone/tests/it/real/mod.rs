@@ -299,7 +299,7 @@ async fn real_keystone_slow() {
     match asking.await.unwrap() {
         Ok(identity) => assert_eq!(identity.user_id, real.persona("owner-a-member")["user_id"]),
         Err(why) => {
-            assert!(matches!(why, Refusal::Unavailable { why: KeystoneError::Deadline, .. }), "{why:?}")
+            assert!(matches!(why, Refusal::Unavailable { why: KeystoneError::Deadline, .. }), "{why:?}");
         }
     }
     assert!(decision(&validator, &token).await.is_ok());

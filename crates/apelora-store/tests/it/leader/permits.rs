@@ -62,7 +62,7 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
                     return request;
                 }
                 Effect::StartPass(ticket) => {
-                    answers.push(Event::Pass(Box::new(pass(ticket, now, &map, record))))
+                    answers.push(Event::Pass(Box::new(pass(ticket, now, &map, record))));
                 }
                 Effect::Commit(ticket, _) => {
                     answers.push(Event::Done(ticket, EffectOutcome::Committed(Ok(Committed::Done))));
