@@ -96,7 +96,10 @@ impl Ghosts {
             self.shown.entry(member.clone()).or_insert(now);
         }
         let asked = now - took.as_millis() as u64;
-        self.looked.insert(w, LastView { asked, offline, total: view.members().len() });
+        // A slow answer can arrive after the answer to a later request. The supervisor ignores it.
+        if self.looked.get(&w).is_none_or(|last| last.asked <= asked) {
+            self.looked.insert(w, LastView { asked, offline, total: view.members().len() });
+        }
     }
 
     /// Forgets what the worker `w` read but could not store before its leadership ended.

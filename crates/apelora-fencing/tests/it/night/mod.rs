@@ -39,7 +39,7 @@ fn night(seed: u64, tell: bool) -> (Night, bool) {
     let members = rng.range(if clean { 3..12 } else { 5..most }) as usize;
     let own_hosts = !clean && rng.once_in(4);
     let site = Site::new(members, &mut rng, clean);
-    let mut script = if clean {
+    let script = if clean {
         let fault = rng.pick(&[
             Fault::PowerLoss { with_bmc: false },
             Fault::Hang,
@@ -54,6 +54,21 @@ fn night(seed: u64, tell: bool) -> (Night, bool) {
     night.tell(|| format!("{members} members, own hosts: {own_hosts}"));
     let (traits, exchanged) = (night.site.traits, night.site.exchanged);
     night.tell(|| format!("{traits:?}, exchanged {exchanged:?}"));
+    play(&mut night, script);
+    let store = night.store.clone();
+    night.ghosts.ends(&store);
+    if clean {
+        liveness(&mut night);
+    }
+    let quiet_since = night.now.saturating_sub(LONGEST_RECORD);
+    if night.db_away_until < quiet_since && night.forgot_a_record(quiet_since) && !long_ago_led(&night) {
+        night.ghosts.count("open at the end");
+    }
+    (night, clean)
+}
+
+/// Runs the simulation to its end, with the events of `script` at their times.
+fn play(night: &mut Night, mut script: Vec<(u64, ScriptEvent)>) {
     for (i, (at, _)) in script.iter().enumerate() {
         night.at(*at, Act::Script(i));
     }
@@ -62,7 +77,7 @@ fn night(seed: u64, tell: bool) -> (Night, bool) {
             Act::Script(i) => {
                 let later = script[i].1;
                 night.tell(|| format!("*** {later:?}"));
-                for (at, what) in happens(&mut night, later) {
+                for (at, what) in happens(night, later) {
                     script.push((at, what));
                     night.at(at, Act::Script(script.len() - 1));
                 }
@@ -84,16 +99,6 @@ fn night(seed: u64, tell: bool) -> (Night, bool) {
             }
         }
     }
-    let store = night.store.clone();
-    night.ghosts.ends(&store);
-    if clean {
-        liveness(&mut night);
-    }
-    let quiet_since = night.now.saturating_sub(LONGEST_RECORD);
-    if night.db_away_until < quiet_since && night.forgot_a_record(quiet_since) && !long_ago_led(&night) {
-        night.ghosts.count("open at the end");
-    }
-    (night, clean)
 }
 
 fn long_ago_led(night: &Night) -> bool {
@@ -228,8 +233,28 @@ fn nights_of_the_suite() {
 /// Replays the seeds with which longer runs have found bugs.
 #[test]
 fn nights_that_once_broke_a_rule() {
-    for seed in [1_368_574, 1_388_381] {
+    for seed in [1_262_499, 1_368_574, 1_388_381] {
         assert_eq!(nights(seed..seed + 1).broken, []);
+    }
+}
+
+/// Simulates planned work during which a BMC falsely reads Off for minutes.
+///
+/// The member is locked and cut off from the cluster. Only its answers to the worker show that it is running.
+#[test]
+fn nights_with_a_long_false_off() {
+    for seed in 0..100 {
+        let mut rng = Rng::new(seed);
+        let site = Site::new(5, &mut rng, true);
+        let victim = rng.index(5);
+        let script = [
+            (30_000, Fault::Lock(END)),
+            (rng.range(60_000..200_000), Fault::Cut(Cut::Cluster)),
+            (rng.range(60_000..300_000), Fault::BmcRestarts(rng.range(70_000..400_000))),
+        ];
+        let mut night = Night::new(rng, site, false, false, false);
+        play(&mut night, script.map(|(at, fault)| (at, ScriptEvent::Fault(fault, victim))).into());
+        assert!(night.ghosts.broken.is_empty(), "seed {seed}: {:#?}", night.ghosts.broken);
     }
 }
 
