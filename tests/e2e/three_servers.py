@@ -9,6 +9,7 @@
 import collections
 import concurrent.futures
 import contextlib
+import gzip
 import itertools
 import random
 import re
@@ -42,6 +43,14 @@ def no_stranger():
     assert 'certificate required' in told or 'handshake failure' in told, told[-500:]
     log = (LAB.files(1) / 'log/mariadb').read_text(errors='replace')
     assert 'peer did not return a certificate' in log
+
+
+def backup():
+    """The command of the daily timer succeeds, and writes a complete dump."""
+    LAB.on(2, 'apelora-galera', 'backup')
+    [file] = (LAB.files(2) / 'backups/apelora').iterdir()
+    dump = gzip.decompress(file.read_bytes()).decode()
+    assert 'CREATE TABLE `apelora_audit`' in dump and 'Dump completed' in dump, dump[-500:]
 
 
 def members_online():
@@ -389,6 +398,7 @@ def leases_end():
 
 def suite_cases(is_long):
     yield 'nobody joins without the certificate', no_stranger
+    yield 'a host writes a backup', backup
     yield 'the leading host loses its power: its instances run elsewhere', \
         lambda: failure_rounds(['power'] * (2 if is_long else 1), returns=is_long)
     if is_long:
