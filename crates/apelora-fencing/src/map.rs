@@ -250,9 +250,10 @@ impl BmcMap {
 }
 
 /// The result of loading the BMC map during a pass.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub enum MapState {
     /// `APELORA_BMC_MAP` is not set.
+    #[default]
     Absent,
     /// The BMC map file cannot be read or is invalid, so Apelora switches no server off.
     Invalid,

@@ -186,52 +186,38 @@ impl fmt::Display for Reported {
 }
 
 /// Why a power-off was certainly not sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotSent {
     /// There is no fresh reading. Each power-off needs a new reading that confirms the server's identity and
     /// shows On or Off.
+    #[error("no fresh reading of On or Off with the accepted identity")]
     NoFreshReading,
     /// The time limit for sending had passed.
+    #[error("the deadline for sending had passed")]
     TooLate,
     /// The operating system gave no random bytes for the packet.
+    #[error("the operating system gave no random bytes")]
     NoEntropy,
     /// The session has no sequence numbers left, or too many requests were not answered.
+    #[error("the session is no longer usable: open a new one")]
     SessionSpent,
     /// The operating system refused to send the datagram.
+    #[error("the operating system did not send it: {0}")]
     Socket(std::io::ErrorKind),
-}
-
-impl fmt::Display for NotSent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoFreshReading => f.write_str("no fresh reading of On or Off with the accepted identity"),
-            Self::TooLate => f.write_str("the deadline for sending had passed"),
-            Self::NoEntropy => f.write_str("the operating system gave no random bytes"),
-            Self::SessionSpent => f.write_str("the session is no longer usable: open a new one"),
-            Self::Socket(kind) => write!(f, "the operating system did not send it: {kind}"),
-        }
-    }
 }
 
 /// Why the effect of a power-off is unknown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unanswered {
     /// No answer came in time.
+    #[error("no answer came in time")]
     Silence,
     /// The operating system reported an error. The datagram may still have been sent.
+    #[error("the operating system reported: {0}")]
     Socket(std::io::ErrorKind),
     /// An answer arrived, but it is not a valid reply to the power-off request.
+    #[error("the answer is not valid for a power-off")]
     Unusable,
-}
-
-impl fmt::Display for Unanswered {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Silence => f.write_str("no answer came in time"),
-            Self::Socket(kind) => write!(f, "the operating system reported: {kind}"),
-            Self::Unusable => f.write_str("the answer is not valid for a power-off"),
-        }
-    }
 }
 
 /// The result of a power-off request.

@@ -69,17 +69,12 @@ impl fmt::Display for FilePosition {
 /// A reason why the files cannot be used.
 ///
 /// It says where the problem is and how to fix it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{place}{fault}")]
 pub struct PolicyProblem {
     /// Where the problem is.
     pub place: FilePosition,
     pub(crate) fault: ProblemKind,
-}
-
-impl fmt::Display for PolicyProblem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.place, self.fault)
-    }
 }
 
 /// A warning about a rule that is valid but probably a mistake.

@@ -8,6 +8,8 @@ use crate::NodeColumn;
 /// The database's own error message, for the log only.
 ///
 /// It may contain statements and values. It is the `source` of the errors here and never part of their text.
+#[derive(thiserror::Error)]
+#[error(transparent)]
 pub struct DatabaseMessage(Box<dyn Error + Send + Sync>);
 
 impl DatabaseMessage {
@@ -19,18 +21,6 @@ impl DatabaseMessage {
 impl fmt::Debug for DatabaseMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.0, f)
-    }
-}
-
-impl fmt::Display for DatabaseMessage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
-}
-
-impl Error for DatabaseMessage {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.0.source()
     }
 }
 

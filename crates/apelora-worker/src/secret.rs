@@ -34,15 +34,19 @@ pub struct SecretError {
 }
 
 /// What is wrong with a secret.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretProblem {
     /// There is no secret with the requested name.
+    #[error("is not set")]
     Missing,
     /// The secret is empty.
+    #[error("is empty")]
     Empty,
     /// The secret is not UTF-8, or contains a NUL byte.
+    #[error("is not text in UTF-8")]
     NotText,
     /// The secret is longer than 4096 bytes.
+    #[error("is longer than 4096 bytes")]
     TooLong,
 }
 
@@ -54,17 +58,6 @@ impl SecretProblem {
             Self::NotText => "set it to text in UTF-8 and restart the worker",
             Self::TooLong => "set it to the account's password alone and restart the worker",
         }
-    }
-}
-
-impl fmt::Display for SecretProblem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Missing => "is not set",
-            Self::Empty => "is empty",
-            Self::NotText => "is not text in UTF-8",
-            Self::TooLong => "is longer than 4096 bytes",
-        })
     }
 }
 

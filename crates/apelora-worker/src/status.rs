@@ -30,7 +30,7 @@ pub(crate) struct LastCheck {
 }
 
 /// Collects the facts that the status document needs but the state machine does not track.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct StatusBuilder {
     /// The latest member list; absent when it could not be read.
     view: Option<ClusterView>,
@@ -71,23 +71,6 @@ pub(crate) struct Restarts<'a> {
     /// Returns what is blocking the restart of a member's instances, even though the member has a valid
     /// proof.
     pub(crate) obstacle: &'a dyn Fn(&MemberName) -> Option<Obstacle>,
-}
-
-impl Default for StatusBuilder {
-    fn default() -> Self {
-        Self {
-            view: None,
-            second: None,
-            problem: None,
-            map: MapState::Absent,
-            map_problem: None,
-            map_warnings: Vec::new(),
-            checks: BTreeMap::new(),
-            powers: BTreeMap::new(),
-            power_locks: BTreeMap::new(),
-            failures: BTreeMap::new(),
-        }
-    }
 }
 
 impl StatusBuilder {

@@ -1,7 +1,6 @@
 //! Errors of commands, and their exit codes.
 
 use std::error::Error;
-use std::fmt;
 use std::process::ExitCode;
 
 use apelora_store::{ConnectError, StoreError};
@@ -9,16 +8,20 @@ use apelora_store::{ConnectError, StoreError};
 use crate::config::UsageError;
 
 /// Why a command did not succeed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// An option or a setting is invalid: exit code 2.
-    Usage(UsageError),
+    #[error(transparent)]
+    Usage(#[from] UsageError),
     /// The command was refused or failed: exit code 1.
+    #[error("{0}")]
     Failed(String),
     /// The command was refused, and its output already says so: exit code 1.
+    #[error("refused")]
     Shown,
     /// Standard output was closed early, for example by `head`. The process exits with code 1 and prints no
     /// message.
+    #[error("the output was closed")]
     OutputClosed,
 }
 
@@ -44,23 +47,6 @@ impl Failure {
             Self::Usage(_) => ExitCode::from(2),
             Self::Failed(_) | Self::Shown | Self::OutputClosed => ExitCode::FAILURE,
         }
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Usage(error) => error.fmt(f),
-            Self::Failed(text) => f.write_str(text),
-            Self::Shown => f.write_str("refused"),
-            Self::OutputClosed => f.write_str("the output was closed"),
-        }
-    }
-}
-
-impl From<UsageError> for Failure {
-    fn from(error: UsageError) -> Self {
-        Self::Usage(error)
     }
 }
 

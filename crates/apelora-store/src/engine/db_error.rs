@@ -1,7 +1,5 @@
 //! Database errors, classified by what the caller can do.
 
-use std::fmt;
-
 use sqlx::mysql::MySqlDatabaseError;
 use sqlx::postgres::PgDatabaseError;
 use sqlx::sqlite::SqliteError;
@@ -36,7 +34,8 @@ pub(crate) enum ErrorClass {
 }
 
 /// An error from the database or its driver.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{class:?}: {error}")]
 pub(crate) struct DbError {
     pub(crate) class: ErrorClass,
     error: Box<dyn std::error::Error + Send + Sync>,
@@ -74,12 +73,6 @@ impl DbError {
     /// Whether this error, as the answer to a COMMIT, proves that nothing was stored.
     pub(crate) fn refuses_commit(&self) -> bool {
         self.is_conflict() || self.class == ErrorClass::Unavailable
-    }
-}
-
-impl fmt::Display for DbError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}: {}", self.class, self.error)
     }
 }
 

@@ -42,26 +42,20 @@ struct ListedVm {
 }
 
 /// Why `limactl` failed.
+#[derive(Debug, thiserror::Error)]
 enum CommandError {
     /// The command could not be started.
+    #[error("it cannot be started: {0}")]
     Start(io::Error),
     /// The command was killed at its deadline.
+    #[error("it did not end in time and was killed")]
     Deadline,
     /// The command printed too much.
+    #[error("it prints more than {MAX_OUTPUT} bytes")]
     TooMuchOutput,
     /// The output could not be read.
+    #[error("its output cannot be read: {0}")]
     Io(io::Error),
-}
-
-impl fmt::Display for CommandError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Start(why) => write!(f, "it cannot be started: {why}"),
-            Self::Deadline => f.write_str("it did not end in time and was killed"),
-            Self::TooMuchOutput => write!(f, "it prints more than {MAX_OUTPUT} bytes"),
-            Self::Io(why) => write!(f, "its output cannot be read: {why}"),
-        }
-    }
 }
 
 struct CommandOutput {

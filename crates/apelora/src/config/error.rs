@@ -5,7 +5,8 @@ use std::fmt;
 use crate::printable::printable;
 
 /// An invalid option or setting. The one-line message names the setting, where it was set, and how to fix it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub(crate) struct UsageError(String);
 
 impl UsageError {
@@ -14,11 +15,3 @@ impl UsageError {
         Self(printable(&text.to_string()).into_owned())
     }
 }
-
-impl fmt::Display for UsageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for UsageError {}
