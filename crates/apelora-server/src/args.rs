@@ -2,6 +2,7 @@
 //!
 //! Source: tests/data/ironic/README.md sections 1.5, 3.5, 4.1.
 
+use apelora_store::Direction;
 use serde_json::{Map, Value};
 
 use crate::error::ApiError;
@@ -101,6 +102,17 @@ impl Args {
             return Err(ApiError::bad_request("Limit must be positive"));
         }
         Ok(digits.parse().unwrap_or(max).min(max))
+    }
+
+    /// Parses `sort_dir`. The default is `asc`.
+    pub(crate) fn direction(&self) -> Result<Direction, ApiError> {
+        match self.text("sort_dir")? {
+            None | Some("asc") => Ok(Direction::Ascending),
+            Some("desc") => Ok(Direction::Descending),
+            Some(other) => Err(ApiError::bad_request(format!(
+                "Invalid sort direction: {other}. Acceptable values are 'asc' or 'desc'"
+            ))),
+        }
     }
 
     /// Parses the argument `name` as a sequence number, the pagination marker of lists sorted by `seq`.

@@ -6,7 +6,7 @@ use time::PrimitiveDateTime;
 
 use crate::engine::{Conn, DbError};
 use crate::retry::{Abort, RetryableWrite};
-use crate::table::{audit, change_feed, history};
+use crate::table::{audit, change_feed, delete_oldest, history};
 
 /// How much history of each node is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,9 +70,10 @@ impl RetryableWrite for DeleteOldRows {
     }
 
     async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<u64, Abort<Infallible>> {
-        Ok(match self.table {
-            LogTable::Changes => change_feed::delete_before(tx, self.before, Self::LIMIT).await?,
-            LogTable::Audit => audit::delete_before(tx, self.before, Self::LIMIT).await?,
-        })
+        let table = match self.table {
+            LogTable::Changes => change_feed::TABLE,
+            LogTable::Audit => audit::TABLE,
+        };
+        Ok(delete_oldest(tx, table, self.before, Self::LIMIT).await?)
     }
 }

@@ -25,7 +25,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     let detail = args.bool("detail")?.unwrap_or(false);
     let marker = args.uuid("marker")?;
     let limit = args.limit(PAGE_MAX)?;
-    let direction = node_list::direction(&args)?;
+    let direction = args.direction()?;
     let key = args.text("sort_key")?.unwrap_or("created_at");
     let column = HistoryColumn::ALL.into_iter().find(|c| c.name() == key).ok_or_else(|| {
         ApiError::bad_request(format!("The sort_key value \"{key}\" is an invalid field for sorting"))

@@ -166,7 +166,7 @@ impl ListArguments {
             marker: args.uuid("marker")?,
             limit: args.limit(PAGE_MAX)?,
             sort_key: args.text("sort_key")?.unwrap_or("id").to_owned(),
-            direction: direction(args)?,
+            direction: args.direction()?,
         })
     }
 
@@ -272,17 +272,6 @@ fn check_fault(fault: &str) -> Result<(), ApiError> {
         "Unrecognized fault \"{fault}\" is specified, allowed faults are {}",
         python_format::repr_tuple(&rules::FAULTS)
     )))
-}
-
-/// Parses `sort_dir`.
-pub(super) fn direction(args: &Args) -> Result<Direction, ApiError> {
-    match args.text("sort_dir")? {
-        None | Some("asc") => Ok(Direction::Ascending),
-        Some("desc") => Ok(Direction::Descending),
-        Some(other) => Err(ApiError::bad_request(format!(
-            "Invalid sort direction: {other}. Acceptable values are 'asc' or 'desc'"
-        ))),
-    }
 }
 
 fn sort_column(key: &str, version: Microversion) -> Result<NodeColumn, ApiError> {

@@ -2,7 +2,7 @@
 
 use apelora_api::{AuditRow, AuditTrail};
 use apelora_maintenance::json::{self, iso};
-use apelora_store::{AuditQuery, AuditRecord, Direction};
+use apelora_store::{AuditQuery, AuditRecord};
 use axum::response::{IntoResponse as _, Response};
 use http::HeaderValue;
 use serde_json::Value;
@@ -138,20 +138,9 @@ fn query(args: &Args) -> Result<AuditQuery, ApiError> {
         from: time(args, "from")?,
         until: time(args, "until")?,
         after: args.seq("marker")?,
-        direction: direction(args)?,
+        direction: args.direction()?,
         limit: args.limit(PAGE_MAX)?,
     })
-}
-
-/// Parses the sort direction. The default is `asc`, oldest row first.
-fn direction(args: &Args) -> Result<Direction, ApiError> {
-    match args.text("sort_dir")? {
-        None | Some("asc") => Ok(Direction::Ascending),
-        Some("desc") => Ok(Direction::Descending),
-        Some(other) => Err(ApiError::bad_request(format!(
-            "Invalid sort direction: {other}. Acceptable values are 'asc' or 'desc'"
-        ))),
-    }
 }
 
 /// Parses a time in ISO 8601. Without an offset it is UTC. A date means the start of that day.

@@ -10,7 +10,7 @@ use super::{CHUNK, RowReader};
 use crate::engine::{Conn, DbError, ErrorClass, after_marker};
 use crate::{AuditQuery, AuditRecord, CellKind, Engine};
 
-const TABLE: &str = "apelora_audit";
+pub(crate) const TABLE: &str = "apelora_audit";
 
 const COLUMNS: [(&str, CellKind); 16] = [
     ("seq", CellKind::Int),
@@ -181,13 +181,4 @@ pub(crate) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<Audi
             })
         })
         .collect()
-}
-
-/// Deletes up to roughly `limit` rows that are older than `before`. Returns the number deleted.
-pub(crate) async fn delete_before(
-    conn: &mut Conn,
-    before: PrimitiveDateTime,
-    limit: u64,
-) -> Result<u64, DbError> {
-    super::delete_oldest(conn, TABLE, before, limit).await
 }

@@ -9,7 +9,7 @@ use super::RowReader;
 use crate::CellKind;
 use crate::engine::{Conn, DbError};
 
-const TABLE: &str = "apelora_change";
+pub(crate) const TABLE: &str = "apelora_change";
 
 /// Kind of feed row: a node was created, changed or deleted. The row's subject is the node's uuid.
 pub(crate) const NODE: &str = "node";
@@ -49,13 +49,4 @@ pub(crate) async fn newest(conn: &mut Conn) -> Result<Option<i64>, DbError> {
     let select = Query::select().column("seq").from(TABLE).order_by("seq", Order::Desc).limit(1).take();
     let newest = conn.fetch(&select, &[CellKind::Int]).await?.into_iter().next();
     newest.map(|row| RowReader::new(TABLE, row).int()).transpose()
-}
-
-/// Deletes up to roughly `limit` rows that are older than `before`. Returns the number deleted.
-pub(crate) async fn delete_before(
-    conn: &mut Conn,
-    before: PrimitiveDateTime,
-    limit: u64,
-) -> Result<u64, DbError> {
-    super::delete_oldest(conn, TABLE, before, limit).await
 }

@@ -41,7 +41,7 @@ pub(crate) async fn explain(conn: &mut Conn, select: impl IntoSql) -> Result<Str
 
 /// Deletes up to `limit` rows that are older than `before`, oldest first. The table needs the columns `seq`
 /// and `at`.
-async fn delete_oldest(
+pub(crate) async fn delete_oldest(
     conn: &mut Conn,
     table: &'static str,
     before: PrimitiveDateTime,
