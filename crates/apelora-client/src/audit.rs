@@ -75,9 +75,6 @@ impl Client {
     }
 
     /// Like [`audit`](Self::audit), but returns the rows as text in the given format.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn audit_text(
         &self,
         filter: &AuditFilter,

@@ -26,17 +26,11 @@ impl Client {
     }
 
     /// Reads a member with all details.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn member(&self, name: &str) -> Result<MemberDetail, ClientError> {
         self.get_json(member_path(name)?).await
     }
 
     /// Reads the latest decision about a member and the data on which it is based.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn explain(&self, member: &str) -> Result<Explanation, ClientError> {
         self.get_json(format!("{}/explain", member_path(member)?)).await
     }
@@ -63,9 +57,6 @@ impl Client {
     }
 
     /// Declares that a member is hung rather than still booting, so that it may be switched off.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn end_boot(&self, member: &str, reason: &str) -> Result<BootEnded, ClientError> {
         let path = format!("{}/end-boot", member_path(member)?);
         self.send_json(Call::new(Method::Post, path).json(&EndBoot { reason: reason.to_owned() })?).await
@@ -82,9 +73,6 @@ impl Client {
     }
 
     /// Reads a fence record with its evidence.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn fence_record(&self, id: &str) -> Result<FenceRecord, ClientError> {
         self.get_json(format!("{RECORDS}/{}", segment("the record", id)?)).await
     }
@@ -92,9 +80,6 @@ impl Client {
     /// Reads the latest fence records of one member or of all members.
     ///
     /// The result has at most 1000 records, newest first.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn fence_records(&self, member: Option<&str>) -> Result<Vec<FenceRecord>, ClientError> {
         let mut query = Query::default();
         if let Some(member) = member {

@@ -14,9 +14,6 @@ const ENTRIES: &str = "a list of typed maintenance entries";
 
 impl Client {
     /// Reads the active maintenance entries of a node, oldest first. `node` is the node's name or uuid.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn entries(&self, node: &str) -> Result<Vec<MaintenanceEntry>, ClientError> {
         let call = Call::new(Method::Get, path(node)?).needs_entries(ENTRIES);
         Ok(decode::<MaintenanceEntries>(&self.call(&call).await?)?.maintenance)
@@ -69,9 +66,6 @@ impl Client {
     /// Sets the maintenance flag of a node. This call works with every API version and server.
     ///
     /// Apelora creates a `legacy` entry for the node, or updates the reason of the existing one.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn set_maintenance(&self, node: &str, reason: Option<&str>) -> Result<(), ClientError> {
         let call = Call::new(Method::Put, path(node)?).json(&json!({"reason": reason}))?;
         self.call(&call).await.map(drop)

@@ -49,9 +49,6 @@ impl Page for HistoryPage {
 
 impl Client {
     /// Reads the whole history of a node, oldest record first.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn history(&self, node: &str) -> Result<Vec<HistoryRecord>, ClientError> {
         let mut query = Query::default();
         query.push("detail", "True");

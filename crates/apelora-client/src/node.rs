@@ -87,9 +87,6 @@ impl Page for NodesPage {
 
 impl Client {
     /// Reads the nodes that the caller may see.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn nodes(&self, wanted: &NodeQuery) -> Result<Vec<Node>, ClientError> {
         let mut query = Query::default();
         if wanted.fields.is_empty() {
@@ -115,25 +112,16 @@ impl Client {
     }
 
     /// Reads a node by its name or uuid.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn node(&self, node: &str) -> Result<Node, ClientError> {
         decode(&self.call(&Call::new(Method::Get, node_path(node)?)).await?)
     }
 
     /// Creates a node from `fields`, which must include `driver`.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn create_node(&self, fields: &Map<String, Value>) -> Result<Node, ClientError> {
         decode(&self.call(&Call::new(Method::Post, "/v1/nodes".to_owned()).json(fields)?).await?)
     }
 
     /// Applies `patch` to a node atomically.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the request fails.
     pub async fn update_node(&self, node: &str, patch: &[PatchOp]) -> Result<Node, ClientError> {
         decode(&self.call(&Call::new(Method::Patch, node_path(node)?).json(&patch)?).await?)
     }

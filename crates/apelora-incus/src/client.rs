@@ -91,9 +91,6 @@ impl Client {
     }
 
     /// Reads the member list, as the answering member sees it.
-    ///
-    /// # Errors
-    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn members(&self, by: Instant) -> Result<Vec<Member>, IncusError> {
         Ok(self.members_over(by).await?.0)
     }
@@ -125,9 +122,6 @@ impl Client {
     ///
     /// Incus forwards the request to that member. The call hangs for 10 s or more if the member is dead but
     /// Incus has not marked it Offline yet. An error does not prove anything about the member.
-    ///
-    /// # Errors
-    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn member_state(&self, name: &str, by: Instant) -> Result<MemberResources, IncusError> {
         let state = self.object::<MemberState>(ApiRequest::MemberState { member: name }, by).await?.0;
         Ok(state.into())
@@ -137,9 +131,6 @@ impl Client {
     ///
     /// A restricted client certificate is sufficient. Incus forwards the request to that member. The call
     /// hangs for 10 s or more if the member is dead but Incus has not marked it Offline yet.
-    ///
-    /// # Errors
-    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn hardware_uuid(&self, member: &str, by: Instant) -> Result<Option<String>, IncusError> {
         let resources = self.object::<Resources>(ApiRequest::Resources { member }, by).await?.0;
         Ok(resources.uuid())
@@ -148,9 +139,6 @@ impl Client {
     /// Reads all instances of all projects that this client may see.
     ///
     /// The call hangs for up to 30 s if a member is dead but Incus has not marked it Offline yet.
-    ///
-    /// # Errors
-    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn instances(&self, by: Instant) -> Result<Vec<Instance>, IncusError> {
         self.all_instances(false, by).await
     }
@@ -158,9 +146,6 @@ impl Client {
     /// Like [`instances`](Self::instances), but with [`Instance::has_backups`].
     ///
     /// This is much more expensive, because Incus reads the state of every instance.
-    ///
-    /// # Errors
-    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn instances_in_full(&self, by: Instant) -> Result<Vec<Instance>, IncusError> {
         self.all_instances(true, by).await
     }
@@ -184,9 +169,6 @@ impl Client {
     /// Reads all storage pools.
     ///
     /// A restricted client certificate may not be allowed to see them ([`Refusal::Restricted`]).
-    ///
-    /// # Errors
-    /// Fails if Incus cannot be reached, refuses the request or sends an invalid answer.
     pub async fn pools(&self, by: Instant) -> Result<Vec<Pool>, IncusError> {
         Ok(self.objects(ApiRequest::Pools, by).await?.0)
     }

@@ -117,9 +117,6 @@ impl Conversation {
     /// MAAS.
     ///
     /// The UUID comes from the machine's last commissioning, not from its BMC.
-    ///
-    /// # Errors
-    /// Returns a [`MaasError`] if the request fails or the client cannot accept the answer.
     pub async fn identity(&mut self, by: Instant) -> Result<Option<String>, MaasError> {
         self.identified = false;
         let answer = self.link.get(&self.machine, LIMITS.body, by).await?;
@@ -130,9 +127,6 @@ impl Conversation {
     }
 
     /// Makes MAAS query the BMC. Returns the power state, and the raw string that MAAS reported.
-    ///
-    /// # Errors
-    /// Returns a [`MaasError`] if the request fails or the client cannot accept the answer.
     pub async fn power(&mut self, by: Instant) -> Result<(Power, String), MaasError> {
         let answer =
             self.link.get(&format!("{}?op=query_power_state", self.machine), SMALL_BODY_LIMIT, by).await?;

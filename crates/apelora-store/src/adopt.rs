@@ -55,9 +55,6 @@ impl Store {
     }
 
     /// Records that the Ironic at `url` manages the nodes. Apelora then refuses to create nodes.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn note_ironic(&self, url: &str) -> Result<(), crate::StoreError> {
         let update = Query::update()
             .table("apelora_pin")

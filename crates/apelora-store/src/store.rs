@@ -102,9 +102,6 @@ impl Store {
     /// Returns a read-only store with the last known data, if the database is a Galera node without quorum.
     ///
     /// A node without quorum refuses normal reads and all writes. The other nodes may have newer data.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn last_known(&self) -> Result<Option<Self>, StoreError> {
         let Some(store) = &self.inner.last_known else { return Ok(None) };
         let ask = Sql::plain("SHOW GLOBAL STATUS LIKE 'wsrep_cluster_status'");
@@ -211,9 +208,6 @@ impl Store {
     }
 
     /// Reads some columns of a node.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn node(&self, key: &NodeKey, columns: &[NodeColumn]) -> Result<Option<NodeRow>, StoreError> {
         Ok(node::read(&mut self.reader().await?, key, columns).await?)
     }
@@ -275,9 +269,6 @@ impl Store {
 
     /// Reads a node and its active entries, without a lock. Both come from one snapshot. The entries are in the order
     /// `(asserted_at, id)`.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn entries(&self, key: &NodeKey) -> Result<Option<LockedNode>, StoreError> {
         let mut conn = self.reader().await?;
         conn.begin_snapshot().await?;
@@ -316,9 +307,6 @@ impl Store {
     }
 
     /// Reads one record of a node's history; `None` if it belongs to another node.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn history_record(
         &self,
         node_uuid: &str,
@@ -330,17 +318,11 @@ impl Store {
     }
 
     /// Counts the active entries by type and scope.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn entry_counts(&self) -> Result<Vec<EntryCount>, StoreError> {
         Ok(entry::counts(&mut self.reader().await?).await?)
     }
 
     /// Reads a page of the audit trail.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn audit(&self, query: &AuditQuery) -> Result<Vec<AuditRecord>, StoreError> {
         Ok(audit::list(&mut self.reader().await?, query).await?)
     }
@@ -355,9 +337,6 @@ impl Store {
     /// backfill is due.
     ///
     /// A backfill is due on a new database, and on the first start after the pin was removed.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn note_pin(&self, pinned: bool) -> Result<bool, StoreError> {
         let pin = self.transact(&mut UpdatePin::Start { pinned }).await?;
         Ok(!pinned && pin.is_due())
@@ -435,17 +414,11 @@ impl Store {
     }
 
     /// Counts the nodes that have an entry although their maintenance flag is cleared.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn holds_without_flag(&self) -> Result<u64, StoreError> {
         Ok(backfill::holds_without_flag(&mut self.reader().await?).await?)
     }
 
     /// Records in the audit trail that requests of a machine account were refused.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn note_refusal(
         &self,
         stamp: &Stamp,
@@ -506,9 +479,6 @@ impl Store {
     }
 
     /// Returns the sequence number of the newest row in the change feed. The number grows with every change.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn newest_change(&self) -> Result<Option<i64>, StoreError> {
         Ok(change_feed::newest(&mut self.reader().await?).await?)
     }
@@ -517,9 +487,6 @@ impl Store {
     ///
     /// `before` should be at least 10 minutes ago, because the store uses the feed to find the outcome of a
     /// COMMIT whose response was lost.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn prune_changes(&self, before: PrimitiveDateTime) -> Result<u64, StoreError> {
         self.delete_before(LogTable::Changes, before).await
     }

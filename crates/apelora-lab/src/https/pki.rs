@@ -132,9 +132,6 @@ pub struct CertificateAuthority {
 
 impl CertificateAuthority {
     /// Creates a certificate authority.
-    ///
-    /// # Errors
-    /// Fails if a key or certificate cannot be generated.
     pub fn new(common_name: &str) -> Result<Self, PkiError> {
         let plan = CertificatePlan {
             common_name: common_name.to_owned(),
@@ -157,9 +154,6 @@ impl CertificateAuthority {
     }
 
     /// Issues a server certificate.
-    ///
-    /// # Errors
-    /// Fails if a key or certificate cannot be generated.
     pub fn issue(&self, plan: &CertificatePlan) -> Result<TlsIdentity, PkiError> {
         let key = KeyPair::generate()?;
         let certificate = plan.params()?.signed_by(&key, &self.issuer)?;
@@ -185,18 +179,12 @@ impl TlsIdentity {
     }
 
     /// Creates a self-signed certificate with the factory key that all such devices share.
-    ///
-    /// # Errors
-    /// Fails if a key or certificate cannot be generated.
     pub fn with_shared_key(plan: &CertificatePlan) -> Result<Self, PkiError> {
         let key = KeyPair::try_from(SHARED_KEY)?;
         Ok(Self::new(&plan.params()?.self_signed(&key)?, key))
     }
 
     /// Creates another self-signed certificate with the same key.
-    ///
-    /// # Errors
-    /// Fails if a key or certificate cannot be generated.
     pub fn with_same_key(&self, plan: &CertificatePlan) -> Result<Self, PkiError> {
         let key = KeyPair::try_from(self.key.serialize_der())?;
         Ok(Self::new(&plan.params()?.self_signed(&key)?, key))
@@ -209,9 +197,6 @@ impl TlsIdentity {
     }
 
     /// Creates a self-signed certificate.
-    ///
-    /// # Errors
-    /// Fails if a key or certificate cannot be generated.
     pub fn self_signed(plan: &CertificatePlan) -> Result<Self, PkiError> {
         let key = KeyPair::generate()?;
         let certificate = plan.params()?.self_signed(&key)?;
@@ -219,9 +204,6 @@ impl TlsIdentity {
     }
 
     /// Like [`self_signed`](Self::self_signed), but with an ECDSA P-384 key, like Incus.
-    ///
-    /// # Errors
-    /// Fails if a key or certificate cannot be generated.
     pub fn self_signed_p384(plan: &CertificatePlan) -> Result<Self, PkiError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?;
         let certificate = plan.params()?.self_signed(&key)?;
@@ -229,9 +211,6 @@ impl TlsIdentity {
     }
 
     /// Creates a self-signed client certificate, like `incus remote generate-certificate`.
-    ///
-    /// # Errors
-    /// Fails if a key or certificate cannot be generated.
     pub fn client(common_name: &str) -> Result<Self, PkiError> {
         let plan = CertificatePlan {
             common_name: common_name.to_owned(),
@@ -250,9 +229,6 @@ impl TlsIdentity {
     /// Returns the same certificate with a wrong key.
     ///
     /// This simulates an attacker who has copied the certificate but lacks its private key.
-    ///
-    /// # Errors
-    /// Fails if a key or certificate cannot be generated.
     pub fn with_another_key(&self) -> Result<Self, PkiError> {
         let (certificate, pem) = (self.certificate.clone(), self.pem.clone());
         Ok(Self { certificate, next: None, pem, key: KeyPair::generate()? })

@@ -16,9 +16,6 @@ use crate::power::Switch;
 /// Fault injection. Methods that take a member name return an error if the name is unknown.
 impl Cluster {
     /// Returns the power switch of a member's machine, so that a simulated BMC can be attached.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn switch(&self, member: &str) -> Result<Arc<Switch>, ClusterError> {
         self.machine(member, |machine| Arc::clone(&machine.switch))
     }
@@ -26,9 +23,6 @@ impl Cluster {
     /// Crashes the operating system and its instances. The power stays on.
     ///
     /// Does nothing if the machine is off.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn crash(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| world.crash(now, index))
     }
@@ -36,9 +30,6 @@ impl Cluster {
     /// Freezes the machine. It stops answering, but keeps its state and its storage leases.
     ///
     /// Does nothing if the operating system is not running.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn hang(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| world.set_frozen(now, index, true))
     }
@@ -46,17 +37,11 @@ impl Cluster {
     /// Disconnects the machine from the cluster's network.
     ///
     /// Its instances still run, and its API is still reachable from outside.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn cut(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| world.set_cut(now, index, true))
     }
 
     /// Like [`cut`](Self::cut), but the member's API is not reachable from outside either.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn cut_off(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| {
             world.set_cut(now, index, true);
@@ -67,9 +52,6 @@ impl Cluster {
     }
 
     /// Cuts the mains power of the machine.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn lose_power(&self, member: &str) -> Result<(), ClusterError> {
         self.switch(member)?.set_mains(Instant::now(), false);
         drop(self.shared.now());
@@ -77,9 +59,6 @@ impl Cluster {
     }
 
     /// Restores the mains power and switches the machine on.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn restore_power(&self, member: &str) -> Result<(), ClusterError> {
         let switch = self.switch(member)?;
         switch.set_mains(Instant::now(), true);
@@ -89,9 +68,6 @@ impl Cluster {
     }
 
     /// Kills the member's daemon. Its instances still run.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn kill_daemon(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, now| world.set_daemon(now, index, false))
     }
@@ -100,9 +76,6 @@ impl Cluster {
     ///
     /// The machine boots if it was off or crashed, and resumes if it was frozen. Status overrides, clock skew
     /// and other cluster settings are kept.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn heal(&self, member: &str) -> Result<(), ClusterError> {
         self.restore_power(member)?;
         self.change(member, |world, index, now| {
@@ -120,9 +93,6 @@ impl Cluster {
     }
 
     /// Sets or clears a fault of a member's API.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn set_api_fault(&self, member: &str, fault: Option<ApiFault>) -> Result<(), ClusterError> {
         self.machine(member, |machine| machine.fault = fault)
     }
@@ -131,18 +101,12 @@ impl Cluster {
     ///
     /// The override can be `Evacuated`, `Blocked`, or a status from a future Incus version. An Offline status
     /// takes precedence over `Blocked`, but not over the other overrides.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn set_status(&self, member: &str, status: Option<&str>) -> Result<(), ClusterError> {
         let status = status.map(str::to_owned);
         self.change(member, |world, index, _| world.set_status(index, status))
     }
 
     /// Sets how far a member's wall clock is ahead or behind.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn set_skew(&self, member: &str, ahead: bool, by: Duration) -> Result<(), ClusterError> {
         self.change(member, |world, index, _| world.set_skew(index, ahead, by))
     }
@@ -154,9 +118,6 @@ impl Cluster {
     }
 
     /// Removes a member and its data from the Incus database, like `incus cluster remove --force`.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn remove(&self, member: &str) -> Result<(), ClusterError> {
         self.change(member, |world, index, _| world.remove_member(index))
     }
@@ -165,9 +126,6 @@ impl Cluster {
     ///
     /// This imitates real Incus: when one instance hangs, Incus lists all instances of that member with an
     /// unknown state.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn set_mute(&self, member: &str, mute: bool) -> Result<(), ClusterError> {
         self.machine(member, |machine| machine.mute = mute)
     }
@@ -188,61 +146,41 @@ impl Cluster {
     }
 
     /// Sets how long a machine takes to boot.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn set_boot_time_of(&self, member: &str, time: Duration) -> Result<(), ClusterError> {
         self.machine(member, |machine| machine.boot_time = nanos(time))
     }
 
     /// Sets the hardware UUID that a member reports. The value is not validated and may be empty.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn set_hardware_uuid(&self, member: &str, uuid: &str) -> Result<(), ClusterError> {
         self.machine(member, |machine| uuid.clone_into(&mut machine.uuid))
     }
 }
 
 /// Accessors for the actual state of the simulation, which can differ from what the API reports.
+/// Those that return a `Result` fail if the member is unknown.
 impl Cluster {
     /// Whether a machine has power.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn has_power(&self, member: &str) -> Result<bool, ClusterError> {
         Ok(self.switch(member)?.is_on(Instant::now()))
     }
 
     /// Whether a machine's operating system runs. Returns `false` if the machine is off, booting, crashed or
     /// frozen.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn is_alive(&self, member: &str) -> Result<bool, ClusterError> {
         self.machine(member, |machine| machine.os == Os::Up)
     }
 
     /// Whether a machine is connected to the cluster's network.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn is_connected(&self, member: &str) -> Result<bool, ClusterError> {
         self.machine(member, |machine| machine.cut_since.is_none())
     }
 
     /// The number of boots of a machine, including the first one.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn boots(&self, member: &str) -> Result<u32, ClusterError> {
         self.machine(member, |machine| machine.boots)
     }
 
     /// The number of requests that a member has received.
-    ///
-    /// # Errors
-    /// Fails if `member` is unknown.
     pub fn requests(&self, member: &str) -> Result<u64, ClusterError> {
         self.machine(member, |machine| machine.requests)
     }

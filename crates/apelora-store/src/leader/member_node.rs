@@ -175,9 +175,6 @@ pub struct MemberNode {
 
 impl Store {
     /// Reads each member's node. Skips members that have neither a node uuid nor a hardware UUID.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn member_nodes(&self) -> Result<BTreeMap<MemberName, MemberNode>, StoreError> {
         let mut conn = self.reader().await?;
         conn.begin_snapshot().await?;
@@ -194,9 +191,6 @@ impl Store {
     }
 
     /// Returns those members whose nodes are out of service. A member without a node is in service.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn members_in_maintenance(
         &self,
         members: &BTreeSet<MemberName>,

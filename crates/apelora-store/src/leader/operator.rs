@@ -132,9 +132,6 @@ impl Store {
     /// Returns whether the member had been marked as booting.
     ///
     /// `stamp` must be used for this change only.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn end_boot(
         &self,
         member: &MemberName,
@@ -151,9 +148,6 @@ impl Store {
     ///
     /// Records of power-offs may be missing. So the leader treats each member as recently powered off, until
     /// it is seen online or the waiting period between two power-offs has passed.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn note_history_gap(&self) -> Result<(), StoreError> {
         let mut conn = self.pools().writer(None).await?;
         Ok(status_tables::set_history_gap(&mut conn, self.clock_offset()).await?)
@@ -166,9 +160,6 @@ impl Store {
     ///
     /// * It ends the stored incarnation of every member, which invalidates all proofs.
     /// * It starts a new epoch without a holder, so that a running worker can no longer write.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn note_restored(&self) -> Result<u64, StoreError> {
         Ok(self.transact(&mut StoreRestore { offset: self.clock_offset() }).await?)
     }

@@ -20,9 +20,6 @@ use crate::{Store, StoreError};
 
 impl Store {
     /// Reads everything that the worker needs for a pass, in one snapshot. Ages are on the database's clock.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn persisted(&self, config: &LeaderConfig) -> Result<Persisted, StoreError> {
         let mut conn = self.reader().await?;
         conn.begin_snapshot().await?;
@@ -46,25 +43,16 @@ impl Store {
     }
 
     /// Reads the leader lease.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn lease(&self) -> Result<LeaseState, StoreError> {
         Ok(lease::read(&mut self.reader().await?, self.clock_offset()).await?)
     }
 
     /// Reads the last published status; `None` if there is none yet.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn leader_status(&self) -> Result<Option<StatusRow>, StoreError> {
         Ok(status_tables::status(&mut self.reader().await?, self.clock_offset()).await?)
     }
 
     /// Reads all stored members, sorted by name.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn stored_members(&self) -> Result<Vec<MemberDetails>, StoreError> {
         let types: Vec<String> =
             registry::TYPES.iter().filter(|t| t.locks_power).map(|t| t.name.to_owned()).collect();
@@ -88,9 +76,6 @@ impl Store {
     }
 
     /// Reads the recent states of one member or of all, oldest first. `within` is how far to look back.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn member_states(
         &self,
         member: Option<&MemberName>,
@@ -102,9 +87,6 @@ impl Store {
     }
 
     /// Reads a page of proofs, newest first.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn proofs(&self, query: &ProofQuery) -> Result<Vec<ProofDetails>, StoreError> {
         let mut conn = self.reader().await?;
         let now = clock::read(&mut conn, self.clock_offset()).await?;
@@ -113,18 +95,12 @@ impl Store {
     }
 
     /// Reads a page of fence records, newest first.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn fence_records(&self, query: &RecordQuery) -> Result<Vec<FenceRecord>, StoreError> {
         let records = fence_record::list(&mut self.reader().await?, query).await?;
         Ok(records.into_iter().map(|record| record.row).collect())
     }
 
     /// Reads a fence record with its evidence, in order.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn fence_record(
         &self,
         id: RecordId,
@@ -141,9 +117,6 @@ impl Store {
     }
 
     /// Reads the restarts of instances, of one member or of all, oldest first.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn recoveries(&self, member: Option<&MemberName>) -> Result<Vec<StoredRecovery>, StoreError> {
         let mut conn = self.reader().await?;
         let now = clock::read(&mut conn, self.clock_offset()).await?;
@@ -151,9 +124,6 @@ impl Store {
     }
 
     /// Reads the most recently stored instances of all members, sorted by project and name.
-    ///
-    /// # Errors
-    /// Fails only on a database error.
     pub async fn inventory(&self) -> Result<Vec<StoredInstance>, StoreError> {
         let mut conn = self.reader().await?;
         let now = clock::read(&mut conn, self.clock_offset()).await?;

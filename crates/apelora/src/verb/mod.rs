@@ -33,9 +33,6 @@ use crate::config::EnvVars;
 use crate::failure::Failure;
 
 /// Runs a command. `environment` is the complete environment of the process.
-///
-/// # Errors
-/// Returns a [`Failure`] that says why the command did not succeed.
 pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), Failure> {
     match cli.verb {
         Verb::Server(process) => {
