@@ -1,19 +1,18 @@
-//! Client methods for cluster members, fence records and operator confirmations.
+//! Client methods for cluster members and operator confirmations.
 //!
 //! The routes are specified by the server's `/openapi.json`.
 
 use apelora_api::{
-    BootEnded, ConfirmOff, ConfirmedOff, EndBoot, Explanation, FenceRecord, FenceRecords, MemberDetail,
-    Members, Settings, TrustAgain, Trusted,
+    BootEnded, ConfirmOff, ConfirmedOff, EndBoot, Explanation, MemberDetail, Members, Settings, TrustAgain,
+    Trusted,
 };
 use apelora_http::Method;
 use serde::de::DeserializeOwned;
 
-use crate::client::{Call, Query, decode, segment};
+use crate::client::{Call, decode, segment};
 use crate::{Client, ClientError, Refusal};
 
 const MEMBERS: &str = "/apelora/v1/members";
-const RECORDS: &str = "/apelora/v1/fence/records";
 
 impl Client {
     /// Reads the members of the cluster.
@@ -70,23 +69,6 @@ impl Client {
     pub async fn trust(&self, member: &str, reason: &str) -> Result<Trusted, ClientError> {
         let path = format!("{}/trust", member_path(member)?);
         self.send_json(Call::new(Method::Post, path).json(&TrustAgain { reason: reason.to_owned() })?).await
-    }
-
-    /// Reads a fence record with its evidence.
-    pub async fn fence_record(&self, id: &str) -> Result<FenceRecord, ClientError> {
-        self.get_json(format!("{RECORDS}/{}", segment("the record", id)?)).await
-    }
-
-    /// Reads the latest fence records of one member or of all members.
-    ///
-    /// The result has at most 1000 records, newest first.
-    pub async fn fence_records(&self, member: Option<&str>) -> Result<Vec<FenceRecord>, ClientError> {
-        let mut query = Query::default();
-        if let Some(member) = member {
-            query.push("member", member);
-        }
-        let call = Call::new(Method::Get, format!("{RECORDS}{}", query.text()));
-        Ok(decode::<FenceRecords>(&self.call(&call).await?)?.records)
     }
 
     /// Reads the API server's current settings.

@@ -152,11 +152,6 @@ impl Rules {
 }
 
 impl<'r> DecisionReason<'r> {
-    /// The requested rule.
-    pub const fn rule(&self) -> &'r str {
-        self.rule
-    }
-
     /// The reason for the decision.
     pub const fn reason(&self) -> DecidedBy<'r> {
         self.reason

@@ -120,18 +120,6 @@ pub enum ResetAnswer {
 }
 
 impl ResetAnswer {
-    /// The status, if one was received.
-    #[must_use]
-    pub fn status(&self) -> Option<u16> {
-        match self {
-            Self::Accepted { status }
-            | Self::Denied { status, .. }
-            | Self::Redirected { status }
-            | Self::Rejected { status, .. } => Some(*status),
-            Self::None(_) => None,
-        }
-    }
-
     /// A stable code for an answer that refuses the request.
     #[must_use]
     pub fn reason(&self) -> Option<&'static str> {

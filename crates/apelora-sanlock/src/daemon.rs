@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -61,11 +61,6 @@ impl Daemon {
     /// Creates a client for the daemon at `socket`.
     pub fn new(socket: impl Into<PathBuf>) -> Self {
         Self { socket: socket.into() }
-    }
-
-    /// The path of the socket.
-    pub fn socket(&self) -> &Path {
-        &self.socket
     }
 
     /// Reads all lockspaces of the daemon by the deadline `by`. Each command takes at most [`CALL_LIMIT`].

@@ -66,12 +66,6 @@ impl MapFile {
         Self { path, never_stop, cache: Mutex::default() }
     }
 
-    /// Returns the path of the file.
-    #[must_use]
-    pub fn path(&self) -> Option<&Path> {
-        self.path.as_deref()
-    }
-
     /// Reads the file, and parses it if it has changed. The map counts as invalid if reading takes more than
     /// 3 seconds.
     pub async fn load(&self) -> LoadedMap {

@@ -86,12 +86,6 @@ pub async fn bind(config: WorkerConfig, dependencies: Dependencies) -> Result<Wo
 }
 
 impl Worker {
-    /// Returns the address on which the worker listens.
-    #[must_use]
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-
     /// Returns the base URL of the worker's HTTP endpoints, such as `http://127.0.0.1:9642`.
     #[must_use]
     pub fn url(&self) -> String {

@@ -150,15 +150,6 @@ impl MemberBmc {
             BmcBackend::Ipmi(..) | BmcBackend::Maas(..) => None,
         }
     }
-
-    /// The simulated BMC, if it uses IPMI.
-    #[must_use]
-    pub fn ipmi(&self) -> Option<&ipmi::IpmiBmc> {
-        match &self.kind {
-            BmcBackend::Redfish(..) | BmcBackend::Maas(..) => None,
-            BmcBackend::Ipmi(bmc) => Some(bmc),
-        }
-    }
 }
 
 fn redfish_fault(trouble: &BmcFault) -> redfish::RedfishFault {

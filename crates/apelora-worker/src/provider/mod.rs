@@ -89,12 +89,6 @@ impl Providers {
         Self { settings, secrets, used_suite_17: Mutex::default(), timers: apelora_ipmi::Timers::DEFAULT }
     }
 
-    /// Returns the settings.
-    #[must_use]
-    pub const fn settings(&self) -> &ProviderSettings {
-        &self.settings
-    }
-
     fn has_used_suite_17(&self, member: &MemberName) -> bool {
         self.used_suite_17.lock().unwrap_or_else(PoisonError::into_inner).contains(member)
     }
