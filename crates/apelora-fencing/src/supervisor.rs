@@ -152,7 +152,7 @@ impl fmt::Display for Obstacle {
             ),
             Self::MayBeSwapped(other) => write!(
                 f,
-                "{other} went silent too and neither has a verified hardware UUID, so the BMC that reads Off may belong \
+                "{other} did not answer either and neither has a verified hardware UUID, so the BMC that reads Off may belong \
                  to {other}. Look at both servers"
             ),
             Self::StorageLease => f.write_str("its storage lease is not released yet"),

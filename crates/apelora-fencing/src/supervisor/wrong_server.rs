@@ -1,10 +1,12 @@
 //! Detects signs that the BMC mapped to one member actually controls another member's server.
 
+use std::time::Duration;
+
 use crate::name::MemberName;
 use crate::record::{Persisted, ProofKind};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
-use crate::tracker::Reachability;
+use crate::tracker::{Reachability, TrackedMember};
 use crate::view::{ClusterView, ListedStatus};
 use crate::world::HardwareMatch;
 use crate::write::{Contradiction, Withdrawal};
@@ -86,12 +88,13 @@ impl Supervisor {
         if !unverified().any(|facts| facts.name == *member) {
             return None;
         }
+        let proof_age = latest.stored.members.get(member)?.standing_proof()?.age;
         let suspect = unverified().find(|other| {
             let reads_off = other.proof == Some(ProofKind::PowerOff)
                 && self.tracker.members.get(&other.name).is_some_and(|tracked| tracked.off_at.is_some());
             // A member that was removed from the cluster counts for as long as the BMC map names it.
-            let may_be_off = |status| self.may_be_off(latest.judged_at, &other.name, status);
-            other.name != *member && !reads_off && other.status.as_ref().is_none_or(may_be_off)
+            let may_be_off = other.status.is_none() || self.may_be_off(&other.name, proof_age);
+            other.name != *member && !reads_off && may_be_off
         });
         suspect.map(|other| &other.name)
     }
@@ -111,15 +114,12 @@ impl Supervisor {
         }
     }
 
-    /// Whether `member` could be off, judging by direct requests to it and by its status in the cluster.
-    fn may_be_off(&self, now: BootTime, member: &MemberName, status: &ListedStatus) -> bool {
-        match self.tracker.members.get(member).map(|tracked| tracked.reachability) {
-            Some(Reachability::Answers) => false,
-            // The cluster may not have noticed the failure yet.
-            Some(Reachability::Silent { since, .. }) if now.since(since) <= self.limits.silent_after_send => {
-                true
-            }
-            _ => !status.is_alive(),
-        }
+    /// Whether `member` may have been off when another member was proven off, `proof_age` ago.
+    fn may_be_off(&self, member: &MemberName, proof_age: Duration) -> bool {
+        // The cluster needs time to notice a failure. Until then, only the member's own answer counts.
+        let is_noticed = proof_age > self.limits.silent_after_send;
+        let is_running =
+            |tracked: &TrackedMember| tracked.answers() || (is_noticed && tracked.online_since.is_some());
+        !self.tracker.members.get(member).is_some_and(is_running)
     }
 }

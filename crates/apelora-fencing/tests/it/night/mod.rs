@@ -233,7 +233,7 @@ fn nights_of_the_suite() {
 /// Replays the seeds with which longer runs have found bugs.
 #[test]
 fn nights_that_once_broke_a_rule() {
-    for seed in [1_262_499, 1_368_574, 1_388_381] {
+    for seed in [1_262_499, 1_368_574, 1_380_563, 1_388_381] {
         assert_eq!(nights(seed..seed + 1).broken, []);
     }
 }
@@ -251,6 +251,24 @@ fn nights_with_a_long_false_off() {
             (30_000, Fault::Lock(END)),
             (rng.range(60_000..200_000), Fault::Cut(Cut::Cluster)),
             (rng.range(60_000..300_000), Fault::BmcRestarts(rng.range(70_000..400_000))),
+        ];
+        let mut night = Night::new(rng, site, false, false, false);
+        play(&mut night, script.map(|(at, fault)| (at, ScriptEvent::Fault(fault, victim))).into());
+        assert!(night.ghosts.broken.is_empty(), "seed {seed}: {:#?}", night.ghosts.broken);
+    }
+}
+
+/// Simulates a short power cut during a database outage, in a cluster that reports no heartbeats.
+#[test]
+fn nights_with_an_off_that_cannot_be_stored() {
+    for seed in 0..500 {
+        let mut rng = Rng::new(seed);
+        let mut site = Site::new(5, &mut rng, true);
+        site.traits.tells_heartbeats = false;
+        let (victim, at) = (rng.index(5), rng.range(20_000..100_000));
+        let script = [
+            (at, Fault::Reboot(rng.range(20_000..55_000))),
+            (at + rng.range(10_000..25_000), Fault::Database(rng.range(5_000..20_000))),
         ];
         let mut night = Night::new(rng, site, false, false, false);
         play(&mut night, script.map(|(at, fault)| (at, ScriptEvent::Fault(fault, victim))).into());

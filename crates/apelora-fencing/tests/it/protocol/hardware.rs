@@ -223,3 +223,15 @@ fn a_neighbour_with_a_wrong_entry_may_be_swapped_too() {
     let rig = with_silent_neighbour([None, None, Some(2)]);
     assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
 }
+
+#[test]
+fn restarts_wait_until_the_cluster_could_have_noticed_that_an_unreachable_neighbour_is_off() {
+    let mut rig = rig([1, 2, 3], [None; 3], Settings::default());
+    rig.server(1).is_unasked = true;
+    rig.run(6_000);
+    rig.set(0, "Offline");
+    rig.run(90_000);
+    assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
+    rig.run(130_000);
+    assert_eq!(obstacle(&rig), None);
+}
