@@ -60,7 +60,7 @@ pub enum ClientError {
         what: &'static str,
         /// The first version that has it.
         needed: Version,
-        /// The highest version of the server.
+        /// The highest API version that the server supports.
         served: Version,
     },
     /// Client and server have no common API version.
@@ -69,7 +69,7 @@ pub enum ClientError {
         max = Version::MAX
     )]
     TooNew {
-        /// The lowest version of the server.
+        /// The lowest API version that the server supports.
         lowest: Version,
     },
     /// The server does not have this resource in any version.

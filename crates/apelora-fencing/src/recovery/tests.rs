@@ -199,7 +199,7 @@ fn a_server_that_is_back_ends_it_and_whoever_was_moved_is_doubtful() {
     }
     assert!(moved && restart.is_doubtful() && !cluster.running);
     assert_eq!(restart.row().step, RestartStep::ProofLost);
-    assert!(restart.row().detail.contains("may run on s1 still"), "{}", restart.row().detail);
+    assert!(restart.row().detail.contains("may still run on s1"), "{}", restart.row().detail);
 }
 
 #[test]

@@ -95,7 +95,7 @@ impl Supervisor {
         false
     }
 
-    /// Queues a write for each member that came back Online. This also runs in passes that make no decision.
+    /// Queues a write that records each member's return, even if the member is already Offline again.
     fn queue_returns(&mut self, pass: &Pass) {
         let Ok(view) = &pass.view else { return };
         if let Some(power_off) = &mut self.power_off

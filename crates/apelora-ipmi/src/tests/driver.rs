@@ -70,7 +70,7 @@ async fn nothing_is_sent_without_a_fresh_reading_of_on_or_off() {
     assert!(!net.world().bmc.requests.contains(&0x02));
 }
 
-/// A power-off is allowed after a reading of Off, because a BMC that has just restarted reports Off while its
+/// A power-off is allowed even if the BMC reads Off: a BMC that has just restarted can report Off while its
 /// server is running.
 #[tokio::test(start_paused = true)]
 async fn a_reading_of_off_allows_one_power_off() {

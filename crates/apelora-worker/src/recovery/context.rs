@@ -303,7 +303,7 @@ pub(super) struct ValidProof {
     pub(super) proven_at: BootTime,
     /// Whether the database records that a restart relied on this proof.
     pub(super) recovery_started: bool,
-    /// Whether the database records that the member was seen alive although this proof was valid.
+    /// Whether the member was seen alive after it was proven off, according to the database.
     pub(super) seen_alive: bool,
 }
 

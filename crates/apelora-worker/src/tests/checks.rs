@@ -162,7 +162,7 @@ async fn certificates_are_judged_and_their_end_is_told() {
     let served = site.redfish().await;
     let by = tokio::time::Instant::now() + CHECK_LIMIT;
     let near = check_one(&providers(), &target(&served.entry), by, datetime!(2119-12-20 0:00 UTC)).await;
-    assert!(near.is_good() && near.advice[0].contains("ends in 12 days"), "{near:?}");
+    assert!(near.is_good() && near.advice[0].contains("expires in 12 days"), "{near:?}");
 }
 
 /// Starts a simulated Dell BMC with the given UUID and certificate. Also returns a map entry that pins the

@@ -393,7 +393,10 @@ async fn a_member_that_is_back_and_evacuated_is_left_and_told_of() {
     lab.wait_ended(60, 1).await;
     assert_eq!(lab.row("default", "db").step, RestartStep::ProofLost);
     let told: Vec<_> = worker.notices().iter().map(ToString::to_string).collect();
-    assert!(told.iter().any(|line| line.starts_with("DANGER") && line.contains("may run on s3")), "{told:?}");
+    assert!(
+        told.iter().any(|line| line.starts_with("DANGER") && line.contains("may still run on s3")),
+        "{told:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -57,7 +57,7 @@ async fn a_member_that_returns_while_its_storage_is_locked_ends_the_recovery_lou
     wait_secs(30).await;
     let row = lab.row("default", "db");
     assert_eq!(row.step, RestartStep::ProofLost);
-    assert!(row.detail.contains("may run on s3 still"), "{}", row.detail);
+    assert!(row.detail.contains("may still run on s3"), "{}", row.detail);
     let gave_up = worker.notices().iter().find(|n| matches!(n, Notice::GaveUp { doubtful: true, .. }));
     assert!(gave_up.is_some_and(|n| n.to_string().starts_with("DANGER: ")));
     let started = lab.times("default", "db").1;

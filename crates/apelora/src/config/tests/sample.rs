@@ -100,7 +100,8 @@ fn all_chosen<C: Configuration>(text: &str) -> Result<String, UsageError> {
 }
 
 /// Prefixes of environment variables that only tests read. These are documented with the tests.
-const OF_TESTS: [&str; 4] = ["APELORA_TEST_", "APELORA_REAL_BMC_", "APELORA_NIGHT", "APELORA_FAILURES_TIMES"];
+const OF_TESTS: [&str; 5] =
+    ["APELORA_TEST_", "APELORA_THREE", "APELORA_REAL_BMC_", "APELORA_NIGHT", "APELORA_FAILURES_TIMES"];
 
 /// Whether an `APELORA_*` variable mentioned in the documentation exists.
 ///
