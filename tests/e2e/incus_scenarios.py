@@ -288,10 +288,10 @@ def gap(site):
     site.wait_for('recovered', 'm3', LONG)
     site.times('m3')
     site.power_offs(m3=2)
-    # No worker has seen it on m3, so a person restarts it.
-    equal((db.where(), site.steps()[str(db)][0]), ([], 'stays'))
-    db.move('m1')
+    # The new proof covers it, and its settings were stored while it ran on m1.
     db.counts(starts=3)
+    assert db.where() in (['m1'], ['m2']), f'{db} runs on {db.where()}'
+    equal(site.steps()[str(db)][0], 'done')
 
 
 def exchanged(site):
