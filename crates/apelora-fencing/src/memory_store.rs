@@ -318,6 +318,12 @@ impl MemoryStore {
                         Some(last) => {
                             let age = last.ago + self.heartbeat_round;
                             row.last_online_at = last_online_at.max(Some(now.saturating_sub(age)));
+                            // The heartbeat ends only a boot that began before it.
+                            if let Boot::Since(at) | Boot::Paused(at) = boot
+                                && at + last.ago > now
+                            {
+                                row.boot = boot;
+                            }
                         }
                         None => (row.last_online_at, row.boot) = (last_online_at, boot),
                     }

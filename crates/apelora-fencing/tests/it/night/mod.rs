@@ -233,7 +233,7 @@ fn nights_of_the_suite() {
 /// Replays the seeds with which longer runs have found bugs.
 #[test]
 fn nights_that_once_broke_a_rule() {
-    for seed in [1_262_499, 1_368_574, 1_380_563, 1_388_381] {
+    for seed in [1_262_499, 1_368_574, 1_380_563, 1_388_381, 1_678_904] {
         assert_eq!(nights(seed..seed + 1).broken, []);
     }
 }
@@ -277,9 +277,10 @@ fn nights_with_an_off_that_cannot_be_stored() {
 }
 
 #[test]
-#[ignore = "a million nights, or as many as APELORA_NIGHTS says: on demand"]
+#[ignore = "a million nights, or APELORA_NIGHTS of them from the seed APELORA_NIGHT: on demand"]
 fn nights_of_a_lifetime() {
-    run(1_000_000, crate::data::setting("APELORA_NIGHTS").and_then(|n| n.parse().ok()).unwrap_or(1_000_000));
+    let number = |name| crate::data::setting(name).and_then(|n| n.parse().ok()).unwrap_or(1_000_000);
+    run(number("APELORA_NIGHT"), number("APELORA_NIGHTS"));
 }
 
 #[test]
