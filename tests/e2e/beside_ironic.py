@@ -508,8 +508,10 @@ def load():
     found = LAB.database.rows("SELECT n.name, e.uuid, n.maintenance FROM node_maintenance e JOIN nodes n ON n.id = e.node_id "
                               "WHERE e.type = 'power_lock' AND n.name LIKE 'load%'")
     equal({name: (entry, flag) for name, entry, flag in found}, {name: (entry, 1) for name, entry in kept.items()})
-    LAB.database.write("DELETE h FROM node_history h JOIN nodes n ON n.id = h.node_id WHERE n.name LIKE 'load%'",
-                       "DELETE FROM nodes WHERE name LIKE 'load%'")
+    # The server may still be reconciling these nodes. Locking them keeps it from adding history in between.
+    LAB.database.write('BEGIN', "SELECT id FROM nodes WHERE name LIKE 'load%' FOR UPDATE",
+                       "DELETE h FROM node_history h JOIN nodes n ON n.id = h.node_id WHERE n.name LIKE 'load%'",
+                       "DELETE FROM nodes WHERE name LIKE 'load%'", 'COMMIT')
 
 
 def make_nodes():

@@ -9,6 +9,7 @@ import http.client
 import json
 import os
 import pathlib
+import select
 import shutil
 import signal
 import subprocess
@@ -121,6 +122,9 @@ class Api:
         if body is not None:
             headers['Content-Type'] = 'application/json'
             body = json.dumps(body).encode()
+        # A connection that is readable between two requests was closed by the server, after its idle timeout.
+        if self.connection and self.connection.sock and select.select([self.connection.sock], [], [], 0)[0]:
+            self.close()
         try:
             if self.connection is None:
                 self.connection = http.client.HTTPConnection('127.0.0.1', self.port, timeout=self.timeout)
