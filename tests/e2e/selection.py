@@ -120,7 +120,7 @@ def every_ignored_test_has_a_suite():
     """Rust tests that are marked #[ignore] name the suite that runs them, or are run by hand."""
     unknown = []
     for file in (ROOT / 'crates').rglob('*.rs'):
-        for reason in re.findall(r'#\[ignore(.*)\]', file.read_text()):
+        for reason in re.findall(r'(?m)^(?!\s*//).*#\[ignore(.*)\]', file.read_text()):
             suite = re.search(r'scripts/(?:test |suites/)([a-z-]+)', reason)
             if not (suite and (ROOT / 'scripts/suites' / suite[1]).exists() or BY_HAND.search(reason)):
                 unknown.append(f'{file.relative_to(ROOT)}: {reason}')
