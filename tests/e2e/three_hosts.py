@@ -366,7 +366,7 @@ class Leases(threading.Thread):
         if epoch > self.epoch:
             self.epoch, self.host = epoch, int(name.removeprefix('h'))
 
-    def next(self, epoch, seconds=120):
+    def next(self, epoch, seconds=60):
         """Waits for a leader after that epoch; when it was first seen."""
         eventually(lambda: self.epoch > epoch, seconds, f'a leader after epoch {epoch}')
         return self.since[self.epoch]

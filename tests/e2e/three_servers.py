@@ -93,7 +93,7 @@ def leader_with_an_instance():
         others = [host for host in LAB.workers if host not in suitable]
         for host in others:
             LAB.on(host, 'systemctl', 'stop', 'apelora-worker')
-        poll(lambda: watch.host in suitable, 120, f'a leader on one of the hosts {suitable}')
+        poll(lambda: watch.host in suitable, 60, f'a leader on one of the hosts {suitable}')
         for host in others:
             LAB.on(host, 'systemctl', 'start', 'apelora-worker')
     return watch.epoch, watch.host
@@ -116,10 +116,10 @@ def leading_host_fails(kind, times, returns=True):
         LAB.fail_over()
         leases().next(epoch)
         times.add('next leader', began)
-        poll(lambda: count_proofs(host) > proofs, 150, 'it is proven off')
+        poll(lambda: count_proofs(host) > proofs, 90, 'it is proven off')
         times.add('proven off', began)
         poll(lambda: all(where and member not in where for where in map(LAB.truth()['runs'].get, instances)),
-             150, 'its instances run elsewhere')
+             90, 'its instances run elsewhere')
         times.add('instances run elsewhere', began)
     finally:
         if kind == 'cut':
@@ -400,7 +400,7 @@ def suite_cases(is_long):
     yield 'nobody joins without the certificate', no_stranger
     yield 'a host writes a backup', backup
     yield 'the leading host loses its power: its instances run elsewhere', \
-        lambda: failure_rounds(['power'] * (2 if is_long else 1), returns=is_long)
+        lambda: failure_rounds(['power'] * (3 if is_long else 1), returns=is_long)
     if is_long:
         yield 'the leading host is cut off and keeps running: it is switched off once', lambda: failure_rounds(['cut'])
     yield 'without a majority nothing is sent, and every host says so', lambda: nobody_has_a_majority(60 if is_long else 5)
@@ -412,7 +412,7 @@ def suite_cases(is_long):
         yield 'all hosts lose their power and return', all_lose_power
         yield 'one of them does not return', one_is_lost
         yield 'all hosts are stopped in order', orderly_stop_of_all
-        yield 'random faults for 3 minutes', lambda: random_faults(3)
+        yield 'random faults for 4 minutes', lambda: random_faults(4)
 
 
 def cases(scenario, count):
