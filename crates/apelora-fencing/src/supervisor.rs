@@ -1,11 +1,11 @@
 //! The supervisor runs the fencing protocol for as long as this worker is the leader.
 
 mod boot;
+mod obstacle;
 mod pass;
 mod readings;
 mod wrong_server;
 
-use std::fmt;
 use std::sync::Arc;
 
 use crate::decide::Decision;
@@ -18,13 +18,15 @@ use crate::name::{Epoch, HolderId, MemberName, RecordId, Ticket};
 use crate::power_off::{Context, PowerOff};
 use crate::proof::PowerState;
 use crate::read_session::{ReadPurpose, ReadSessions};
-use crate::record::{MemberRow, Persisted, ProofKind};
+use crate::record::{MemberRow, Persisted};
 use crate::time::BootTime;
 use crate::tracker::{MemberTracker, TrackedMember};
-use crate::view::{ClusterView, Healing, ListedStatus};
+use crate::view::{ClusterView, Healing};
 use crate::world::World;
 use crate::write::{CheckFinding, CommitError, Intent, Observation, ObservedMember, Write};
 use crate::write_queue::{FinishedWrite, WriteQueue};
+
+pub use obstacle::Obstacle;
 
 /// The supervisor's settings, apart from [`Limits`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -75,96 +77,6 @@ pub(crate) struct LatestPass {
     /// The input and the result of the decision.
     pub(crate) judged: Arc<(World, Decision)>,
     pub(crate) judged_at: BootTime,
-}
-
-/// Why instances of a member may not be restarted elsewhere now.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Obstacle {
-    /// This worker does not lead, or has not finished a pass yet.
-    NotLeading,
-    /// The member is not proven off, or not any more.
-    NotProven,
-    /// The member list is too old or unreadable.
-    Unreadable,
-    /// The cluster does not list the member any more.
-    NotListed,
-    /// The member's status in the cluster does not show that it is dead.
-    Listed(ListedStatus),
-    /// The member may have been up again since it was proven off.
-    ///
-    /// No leader observed the member continuously, and its heartbeat times do not rule out that it was up.
-    NotWatched,
-    /// The cluster's own automatic healing is enabled, or is not known to be disabled.
-    Healing(Healing),
-    /// The member's BMC must be read again to confirm the proof.
-    NotReadAgain,
-    /// The member's BMC must be read again to confirm the proof, but the BMC map is invalid.
-    InvalidMap,
-    /// The named member fell silent right after the power-off, so the wrong server may have been switched
-    /// off.
-    FellSilent(MemberName),
-    /// The named member is silent too, and the BMC map may have swapped its BMC with the failed member's.
-    MayBeSwapped(MemberName),
-    /// The member's storage lease is not released yet.
-    StorageLease,
-    /// The member still answers requests sent directly to its address.
-    Answers,
-    /// The member answered a direct request after it was proven off, but has since stopped answering.
-    WasAlive,
-}
-
-/// Formats the obstacle and its remedy as part of a sentence.
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotLeading => f.write_str("this worker has not checked it yet"),
-            Self::NotProven => f.write_str("it is not proven off, or not any more"),
-            Self::Unreadable => f.write_str("the member list cannot be read"),
-            Self::NotListed => f.write_str(
-                "the cluster does not list it any more, so its return would go unnoticed; make sure that it cannot \
-                 come back, then start by hand the moved instances that are stopped",
-            ),
-            Self::Listed(status) if status.is_alive() => {
-                write!(f, "the cluster reports it as {}", status.as_str())
-            }
-            Self::Listed(status) => write!(
-                f,
-                "the cluster reports it as {}, which does not show whether it is running",
-                status.as_str().escape_debug()
-            ),
-            Self::NotWatched => f.write_str(
-                "nobody watched it since it was proven off, and the cluster does not show whether it ran meanwhile; make sure \
-                 that it is off, then confirm that once more",
-            ),
-            Self::Healing(Healing::On) => f.write_str(
-                "the cluster's own healing is on; switch it off with `incus config set cluster.healing_threshold=0`",
-            ),
-            Self::Healing(_) => f.write_str(
-                "the cluster's healing setting cannot be read; if healing is off, set APELORA_INCUS_HEALING_OFF=1",
-            ),
-            Self::NotReadAgain => f.write_str("its BMC is being read once more"),
-            Self::InvalidMap => f.write_str(
-                "its BMC must be read once more, but the BMC map is invalid; correct the map",
-            ),
-            Self::FellSilent(other) => write!(
-                f,
-                "{other} fell silent when it was switched off: its BMC may switch {other}. Look at both servers"
-            ),
-            Self::MayBeSwapped(other) => write!(
-                f,
-                "{other} did not answer either and neither has a verified hardware UUID, so the BMC that reads Off may belong \
-                 to {other}. Look at both servers"
-            ),
-            Self::StorageLease => f.write_str("its storage lease is not released yet"),
-            Self::Answers => f.write_str(
-                "it answers at its own address: it may be back, so nothing is moved or started; if it should not be \
-                 running, switch it off",
-            ),
-            Self::WasAlive => f.write_str(
-                "it was seen alive after it was proven off and may run its instances; make sure that it is off",
-            ),
-        }
-    }
 }
 
 /// Runs the fencing protocol for one term as leader.
@@ -278,95 +190,9 @@ impl Supervisor {
         self.power_off.as_ref().map(|e| (&e.member, e.record))
     }
 
-    /// Whether the leadership has ended.
-    pub const fn is_over(&self) -> bool {
-        self.over
-    }
-
-    /// Whether instances of `member` may be restarted elsewhere now.
-    ///
-    /// Call this before every step of a recovery.
-    pub fn may_recover(&self, now: BootTime, member: &MemberName) -> bool {
-        self.recovery_obstacle(now, member).is_none()
-    }
-
     /// Whether `member` answered the latest request sent directly to its address.
     pub fn answers(&self, member: &MemberName) -> bool {
         self.tracker.members.get(member).is_some_and(TrackedMember::answers)
-    }
-
-    /// Why instances of `member` may not be restarted elsewhere now; `None` if they may.
-    ///
-    /// Restarts are allowed only if all of the following hold:
-    ///
-    /// * A valid proof exists, and the member has not come back since the proof was stored.
-    /// * The latest pass is at most two intervals old. It lists the member as Offline, or as evacuated if a
-    ///   person confirmed that it is off.
-    /// * The cluster does not restart instances itself.
-    /// * If the proof came from the BMC, a recent reading confirmed it.
-    /// * No other member fell silent right after the power-off.
-    /// * There is no suspicion that the BMC that read Off belongs to another silent member.
-    /// * The member's storage lease is released or dead, or `Limits::lease_delay` has passed.
-    pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
-        let latest = self.latest.as_ref().filter(|_| !self.over && now < self.leadership.deadline);
-        let Some(latest) = latest else { return Some(Obstacle::NotLeading) };
-        let Some(row) = latest.stored.members.get(member) else { return Some(Obstacle::NotProven) };
-        let Some(proof) = row.standing_proof() else { return Some(Obstacle::NotProven) };
-        if self.tracker.series_view_at.is_none_or(|asked| now.since(asked) > self.limits.pass_gap()) {
-            return Some(Obstacle::Unreadable);
-        }
-        let Some(view) = &latest.view else { return Some(Obstacle::Unreadable) };
-        let Some(listed) = view.listed(member) else { return Some(Obstacle::NotListed) };
-        match &listed.status {
-            ListedStatus::Offline => {}
-            // An evacuated member may be dead or alive, so only a person's confirmation counts.
-            ListedStatus::Moved(_) if proof.kind == ProofKind::Person => {}
-            status => return Some(Obstacle::Listed(status.clone())),
-        }
-        if self.writes.ends_proof_of(member) {
-            return Some(Obstacle::NotProven);
-        }
-        let is_away_since_proof = self.is_away_since_proof(view.asked(), member, row);
-        let covers = match (row.heartbeat, listed.heartbeat) {
-            (Some(before), Some(heartbeat)) => before == heartbeat.at,
-            _ => is_away_since_proof,
-        };
-        if !covers {
-            return Some(Obstacle::NotWatched);
-        }
-        if latest.healing != Healing::Off {
-            return Some(Obstacle::Healing(latest.healing));
-        }
-        // The BMC may have to be read again. The readings behind the proof may be stale, because the database
-        // was slow or another leader made them. Since then, the server may have been switched on without
-        // sending a heartbeat.
-        let is_power = proof.kind == ProofKind::PowerOff;
-        let is_confirmed = proof.kind == ProofKind::Person && row.boot.was_off();
-        let is_read = self.tracker.members.get(member).is_some_and(|tracked| {
-            let off = tracked.off_at.is_some_and(|at| now.since(at) <= self.limits.recheck_every);
-            off || tracked.rechecked_at.is_some()
-        });
-        if !is_read && (is_power || is_confirmed || !is_away_since_proof) {
-            // With an invalid map, it is unknown whether the member has a BMC.
-            if latest.map == MapState::Invalid {
-                return Some(Obstacle::InvalidMap);
-            }
-            if latest.map.entry(member).is_some() {
-                return Some(Obstacle::NotReadAgain);
-            }
-        }
-        if !is_power {
-            return None;
-        }
-        if let Some(other) = self.silenced_by_power_off_of(latest.judged_at, member, view, &latest.stored) {
-            return Some(Obstacle::FellSilent(other.clone()));
-        }
-        let earlier_suspect = || self.tracker.members.get(member)?.swap_suspect.as_ref();
-        if let Some(other) = self.possibly_swapped_with(member, latest).or_else(earlier_suspect) {
-            return Some(Obstacle::MayBeSwapped(other.clone()));
-        }
-        let is_locked = self.lease_watch.is_held(&self.settings.leases, member);
-        (is_locked && proof.age < self.limits.lease_delay).then_some(Obstacle::StorageLease)
     }
 
     /// Whether the next pass should probe each member directly, at its own address.

@@ -18,7 +18,7 @@ const RIGHTS: [&str; 9] =
 pub struct IronicDatabase {
     /// The revision of Ironic's schema.
     pub revision: String,
-    /// Whether Apelora was tested with the database's revision of Ironic's schema.
+    /// Whether Apelora was tested with this schema revision.
     pub is_known_revision: bool,
     /// The number of nodes.
     pub nodes: u64,

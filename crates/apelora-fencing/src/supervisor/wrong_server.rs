@@ -105,9 +105,10 @@ impl Supervisor {
     /// Even if that other member comes back, the suspicion remains until the first member's BMC reads Off
     /// again.
     pub(super) fn remember_possible_swaps(&mut self, latest: &LatestPass) {
-        for (member, _) in
-            latest.stored.members.iter().filter(|(_, row)| row.is_fenced() && latest.view.is_some())
-        {
+        if latest.view.is_none() {
+            return;
+        }
+        for (member, _) in latest.stored.members.iter().filter(|(_, row)| row.is_fenced()) {
             if let Some(other) = self.possibly_swapped_with(member, latest) {
                 self.tracker.member_mut(member).swap_suspect = Some(other.clone());
             }

@@ -137,7 +137,7 @@ impl FakeWorker {
     }
 }
 
-/// Returns a decision input with the statuses in `members`. Nothing else in the input prevents a power-off.
+/// Builds a `World` from pairs of member name and status. All other facts allow a power-off.
 pub(crate) fn world(members: &[(&str, &str)]) -> World {
     let facts = |(name, word): &(&str, &str)| MemberFacts {
         offline_for: (*word == "Offline").then_some(Duration::from_secs(65)),
