@@ -56,9 +56,12 @@ class Lab:
         self.environment = clean_environment(HOSTS_DIR=str(self.folder / 'hosts'), HOSTS_TAG=self.tag, HOSTS_NET=self.net)
         self.log = open(self.folder / 'lab.log', 'a', encoding='utf-8')  # pylint: disable=consider-using-with
         self.site, self.is_formed, self.without_power = None, False, set()
+        self.is_ending = False
 
     def run(self, *words, code=0, limit=150):
         """A command of the lab; what it printed. `code` None accepts any exit code."""
+        # An interrupted case must not start a host again.
+        assert not self.is_ending or threading.current_thread() is threading.main_thread(), 'the lab is being removed'
         done = subprocess.run(['bash', SCRIPT, *map(str, words)], env=self.environment, stdin=subprocess.DEVNULL,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=limit, check=False)
         self.log.write(f'{time.time():.1f} {words} {done.returncode}\n{done.stdout}')
@@ -192,6 +195,7 @@ class Lab:
         return HostApi(self.namespace(host), 30)
 
     def end(self):
+        self.is_ending = True
         if self.site:
             self.site.kill()
             self.site.wait()

@@ -11,8 +11,10 @@ import concurrent.futures
 import contextlib
 import gzip
 import itertools
+import os
 import random
 import re
+import signal
 import statistics
 import sys
 import time
@@ -378,9 +380,9 @@ def fault(kind, host, other):
         case 'killed':
             LAB.on(host, 'systemctl', 'kill', '--signal=KILL', 'mariadb')
         case 'frozen':
-            for signal, pause in (('STOP', lasts), ('CONT', 0)):
+            for name, pause in (('STOP', lasts), ('CONT', 0)):
                 for service in ('mariadb', 'apelora-worker'):
-                    LAB.on(host, 'systemctl', 'kill', f'--signal={signal}', service)
+                    LAB.on(host, 'systemctl', 'kill', f'--signal={name}', service)
                 time.sleep(pause)
         case 'worker':
             LAB.on(host, 'systemctl', 'restart', 'apelora-worker')
@@ -448,10 +450,19 @@ def main(scenario, count=1):
     report([first, *((name, needs_hosts(case)) for name, case in others)])
 
 
+def interrupt(*_):
+    """Removes the hosts without waiting for the running case, which may take minutes."""
+    if not LAB.is_ending:
+        LAB.end()
+        os._exit(130)
+
+
 if __name__ == '__main__':
     if len(sys.argv) < 2 or sys.argv[1] not in LABS:
         sys.exit(__doc__)
     LAB = LABS[sys.argv[1]](sys.argv[1])
+    signal.signal(signal.SIGTERM, interrupt)
+    signal.signal(signal.SIGINT, interrupt)
     try:
         main(*sys.argv[1:])
     finally:
