@@ -177,9 +177,7 @@ impl Supervisor {
             }
         }
     }
-}
 
-impl Supervisor {
     /// Counts the power-offs sent shortly before `since`, the time at which a member fell silent.
     fn sends_before(&self, since: BootTime) -> usize {
         let Some(latest) = &self.latest else { return 0 };
@@ -339,7 +337,7 @@ fn hash_dialogue(dialogue: &Dialogue, now: RelativeClock, limits: &Limits, c: &m
 }
 
 fn hash_latest(
-    LatestPass { view, healing, stored, map, judged: _, judged_at: _ }: &LatestPass,
+    LatestPass { view, healing, stored, map, world: _, decision: _, judged_at: _ }: &LatestPass,
     c: &mut impl StateSink,
 ) {
     c.add((healing, map.sha().map(|sha| *sha.as_bytes())));

@@ -405,26 +405,24 @@ impl Situation<'_> {
             ProofKind::Person => format!("confirmed off by a person {ago} ago"),
         };
         let restarts = RestartSummary::of(self.instances);
-        let (state, sentence) = if restarts.have_ended() {
-            (MemberState::ProvenOff, format!("{off}, {}", restarts.describe()))
-        } else if self.dry_run {
-            let why = "this worker runs with --dry-run and restarts nothing";
-            let waits = Condition::new(
-                MemberState::ProvenOff,
-                format!("{off}, {}: {why}", restarts.describe_waiting()),
-            );
-            return waits.with_needs_person(true).with_reason(ReasonCode::DryRun.as_str());
-        } else if let Some(obstacle) = self.obstacle {
-            let why = obstacle.clause(&self.facts.name);
-            let waits = Condition::new(
-                MemberState::ProvenOff,
-                format!("{off}, {}: {why}", restarts.describe_waiting()),
-            );
-            return waits.with_needs_person(obstacle.needs_person()).with_reason(obstacle.as_str());
-        } else {
-            (MemberState::RestartingElsewhere, format!("{off}, {}", restarts.describe()))
+        let progress = |state| {
+            let sentence = format!("{off}, {}", restarts.describe());
+            Condition::new(state, sentence).with_needs_person(restarts.need_person())
         };
-        Condition::new(state, sentence).with_needs_person(restarts.need_person())
+        let blocked = |why: &str| {
+            Condition::new(MemberState::ProvenOff, format!("{off}, {}: {why}", restarts.describe_waiting()))
+        };
+        if restarts.have_ended() {
+            progress(MemberState::ProvenOff)
+        } else if self.dry_run {
+            let waits = blocked("this worker runs with --dry-run and restarts nothing");
+            waits.with_needs_person(true).with_reason(ReasonCode::DryRun.as_str())
+        } else if let Some(obstacle) = self.obstacle {
+            let waits = blocked(&obstacle.clause(&self.facts.name));
+            waits.with_needs_person(obstacle.needs_person()).with_reason(obstacle.as_str())
+        } else {
+            progress(MemberState::RestartingElsewhere)
+        }
     }
 }
 

@@ -177,9 +177,7 @@ impl<'a> MemberCounts<'a> {
             ),
         }
     }
-}
 
-impl MemberCounts<'_> {
     /// Whether the cluster has exactly two members.
     ///
     /// If one of them fails, no other member can confirm the failure.
@@ -196,7 +194,10 @@ pub(crate) struct GuardInput<'a> {
     pub(crate) limits: &'a Limits,
 }
 
-type GuardFn = fn(&GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue);
+/// The reason for refusing, if any, and the value that the guard checked.
+type GuardResult = (Option<ReasonCode>, MeasuredValue);
+
+type GuardFn = fn(&GuardInput<'_>) -> GuardResult;
 
 /// All guards, in the order in which they are shown.
 pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
@@ -224,26 +225,26 @@ pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
     (Guard::BmcPause, bmc_pause),
 ];
 
-fn flag(refuses: bool, reason: ReasonCode) -> (Option<ReasonCode>, MeasuredValue) {
+fn flag(refuses: bool, reason: ReasonCode) -> GuardResult {
     (refuses.then_some(reason), MeasuredValue::Flag)
 }
 
-fn configuration(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn configuration(c: &GuardInput<'_>) -> GuardResult {
     let refuses = c.world.fence_after < c.limits.fence_after_min;
     let measured = MeasuredValue::Time { is: Some(c.world.fence_after), limit: c.limits.fence_after_min };
     (refuses.then_some(ReasonCode::BadConfiguration), measured)
 }
 
-fn view(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn view(c: &GuardInput<'_>) -> GuardResult {
     flag(!c.world.view.readable, ReasonCode::ViewUnreadable)
 }
 
-fn member(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn member(c: &GuardInput<'_>) -> GuardResult {
     // If the list is unreadable, a missing member means nothing.
     flag(c.world.view.readable && c.member.status.is_none(), ReasonCode::NotAMember)
 }
 
-fn offline(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn offline(c: &GuardInput<'_>) -> GuardResult {
     let refusal = match &c.member.status {
         None => None,
         Some(ListedStatus::Offline) => {
@@ -259,32 +260,32 @@ fn offline(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     (refusal, MeasuredValue::Status(c.member.status.clone()))
 }
 
-fn minority(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn minority(c: &GuardInput<'_>) -> GuardResult {
     let MemberCounts { offline, total, .. } = *c.counts;
     let holds = 2 * offline < total || !c.world.view.readable;
     ((!holds).then_some(ReasonCode::NotMinority), MeasuredValue::Offline { offline, total })
 }
 
-fn single(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn single(c: &GuardInput<'_>) -> GuardResult {
     let refusal = c.world.open.as_ref().map(|open| {
         if *open == c.member.name { ReasonCode::AlreadyInProgress } else { ReasonCode::AnotherInProgress }
     });
     (refusal, MeasuredValue::Flag)
 }
 
-fn loop_guard(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn loop_guard(c: &GuardInput<'_>) -> GuardResult {
     let limit = c.limits.loop_guard;
     let refuses = c.member.last_send.is_some_and(|sent| sent < limit && !c.member.online_since_send);
     (refuses.then_some(ReasonCode::PoweredOffRecently), MeasuredValue::Time { is: c.member.last_send, limit })
 }
 
-fn history(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn history(c: &GuardInput<'_>) -> GuardResult {
     let limit = c.limits.loop_guard;
     let refuses = c.world.history_gap.is_some_and(|gap| gap < limit && !c.member.online_since_gap);
     (refuses.then_some(ReasonCode::HistoryLost), MeasuredValue::Time { is: c.world.history_gap, limit })
 }
 
-fn lease(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn lease(c: &GuardInput<'_>) -> GuardResult {
     let limit = c.limits.lease_for_send();
     let remaining = c.world.lease.remaining;
     let refusal = if !c.world.lease.held {
@@ -297,7 +298,7 @@ fn lease(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     (refusal, MeasuredValue::Time { is: Some(remaining), limit })
 }
 
-fn mapping(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn mapping(c: &GuardInput<'_>) -> GuardResult {
     let refusal = if !c.world.mapping_valid {
         Some(ReasonCode::MappingInvalid)
     } else if !c.member.mapped {
@@ -308,7 +309,7 @@ fn mapping(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     (refusal, MeasuredValue::Flag)
 }
 
-fn proof(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn proof(c: &GuardInput<'_>) -> GuardResult {
     let refusal = c.member.proof.map(|kind| match kind {
         ProofKind::Person => ReasonCode::PersonConfirmed,
         ProofKind::PowerOff | ProofKind::LeaseDead => ReasonCode::AlreadyFenced,
@@ -316,14 +317,14 @@ fn proof(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     (refusal, MeasuredValue::Flag)
 }
 
-fn second_view(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn second_view(c: &GuardInput<'_>) -> GuardResult {
     let view = &c.world.view;
     let confirmed = c.member.second_view_agrees || (c.world.single_view && view.leader_online);
     let refuses = view.readable && c.member.status.is_some() && !(view.responder_online && confirmed);
     flag(refuses, ReasonCode::ViewDisagrees)
 }
 
-fn hardware(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn hardware(c: &GuardInput<'_>) -> GuardResult {
     let refusal = match c.member.hardware {
         _ if !c.member.mapped => None,
         HardwareMatch::Different => Some(ReasonCode::HardwareMismatch),
@@ -333,7 +334,7 @@ fn hardware(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     (refusal, MeasuredValue::Flag)
 }
 
-fn boot(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn boot(c: &GuardInput<'_>) -> GuardResult {
     match c.member.boot_left {
         Some(left) if !left.is_zero() => {
             (Some(ReasonCode::Booting), MeasuredValue::Time { is: Some(left), limit: Duration::ZERO })
@@ -342,12 +343,12 @@ fn boot(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
     }
 }
 
-fn failure_domain(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn failure_domain(c: &GuardInput<'_>) -> GuardResult {
     let dead = c.member.failure_domain.as_deref().is_some_and(|d| c.counts.dead_domains.contains(d));
     flag(c.world.failure_domain_rule && dead, ReasonCode::FailureDomain)
 }
 
-fn bmc_pause(c: &GuardInput<'_>) -> (Option<ReasonCode>, MeasuredValue) {
+fn bmc_pause(c: &GuardInput<'_>) -> GuardResult {
     match c.member.bmc_pause {
         Some(pause) if !pause.left.is_zero() => {
             (Some(pause.reason), MeasuredValue::Time { is: Some(pause.left), limit: Duration::ZERO })

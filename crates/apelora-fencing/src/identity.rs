@@ -9,6 +9,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use crate::reason::ReasonCode;
 
@@ -146,36 +147,17 @@ impl FromStr for SystemUuid {
     type Err = InvalidUuid;
 
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        let text = s.as_bytes();
-        if text.len() != 36 {
+        // `Uuid` also accepts other forms, such as one without hyphens. They all have other lengths.
+        if s.len() != Hyphenated::LENGTH {
             return Err(InvalidUuid);
         }
-        let mut bytes = [0; 16];
-        let mut digits = 0;
-        for (i, c) in text.iter().enumerate() {
-            if matches!(i, 8 | 13 | 18 | 23) {
-                if *c != b'-' {
-                    return Err(InvalidUuid);
-                }
-                continue;
-            }
-            let value = (*c as char).to_digit(16).ok_or(InvalidUuid)? as u8;
-            bytes[digits / 2] = bytes[digits / 2] << 4 | value;
-            digits += 1;
-        }
-        Ok(Self(bytes))
+        Uuid::try_parse(s).map(|uuid| Self(uuid.into_bytes())).map_err(|_| InvalidUuid)
     }
 }
 
 impl fmt::Display for SystemUuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, byte) in self.0.iter().enumerate() {
-            if matches!(i, 4 | 6 | 8 | 10) {
-                f.write_str("-")?;
-            }
-            write!(f, "{byte:02x}")?;
-        }
-        Ok(())
+        write!(f, "{}", self.to_uuid())
     }
 }
 

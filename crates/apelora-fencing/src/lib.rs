@@ -38,6 +38,7 @@ pub mod recovery;
 pub mod replay;
 pub mod restart_plan;
 pub mod status;
+mod strict_json;
 pub mod supervisor;
 pub mod time;
 mod tracker;

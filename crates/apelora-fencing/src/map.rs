@@ -49,7 +49,8 @@ impl fmt::Debug for MapSha {
 }
 
 /// The protocol used to control a member's power.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Provider {
     /// DMTF Redfish over HTTPS.
     Redfish,

@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use uuid::Uuid;
+
 use crate::identity::SystemUuid;
 use crate::limits::Limits;
 use crate::map::MapSha;
@@ -14,8 +16,8 @@ use crate::name::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId}
 use crate::reason::ReasonCode;
 use crate::record::{Boot, BootSign, OpenRecord, Persisted, ProofKind, RecordStatus, SendRow};
 use crate::write::{
-    AuditAction, AuditRow, CheckFinding, CommitError, Committed, Contradiction, FinalRecord, Intent,
-    NewProof, Observation, ObservedMember, ProofSource, RecordOutcome, Withdrawal, Write,
+    AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction,
+    FinalRecord, Intent, NewProof, Observation, ObservedMember, RecordOutcome, Withdrawal, Write,
 };
 
 mod row;
@@ -201,34 +203,13 @@ impl MemoryStore {
         let mut rows = Vec::new();
         let answer = match write {
             Write::Observed(seen) => self.store_observations(now, seen, &mut rows),
-            Write::Boots(signs) => {
-                for (member, sign) in signs {
-                    if let Some(row) = self.members.get_mut(member).filter(|row| !row.online) {
-                        row.boot = row.boot.after(*sign, now);
-                    }
-                }
-                Ok(Committed::Done)
-            }
-            Write::Bound(nodes) => {
-                for (member, node) in nodes {
-                    if let Some(row) = self.members.get_mut(member) {
-                        row.node = *node;
-                    }
-                }
-                Ok(Committed::Done)
-            }
+            Write::Boots(signs) => self.store_boot_signs(now, signs),
+            Write::Bound(nodes) => self.bind_nodes(nodes),
             Write::Cluster(id) => {
                 self.cluster = Some(id.clone());
                 Ok(Committed::Done)
             }
-            Write::Refused(refusals) => {
-                rows.extend(refusals.iter().map(|r| AuditRow {
-                    outcome: Some(RecordOutcome::Refused),
-                    reason: r.reasons.first().copied(),
-                    ..audit(AuditAction::PowerOff, &r.member, None)
-                }));
-                Ok(Committed::Done)
-            }
+            Write::Refused(refusals) => Self::audit_refusals(refusals, &mut rows),
             Write::Intent(intent) => self.open_record(now, epoch, holder, intent),
             Write::Permit(request) => self.store_permit(now, epoch, request.record(), request.map()),
             Write::Adopt(record) => self.adopt(epoch, holder, *record),
@@ -241,37 +222,60 @@ impl MemoryStore {
                 self.withdraw(now, withdrawal, &mut rows);
                 Ok(Committed::Done)
             }
-            Write::Checked(checks) => {
-                for check in checks {
-                    rows.push(AuditRow {
-                        reason: match check.found {
-                            CheckFinding::Bad(reason) => Some(reason),
-                            CheckFinding::Contradiction => Some(ReasonCode::Distrusted),
-                            CheckFinding::Good => None,
-                        },
-                        ..audit(AuditAction::BmcChecked, &check.member, None)
-                    });
-                    if check.found == CheckFinding::Contradiction {
-                        self.members.entry(check.member.clone()).or_default().distrusted = true;
-                        rows.push(audit(AuditAction::BmcDistrusted, &check.member, None));
-                    }
-                }
-                Ok(Committed::Done)
-            }
+            Write::Checked(checks) => self.store_checks(checks, &mut rows),
             Write::RecoveryStarted { member, incarnation } => {
-                self.change_proof(member, *incarnation, |proof| StoredProof {
-                    recovery_started: true,
-                    ..proof
-                })
+                self.change_proof(member, *incarnation, |proof| proof.recovery_started = true)
             }
             Write::SeenAlive { member, incarnation, kind } => {
-                self.change_proof(member, *incarnation, |proof| StoredProof {
-                    seen_alive: proof.seen_alive || proof.kind == *kind,
-                    ..proof
-                })
+                self.change_proof(member, *incarnation, |proof| proof.seen_alive |= proof.kind == *kind)
             }
         };
         (answer, rows)
+    }
+
+    fn store_boot_signs(&mut self, now: DbTime, signs: &[(MemberName, BootSign)]) -> CommitResult {
+        for (member, sign) in signs {
+            if let Some(row) = self.members.get_mut(member).filter(|row| !row.online) {
+                row.boot = row.boot.after(*sign, now);
+            }
+        }
+        Ok(Committed::Done)
+    }
+
+    fn bind_nodes(&mut self, nodes: &[(MemberName, Option<Uuid>)]) -> CommitResult {
+        for (member, node) in nodes {
+            if let Some(row) = self.members.get_mut(member) {
+                row.node = *node;
+            }
+        }
+        Ok(Committed::Done)
+    }
+
+    fn audit_refusals(refusals: &[AuditedRefusal], rows: &mut Vec<AuditRow>) -> CommitResult {
+        rows.extend(refusals.iter().map(|r| AuditRow {
+            outcome: Some(RecordOutcome::Refused),
+            reason: r.reasons.first().copied(),
+            ..audit(AuditAction::PowerOff, &r.member, None)
+        }));
+        Ok(Committed::Done)
+    }
+
+    fn store_checks(&mut self, checks: &[Check], rows: &mut Vec<AuditRow>) -> CommitResult {
+        for check in checks {
+            rows.push(AuditRow {
+                reason: match check.found {
+                    CheckFinding::Bad(reason) => Some(reason),
+                    CheckFinding::Contradiction => Some(ReasonCode::Distrusted),
+                    CheckFinding::Good => None,
+                },
+                ..audit(AuditAction::BmcChecked, &check.member, None)
+            });
+            if check.found == CheckFinding::Contradiction {
+                self.members.entry(check.member.clone()).or_default().distrusted = true;
+                rows.push(audit(AuditAction::BmcDistrusted, &check.member, None));
+            }
+        }
+        Ok(Committed::Done)
     }
 
     /// Applies `change` to the member's proof. Refuses if the member has no valid proof for `incarnation`.
@@ -279,11 +283,13 @@ impl MemoryStore {
         &mut self,
         member: &MemberName,
         incarnation: Incarnation,
-        change: impl FnOnce(StoredProof) -> StoredProof,
+        change: impl FnOnce(&mut StoredProof),
     ) -> CommitResult {
         match self.members.get_mut(member) {
             Some(row) if row.valid_proof().is_some() && row.incarnation == incarnation => {
-                row.proof = row.proof.map(change);
+                if let Some(proof) = &mut row.proof {
+                    change(proof);
+                }
                 Ok(Committed::Done)
             }
             _ => refused(ReasonCode::BackOnline),
@@ -522,14 +528,10 @@ impl MemoryStore {
     }
 
     fn store_proof_without_record(&mut self, now: DbTime, new: &NewProof, rows: &mut Vec<AuditRow>) -> bool {
-        let kind = match new.ground {
-            ProofSource::LeaseDead(_) => ProofKind::LeaseDead,
-            ProofSource::Watched(_) => ProofKind::PowerOff,
-        };
         if self.members.get(&new.member).is_some_and(|m| m.valid_proof().is_some()) {
             return true;
         }
-        let proven = self.store_proof(now, &new.member, new.incarnation, kind);
+        let proven = self.store_proof(now, &new.member, new.incarnation, new.ground.kind());
         if proven {
             rows.push(audit(AuditAction::Fenced, &new.member, None));
         }

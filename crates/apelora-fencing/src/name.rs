@@ -23,6 +23,11 @@ impl MemberName {
     pub fn as_str(&self) -> &str {
         &self.text
     }
+
+    /// Whether a cluster member could have this name.
+    pub(crate) fn is_valid(name: &str) -> bool {
+        !name.is_empty() && name.len() <= 255 && !name.contains(|c: char| c.is_control() || c == '/')
+    }
 }
 
 impl From<&str> for MemberName {

@@ -34,10 +34,28 @@ pub(crate) struct Context<'a> {
     pub(crate) effects: &'a mut Vec<Effect>,
 }
 
-impl Context<'_> {
-    pub(crate) fn ticket(&mut self) -> Ticket {
+impl<'a> Context<'a> {
+    pub(crate) const fn new(
+        now: BootTime,
+        limits: &'a Limits,
+        tickets: &'a mut u64,
+        writes: &'a mut WriteQueue,
+        effects: &'a mut Vec<Effect>,
+    ) -> Self {
+        Self { now, limits, tickets, writes, effects }
+    }
+
+    /// Asks the worker to open a BMC session. Returns the ticket that identifies the session.
+    pub(crate) fn open_session(&mut self, target: Target) -> Ticket {
         *self.tickets += 1;
-        Ticket(*self.tickets)
+        let session = Ticket(*self.tickets);
+        self.effects.push(Effect::Open(session, target, self.now + self.limits.open_deadline));
+        session
+    }
+
+    /// Asks the worker to read the server's identity and power state in `session`.
+    pub(crate) fn read_bmc(&mut self, session: Ticket) {
+        self.effects.push(Effect::Read(session, self.now + self.limits.read_deadline));
     }
 }
 
@@ -185,10 +203,7 @@ impl PowerOff {
     }
 
     fn open_session(&self, cx: &mut Context<'_>, entry: &Arc<MapEntry>) -> Ticket {
-        let ticket = cx.ticket();
-        let target = Target { member: self.member.clone(), entry: entry.clone(), map: self.map };
-        cx.effects.push(Effect::Open(ticket, target, cx.now + cx.limits.open_deadline));
-        ticket
+        cx.open_session(Target { member: self.member.clone(), entry: entry.clone(), map: self.map })
     }
 
     fn close_session(&self, cx: &mut Context<'_>) {
@@ -324,7 +339,7 @@ impl PowerOff {
                 self.phase = Phase::OpeningSession(plan, session);
             }
             (Phase::CommittingPermit { plan, session, permit }, Ok(_)) => {
-                cx.effects.push(Effect::Read(*session, cx.now + cx.limits.read_deadline));
+                cx.read_bmc(*session);
                 let request = RequestState::Permitted { permit: *permit, was_off: plan.was_off };
                 let dialogue = Dialogue::new(plan.entry.clone(), DialogueStep::Reading(*session), request);
                 self.phase = Phase::InDialogue(dialogue);
@@ -404,7 +419,7 @@ impl PowerOff {
         let Phase::InDialogue(dialogue) = &self.phase else { return };
         let step = match dialogue.step.session() {
             Some(session) => {
-                cx.effects.push(Effect::Read(session, cx.now + cx.limits.read_deadline));
+                cx.read_bmc(session);
                 DialogueStep::Reading(session)
             }
             None => DialogueStep::Opening(self.open_session(cx, &dialogue.entry)),

@@ -59,15 +59,13 @@ impl ReadSessions {
 
     /// Opens a session.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>, target: Target, purpose: ReadPurpose) {
-        let ticket = cx.ticket();
         let session = ReadSession {
             member: target.member.clone(),
             purpose,
             entry: target.entry.clone(),
             is_open: false,
         };
-        self.by_ticket.insert(ticket, session);
-        cx.effects.push(Effect::Open(ticket, target, cx.now + cx.limits.open_deadline));
+        self.by_ticket.insert(cx.open_session(target), session);
     }
 
     /// Closes all read sessions to the BMC of `member`, to free that BMC for a power-off.
@@ -91,7 +89,7 @@ impl ReadSessions {
             Ok(()) => {
                 let session = self.by_ticket.get_mut(&ticket)?;
                 session.is_open = true;
-                cx.effects.push(Effect::Read(ticket, cx.now + cx.limits.read_deadline));
+                cx.read_bmc(ticket);
                 None
             }
             Err(error) => {

@@ -288,12 +288,11 @@ impl Restart {
             return self.next(permission);
         }
         if matches!(act, RestartAction::Move(_) | RestartAction::Start) {
+            // Both the action and the wait make the cached location of the instance stale.
+            self.place = None;
             if permission != Permission::Granted {
-                self.place = None;
                 return RestartAction::Wait(RETRY_PAUSE);
             }
-            // The action makes the cached location of the instance stale.
-            self.place = None;
         }
         act
     }

@@ -74,8 +74,8 @@ pub(crate) struct LatestPass {
     pub(crate) healing: Healing,
     pub(crate) stored: Persisted,
     pub(crate) map: MapState,
-    /// The input and the result of the decision.
-    pub(crate) judged: Arc<(World, Decision)>,
+    pub(crate) world: Arc<World>,
+    pub(crate) decision: Arc<Decision>,
     pub(crate) judged_at: BootTime,
 }
 
@@ -172,12 +172,12 @@ impl Supervisor {
 
     /// The decision of the latest pass.
     pub fn decision(&self) -> Option<&Decision> {
-        self.latest.as_ref().map(|l| &l.judged.1)
+        self.latest.as_ref().map(|l| &*l.decision)
     }
 
     /// The input of the latest decision.
     pub fn world(&self) -> Option<&World> {
-        self.latest.as_ref().map(|l| &l.judged.0)
+        self.latest.as_ref().map(|l| &*l.world)
     }
 
     /// When the latest decision was made.
@@ -222,14 +222,9 @@ impl Supervisor {
         map.entry(member).filter(|e| self.settings.may_use(Some(e)))
     }
 
-    pub(crate) fn context<'a>(
-        now: BootTime,
-        limits: &'a Limits,
-        tickets: &'a mut u64,
-        writes: &'a mut WriteQueue,
-        effects: &'a mut Vec<Effect>,
-    ) -> Context<'a> {
-        Context { now, limits, tickets, writes, effects }
+    /// The row of `member` that the latest pass read.
+    fn stored_row(&self, member: &MemberName) -> Option<&MemberRow> {
+        self.latest.as_ref()?.stored.members.get(member)
     }
 
     fn step_down(&mut self, why: StepDownCause) -> Vec<Effect> {
@@ -249,13 +244,7 @@ impl Supervisor {
     ) -> bool {
         let is_its_session =
             self.power_off.as_ref().is_some_and(|power_off| power_off.session() == Some(ticket));
-        let mut cx = Context {
-            now,
-            limits: &self.limits,
-            tickets: &mut self.last_ticket,
-            writes: &mut self.writes,
-            effects,
-        };
+        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         let mut read = None;
         let finished_read = match (outcome, &mut self.power_off) {
             (EffectOutcome::Committed(result), _) => {
@@ -331,7 +320,7 @@ impl Supervisor {
                 self.tracker.member_mut(&refusal.member).last_audited = Some((refusal.reasons.clone(), now));
             }
         }
-        let mut cx = Self::context(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         if let Some(power_off) =
             self.power_off.as_mut().filter(|power_off| write.record() == Some(power_off.record))
             && power_off.on_committed(&mut cx, &write, &result)
@@ -355,7 +344,7 @@ impl Supervisor {
             }
             effects.push(effect);
         }
-        let mut cx = Self::context(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         if let Some(power_off) = &mut self.power_off {
             power_off.start_due_reading(&mut cx);
         }
@@ -375,10 +364,9 @@ impl Supervisor {
         let Some(entry) = self.latest.as_ref().and_then(|l| l.map.entry(&intent.member)).cloned() else {
             return;
         };
-        let row = self.latest.as_ref().and_then(|l| l.stored.members.get(&intent.member));
-        let was_off = row.is_some_and(|row| row.boot.was_off());
+        let was_off = self.stored_row(&intent.member).is_some_and(|row| row.boot.was_off());
         let target = Target { member: intent.member, entry, map: intent.map };
-        let mut cx = Self::context(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         self.sessions.close(&mut cx, &target.member);
         self.tracker.member_mut(&target.member).watch = None;
         self.power_off = Some(PowerOff::new(
@@ -432,10 +420,9 @@ impl Supervisor {
             Some((_, began)) => began + self.limits.pass_deadline,
             None => self.next_pass_at,
         };
-        let watches = self.tracker.members.iter().filter_map(|(member, t)| Some((member, t.watch.as_ref()?)));
-        let watches = watches.filter(|(member, _)| !self.sessions.is_reading(member)).map(|(_, watch)| watch);
+        let watches = self.tracker.watches().filter(|(member, _)| !self.sessions.is_reading(member));
         let full = self.sessions.count(ReadPurpose::Watch) >= self.limits.watch_at_most;
-        let watch = watches.map(|w| w.next_read_at.max(self.acts_from)).min().filter(|_| !full);
+        let watch = watches.map(|(_, w)| w.next_read_at.max(self.acts_from)).min().filter(|_| !full);
         let power_off = self.power_off.as_ref().and_then(PowerOff::wake_at);
         let mapped = matches!(self.latest.as_ref().map(|l| &l.map), Some(MapState::Valid(_)));
         let drills = mapped && self.sessions.count(ReadPurpose::Drill) == 0;

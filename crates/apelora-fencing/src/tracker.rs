@@ -62,6 +62,13 @@ pub(crate) enum Reachability {
 }
 
 impl TrackedMember {
+    /// Forgets how long the member has had its status.
+    const fn end_series(&mut self) {
+        self.offline_since = None;
+        self.online_since = None;
+        self.away_since = None;
+    }
+
     /// Whether the member answered the latest request sent directly to its address.
     pub(crate) fn answers(&self) -> bool {
         self.reachability == Reachability::Answers
@@ -120,9 +127,7 @@ impl MemberTracker {
     /// Resets the timers of how long each member has had its status. Call this after a gap in observation.
     pub(crate) fn reset(&mut self) {
         for tracked in self.members.values_mut() {
-            tracked.offline_since = None;
-            tracked.online_since = None;
-            tracked.away_since = None;
+            tracked.end_series();
             tracked.watch = None;
         }
         self.series_view_at = None;
@@ -159,9 +164,7 @@ impl MemberTracker {
         let some_are_gone = self.members.len() > view.members().len();
         for (name, tracked) in self.members.iter_mut().filter(|_| some_are_gone) {
             if view.status(name).is_none() {
-                tracked.offline_since = None;
-                tracked.online_since = None;
-                tracked.away_since = None;
+                tracked.end_series();
             }
         }
         ViewGap { series_broken, cluster_away }
@@ -200,8 +203,8 @@ impl MemberTracker {
         limits: &Limits,
     ) -> Option<&MemberName> {
         let within = |at: BootTime| at >= sent && at.since(sent) <= limits.silent_after_send;
-        let suspects = view.members().iter().filter(|listed| listed.name != *switched_off);
-        let mut found = suspects.filter(|listed| {
+        let mut suspects = view.members().iter().filter(|listed| listed.name != *switched_off);
+        let found = suspects.find(|listed| {
             let reachability =
                 self.members.get(&listed.name).map(|tracked| tracked.reachability).unwrap_or_default();
             match reachability {
@@ -219,9 +222,13 @@ impl MemberTracker {
                         && !(listed.status.is_alive() && now.since(since) > limits.silent_after_send)
                 }
             }
-        });
-        let found = found.next()?;
+        })?;
         self.members.get_key_value(&found.name).map(|(name, _)| name)
+    }
+
+    /// All members that are being watched, each with its watch.
+    pub(crate) fn watches(&self) -> impl Iterator<Item = (&MemberName, &Watch)> {
+        self.members.iter().filter_map(|(member, tracked)| Some((member, tracked.watch.as_ref()?)))
     }
 
     pub(crate) fn member_mut(&mut self, member: &MemberName) -> &mut TrackedMember {

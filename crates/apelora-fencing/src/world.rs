@@ -172,7 +172,7 @@ impl MemberFacts {
 mod ms {
     use std::time::Duration;
 
-    use serde::{Deserialize, Deserializer, Serializer};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     fn number(d: &Duration) -> u64 {
         u64::try_from(d.as_millis()).unwrap_or(u64::MAX)
@@ -187,22 +187,14 @@ mod ms {
     }
 
     pub(super) mod option {
-        use super::{Deserialize, Deserializer, Duration, Serializer, number};
+        use super::{Deserialize, Deserializer, Duration, Serialize, Serializer, number};
 
         #[allow(clippy::ref_option, reason = "serde calls it so")]
-        pub(in crate::world) fn serialize<S: Serializer>(
-            d: &Option<Duration>,
-            s: S,
-        ) -> Result<S::Ok, S::Error> {
-            match d {
-                Some(d) => s.serialize_some(&number(d)),
-                None => s.serialize_none(),
-            }
+        pub(crate) fn serialize<S: Serializer>(d: &Option<Duration>, s: S) -> Result<S::Ok, S::Error> {
+            d.as_ref().map(number).serialize(s)
         }
 
-        pub(in crate::world) fn deserialize<'de, D: Deserializer<'de>>(
-            d: D,
-        ) -> Result<Option<Duration>, D::Error> {
+        pub(crate) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Duration>, D::Error> {
             Ok(Option::<u64>::deserialize(d)?.map(Duration::from_millis))
         }
     }

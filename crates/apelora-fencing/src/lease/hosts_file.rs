@@ -1,15 +1,13 @@
 //! Parses the file of `APELORA_SANLOCK_HOSTS` as strict JSON and checks it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::marker::PhantomData;
+use std::collections::BTreeMap;
 
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
 use super::{LeaseConfig, LeaseHost};
 use crate::name::MemberName;
+use crate::strict_json::{self, UniqueKeys};
 
 const MAX_BYTES: usize = 4 << 20;
 /// The maximum length of a lockspace's name in sanlock, in bytes.
@@ -60,46 +58,21 @@ pub enum LeaseConfigError {
 #[serde(deny_unknown_fields)]
 struct RawFile {
     lockspaces: Vec<String>,
-    members: UniqueKeys<RawHost>,
+    #[serde(deserialize_with = "unique_keys")]
+    members: Vec<(String, RawHost)>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawHost {
-    host_ids: UniqueKeys<u64>,
+    #[serde(deserialize_with = "unique_keys")]
+    host_ids: Vec<(String, u64)>,
     #[serde(default)]
     watchdog: bool,
 }
 
-/// The entries of a JSON object, in the order in which they appear in the file.
-///
-/// A duplicate key is an error here, whereas `serde_json` would silently keep the last value.
-struct UniqueKeys<T>(Vec<(String, T)>);
-
-impl<'de, T: DeserializeOwned> Deserialize<'de> for UniqueKeys<T> {
-    fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Object<T>(PhantomData<T>);
-        impl<'de, T: DeserializeOwned> Visitor<'de> for Object<T> {
-            type Value = UniqueKeys<T>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<UniqueKeys<T>, A::Error> {
-                let mut entries = Vec::new();
-                let mut seen = BTreeSet::new();
-                while let Some(name) = map.next_key::<String>()? {
-                    if !seen.insert(name.clone()) {
-                        return Err(A::Error::custom(format_args!("`{name}` is there twice")));
-                    }
-                    entries.push((name, map.next_value()?));
-                }
-                Ok(UniqueKeys(entries))
-            }
-        }
-        d.deserialize_map(Object(PhantomData))
-    }
+fn unique_keys<'de, D: Deserializer<'de>, T: Deserialize<'de>>(d: D) -> Result<Vec<(String, T)>, D::Error> {
+    d.deserialize_map(UniqueKeys::new("an object", ""))
 }
 
 impl LeaseConfig {
@@ -116,15 +89,12 @@ impl LeaseConfig {
         if bytes.len() > MAX_BYTES {
             return Err(LeaseConfigError::TooLarge(bytes.len()));
         }
-        let mut json = serde_json::Deserializer::from_slice(bytes);
-        let raw: RawFile =
-            serde_path_to_error::deserialize(&mut json).map_err(|e| LeaseConfigError::Json(e.to_string()))?;
-        json.end().map_err(|e| LeaseConfigError::Json(e.to_string()))?;
+        let raw: RawFile = strict_json::from_slice(bytes).map_err(LeaseConfigError::Json)?;
         let lockspaces = check_lockspaces(raw.lockspaces)?;
 
         let mut owners: BTreeMap<(String, u64), String> = BTreeMap::new();
         let mut members = BTreeMap::new();
-        for (name, host) in raw.members.0 {
+        for (name, host) in raw.members {
             let host = check_member(&name, host, &lockspaces)?;
             for (lockspace, host_id) in &host.host_ids {
                 if let Some(other) = owners.insert((lockspace.clone(), *host_id), name.clone()) {
@@ -162,17 +132,17 @@ fn check_lockspaces(names: Vec<String>) -> Result<Vec<String>, LeaseConfigError>
 
 fn check_member(name: &str, raw: RawHost, lockspaces: &[String]) -> Result<LeaseHost, LeaseConfigError> {
     let wrong = |key, problem: String| Err(LeaseConfigError::Member { member: name.into(), key, problem });
-    if name.is_empty() || name.len() > 255 || name.contains(|c: char| c.is_control() || c == '/') {
+    if !MemberName::is_valid(name) {
         return wrong("members", "has a name that no cluster member can have".into());
     }
-    if raw.host_ids.0.is_empty() {
+    if raw.host_ids.is_empty() {
         return wrong(
             "host_ids",
             "is empty: give the host id in each lockspace, or leave the member out".into(),
         );
     }
     let mut host_ids = BTreeMap::new();
-    for (lockspace, host_id) in raw.host_ids.0 {
+    for (lockspace, host_id) in raw.host_ids {
         if !lockspaces.contains(&lockspace) {
             return wrong("host_ids", format!("has `{lockspace}`, which `lockspaces` does not name"));
         }

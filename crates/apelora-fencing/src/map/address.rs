@@ -57,7 +57,7 @@ impl Address {
             return Err(AddressError::More);
         }
         let (host, port) = if let Ok(bare) = text.parse::<Ipv6Addr>() {
-            (Host::Ip(canonical(bare.into())), None)
+            (Host::Ip(bare.to_canonical()), None)
         } else if let Some(rest) = text.strip_prefix('[') {
             let (inner, after) = rest.split_once(']').ok_or(AddressError::Host)?;
             let ip: Ipv6Addr = inner.parse().map_err(|_| AddressError::Host)?;
@@ -65,7 +65,7 @@ impl Address {
                 "" => None,
                 _ => Some(after.strip_prefix(':').ok_or(AddressError::Host)?),
             };
-            (Host::Ip(canonical(ip.into())), port)
+            (Host::Ip(ip.to_canonical()), port)
         } else {
             match text.split_once(':') {
                 Some((host, port)) => (name_or_v4(host)?, Some(port)),
@@ -103,13 +103,6 @@ impl Address {
     /// Whether both addresses have the same host. The ports may differ.
     pub(crate) fn same_host(&self, other: &Self) -> bool {
         self.host == other.host
-    }
-}
-
-fn canonical(ip: IpAddr) -> IpAddr {
-    match ip {
-        IpAddr::V6(v6) => v6.to_ipv4_mapped().map_or(ip, IpAddr::V4),
-        IpAddr::V4(_) => ip,
     }
 }
 

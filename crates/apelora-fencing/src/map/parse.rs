@@ -1,17 +1,16 @@
 //! Parses the map file as strict JSON and checks its entries.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
-use serde::Deserialize;
-use serde::de::{Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use super::{Access, Address, BmcMap, CipherSuite, MapEntry, MapError, MapSha, SecretName};
+use super::{Access, Address, BmcMap, CipherSuite, MapEntry, MapError, MapSha, Provider, SecretName};
 use crate::identity::{ByteOrder, MappedIdentity, SystemUuid};
 use crate::name::MemberName;
+use crate::strict_json::{self, UniqueKeys};
 
 const MAX_BYTES: usize = 4 << 20;
 const HTTPS_PORT: u16 = 443;
@@ -26,18 +25,18 @@ const SYSTEM_PREFIX: &str = "/redfish/v1/Systems/";
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawMap {
-    members: RawMembers,
+    #[serde(deserialize_with = "unique_members")]
+    members: Vec<(String, RawEntry)>,
 }
 
-/// The members in file order.
-///
-/// A duplicate key is an error here, whereas `serde_json` would silently keep the last value.
-struct RawMembers(Vec<(String, RawEntry)>);
+fn unique_members<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<(String, RawEntry)>, D::Error> {
+    d.deserialize_map(UniqueKeys::new("an object of members by name", "member "))
+}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawEntry {
-    provider: RawProvider,
+    provider: Provider,
     address: String,
     system: Option<String>,
     user: Option<String>,
@@ -56,56 +55,18 @@ struct RawEntry {
     second: Option<Box<Self>>,
 }
 
-fn present<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<serde_json::Value>, D::Error> {
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<serde_json::Value>, D::Error> {
     serde_json::Value::deserialize(from).map(Some)
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum RawProvider {
-    Redfish,
-    Ipmi,
-    Maas,
-    Lima,
-}
-
-impl<'de> Deserialize<'de> for RawMembers {
-    fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Members;
-        impl<'de> Visitor<'de> for Members {
-            type Value = RawMembers;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object of members by name")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RawMembers, A::Error> {
-                let mut members: Vec<(String, RawEntry)> = Vec::new();
-                let mut seen = std::collections::BTreeSet::new();
-                while let Some(name) = map.next_key::<String>()? {
-                    if !seen.insert(name.clone()) {
-                        return Err(A::Error::custom(format_args!("member `{name}` is there twice")));
-                    }
-                    members.push((name, map.next_value()?));
-                }
-                Ok(RawMembers(members))
-            }
-        }
-        d.deserialize_map(Members)
-    }
 }
 
 pub(super) fn parse(bytes: &[u8], never_stop: &[String]) -> Result<BmcMap, MapError> {
     if bytes.len() > MAX_BYTES {
         return Err(MapError::TooLarge(bytes.len()));
     }
-    let mut json = serde_json::Deserializer::from_slice(bytes);
-    let raw: RawMap =
-        serde_path_to_error::deserialize(&mut json).map_err(|e| MapError::Json(e.to_string()))?;
-    json.end().map_err(|e| MapError::Json(e.to_string()))?;
+    let raw: RawMap = strict_json::from_slice(bytes).map_err(MapError::Json)?;
 
     let mut members = BTreeMap::new();
-    for (name, raw) in raw.members.0 {
+    for (name, raw) in raw.members {
         let entry = check_entry(&name, raw, never_stop)?;
         members.insert(MemberName::from(name.as_str()), Arc::new(entry));
     }
@@ -129,10 +90,6 @@ impl EntryChecker<'_> {
 
     fn unused<T>(&self, key: &'static str, value: Option<&T>) -> Result<(), MapError> {
         value.map_or(Ok(()), |_| self.wrong(key, "does not apply to this provider; remove it"))
-    }
-
-    fn unused_with_pin(&self, ca_file: Option<&String>) -> Result<(), MapError> {
-        ca_file.map_or(Ok(()), |_| self.wrong("ca_file", "has no effect with certificate_sha256; remove one"))
     }
 
     fn address(&self, text: &str, port: u16) -> Result<Address, MapError> {
@@ -174,10 +131,8 @@ impl EntryChecker<'_> {
     }
 
     fn node(&self, value: Option<&str>) -> Result<Option<Uuid>, MapError> {
-        let node = value.map(|text| text.parse::<SystemUuid>().map(|uuid| uuid.encoded(ByteOrder::Rfc4122)));
-        node.transpose()
-            .map(|bytes| bytes.map(Uuid::from_bytes))
-            .or_else(|_| self.wrong("node", "must be the UUID of a node of the Bare Metal API"))
+        let node = value.map(|text| text.parse::<SystemUuid>().map(SystemUuid::to_uuid));
+        node.transpose().or_else(|_| self.wrong("node", "must be the UUID of a node of the Bare Metal API"))
     }
 
     fn system(&self, value: Option<String>) -> Result<Option<String>, MapError> {
@@ -262,7 +217,7 @@ fn is_segment(s: &str) -> bool {
 fn check_entry(member: &str, mut raw: RawEntry, never_stop: &[String]) -> Result<MapEntry, MapError> {
     let e = EntryChecker { member };
     let Some(mut second) = raw.second.take() else { return check_access(&e, raw, never_stop) };
-    if [raw.provider, second.provider].contains(&RawProvider::Lima) {
+    if [raw.provider, second.provider].contains(&Provider::Lima) {
         return e.wrong("second", "does not apply to a lab VM; remove it");
     }
     if second.uuid.is_some() || second.node.is_some() || second.second.is_some() {
@@ -275,67 +230,54 @@ fn check_entry(member: &str, mut raw: RawEntry, never_stop: &[String]) -> Result
 }
 
 fn check_access(e: &EntryChecker<'_>, raw: RawEntry, never_stop: &[String]) -> Result<MapEntry, MapError> {
-    let member = e.member;
-    if member.is_empty() || member.len() > 255 || member.contains(|c: char| c.is_control() || c == '/') {
+    if !MemberName::is_valid(e.member) {
         return e.wrong("members", "has a name that no cluster member can have");
     }
     let node = e.node(raw.node.as_deref())?;
-    match raw.provider {
-        RawProvider::Redfish => {
+    let (access, identity) = match raw.provider {
+        Provider::Redfish => {
             e.unused("kg_secret", raw.kg_secret.as_ref())?;
             e.unused("cipher_suites", raw.cipher_suites.as_ref())?;
-            if raw.certificate_sha256.is_some() {
-                e.unused_with_pin(raw.ca_file.as_ref())?;
+            if raw.certificate_sha256.is_some() && raw.ca_file.is_some() {
+                return e.wrong("ca_file", "has no effect with certificate_sha256; remove one");
             }
-            Ok(MapEntry {
-                access: Access::Redfish {
-                    address: e.address(&raw.address, HTTPS_PORT)?,
-                    system: e.system(raw.system)?,
-                    user: e.user(raw.user, 255)?,
-                    secret: e.secret("secret", e.required("secret", raw.secret)?)?,
-                    ca_file: e.ca_file(raw.ca_file)?,
-                    certificate_sha256: e.pins(raw.certificate_sha256)?,
-                },
-                identity: MappedIdentity::Exact(e.uuid(raw.uuid)?),
-                node,
-                second: None,
-            })
+            let access = Access::Redfish {
+                address: e.address(&raw.address, HTTPS_PORT)?,
+                system: e.system(raw.system)?,
+                user: e.user(raw.user, 255)?,
+                secret: e.secret("secret", e.required("secret", raw.secret)?)?,
+                ca_file: e.ca_file(raw.ca_file)?,
+                certificate_sha256: e.pins(raw.certificate_sha256)?,
+            };
+            (access, MappedIdentity::Exact(e.uuid(raw.uuid)?))
         }
-        RawProvider::Ipmi => {
+        Provider::Ipmi => {
             e.unused("system", raw.system.as_ref())?;
             e.unused("ca_file", raw.ca_file.as_ref())?;
             e.unused("certificate_sha256", raw.certificate_sha256.as_ref())?;
-            Ok(MapEntry {
-                access: Access::Ipmi {
-                    address: e.address(&raw.address, IPMI_PORT)?,
-                    user: e.user(raw.user, 16)?,
-                    secret: e.secret("secret", e.required("secret", raw.secret)?)?,
-                    kg_secret: raw.kg_secret.map(|k| e.secret("kg_secret", k)).transpose()?,
-                    cipher_suites: e.cipher_suites(raw.cipher_suites.as_deref())?,
-                },
-                identity: MappedIdentity::AnyOrder(e.uuid(raw.uuid)?),
-                node,
-                second: None,
-            })
+            let access = Access::Ipmi {
+                address: e.address(&raw.address, IPMI_PORT)?,
+                user: e.user(raw.user, 16)?,
+                secret: e.secret("secret", e.required("secret", raw.secret)?)?,
+                kg_secret: raw.kg_secret.map(|k| e.secret("kg_secret", k)).transpose()?,
+                cipher_suites: e.cipher_suites(raw.cipher_suites.as_deref())?,
+            };
+            (access, MappedIdentity::AnyOrder(e.uuid(raw.uuid)?))
         }
-        RawProvider::Maas => {
+        Provider::Maas => {
             e.unused("user", raw.user.as_ref())?;
             e.unused("kg_secret", raw.kg_secret.as_ref())?;
             e.unused("cipher_suites", raw.cipher_suites.as_ref())?;
             e.unused("certificate_sha256", raw.certificate_sha256.as_ref())?;
-            Ok(MapEntry {
-                access: Access::Maas {
-                    address: e.address(&raw.address, MAAS_PORT)?,
-                    system: e.system_id(raw.system)?,
-                    secret: e.secret("secret", e.required("secret", raw.secret)?)?,
-                    ca_file: e.ca_file(raw.ca_file)?,
-                },
-                identity: MappedIdentity::Exact(e.uuid(raw.uuid)?),
-                node,
-                second: None,
-            })
+            let access = Access::Maas {
+                address: e.address(&raw.address, MAAS_PORT)?,
+                system: e.system_id(raw.system)?,
+                secret: e.secret("secret", e.required("secret", raw.secret)?)?,
+                ca_file: e.ca_file(raw.ca_file)?,
+            };
+            (access, MappedIdentity::Exact(e.uuid(raw.uuid)?))
         }
-        RawProvider::Lima => {
+        Provider::Lima => {
             for (key, value) in [
                 ("system", &raw.system),
                 ("user", &raw.user),
@@ -356,14 +298,10 @@ fn check_access(e: &EntryChecker<'_>, raw: RawEntry, never_stop: &[String]) -> R
             if never_stop.contains(&vm) {
                 return e.wrong("address", format!("{vm} serves the storage and is never stopped"));
             }
-            Ok(MapEntry {
-                access: Access::Lima { vm: vm.clone() },
-                identity: MappedIdentity::LabName(vm),
-                node,
-                second: None,
-            })
+            (Access::Lima { vm: vm.clone() }, MappedIdentity::LabName(vm))
         }
-    }
+    };
+    Ok(MapEntry { access, identity, node, second: None })
 }
 
 /// Returns an error if the entries of two members use the same BMC or could refer to the same server.

@@ -8,7 +8,7 @@ const NOW: DbTime = Duration::from_secs(1_000);
 
 fn store() -> (MemoryStore, (Epoch, HolderId)) {
     let mut store = MemoryStore::new(&Limits::PRODUCTION);
-    let holder = HolderId(uuid::Uuid::from_u128(1));
+    let holder = HolderId(Uuid::from_u128(1));
     let epoch = store.campaign(NOW, holder).unwrap();
     let member = StoredMember { incarnation: Incarnation(1), ..StoredMember::default() };
     store.members.insert("a".into(), member);
@@ -17,7 +17,7 @@ fn store() -> (MemoryStore, (Epoch, HolderId)) {
 
 fn intent() -> Write {
     Write::Intent(Intent {
-        record: RecordId(uuid::Uuid::from_u128(7)),
+        record: RecordId(Uuid::from_u128(7)),
         member: "a".into(),
         incarnation: Incarnation(1),
         uuid: None,
@@ -43,7 +43,7 @@ fn a_permit_under_another_map_is_refused() {
     for (map, answer) in [(2, refused(ReasonCode::MappingChanged)), (1, Ok(Committed::Done))] {
         let (mut store, me) = store();
         assert!(store.commit(NOW, me, &intent()).0.is_ok());
-        let record = RecordId(uuid::Uuid::from_u128(7));
+        let record = RecordId(Uuid::from_u128(7));
         let request = PermitRequest::new(record, MapSha::from_bytes([map; 32]), BootTime::default());
         assert_eq!(store.commit(NOW, me, &Write::Permit(request)).0, answer);
     }
@@ -52,7 +52,7 @@ fn a_permit_under_another_map_is_refused() {
 #[test]
 fn the_lease_row_is_taken_over_only_after_its_end_and_with_a_new_epoch() {
     let (mut store, me) = store();
-    let other = HolderId(uuid::Uuid::from_u128(2));
+    let other = HolderId(Uuid::from_u128(2));
     let end = NOW + Limits::PRODUCTION.lease_ttl;
     assert_eq!(store.campaign(end, other), None);
     assert_eq!(store.campaign(end + Duration::from_nanos(1), other), Some(Epoch(me.0.0 + 1)));

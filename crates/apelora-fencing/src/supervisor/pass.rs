@@ -9,7 +9,7 @@ use crate::event::{Effect, Pass, StepDownCause};
 use crate::guard::MemberCounts;
 use crate::map::MapState;
 use crate::name::MemberName;
-use crate::power_off::PowerOff;
+use crate::power_off::{Context, PowerOff};
 use crate::reason::ReasonCode;
 use crate::record::{Boot, MemberRow, Persisted};
 use crate::supervisor::{LatestPass, Supervisor};
@@ -73,7 +73,7 @@ impl Supervisor {
             // Nothing new starts, and a power-off in preparation ends.
             None => {
                 let mut cx =
-                    Self::context(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+                    Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
                 if let Some(power_off) = &mut self.power_off {
                     power_off.on_pass(&mut cx, ticket, Err(ReasonCode::StoreUnreadable));
                 }
@@ -193,7 +193,8 @@ impl Supervisor {
             healing: pass.healing,
             stored,
             map: pass.map,
-            judged: Arc::new((world, decision)),
+            world: Arc::new(world),
+            decision: Arc::new(decision),
             judged_at: now,
         };
         self.remember_possible_swaps(&latest);
@@ -362,7 +363,7 @@ impl Supervisor {
             let covered = self.leadership.deadline.earlier(self.limits.lease_for_send());
             Ok((asked + self.limits.permit_valid).min(covered))
         };
-        let mut cx = Self::context(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         power_off.on_pass(&mut cx, pass.ticket, guards);
     }
 
@@ -381,7 +382,7 @@ impl Supervisor {
         };
         let same_map = pass.map.sha() == Some(open.map);
         let entry = self.allowed_entry(&pass.map, &open.member).filter(|_| same_map).cloned();
-        let mut cx = Self::context(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         self.sessions.close(&mut cx, &open.member);
         self.power_off = Some(PowerOff::adopt(open, entry, &mut cx));
     }

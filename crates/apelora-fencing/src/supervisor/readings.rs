@@ -62,7 +62,7 @@ impl Supervisor {
                 continue;
             };
             let target = Target { member: member.clone(), entry: entry.clone(), map: sha };
-            let mut cx = Self::context(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+            let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
             self.sessions.start(&mut cx, target, ReadPurpose::Recheck);
         }
     }
@@ -70,12 +70,12 @@ impl Supervisor {
     /// Handles the result of a BMC reading that is not part of a power-off.
     pub(crate) fn on_read_finished(&mut self, now: BootTime, FinishedRead { session, result }: FinishedRead) {
         let member = &session.member;
-        let facts = self.latest.as_ref().and_then(|l| l.judged.0.members.iter().find(|m| m.name == *member));
+        let facts = self.latest.as_ref().and_then(|l| l.world.members.iter().find(|m| m.name == *member));
         let different = facts.is_some_and(|facts| facts.hardware == HardwareMatch::Different);
         if let (Ok(reading), false) = (&result, different) {
             self.handle_power_state(now, member, reading.power());
         }
-        let row = self.latest.as_ref().and_then(|l| l.stored.members.get(member));
+        let row = self.stored_row(member);
         let incarnation = row.map(|r| r.incarnation);
         let distrusted = row.is_some_and(|r| r.distrusted);
         let tracked = self.tracker.member_mut(member);
@@ -91,12 +91,7 @@ impl Supervisor {
                     (None, _) => ClusterStatus::Unknown,
                 };
                 let context = DrillContext { cluster, distrusted };
-                let result =
-                    result.and_then(
-                        |reading| {
-                            if different { Err(ReasonCode::HardwareMismatch) } else { Ok(reading) }
-                        },
-                    );
+                let result = if different { result.and(Err(ReasonCode::HardwareMismatch)) } else { result };
                 if let Some(check) = self.drill.on_result(member, &result, &context, now, &self.limits) {
                     // Only the latest finding counts.
                     self.writes.pending.checks.retain(|c| c.member != *member);
@@ -124,16 +119,9 @@ impl Supervisor {
             return;
         };
         let member_in_progress = self.power_off.as_ref().map(|e| &e.member);
-        let mut cx = Context {
-            now,
-            limits: &self.limits,
-            tickets: &mut self.last_ticket,
-            writes: &mut self.writes,
-            effects,
-        };
+        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         // The longest wait goes first, so slow BMCs cannot block the others forever.
-        let watches = self.tracker.members.iter().filter_map(|(member, t)| Some((member, t.watch.as_ref()?)));
-        let mut due: Vec<_> = watches.filter(|(_, w)| now >= w.next_read_at).collect();
+        let mut due: Vec<_> = self.tracker.watches().filter(|(_, w)| now >= w.next_read_at).collect();
         due.sort_by_key(|(_, w)| w.next_read_at);
         for (member, watch) in due {
             let full = self.sessions.count(ReadPurpose::Watch) >= self.limits.watch_at_most;

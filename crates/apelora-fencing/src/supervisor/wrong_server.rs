@@ -84,7 +84,7 @@ impl Supervisor {
         latest: &'a LatestPass,
     ) -> Option<&'a MemberName> {
         let unverified =
-            || latest.judged.0.members.iter().filter(|facts| facts.hardware != HardwareMatch::Verified);
+            || latest.world.members.iter().filter(|facts| facts.hardware != HardwareMatch::Verified);
         if !unverified().any(|facts| facts.name == *member) {
             return None;
         }
