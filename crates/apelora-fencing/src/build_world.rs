@@ -48,17 +48,17 @@ pub(crate) fn build_world(pass: &Pass, stored: &Persisted, inputs: &WorldInputs<
         let (row, entry) = (stored.members.get(name), pass.map.entry(name));
         let mut facts = member_facts(name, listed, entry, row, inputs);
         facts.second_view_agrees = witness.is_some_and(|w| w.status(name) == facts.status.as_ref());
-        let own = row.and_then(|row| row.hardware);
-        let compared = compare_hardware(own.filter(|own| !shared.contains(own)), entry);
+        let own_uuid = row.and_then(|row| row.hardware);
+        let compared = compare_hardware(own_uuid.filter(|own_uuid| !shared.contains(own_uuid)), entry);
         // A member that never reported its UUID may be mapped to a UUID that another member reported as its
         // own.
-        let is_of_another = compared == HardwareMatch::Unverified
+        let belongs_to_other = compared == HardwareMatch::Unverified
             && entry.and_then(|entry| entry.identity.uuid()).is_some_and(|mapped| {
                 let mut others =
                     reported.iter().filter(|(other, uuid)| *other != name && !shared.contains(uuid));
                 others.any(|(_, uuid)| uuid.could_be(mapped))
             });
-        facts.hardware = if is_of_another { HardwareMatch::Different } else { compared };
+        facts.hardware = if belongs_to_other { HardwareMatch::Different } else { compared };
         facts.with_last_send(stored, row, entry)
     });
     World {
@@ -93,7 +93,7 @@ fn member_facts(
     let pause = tracked.and_then(|t| t.bmc_pause).filter(|(_, until)| inputs.now < *until);
     MemberFacts {
         failure_domain: listed.and_then(|l| l.failure_domain.clone()),
-        offline_for: offline_for.map(|(since, asked)| asked.since(since)),
+        offline_for: offline_for.map(|(since, view_at)| view_at.since(since)),
         mapped: entry.is_some(),
         lab_refused: entry.is_some() && !inputs.settings.may_use(entry),
         own_host: inputs.settings.own_host.as_ref() == Some(name),
@@ -124,13 +124,13 @@ fn shared_hardware(reported: &[(&MemberName, SystemUuid)]) -> BTreeSet<SystemUui
 }
 
 /// Compares the hardware UUID that a member reports with the UUID in its BMC map entry.
-fn compare_hardware(own: Option<SystemUuid>, entry: Option<&Arc<MapEntry>>) -> HardwareMatch {
+fn compare_hardware(own_uuid: Option<SystemUuid>, entry: Option<&Arc<MapEntry>>) -> HardwareMatch {
     let Some(entry) = entry else { return HardwareMatch::Unverified };
-    match (own, entry.identity.uuid()) {
+    match (own_uuid, entry.identity.uuid()) {
         // Lab VMs are identified by name.
         (_, None) => HardwareMatch::Verified,
         (None, Some(_)) => HardwareMatch::Unverified,
-        (Some(own), Some(mapped)) if own.could_be(mapped) => HardwareMatch::Verified,
+        (Some(own_uuid), Some(mapped)) if own_uuid.could_be(mapped) => HardwareMatch::Verified,
         (Some(_), Some(_)) => HardwareMatch::Different,
     }
 }
@@ -146,13 +146,13 @@ impl MemberFacts {
         entry: Option<&Arc<MapEntry>>,
     ) -> Self {
         let uuid = entry.and_then(|e| e.identity.uuid());
-        let to_it =
+        let sends =
             stored.sends.iter().filter(|s| s.member == self.name || (uuid.is_some() && s.uuid == uuid));
         // Skip the open record, or its permit would block its own request. Other power-offs wait for that
         // record to close anyway.
-        self.last_send = to_it.filter(|s| !s.open).map(|s| s.age).min();
+        self.last_send = sends.filter(|s| !s.open).map(|s| s.age).min();
         let online = row.and_then(|r| r.last_online);
-        let since = |ago: Option<Duration>| ago.zip(online).is_some_and(|(ago, online)| online < ago);
+        let since = |age: Option<Duration>| age.zip(online).is_some_and(|(age, online)| online < age);
         self.online_since_send = since(self.last_send);
         self.online_since_gap = since(stored.history_gap);
         self

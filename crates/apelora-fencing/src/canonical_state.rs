@@ -42,18 +42,18 @@ pub trait StateSink {
 struct RelativeClock(BootTime);
 
 impl RelativeClock {
-    /// The time since `at`, capped at `most`.
-    fn age(self, at: BootTime, most: Duration) -> u64 {
-        nanos(self.0.since(at).min(most))
+    /// The time since `at`, capped at `cap`.
+    fn age(self, at: BootTime, cap: Duration) -> u64 {
+        nanos(self.0.since(at).min(cap))
     }
 
-    /// The time until `at`, capped at `most`; zero if it has passed.
-    fn left(self, at: BootTime, most: Duration) -> u64 {
-        nanos(at.since(self.0).min(most))
+    /// The time until `at`, capped at `cap`; zero if it has passed.
+    fn remaining(self, at: BootTime, cap: Duration) -> u64 {
+        nanos(at.since(self.0).min(cap))
     }
 
-    fn option_left(self, at: Option<BootTime>, most: Duration) -> u64 {
-        at.map_or(0, |at| 1 + self.left(at, most))
+    fn optional_remaining(self, at: Option<BootTime>, cap: Duration) -> u64 {
+        at.map_or(0, |at| 1 + self.remaining(at, cap))
     }
 }
 
@@ -62,14 +62,14 @@ fn nanos(d: Duration) -> u64 {
 }
 
 impl Supervisor {
-    /// Feeds `c` with all state that affects the supervisor's future behaviour.
-    pub fn hash_state(&self, at: BootTime, c: &mut impl StateSink) {
+    /// Feeds `sink` with all state that affects the supervisor's future behaviour.
+    pub fn hash_state(&self, at: BootTime, sink: &mut impl StateSink) {
         let Self {
             limits,
             settings: _,
             leadership,
-            acts_from,
-            over,
+            active_from,
+            stepped_down,
             last_ticket: _,
             awaited_pass,
             next_pass_at,
@@ -85,30 +85,30 @@ impl Supervisor {
             renewal_requested_at,
         } = self;
         let now = RelativeClock(at);
-        c.add((
-            *over,
-            now.left(leadership.deadline, limits.lease_ttl),
-            now.left(*acts_from, limits.lease_margin),
+        sink.add((
+            *stepped_down,
+            now.remaining(leadership.deadline, limits.lease_ttl),
+            now.remaining(*active_from, limits.lease_margin),
         ));
-        let passing = awaited_pass
+        let pass_state = awaited_pass
             .map(|(ticket, began)| (ticket > *stale_passes, now.age(began, limits.pass_deadline)));
-        c.add((
-            passing,
-            now.left(*next_pass_at, limits.pass_interval),
-            now.option_left(*wake_at, limits.pass_deadline),
+        sink.add((
+            pass_state,
+            now.remaining(*next_pass_at, limits.pass_interval),
+            now.optional_remaining(*wake_at, limits.pass_deadline),
         ));
-        c.add(renewal_requested_at.is_some_and(|at| now.0.since(at) < limits.lease_statement));
-        self.hash_tracker(tracker, now, c);
-        hash_write_queue(writes, c);
+        sink.add(renewal_requested_at.is_some_and(|at| now.0.since(at) < limits.lease_statement));
+        self.hash_tracker(tracker, now, sink);
+        hash_write_queue(writes, sink);
         if let Some(power_off) = power_off {
-            hash_power_off(power_off, awaited_pass.map(|(ticket, _)| ticket), now, limits, c);
+            hash_power_off(power_off, awaited_pass.map(|(ticket, _)| ticket), now, limits, sink);
         }
         let ReadSessions { by_ticket } = sessions;
         for ReadSession { member, purpose, entry: _, is_open } in by_ticket.values() {
-            c.add_for(member, ("session", purpose, is_open));
+            sink.add_for(member, ("session", purpose, is_open));
         }
         if let Some(latest) = latest {
-            hash_latest(latest, c);
+            hash_latest(latest, sink);
         }
     }
 
@@ -116,14 +116,15 @@ impl Supervisor {
         &self,
         MemberTracker { members, series_view_at, latest_view_at: _, database_leader: _ }: &MemberTracker,
         now: RelativeClock,
-        c: &mut impl StateSink,
+        sink: &mut impl StateSink,
     ) {
         let limits = &self.limits;
-        c.add(series_view_at.map(|at| now.age(at, limits.pass_gap() + limits.permit_valid)));
+        sink.add(series_view_at.map(|at| now.age(at, limits.pass_gap() + limits.permit_valid)));
         // Offline durations are compared with the grace period. Once they exceed it, only their order
         // matters.
         let length = |tracked: &TrackedMember| Some(series_view_at.as_ref()?.since(tracked.offline_since?));
-        let ripe: Vec<_> = members.values().filter_map(length).filter(|l| *l >= limits.fence_after).collect();
+        let past_grace: Vec<_> =
+            members.values().filter_map(length).filter(|l| *l >= limits.fence_after).collect();
         for (member, tracked) in members {
             // `last_audited` is left out: it only controls when a refusal is audited again.
             let TrackedMember {
@@ -141,38 +142,49 @@ impl Supervisor {
                 swap_suspect,
             } = tracked;
             if swap_suspect.is_some() {
-                c.add_for(member, "may be swapped");
+                sink.add_for(member, "may be swapped");
             }
             if let Some(at) = unlocked_at.filter(|at| now.0.since(*at) <= limits.unlock_pause) {
-                c.add_for(member, ("unlocked", now.age(at, limits.unlock_pause)));
+                sink.add_for(member, ("unlocked", now.age(at, limits.unlock_pause)));
             }
             let offline = length(tracked).map(|l| nanos(l.min(limits.fence_after)));
-            let elders = length(tracked).map(|l| ripe.iter().filter(|other| **other > l).count());
-            let begun = offline_since.map(|at| now.age(at, limits.fence_after));
-            let pause = bmc_pause.map(|(_, until)| now.left(until, limits.pause_credential));
-            c.add_for(
+            let rank = length(tracked).map(|l| past_grace.iter().filter(|other| **other > l).count());
+            let offline_age = offline_since.map(|at| now.age(at, limits.fence_after));
+            let pause = bmc_pause.map(|(_, until)| now.remaining(until, limits.pause_credential));
+            sink.add_for(
                 member,
-                ("track", offline, elders.filter(|_| ripe.len() > 1), begun, pause, rechecked_at.is_some()),
+                (
+                    "track",
+                    offline,
+                    rank.filter(|_| past_grace.len() > 1),
+                    offline_age,
+                    pause,
+                    rechecked_at.is_some(),
+                ),
             );
-            let read = rechecked_at.max(off_at).map(|at| now.age(at, limits.recheck_every));
+            let read = rechecked_at.max(off_at).map(|at| now.age(at, limits.recheck_interval));
             // The time at which a member fell silent matters only relative to earlier power-offs.
             let silence = match reachability {
                 Reachability::Silent { since, answered } => {
-                    let with = self.sends_before(*since);
-                    Some((answered, with, (with > 0).then(|| now.age(*since, limits.silent_after_send))))
+                    let sends = self.sends_before(*since);
+                    Some((answered, sends, (sends > 0).then(|| now.age(*since, limits.silent_after_send))))
                 }
                 Reachability::Answers | Reachability::Unknown => None,
             };
             let reachability = (silence, std::mem::discriminant(&tracked.reachability));
             if let Some(at) = power_back_at {
-                c.add_for(member, ("power back", now.age(*at, limits.recheck_every)));
+                sink.add_for(member, ("power back", now.age(*at, limits.recheck_interval)));
             }
             let off_since = (away_since.is_some(), off_at.is_some(), off_at > away_since);
-            c.add_for(member, (off_since, read, reachability));
+            sink.add_for(member, (off_since, read, reachability));
             if let Some(Watch { streak, next_read_at, entry: _ }) = watch {
-                c.add_for(
+                sink.add_for(
                     member,
-                    ("watch", now.left(*next_read_at, limits.watch_every), hash_streak(streak, now, limits)),
+                    (
+                        "watch",
+                        now.remaining(*next_read_at, limits.slow_recheck_interval),
+                        streak_key(streak, now, limits),
+                    ),
                 );
             }
         }
@@ -181,14 +193,14 @@ impl Supervisor {
     /// Counts the power-offs sent shortly before `since`, the time at which a member fell silent.
     fn sends_before(&self, since: BootTime) -> usize {
         let Some(latest) = &self.latest else { return 0 };
-        let sent = latest.stored.sends.iter().map(|send| latest.judged_at.earlier(send.age));
+        let sent = latest.stored.sends.iter().map(|send| latest.decided_at.earlier(send.age));
         sent.filter(|at| since >= *at && since.since(*at) <= self.limits.silent_after_send).count()
     }
 }
 
-fn hash_streak(streak: &OffStreak, now: RelativeClock, limits: &Limits) -> u64 {
+fn streak_key(streak: &OffStreak, now: RelativeClock, limits: &Limits) -> u64 {
     // The time until a second reading of Off counts; zero if it would count now.
-    now.option_left(streak.second_from(limits), limits.off_gap_watched)
+    now.optional_remaining(streak.second_reading_from(limits), limits.off_gap_watched)
 }
 
 /// Returns how a power-off that ends with `reason` affects later decisions.
@@ -199,38 +211,43 @@ fn reason_effects(reason: ReasonCode) -> (Option<Duration>, bool) {
     (PowerOff::pause_after(reason, &Limits::PRODUCTION), reason == ReasonCode::PersonConfirmed)
 }
 
-fn hash_write(write: &Write, c: &mut impl StateSink) {
-    c.add(std::mem::discriminant(write));
+fn hash_write(write: &Write, sink: &mut impl StateSink) {
+    sink.add(std::mem::discriminant(write));
     match write {
-        Write::Observed(seen) => {
-            seen.iter().for_each(|o| c.add_for(&o.member, ("observed", std::mem::discriminant(&o.seen))));
+        Write::Observed(observations) => {
+            observations
+                .iter()
+                .for_each(|o| sink.add_for(&o.member, ("observed", std::mem::discriminant(&o.seen))));
         }
-        Write::Boots(signs) => signs.iter().for_each(|(member, sign)| c.add_for(member, ("boots", sign))),
+        Write::Boots(signs) => signs.iter().for_each(|(member, sign)| sink.add_for(member, ("boots", sign))),
         Write::Cluster(_) | Write::Bound(_) => {}
-        Write::Intent(intent) => c.add_for(&intent.member, ("intent", c.record(intent.record))),
-        Write::Permit(request) => c.add(c.record(request.record())),
-        Write::Adopt(record) | Write::ReadBack(record) => c.add(c.record(*record)),
+        Write::Intent(intent) => sink.add_for(&intent.member, ("intent", sink.record(intent.record))),
+        Write::Permit(request) => sink.add(sink.record(request.record())),
+        Write::Adopt(record) | Write::ReadBack(record) => sink.add(sink.record(*record)),
         Write::Final(last) => {
-            c.add((
-                c.record(last.record),
+            sink.add((
+                sink.record(last.record),
                 last.outcome,
                 last.sent,
                 last.proof.is_some(),
                 reason_effects(last.reason),
             ));
         }
-        Write::Proof(new) => c.add_for(&new.member, ("proof", new.incarnation)),
-        Write::Withdraw(w) => c.add_for(&w.member, ("withdraw", w.incarnation)),
-        Write::Refused(refusals) => refusals.iter().for_each(|r| c.add_for(&r.member, "refused")),
-        Write::Checked(checks) => checks.iter().for_each(|k| c.add_for(&k.member, ("checked", k.found))),
-        Write::RecoveryStarted { member, incarnation } => c.add_for(member, ("recovery", incarnation)),
+        Write::Proof(new) => sink.add_for(&new.member, ("proof", new.incarnation)),
+        Write::Withdraw(w) => sink.add_for(&w.member, ("withdraw", w.incarnation)),
+        Write::Refused(refusals) => refusals.iter().for_each(|r| sink.add_for(&r.member, "refused")),
+        Write::Checked(checks) => checks.iter().for_each(|k| sink.add_for(&k.member, ("checked", k.found))),
+        Write::RecoveryStarted { member, incarnation } => sink.add_for(member, ("recovery", incarnation)),
         Write::SeenAlive { member, incarnation, kind } => {
-            c.add_for(member, ("seen alive", incarnation, kind));
+            sink.add_for(member, ("seen alive", incarnation, kind));
         }
     }
 }
 
-fn hash_write_queue(WriteQueue { pending, in_flight, must_read_again }: &WriteQueue, c: &mut impl StateSink) {
+fn hash_write_queue(
+    WriteQueue { pending, in_flight, must_read_again }: &WriteQueue,
+    sink: &mut impl StateSink,
+) {
     let PendingWrites {
         record,
         observed,
@@ -243,19 +260,19 @@ fn hash_write_queue(WriteQueue { pending, in_flight, must_read_again }: &WriteQu
         checks,
         refusals,
     } = pending;
-    c.add((*must_read_again, in_flight.is_some(), record.is_some(), checks.len(), cluster.is_some()));
+    sink.add((*must_read_again, in_flight.is_some(), record.is_some(), checks.len(), cluster.is_some()));
     for write in in_flight.iter().map(|(_, write)| write).chain(record) {
-        hash_write(write, c);
+        hash_write(write, sink);
     }
     observed
         .iter()
-        .for_each(|(member, seen)| c.add_for(member, ("to observe", std::mem::discriminant(seen))));
-    boots.iter().for_each(|(member, sign)| c.add_for(member, ("to boot", sign)));
-    proofs.iter().for_each(|(member, new)| c.add_for(member, ("to prove", new.incarnation)));
-    withdrawals.iter().for_each(|w| c.add_for(&w.member, ("to withdraw", w.incarnation)));
-    refusals.iter().for_each(|r| c.add_for(&r.member, "to refuse"));
+        .for_each(|(member, state)| sink.add_for(member, ("to observe", std::mem::discriminant(state))));
+    boots.iter().for_each(|(member, sign)| sink.add_for(member, ("to boot", sign)));
+    proofs.iter().for_each(|(member, new)| sink.add_for(member, ("to prove", new.incarnation)));
+    withdrawals.iter().for_each(|w| sink.add_for(&w.member, ("to withdraw", w.incarnation)));
+    refusals.iter().for_each(|r| sink.add_for(&r.member, "to refuse"));
     if let Some((intent, _)) = intent {
-        c.add_for(&intent.member, "to intend");
+        sink.add_for(&intent.member, "to intend");
     }
 }
 
@@ -264,92 +281,91 @@ fn hash_power_off(
     awaited_pass: Option<crate::name::Ticket>,
     now: RelativeClock,
     limits: &Limits,
-    c: &mut impl StateSink,
+    sink: &mut impl StateSink,
 ) {
     let PowerOff { record, member, incarnation, map, started_at, seen_alive, evidence: _, phase } = power_off;
-    c.add_for(member, ("power_off", c.record(*record), incarnation));
-    c.add((map.as_bytes(), seen_alive, std::mem::discriminant(phase)));
+    sink.add_for(member, ("power_off", sink.record(*record), incarnation));
+    sink.add((map.as_bytes(), seen_alive, std::mem::discriminant(phase)));
     // For a record adopted from an earlier leader, the BMC is polled only for a limited time.
     let adopted_for = now.age(*started_at, limits.readback_deadline);
     match phase {
-        Phase::CommittingIntent(plan) | Phase::OpeningSession(plan, _) => hash_plan(plan, c),
+        Phase::CommittingIntent(plan) | Phase::OpeningSession(plan, _) => hash_plan(plan, sink),
         Phase::AwaitingPass { plan, session: _, after } => {
-            hash_plan(plan, c);
-            c.add(awaited_pass.is_some_and(|ticket| ticket > *after));
+            hash_plan(plan, sink);
+            sink.add(awaited_pass.is_some_and(|ticket| ticket > *after));
         }
         Phase::CommittingPermit { plan, session: _, permit } => {
-            hash_plan(plan, c);
-            c.add(hash_permit(permit, now, limits));
+            hash_plan(plan, sink);
+            sink.add(permit_key(permit, now, limits));
         }
-        Phase::CommittingAdoption(entry) => c.add((entry.is_some(), adopted_for)),
-        Phase::InDialogue(dialogue) => hash_dialogue(dialogue, now, limits, c),
+        Phase::CommittingAdoption(entry) => sink.add((entry.is_some(), adopted_for)),
+        Phase::InDialogue(dialogue) => hash_dialogue(dialogue, now, limits, sink),
         Phase::ReadingBack(lost) => {
-            c.add(std::mem::discriminant(lost));
+            sink.add(std::mem::discriminant(lost));
             match lost {
                 LostCommit::Preparation => {}
-                LostCommit::Adoption(entry) => c.add((entry.is_some(), adopted_for)),
-                LostCommit::Final(last) => hash_write(&Write::Final(last.clone()), c),
+                LostCommit::Adoption(entry) => sink.add((entry.is_some(), adopted_for)),
+                LostCommit::Final(last) => hash_write(&Write::Final(last.clone()), sink),
             }
         }
-        Phase::CommittingFinal(last) => hash_write(&Write::Final(last.clone()), c),
+        Phase::CommittingFinal(last) => hash_write(&Write::Final(last.clone()), sink),
     }
 }
 
-fn hash_plan(PowerOffPlan { entry: _, dry_run, was_off }: &PowerOffPlan, c: &mut impl StateSink) {
-    c.add((dry_run, was_off));
+fn hash_plan(PowerOffPlan { entry: _, dry_run, was_off }: &PowerOffPlan, sink: &mut impl StateSink) {
+    sink.add((dry_run, was_off));
 }
 
-fn hash_permit(
-    permit: &Permit,
-    now: RelativeClock,
-    limits: &Limits,
-) -> Result<u64, (Option<Duration>, bool)> {
-    permit.map(|until| now.left(until, limits.permit_valid)).map_err(reason_effects)
+fn permit_key(permit: &Permit, now: RelativeClock, limits: &Limits) -> Result<u64, (Option<Duration>, bool)> {
+    permit.map(|until| now.remaining(until, limits.permit_valid)).map_err(reason_effects)
 }
 
-fn hash_dialogue(dialogue: &Dialogue, now: RelativeClock, limits: &Limits, c: &mut impl StateSink) {
+fn hash_dialogue(dialogue: &Dialogue, now: RelativeClock, limits: &Limits, sink: &mut impl StateSink) {
     let Dialogue { entry: _, step, request, last_reading } = dialogue;
-    let waits = match step {
+    let step_state = match step {
         DialogueStep::Opening(_) | DialogueStep::Reading(_) => None,
         DialogueStep::Sending { session: _, reads_off } => Some(u64::from(*reads_off)),
-        DialogueStep::Waiting(_, at) => Some(now.left(*at, limits.readback_slow)),
+        DialogueStep::Waiting(_, at) => Some(now.remaining(*at, limits.readback_slow)),
     };
     let last = match last_reading {
         LastReading::None => None,
         LastReading::Power(power) => Some(Ok(*power)),
         LastReading::Failed(reason) => Some(Err(reason_effects(*reason))),
     };
-    c.add((std::mem::discriminant(step), step.session().is_some(), waits, last));
-    c.add(std::mem::discriminant(request));
+    sink.add((std::mem::discriminant(step), step.session().is_some(), step_state, last));
+    sink.add(std::mem::discriminant(request));
     match request {
-        RequestState::Permitted { permit, was_off } => c.add((hash_permit(permit, now, limits), was_off)),
-        RequestState::Sent { permit, tries, last, was_off, after: _ } => {
+        RequestState::Permitted { permit, was_off } => sink.add((permit_key(permit, now, limits), was_off)),
+        RequestState::Sent { permit, attempts, last, was_off, after: _ } => {
             let SendReport { began: _, ended, answer, detail: _ } = last;
             let ended = now.age(*ended, limits.readback_fast_for);
-            c.add((hash_permit(permit, now, limits), tries, was_off, answer, ended));
+            sink.add((permit_key(permit, now, limits), attempts, was_off, answer, ended));
         }
         RequestState::Adopted(_) => {}
     }
     if let Some(AfterRequest { streak, read_off, read_until }) = request.after() {
-        let left = now.left(*read_until, limits.readback_deadline);
-        c.add((hash_streak(streak, now, limits), read_off, left));
+        let left = now.remaining(*read_until, limits.readback_deadline);
+        sink.add((streak_key(streak, now, limits), read_off, left));
     }
 }
 
 fn hash_latest(
-    LatestPass { view, healing, stored, map, world: _, decision: _, judged_at: _ }: &LatestPass,
-    c: &mut impl StateSink,
+    LatestPass { view, healing, stored, map, world: _, decision: _, decided_at: _ }: &LatestPass,
+    sink: &mut impl StateSink,
 ) {
-    c.add((healing, map.sha().map(|sha| *sha.as_bytes())));
+    sink.add((healing, map.sha().map(|sha| *sha.as_bytes())));
     for listed in view.iter().flat_map(ClusterView::members) {
-        c.add_for(&listed.name, ("listed", listed.status == ListedStatus::Offline, listed.status.is_alive()));
+        sink.add_for(
+            &listed.name,
+            ("listed", listed.status == ListedStatus::Offline, listed.status.is_alive()),
+        );
     }
     for (member, row) in &stored.members {
         let MemberRow { incarnation, online, boot, heartbeat, .. } = row;
-        let standing = row.standing_proof().map(|p| (p.kind, p.recovery_started));
-        c.add_for(
+        let proof = row.standing_proof().map(|p| (p.kind, p.recovery_started));
+        sink.add_for(
             member,
-            ("row", incarnation, online, standing, std::mem::discriminant(boot), heartbeat.is_some()),
+            ("row", incarnation, online, proof, std::mem::discriminant(boot), heartbeat.is_some()),
         );
     }
 }

@@ -4,7 +4,7 @@
 //! leader creates the summary after each pass, and it appears in the member list, on the member page, in
 //! `apelora fence explain` and in the worker's log.
 
-mod cause;
+mod reason_text;
 mod restarts;
 
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::time::in_words;
 use crate::view::{EvacuationStatus, Healing, ListedStatus};
 use crate::world::{HardwareMatch, MemberFacts, World};
 
-use cause::{lasting_reason, passing_reason, what_to_check};
+use reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
 use restarts::RestartSummary;
 
 /// The state of a member.
@@ -89,8 +89,9 @@ impl MemberState {
 
     /// Parses the name of a member state. Returns `Unknown` if this version of Apelora does not know the
     /// name.
-    pub fn from_word(word: &str) -> Self {
-        Self::ALL.into_iter().find(|state| state.as_str() == word).unwrap_or(Self::Unknown)
+    // RENAME from_name
+    pub fn from_word(name: &str) -> Self {
+        Self::ALL.into_iter().find(|state| state.as_str() == name).unwrap_or(Self::Unknown)
     }
 }
 
@@ -161,6 +162,7 @@ impl Condition {
 
     /// Builds a fallback condition from the text of a verdict. The fallback is needed if the leader runs an
     /// older version that does not publish conditions.
+    // RENAME from_verdict
     pub fn of_verdict(sentence: &str) -> Self {
         Self::new(MemberState::Unknown, sentence.trim_end_matches('.').to_owned())
     }
@@ -175,6 +177,7 @@ impl Condition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PowerLock {
     /// Who set it.
+    // RENAME set_by
     pub by: String,
     /// Why it was set.
     pub reason: Option<String>,
@@ -200,6 +203,7 @@ pub struct Situation<'a> {
     /// The record status of the member's power-off, if one is in progress.
     pub power_off: Option<RecordStatus>,
     /// Why the member's latest power-off ended without a proof.
+    // RENAME last_failure
     pub failed: Option<ReasonCode>,
     /// Why the member's instances may not be restarted elsewhere now.
     pub obstacle: Option<&'a Obstacle>,
@@ -238,9 +242,9 @@ impl Situation<'_> {
             (Some(ListedStatus::Moved(moved)), _) => self.describe_evacuated(*moved),
             (Some(ListedStatus::Offline), _) => self.describe_silent(),
             (Some(other), _) => {
-                let word = other.as_str().escape_debug();
+                let name = other.as_str().escape_debug();
                 let sentence = format!(
-                    "the cluster reports it as \"{word}\", which this version does not know; it is not switched off"
+                    "the cluster reports it as \"{name}\", which this version does not know; it is not switched off"
                 );
                 Condition::new(MemberState::Unknown, sentence).with_needs_person(true)
             }
@@ -252,34 +256,38 @@ impl Situation<'_> {
         if self.facts.held {
             return Condition::new(MemberState::Locked, format!("running; {}", self.lock_clause()));
         }
-        let exposed = |reason: ReasonCode, why: String| {
-            let exposed = Condition::new(MemberState::Unprotected, format!("running, but {why}"));
-            exposed.with_needs_person(true).with_reason(reason.as_str())
+        let unprotected = |reason: ReasonCode, cause: String| {
+            let unprotected = Condition::new(MemberState::Unprotected, format!("running, but {cause}"));
+            unprotected.with_needs_person(true).with_reason(reason.as_str())
         };
         if self.facts.mapped && self.facts.hardware == HardwareMatch::Different {
-            let own = self.row.and_then(|row| row.hardware);
-            let own = own.map(|uuid| format!(" (its own hardware UUID is {uuid})")).unwrap_or_default();
-            let why = format!("its BMC belongs to another server{own}: correct its entry in the BMC map");
-            return exposed(ReasonCode::HardwareMismatch, why);
+            let own_uuid = self.row.and_then(|row| row.hardware);
+            let own_uuid =
+                own_uuid.map(|uuid| format!(" (its own hardware UUID is {uuid})")).unwrap_or_default();
+            let cause =
+                format!("its BMC belongs to another server{own_uuid}: correct its entry in the BMC map");
+            return unprotected(ReasonCode::HardwareMismatch, cause);
         }
         if self.facts.distrusted {
-            let why = format!(
+            let cause = format!(
                 "its BMC may belong to another server and is not trusted: correct cables, address or UUID, then \
                  `apelora bmc trust {name}`"
             );
-            return exposed(ReasonCode::Distrusted, why);
+            return unprotected(ReasonCode::Distrusted, cause);
         }
         let state = self.world.view.healing;
         if self.facts.mapped && state != Healing::Off {
-            let why = format!("if it fails, nothing restarts: {}", Obstacle::Healing(state));
-            return exposed(ReasonCode::IncusHealingOn, why);
+            let cause = format!("if it fails, nothing restarts: {}", Obstacle::Healing(state));
+            return unprotected(ReasonCode::IncusHealingOn, cause);
         }
-        let trouble = self.check.and_then(|check| check.reason.as_deref()?.parse().ok());
-        if let Some((reason, why)) = trouble.and_then(|reason| Some((reason, lasting_reason(reason)?))) {
-            let why = format!(
-                "if it fails, it cannot be switched off: {why}. On the worker's host, `apelora bmc check {name}` says more"
+        let check_error = self.check.and_then(|check| check.reason.as_deref()?.parse().ok());
+        if let Some((reason, cause)) =
+            check_error.and_then(|reason| Some((reason, persistent_reason_text(reason)?)))
+        {
+            let cause = format!(
+                "if it fails, it cannot be switched off: {cause}. On the worker's host, `apelora bmc check {name}` says more"
             );
-            return exposed(reason, why);
+            return unprotected(reason, cause);
         }
         let sentence = match status {
             ListedStatus::Blocked => "running; the cluster waits until all members have the same version",
@@ -316,44 +324,44 @@ impl Situation<'_> {
         }
         let refusals = || {
             // A BMC that belongs to another server is the most important reason.
-            let wrong = (self.facts.mapped && self.facts.hardware == HardwareMatch::Different)
+            let mismatch = (self.facts.mapped && self.facts.hardware == HardwareMatch::Different)
                 .then_some(ReasonCode::HardwareMismatch);
             let distrusted = self.facts.distrusted.then_some(ReasonCode::Distrusted);
             let dry_run = self.dry_run.then_some(ReasonCode::DryRun);
-            let first = wrong.into_iter().chain(distrusted).chain(dry_run);
+            let first = mismatch.into_iter().chain(distrusted).chain(dry_run);
             first.chain(self.verdict.findings.iter().filter_map(|finding| finding.refusal))
         };
-        let stuck = refusals()
+        let blocker = refusals()
             // Prefer the reason why the last power-off failed: it is more informative than
             // `PoweredOffRecently`.
             .filter(|reason| *reason != ReasonCode::PoweredOffRecently || self.failed.is_none())
             .chain(self.failed)
-            .find_map(|reason| Some((reason, lasting_reason(reason)?)));
+            .find_map(|reason| Some((reason, persistent_reason_text(reason)?)));
         if !left.is_zero() {
-            return match stuck {
+            return match blocker {
                 None => {
                     let left = if left.as_secs() == 0 { "a moment".to_owned() } else { in_words(left) };
                     let sentence = format!("{silent}; it is switched off in {left} unless it comes back");
                     Condition { will_be_switched_off: true, ..Condition::new(MemberState::Silent, sentence) }
                 }
-                Some((reason, why)) => {
-                    let sentence = format!("{silent}, and it cannot be switched off: {why}");
+                Some((reason, cause)) => {
+                    let sentence = format!("{silent}, and it cannot be switched off: {cause}");
                     Condition::new(MemberState::Silent, sentence).with_reason(reason.as_str())
                 }
             };
         }
-        if let Some((reason, why)) = stuck {
+        if let Some((reason, cause)) = blocker {
             let sentence = format!(
-                "NOT PROVEN OFF, {silent}: {why}. {}; if it is off: `apelora member confirm-off {name}`",
-                what_to_check(reason)
+                "NOT PROVEN OFF, {silent}: {cause}. {}; if it is off: `apelora member confirm-off {name}`",
+                inspection_hint(reason)
             );
-            let stuck = Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true);
-            return stuck.with_reason(reason.as_str());
+            let blocker = Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true);
+            return blocker.with_reason(reason.as_str());
         }
-        match refusals().find_map(|reason| Some((reason, passing_reason(reason)?))) {
-            Some((reason, why)) if self.power_off.is_none() => {
-                let waits = Condition::new(MemberState::Silent, format!("{silent}; {why}"));
-                Condition { will_be_switched_off: true, ..waits.with_reason(reason.as_str()) }
+        match refusals().find_map(|reason| Some((reason, transient_reason_text(reason)?))) {
+            Some((reason, cause)) if self.power_off.is_none() => {
+                let condition = Condition::new(MemberState::Silent, format!("{silent}; {cause}"));
+                Condition { will_be_switched_off: true, ..condition.with_reason(reason.as_str()) }
             }
             _ => Condition::new(
                 MemberState::BeingSwitchedOff,
@@ -363,22 +371,22 @@ impl Situation<'_> {
     }
 
     fn describe_booting(&self, left: Duration) -> Condition {
-        let left_words = in_words(left);
+        let left_text = in_words(left);
         let until = time_of_day(self.now + left);
-        let what = match self.row.map(|row| row.boot) {
+        let summary = match self.row.map(|row| row.boot) {
             Some(Boot::Awaited) => format!(
-                "booting, or still off: the whole cluster was down; it is not switched off until {left_words} after its \
+                "booting, or still off: the whole cluster was down; it is not switched off until {left_text} after its \
                  power is back"
             ),
             Some(Boot::Since(ago)) => format!(
-                "booting, or hanging: its power came back {} ago; it is not switched off for {left_words} more (until \
+                "booting, or hanging: its power came back {} ago; it is not switched off for {left_text} more (until \
                  {until})",
                 in_words(ago + self.age),
             ),
             // The event that started the boot is not stored yet.
-            _ => format!("booting, or hanging; it is not switched off for {left_words} more (until {until})"),
+            _ => format!("booting, or hanging; it is not switched off for {left_text} more (until {until})"),
         };
-        let sentence = format!("{what}. If it hangs: `apelora member end-boot {}`", self.facts.name);
+        let sentence = format!("{summary}. If it hangs: `apelora member end-boot {}`", self.facts.name);
         Condition::new(MemberState::Booting, sentence).with_reason(ReasonCode::Booting.as_str())
     }
 
@@ -404,22 +412,22 @@ impl Situation<'_> {
             ProofKind::LeaseDead => format!("proven off {ago} ago by its storage lease"),
             ProofKind::Person => format!("confirmed off by a person {ago} ago"),
         };
-        let restarts = RestartSummary::of(self.instances);
+        let restarts = RestartSummary::from_instances(self.instances);
         let progress = |state| {
             let sentence = format!("{off}, {}", restarts.describe());
-            Condition::new(state, sentence).with_needs_person(restarts.need_person())
+            Condition::new(state, sentence).with_needs_person(restarts.needs_person())
         };
-        let blocked = |why: &str| {
-            Condition::new(MemberState::ProvenOff, format!("{off}, {}: {why}", restarts.describe_waiting()))
+        let blocked = |cause: &str| {
+            Condition::new(MemberState::ProvenOff, format!("{off}, {}: {cause}", restarts.describe_waiting()))
         };
-        if restarts.have_ended() {
+        if restarts.is_finished() {
             progress(MemberState::ProvenOff)
         } else if self.dry_run {
-            let waits = blocked("this worker runs with --dry-run and restarts nothing");
-            waits.with_needs_person(true).with_reason(ReasonCode::DryRun.as_str())
+            let condition = blocked("this worker runs with --dry-run and restarts nothing");
+            condition.with_needs_person(true).with_reason(ReasonCode::DryRun.as_str())
         } else if let Some(obstacle) = self.obstacle {
-            let waits = blocked(&obstacle.clause(&self.facts.name));
-            waits.with_needs_person(obstacle.needs_person()).with_reason(obstacle.as_str())
+            let condition = blocked(&obstacle.clause(&self.facts.name));
+            condition.with_needs_person(obstacle.needs_person()).with_reason(obstacle.as_str())
         } else {
             progress(MemberState::RestartingElsewhere)
         }

@@ -96,8 +96,8 @@ pub fn decide(world: &World, limits: &Limits) -> Decision {
         .iter()
         .map(|member| {
             let input = GuardInput { world, member, counts: &counts, limits };
-            let findings = GUARDS.map(|(guard, judge)| {
-                let (refusal, measured) = judge(&input);
+            let findings = GUARDS.map(|(guard, evaluate)| {
+                let (refusal, measured) = evaluate(&input);
                 Finding { guard, refusal, measured }
             });
             Verdict { member: member.name.clone(), action: choose_action(&findings, &input), findings }

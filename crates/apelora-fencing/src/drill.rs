@@ -24,7 +24,7 @@ pub(crate) struct Drill {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DrillState {
     pub(crate) read_at: Option<BootTime>,
-    pub(crate) found: Option<CheckFinding>,
+    pub(crate) finding: Option<CheckFinding>,
     /// When the BMC first read Off while the cluster listed the member as Online.
     pub(crate) off_while_online_since: Option<BootTime>,
 }
@@ -36,26 +36,26 @@ impl Drill {
     ///   that the BMC contradicts the cluster.
     /// * A member that fell silent since its last reading.
     /// * The member that was read least recently.
-    pub(crate) fn due(
+    pub(crate) fn next_member(
         &self,
         now: BootTime,
         map: &BmcMap,
         limits: &Limits,
-        free: impl Fn(&MemberName) -> bool,
+        is_available: impl Fn(&MemberName) -> bool,
         away_since: impl Fn(&MemberName) -> Option<BootTime>,
     ) -> Option<MemberName> {
         let key = |member: &MemberName| {
             let state = self.members.get(member).copied().unwrap_or_default();
-            let old =
+            let is_overdue =
                 state.off_while_online_since.is_some_and(|since| now.since(since) >= limits.distrust_after);
-            let ripe = old && state.found != Some(CheckFinding::Contradiction);
+            let needs_second_reading = is_overdue && state.finding != Some(CheckFinding::Contradiction);
             // A silent member's power state shows whether it may be booting. A person who wants to confirm
             // the member off needs that state too.
             let fell_silent =
                 away_since(member).is_some_and(|since| state.read_at.is_none_or(|at| at < since));
-            (!ripe, !fell_silent, state.read_at)
+            (!needs_second_reading, !fell_silent, state.read_at)
         };
-        map.iter().map(|(member, _)| member).filter(|m| free(m)).min_by_key(|m| key(m)).cloned()
+        map.iter().map(|(member, _)| member).filter(|m| is_available(m)).min_by_key(|m| key(m)).cloned()
     }
 
     /// The pause between two BMC readings, short enough to read every BMC within `Limits::drill_round`.
@@ -80,7 +80,7 @@ impl Drill {
         let state = self.members.entry(member.clone()).or_default();
         state.read_at = Some(now);
         let first = state.off_while_online_since.take();
-        let found = match (result, context.cluster) {
+        let finding = match (result, context.cluster) {
             (Err(reason), _) => CheckFinding::Bad(*reason),
             (Ok(reading), ClusterStatus::Online { since }) if reading.power() == PowerState::Off => {
                 let at = reading.ended();
@@ -99,10 +99,10 @@ impl Drill {
             (Ok(_), _) => CheckFinding::Good,
         };
         // Report the contradiction again if a person has marked the BMC as trusted since the last report.
-        let cleared = found == CheckFinding::Contradiction && !context.distrusted;
-        let news = state.found != Some(found) || cleared;
-        state.found = Some(found);
-        news.then(|| Check { member: member.clone(), found })
+        let is_trusted_again = finding == CheckFinding::Contradiction && !context.distrusted;
+        let must_report = state.finding != Some(finding) || is_trusted_again;
+        state.finding = Some(finding);
+        must_report.then(|| Check { member: member.clone(), found: finding })
     }
 }
 

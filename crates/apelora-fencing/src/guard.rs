@@ -40,6 +40,7 @@ pub enum Guard {
     /// The member is not yet proven off.
     Proof,
     /// The member's node has no power lock.
+    // RENAME PowerLock
     Held,
     /// The member has been seen Online at least once.
     EverOnline,
@@ -99,7 +100,7 @@ pub enum MeasuredValue {
     /// A duration and its limit.
     Time {
         /// The measured duration; `None` if there is nothing to measure.
-        is: Option<Duration>,
+        value: Option<Duration>,
         /// The limit.
         limit: Duration,
     },
@@ -141,14 +142,14 @@ impl fmt::Display for Finding {
             MeasuredValue::Flag => {}
             MeasuredValue::Status(Some(status)) => write!(f, " (the cluster says {})", status.as_str())?,
             MeasuredValue::Status(None) => f.write_str(" (the cluster says nothing)")?,
-            // With a limit of zero, `is` is the remaining time of a wait.
-            MeasuredValue::Time { is: Some(is), limit } if limit.is_zero() => {
-                write!(f, " (for {:.1} s more)", is.as_secs_f64())?;
+            // With a limit of zero, `value` is the remaining time of a wait.
+            MeasuredValue::Time { value: Some(value), limit } if limit.is_zero() => {
+                write!(f, " (for {:.1} s more)", value.as_secs_f64())?;
             }
-            MeasuredValue::Time { is: Some(is), limit } => {
-                write!(f, " ({:.1} s, the limit is {:.1} s)", is.as_secs_f64(), limit.as_secs_f64())?;
+            MeasuredValue::Time { value: Some(value), limit } => {
+                write!(f, " ({:.1} s, the limit is {:.1} s)", value.as_secs_f64(), limit.as_secs_f64())?;
             }
-            MeasuredValue::Time { is: None, limit } => {
+            MeasuredValue::Time { value: None, limit } => {
                 write!(f, " (never, the limit is {:.1} s)", limit.as_secs_f64())?;
             }
             MeasuredValue::Offline { offline, total } => {
@@ -211,14 +212,14 @@ pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
     (Guard::History, history),
     (Guard::Lease, lease),
     (Guard::Mapping, mapping),
-    (Guard::Lab, |c| flag(c.member.lab_refused, ReasonCode::LabNotAllowed)),
-    (Guard::OwnHost, |c| flag(c.member.own_host, ReasonCode::OwnHost)),
+    (Guard::Lab, |input| flag(input.member.lab_refused, ReasonCode::LabNotAllowed)),
+    (Guard::OwnHost, |input| flag(input.member.own_host, ReasonCode::OwnHost)),
     (Guard::Proof, proof),
-    (Guard::Held, |c| flag(c.member.held, ReasonCode::Held)),
-    (Guard::EverOnline, |c| flag(!c.member.ever_online, ReasonCode::NeverOnline)),
+    (Guard::Held, |input| flag(input.member.held, ReasonCode::Held)),
+    (Guard::EverOnline, |input| flag(!input.member.ever_online, ReasonCode::NeverOnline)),
     (Guard::SecondView, second_view),
-    (Guard::Healing, |c| flag(c.world.view.healing != Healing::Off, ReasonCode::IncusHealingOn)),
-    (Guard::Trust, |c| flag(c.member.distrusted, ReasonCode::Distrusted)),
+    (Guard::Healing, |input| flag(input.world.view.healing != Healing::Off, ReasonCode::IncusHealingOn)),
+    (Guard::Trust, |input| flag(input.member.distrusted, ReasonCode::Distrusted)),
     (Guard::Hardware, hardware),
     (Guard::Boot, boot),
     (Guard::FailureDomain, failure_domain),
@@ -229,79 +230,86 @@ fn flag(refuses: bool, reason: ReasonCode) -> GuardResult {
     (refuses.then_some(reason), MeasuredValue::Flag)
 }
 
-fn configuration(c: &GuardInput<'_>) -> GuardResult {
-    let refuses = c.world.fence_after < c.limits.fence_after_min;
-    let measured = MeasuredValue::Time { is: Some(c.world.fence_after), limit: c.limits.fence_after_min };
+fn configuration(input: &GuardInput<'_>) -> GuardResult {
+    let refuses = input.world.fence_after < input.limits.fence_after_min;
+    let measured =
+        MeasuredValue::Time { value: Some(input.world.fence_after), limit: input.limits.fence_after_min };
     (refuses.then_some(ReasonCode::BadConfiguration), measured)
 }
 
-fn view(c: &GuardInput<'_>) -> GuardResult {
-    flag(!c.world.view.readable, ReasonCode::ViewUnreadable)
+fn view(input: &GuardInput<'_>) -> GuardResult {
+    flag(!input.world.view.readable, ReasonCode::ViewUnreadable)
 }
 
-fn member(c: &GuardInput<'_>) -> GuardResult {
+fn member(input: &GuardInput<'_>) -> GuardResult {
     // If the list is unreadable, a missing member means nothing.
-    flag(c.world.view.readable && c.member.status.is_none(), ReasonCode::NotAMember)
+    flag(input.world.view.readable && input.member.status.is_none(), ReasonCode::NotAMember)
 }
 
-fn offline(c: &GuardInput<'_>) -> GuardResult {
-    let refusal = match &c.member.status {
+fn offline(input: &GuardInput<'_>) -> GuardResult {
+    let refusal = match &input.member.status {
         None => None,
         Some(ListedStatus::Offline) => {
-            let limit = c.world.fence_after;
-            let too_short = c.member.offline_for.is_none_or(|is| is < limit);
+            let limit = input.world.fence_after;
+            let too_short = input.member.offline_for.is_none_or(|value| value < limit);
             return (
                 too_short.then_some(ReasonCode::OfflineTooShort),
-                MeasuredValue::Time { is: c.member.offline_for, limit },
+                MeasuredValue::Time { value: input.member.offline_for, limit },
             );
         }
         Some(_) => Some(ReasonCode::NotOffline),
     };
-    (refusal, MeasuredValue::Status(c.member.status.clone()))
+    (refusal, MeasuredValue::Status(input.member.status.clone()))
 }
 
-fn minority(c: &GuardInput<'_>) -> GuardResult {
-    let MemberCounts { offline, total, .. } = *c.counts;
-    let holds = 2 * offline < total || !c.world.view.readable;
+fn minority(input: &GuardInput<'_>) -> GuardResult {
+    let MemberCounts { offline, total, .. } = *input.counts;
+    let holds = 2 * offline < total || !input.world.view.readable;
     ((!holds).then_some(ReasonCode::NotMinority), MeasuredValue::Offline { offline, total })
 }
 
-fn single(c: &GuardInput<'_>) -> GuardResult {
-    let refusal = c.world.open.as_ref().map(|open| {
-        if *open == c.member.name { ReasonCode::AlreadyInProgress } else { ReasonCode::AnotherInProgress }
+fn single(input: &GuardInput<'_>) -> GuardResult {
+    let refusal = input.world.open.as_ref().map(|open| {
+        if *open == input.member.name { ReasonCode::AlreadyInProgress } else { ReasonCode::AnotherInProgress }
     });
     (refusal, MeasuredValue::Flag)
 }
 
-fn loop_guard(c: &GuardInput<'_>) -> GuardResult {
-    let limit = c.limits.loop_guard;
-    let refuses = c.member.last_send.is_some_and(|sent| sent < limit && !c.member.online_since_send);
-    (refuses.then_some(ReasonCode::PoweredOffRecently), MeasuredValue::Time { is: c.member.last_send, limit })
+fn loop_guard(input: &GuardInput<'_>) -> GuardResult {
+    let limit = input.limits.loop_guard;
+    let refuses = input.member.last_send.is_some_and(|sent| sent < limit && !input.member.online_since_send);
+    (
+        refuses.then_some(ReasonCode::PoweredOffRecently),
+        MeasuredValue::Time { value: input.member.last_send, limit },
+    )
 }
 
-fn history(c: &GuardInput<'_>) -> GuardResult {
-    let limit = c.limits.loop_guard;
-    let refuses = c.world.history_gap.is_some_and(|gap| gap < limit && !c.member.online_since_gap);
-    (refuses.then_some(ReasonCode::HistoryLost), MeasuredValue::Time { is: c.world.history_gap, limit })
+fn history(input: &GuardInput<'_>) -> GuardResult {
+    let limit = input.limits.loop_guard;
+    let refuses = input.world.history_gap.is_some_and(|gap| gap < limit && !input.member.online_since_gap);
+    (
+        refuses.then_some(ReasonCode::HistoryLost),
+        MeasuredValue::Time { value: input.world.history_gap, limit },
+    )
 }
 
-fn lease(c: &GuardInput<'_>) -> GuardResult {
-    let limit = c.limits.lease_for_send();
-    let remaining = c.world.lease.remaining;
-    let refusal = if !c.world.lease.held {
+fn lease(input: &GuardInput<'_>) -> GuardResult {
+    let limit = input.limits.lease_for_send();
+    let remaining = input.world.lease.remaining;
+    let refusal = if !input.world.lease.held {
         Some(ReasonCode::NotLeader)
     } else if remaining < limit {
         Some(ReasonCode::LeaseTooShort)
     } else {
         None
     };
-    (refusal, MeasuredValue::Time { is: Some(remaining), limit })
+    (refusal, MeasuredValue::Time { value: Some(remaining), limit })
 }
 
-fn mapping(c: &GuardInput<'_>) -> GuardResult {
-    let refusal = if !c.world.mapping_valid {
+fn mapping(input: &GuardInput<'_>) -> GuardResult {
+    let refusal = if !input.world.mapping_valid {
         Some(ReasonCode::MappingInvalid)
-    } else if !c.member.mapped {
+    } else if !input.member.mapped {
         Some(ReasonCode::NotMapped)
     } else {
         None
@@ -309,49 +317,49 @@ fn mapping(c: &GuardInput<'_>) -> GuardResult {
     (refusal, MeasuredValue::Flag)
 }
 
-fn proof(c: &GuardInput<'_>) -> GuardResult {
-    let refusal = c.member.proof.map(|kind| match kind {
+fn proof(input: &GuardInput<'_>) -> GuardResult {
+    let refusal = input.member.proof.map(|kind| match kind {
         ProofKind::Person => ReasonCode::PersonConfirmed,
         ProofKind::PowerOff | ProofKind::LeaseDead => ReasonCode::AlreadyFenced,
     });
     (refusal, MeasuredValue::Flag)
 }
 
-fn second_view(c: &GuardInput<'_>) -> GuardResult {
-    let view = &c.world.view;
-    let confirmed = c.member.second_view_agrees || (c.world.single_view && view.leader_online);
-    let refuses = view.readable && c.member.status.is_some() && !(view.responder_online && confirmed);
+fn second_view(input: &GuardInput<'_>) -> GuardResult {
+    let view = &input.world.view;
+    let confirmed = input.member.second_view_agrees || (input.world.single_view && view.leader_online);
+    let refuses = view.readable && input.member.status.is_some() && !(view.responder_online && confirmed);
     flag(refuses, ReasonCode::ViewDisagrees)
 }
 
-fn hardware(c: &GuardInput<'_>) -> GuardResult {
-    let refusal = match c.member.hardware {
-        _ if !c.member.mapped => None,
+fn hardware(input: &GuardInput<'_>) -> GuardResult {
+    let refusal = match input.member.hardware {
+        _ if !input.member.mapped => None,
         HardwareMatch::Different => Some(ReasonCode::HardwareMismatch),
-        HardwareMatch::Unverified if c.world.verified_only => Some(ReasonCode::HardwareUnverified),
+        HardwareMatch::Unverified if input.world.verified_only => Some(ReasonCode::HardwareUnverified),
         HardwareMatch::Unverified | HardwareMatch::Verified => None,
     };
     (refusal, MeasuredValue::Flag)
 }
 
-fn boot(c: &GuardInput<'_>) -> GuardResult {
-    match c.member.boot_left {
+fn boot(input: &GuardInput<'_>) -> GuardResult {
+    match input.member.boot_left {
         Some(left) if !left.is_zero() => {
-            (Some(ReasonCode::Booting), MeasuredValue::Time { is: Some(left), limit: Duration::ZERO })
+            (Some(ReasonCode::Booting), MeasuredValue::Time { value: Some(left), limit: Duration::ZERO })
         }
         _ => (None, MeasuredValue::Flag),
     }
 }
 
-fn failure_domain(c: &GuardInput<'_>) -> GuardResult {
-    let dead = c.member.failure_domain.as_deref().is_some_and(|d| c.counts.dead_domains.contains(d));
-    flag(c.world.failure_domain_rule && dead, ReasonCode::FailureDomain)
+fn failure_domain(input: &GuardInput<'_>) -> GuardResult {
+    let dead = input.member.failure_domain.as_deref().is_some_and(|d| input.counts.dead_domains.contains(d));
+    flag(input.world.failure_domain_rule && dead, ReasonCode::FailureDomain)
 }
 
-fn bmc_pause(c: &GuardInput<'_>) -> GuardResult {
-    match c.member.bmc_pause {
+fn bmc_pause(input: &GuardInput<'_>) -> GuardResult {
+    match input.member.bmc_pause {
         Some(pause) if !pause.left.is_zero() => {
-            (Some(pause.reason), MeasuredValue::Time { is: Some(pause.left), limit: Duration::ZERO })
+            (Some(pause.reason), MeasuredValue::Time { value: Some(pause.left), limit: Duration::ZERO })
         }
         _ => (None, MeasuredValue::Flag),
     }

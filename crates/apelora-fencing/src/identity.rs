@@ -110,6 +110,7 @@ pub enum OwnUuid {
     /// The member has no UUID, or only a firmware placeholder.
     Missing,
     /// The member reported this UUID.
+    // RENAME Known
     Is(SystemUuid),
 }
 
@@ -122,23 +123,23 @@ impl OwnUuid {
         }
     }
 
-    /// Returns the UUID to store. Keeps `before` if the member's UUID could not be read.
-    pub const fn or_stored(self, before: Option<SystemUuid>) -> Option<SystemUuid> {
+    /// Returns the UUID to store. Keeps `stored` if the member's UUID could not be read.
+    pub const fn or_stored(self, stored: Option<SystemUuid>) -> Option<SystemUuid> {
         match self {
-            Self::Unread => before,
+            Self::Unread => stored,
             Self::Missing | Self::Is(_) => self.known(),
         }
     }
 
-    /// Whether the member's hardware was replaced since the UUID `before` was stored.
+    /// Whether the member's hardware was replaced since the UUID `stored` was stored.
     ///
     /// A server never loses its UUID. So if a member had a UUID and now reports none, its hardware was
     /// replaced.
-    pub fn replaces(self, before: Option<SystemUuid>) -> bool {
-        before.is_some_and(|before| match self {
+    pub fn replaces(self, stored: Option<SystemUuid>) -> bool {
+        stored.is_some_and(|stored| match self {
             Self::Unread => false,
             Self::Missing => true,
-            Self::Is(uuid) => !before.could_be(uuid),
+            Self::Is(uuid) => !stored.could_be(uuid),
         })
     }
 }
@@ -274,35 +275,35 @@ impl MappedIdentity {
             (_, RawIdentity::Missing) => Err(IdentityError::Missing),
             (Self::Exact(_), RawIdentity::Text(text)) if text.is_empty() => Err(IdentityError::Missing),
             (Self::Exact(mapped), RawIdentity::Text(text)) => {
-                let seen: SystemUuid = text.parse().map_err(|_| IdentityError::Invalid)?;
-                if seen.is_placeholder() {
-                    Err(IdentityError::Placeholder(seen))
-                } else if seen == *mapped {
-                    Ok(IdentityMatch::Uuid(seen, ByteOrder::Rfc4122))
-                } else if ByteOrder::ALL.iter().any(|o| mapped.encoded(*o) == seen.0) {
-                    Err(IdentityError::Swapped { reported: seen, mapped: *mapped })
+                let actual: SystemUuid = text.parse().map_err(|_| IdentityError::Invalid)?;
+                if actual.is_placeholder() {
+                    Err(IdentityError::Placeholder(actual))
+                } else if actual == *mapped {
+                    Ok(IdentityMatch::Uuid(actual, ByteOrder::Rfc4122))
+                } else if ByteOrder::ALL.iter().any(|o| mapped.encoded(*o) == actual.0) {
+                    Err(IdentityError::Swapped { reported: actual, mapped: *mapped })
                 } else {
-                    Err(IdentityError::Mismatch { reported: seen.to_string(), mapped: mapped.to_string() })
+                    Err(IdentityError::Mismatch { reported: actual.to_string(), mapped: mapped.to_string() })
                 }
             }
             (Self::AnyOrder(mapped), RawIdentity::Guid(bytes)) => {
-                let seen = SystemUuid(*bytes);
-                if seen.is_placeholder() {
-                    return Err(IdentityError::Placeholder(seen));
+                let actual = SystemUuid(*bytes);
+                if actual.is_placeholder() {
+                    return Err(IdentityError::Placeholder(actual));
                 }
                 match ByteOrder::ALL.into_iter().find(|o| mapped.encoded(*o) == *bytes) {
                     Some(order) => Ok(IdentityMatch::Uuid(*mapped, order)),
                     None => Err(IdentityError::Mismatch {
-                        reported: seen.to_string(),
+                        reported: actual.to_string(),
                         mapped: mapped.to_string(),
                     }),
                 }
             }
-            (Self::LabName(mapped), RawIdentity::LabName(seen)) if mapped == seen => {
-                Ok(IdentityMatch::LabName(seen.clone()))
+            (Self::LabName(mapped), RawIdentity::LabName(actual)) if mapped == actual => {
+                Ok(IdentityMatch::LabName(actual.clone()))
             }
-            (Self::LabName(mapped), RawIdentity::LabName(seen)) => {
-                Err(IdentityError::Mismatch { reported: seen.clone(), mapped: mapped.clone() })
+            (Self::LabName(mapped), RawIdentity::LabName(actual)) => {
+                Err(IdentityError::Mismatch { reported: actual.clone(), mapped: mapped.clone() })
             }
             _ => Err(IdentityError::Invalid),
         }

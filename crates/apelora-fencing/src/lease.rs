@@ -160,25 +160,26 @@ impl LeaseReading {
     }
 
     /// All reasons not to trust what this reading says about `host_id`.
+    // RENAME distrust_reasons
     pub fn doubts(&self, host_id: u64) -> Vec<DistrustReason> {
-        let o = &self.observer;
-        let patience = o.io_timeout.saturating_mul(FRESH_TIMEOUTS);
-        let is_old = |at: u64| o.monotime.checked_sub(at).is_none_or(|age| age > patience);
-        let other_live = |h: &HostRow| h.state == Some(HostState::Live) && h.host_id != o.host_id;
+        let observer = &self.observer;
+        let max_age = observer.io_timeout.saturating_mul(FRESH_TIMEOUTS);
+        let is_old = |at: u64| observer.monotime.checked_sub(at).is_none_or(|age| age > max_age);
+        let other_live = |h: &HostRow| h.state == Some(HostState::Live) && h.host_id != observer.host_id;
         let joined_hosts =
             self.hosts.iter().filter(|h| h.state.is_some_and(|s| s != HostState::Free)).count();
         let checks = [
-            (!o.joined, DistrustReason::NotJoined),
-            (o.space_dead, DistrustReason::SpaceDead),
-            (o.killing_pids, DistrustReason::KillingPids),
-            (o.renew_fail, DistrustReason::RenewFail),
-            (o.corrupt_result != 0, DistrustReason::Corrupt),
-            (o.renewal_last_result != 1, DistrustReason::RenewalResult),
-            (is_old(o.renewal_last_success), DistrustReason::OwnRenewalOld),
+            (!observer.joined, DistrustReason::NotJoined),
+            (observer.space_dead, DistrustReason::SpaceDead),
+            (observer.killing_pids, DistrustReason::KillingPids),
+            (observer.renew_fail, DistrustReason::RenewFail),
+            (observer.corrupt_result != 0, DistrustReason::Corrupt),
+            (observer.renewal_last_result != 1, DistrustReason::RenewalResult),
+            (is_old(observer.renewal_last_success), DistrustReason::OwnRenewalOld),
             (self.host(host_id).is_some_and(|h| is_old(h.last_check)), DistrustReason::RowCheckOld),
             (joined_hosts > 2 && !self.hosts.iter().any(other_live), DistrustReason::NoOtherLive),
         ];
-        checks.into_iter().filter(|(applies, _)| *applies).map(|(_, doubt)| doubt).collect()
+        checks.into_iter().filter(|(applies, _)| *applies).map(|(_, reason)| reason).collect()
     }
 }
 
@@ -211,6 +212,7 @@ impl HostRow {
     ///
     /// Returns `false` if the storage lease has no I/O timeout, because the required waiting time cannot be
     /// computed then.
+    // RENAME is_dead
     pub fn says_dead(&self) -> bool {
         self.state == Some(HostState::Dead)
             && self.owner_id == self.host_id
@@ -291,10 +293,10 @@ struct FirstDeadReading {
 }
 
 impl FirstDeadReading {
-    /// Whether the reading `now` can serve as the second reading of a proof. It must be at least one renewal
+    /// Whether the reading `reading` can serve as the second reading of a proof. It must be at least one renewal
     /// interval later than the first, and the observer must have reread the storage lease in between.
-    fn is_followed_by(&self, now: &LeaseReading, row: &HostRow) -> bool {
-        now.read_at.since(self.read_at) >= Duration::from_secs(row.renewal_s())
+    fn is_followed_by(&self, reading: &LeaseReading, row: &HostRow) -> bool {
+        reading.read_at.since(self.read_at) >= Duration::from_secs(row.renewal_s())
             && row.last_check > self.row.last_check
     }
 }
@@ -315,6 +317,7 @@ impl LeaseWatch {
     }
 
     /// Adds the readings of one pass, one for each lockspace that could be read.
+    // RENAME observe
     pub fn see(&mut self, readings: Vec<LeaseReading>) {
         self.latest = readings.into_iter().map(|r| (r.lockspace.clone(), r)).collect();
         let mut dead = BTreeMap::new();
@@ -344,9 +347,10 @@ impl LeaseWatch {
     }
 
     /// Returns the live storage leases of `member`. The leader stores them while the member is Online.
+    // RENAME live_leases
     pub fn alive(&self, config: &LeaseConfig, member: &MemberName) -> Vec<RecordedLease> {
         let Some(host) = config.members.get(member) else { return Vec::new() };
-        let seen = host.host_ids.iter().filter_map(|(lockspace, id)| {
+        let leases = host.host_ids.iter().filter_map(|(lockspace, id)| {
             let reading = self.latest.get(lockspace)?;
             let row = reading.host(*id)?;
             let alive = row.state == Some(HostState::Live)
@@ -360,12 +364,13 @@ impl LeaseWatch {
                 owner_name: row.owner_name.clone(),
             })
         });
-        seen.collect()
+        leases.collect()
     }
 
     /// Whether the host of `member` still holds a storage lease that is not dead.
     ///
     /// Returns `false` if there is no trusted reading, so that an unreadable lease does not delay restarts.
+    // RENAME holds_lease
     pub fn is_held(&self, config: &LeaseConfig, member: &MemberName) -> bool {
         let Some(host) = config.members.get(member) else { return false };
         host.host_ids.iter().any(|(lockspace, id)| {
@@ -377,12 +382,13 @@ impl LeaseWatch {
 
     /// Returns a proof if `member` is dead in every configured lockspace.
     ///
-    /// `seen` contains the storage leases that the member held while it was Online.
+    /// `recorded` contains the storage leases that the member held while it was Online.
+    // RENAME dead_proof
     pub fn dead(
         &self,
         config: &LeaseConfig,
         member: &MemberName,
-        seen: &[RecordedLease],
+        recorded: &[RecordedLease],
     ) -> Option<LeaseDeadProof> {
         let host = config.members.get(member).filter(|h| h.watchdog)?;
         if config.lockspaces.is_empty() {
@@ -390,13 +396,13 @@ impl LeaseWatch {
         }
         let evidence = config.lockspaces.iter().map(|lockspace| {
             let id = *host.host_ids.get(lockspace)?;
-            let now = self.latest.get(lockspace)?;
-            let row = now.host(id)?;
+            let reading = self.latest.get(lockspace)?;
+            let row = reading.host(id)?;
             let first = self.dead.get(&(lockspace.clone(), id))?;
-            let lease = seen.iter().find(|s| s.lockspace == *lockspace && s.host_id == id)?;
+            let lease = recorded.iter().find(|s| s.lockspace == *lockspace && s.host_id == id)?;
             let same = lease.generation == row.generation && lease.owner_name == row.owner_name;
-            let mine = config.other_owner(member, &row.owner_name).is_none();
-            (same && mine && first.is_followed_by(now, row)).then(|| LeaseEvidence {
+            let is_owner = config.other_owner(member, &row.owner_name).is_none();
+            (same && is_owner && first.is_followed_by(reading, row)).then(|| LeaseEvidence {
                 lease: lease.clone(),
                 timestamp: row.timestamp,
                 unchanged_s: row.unchanged_s(),

@@ -42,7 +42,7 @@ pub struct Limits {
     pub read_deadline: Duration,
     /// The maximum number of power-off requests per permit. A request is repeated only if the BMC still reads
     /// On.
-    pub posts_per_permit: u8,
+    pub max_sends_per_permit: u8,
     /// Time between readings directly after a power-off request.
     pub readback_fast: Duration,
     /// How long after the request the BMC is polled at the `readback_fast` interval.
@@ -69,9 +69,9 @@ pub struct Limits {
     /// The drill reads every BMC in the map at least this often.
     pub drill_round: Duration,
     /// How often a BMC is read if its member has been proven off for longer than `loop_guard`.
-    pub watch_every: Duration,
+    pub slow_recheck_interval: Duration,
     /// Maximum number of silent members whose BMCs are watched (polled) at the same time.
-    pub watch_at_most: usize,
+    pub max_concurrent_reads: usize,
     /// Apelora distrusts a BMC that reads Off twice, at least this far apart, while its member stays Online.
     ///
     /// This is longer than Incus needs to notice a dead member, so a real failure never causes distrust.
@@ -80,7 +80,7 @@ pub struct Limits {
     ///
     /// If the last Off reading is older than this, the BMC is read again before the first instance is
     /// restarted.
-    pub recheck_every: Duration,
+    pub recheck_interval: Duration,
     /// How long a server may take to boot before it counts as hanging (`APELORA_BMC_BOOT_SECS`).
     pub boot_time: Duration,
     /// If no member list can be read for this long, the whole cluster is assumed to have been down.
@@ -102,7 +102,7 @@ pub struct Limits {
     /// The lease of a host that is off counts as dead after about 160 s.
     pub lease_delay: Duration,
     /// If a power-off keeps being refused for the same reasons, the audit row is repeated at this interval.
-    pub audit_again: Duration,
+    pub audit_repeat_interval: Duration,
 }
 
 /// Why a configured value cannot be used.
@@ -110,25 +110,25 @@ pub struct Limits {
 pub enum LimitError {
     /// `APELORA_BMC_FENCE_AFTER_SECS` is below its minimum.
     #[error(
-        "APELORA_BMC_FENCE_AFTER_SECS is {given}: at least {least} is needed, because the cluster itself needs that long to be sure; set {least} or more"
+        "APELORA_BMC_FENCE_AFTER_SECS is {value}: at least {minimum} is needed, because the cluster itself needs that long to be sure; set {minimum} or more"
     )]
     FenceAfter {
         /// The configured value, in seconds.
-        given: u64,
+        value: u64,
         /// The minimum, in seconds.
-        least: u64,
+        minimum: u64,
     },
     /// `APELORA_PASS_INTERVAL_SECS` is outside 1 to 10.
-    #[error("APELORA_PASS_INTERVAL_SECS is {given}: it must be 1 to 10; the default is 5")]
+    #[error("APELORA_PASS_INTERVAL_SECS is {value}: it must be 1 to 10; the default is 5")]
     PassInterval {
         /// The configured value, in seconds.
-        given: u64,
+        value: u64,
     },
     /// `APELORA_BMC_BOOT_SECS` is outside 60 to 3600.
-    #[error("APELORA_BMC_BOOT_SECS is {given}: it must be 60 to 3600; the default is 1200")]
+    #[error("APELORA_BMC_BOOT_SECS is {value}: it must be 60 to 3600; the default is 1200")]
     BootTime {
         /// The configured value, in seconds.
-        given: u64,
+        value: u64,
     },
     /// The values violate a constraint between the limits.
     #[error("APELORA_BMC_FENCE_AFTER_SECS and APELORA_PASS_INTERVAL_SECS together break the rule: {rule}")]
@@ -143,7 +143,7 @@ const fn secs(n: u64) -> Duration {
 }
 
 /// Converts to nanoseconds, because `Duration` cannot be compared or added in constant expressions.
-const fn n(d: Duration) -> u128 {
+const fn ns(d: Duration) -> u128 {
     d.as_nanos()
 }
 
@@ -162,7 +162,7 @@ impl Limits {
         send_deadline: secs(10),
         open_deadline: secs(20),
         read_deadline: secs(10),
-        posts_per_permit: 2,
+        max_sends_per_permit: 2,
         readback_fast: Duration::from_millis(250),
         readback_fast_for: secs(2),
         readback_slow: secs(1),
@@ -174,17 +174,17 @@ impl Limits {
         loop_guard: secs(600),
         drill_pause: secs(10),
         drill_round: secs(900),
-        watch_every: secs(60),
-        watch_at_most: 8,
+        slow_recheck_interval: secs(60),
+        max_concurrent_reads: 8,
         distrust_after: secs(120),
-        recheck_every: secs(10),
+        recheck_interval: secs(10),
         boot_time: secs(1_200),
         cluster_away_after: secs(60),
         silent_after_send: secs(60),
         heartbeat_round: secs(10),
         unlock_pause: secs(60),
         lease_delay: secs(200),
-        audit_again: secs(600),
+        audit_repeat_interval: secs(600),
     };
 
     /// Returns the production limits with the three configurable values replaced. Arguments are in seconds.
@@ -192,15 +192,15 @@ impl Limits {
     /// # Errors
     /// Fails if a value is out of range. The error names the setting and its allowed values.
     pub fn configured(fence_after: u64, pass_interval: u64, boot_time: u64) -> Result<Self, LimitError> {
-        let least = Self::PRODUCTION.fence_after_min.as_secs();
-        if fence_after < least {
-            return Err(LimitError::FenceAfter { given: fence_after, least });
+        let minimum = Self::PRODUCTION.fence_after_min.as_secs();
+        if fence_after < minimum {
+            return Err(LimitError::FenceAfter { value: fence_after, minimum });
         }
         if !(1..=10).contains(&pass_interval) {
-            return Err(LimitError::PassInterval { given: pass_interval });
+            return Err(LimitError::PassInterval { value: pass_interval });
         }
         if !(60..=3_600).contains(&boot_time) {
-            return Err(LimitError::BootTime { given: boot_time });
+            return Err(LimitError::BootTime { value: boot_time });
         }
         let limits = Self {
             fence_after: secs(fence_after),
@@ -227,76 +227,80 @@ impl Limits {
     /// Checks that the limits are consistent with each other, and returns the first violated constraint.
     ///
     /// Returns `None` if all constraints hold.
+    // RENAME violated_constraint
     pub const fn broken(&self) -> Option<&'static str> {
         // Each entry: the condition, and the rule in words.
         let rules = [
-            (n(self.pass_interval) > 0, "the pass interval is more than zero"),
+            (ns(self.pass_interval) > 0, "the pass interval is more than zero"),
             (
-                n(self.fence_after_min) >= n(self.pass_gap()),
+                ns(self.fence_after_min) >= ns(self.pass_gap()),
                 "the least grace is two passes: one answer can never make a series",
             ),
-            (n(self.pass_deadline) >= n(self.pass_interval), "a pass may take at least one interval"),
+            (ns(self.pass_deadline) >= ns(self.pass_interval), "a pass may take at least one interval"),
             (
-                n(self.lease_renewal) + 2 * n(self.lease_statement) + n(self.lease_margin)
-                    < n(self.lease_ttl),
+                ns(self.lease_renewal) + 2 * ns(self.lease_statement) + ns(self.lease_margin)
+                    < ns(self.lease_ttl),
                 "one failed renewal of the lease is survived",
             ),
             (
-                n(self.lease_ttl) - n(self.lease_margin)
-                    >= n(self.lease_renewal) + n(self.send_deadline) + n(self.lease_margin),
+                ns(self.lease_ttl) - ns(self.lease_margin)
+                    >= ns(self.lease_renewal) + ns(self.send_deadline) + ns(self.lease_margin),
                 "a lease renewed in time always covers a send",
             ),
             (
-                n(self.lease_ttl) - n(self.lease_margin)
-                    >= n(self.permit_valid) + n(self.send_deadline) + n(self.lease_margin),
+                ns(self.lease_ttl) - ns(self.lease_margin)
+                    >= ns(self.permit_valid) + ns(self.send_deadline) + ns(self.lease_margin),
                 "a lease renewed just now covers a whole permit and the send at its end",
             ),
-            (n(self.permit_valid) < n(self.fence_after_min), "a permit is shorter than the grace"),
+            (ns(self.permit_valid) < ns(self.fence_after_min), "a permit is shorter than the grace"),
             (
-                n(self.permit_valid) + n(self.send_deadline) < n(self.lease_ttl),
+                ns(self.permit_valid) + ns(self.send_deadline) < ns(self.lease_ttl),
                 "a send is over before a new leader can be elected",
             ),
             (
-                n(self.loop_guard)
-                    > n(self.lease_ttl)
-                        + n(self.lease_margin)
-                        + n(self.send_deadline)
-                        + n(self.readback_deadline)
-                        + n(self.off_gap_watched)
-                        + n(self.readback_deadline)
-                        + 2 * n(self.pass_gap()),
+                ns(self.loop_guard)
+                    > ns(self.lease_ttl)
+                        + ns(self.lease_margin)
+                        + ns(self.send_deadline)
+                        + ns(self.readback_deadline)
+                        + ns(self.off_gap_watched)
+                        + ns(self.readback_deadline)
+                        + 2 * ns(self.pass_gap()),
                 "a takeover finishes the record of a dead leader before the loop guard ends",
             ),
-            (n(self.readback_fast) <= n(self.readback_slow), "the fast pace is the faster one"),
+            (ns(self.readback_fast) <= ns(self.readback_slow), "the fast pace is the faster one"),
             (
-                n(self.readback_slow) <= n(self.off_gap_sent),
+                ns(self.readback_slow) <= ns(self.off_gap_sent),
                 "an On between two Off readings would be seen at the slow pace",
             ),
             (
-                n(self.off_gap_sent) <= n(self.off_gap_watched),
+                ns(self.off_gap_sent) <= ns(self.off_gap_watched),
                 "the less was done, the further apart the two Off readings",
             ),
             (
-                n(self.readback_deadline) > n(self.off_gap_sent) + n(self.readback_slow),
+                ns(self.readback_deadline) > ns(self.off_gap_sent) + ns(self.readback_slow),
                 "two Off readings fit into the read-back",
             ),
             (
-                n(self.recheck_every) < n(self.boot_time),
+                ns(self.recheck_interval) < ns(self.boot_time),
                 "a server that was switched on again is noticed before it has booted",
             ),
             (
-                n(self.recheck_every) < n(self.off_gap_watched),
+                ns(self.recheck_interval) < ns(self.off_gap_watched),
                 "an On between two Off readings of a watch would be seen",
             ),
             (
-                n(self.cluster_away_after) >= n(self.lease_ttl),
+                ns(self.cluster_away_after) >= ns(self.lease_ttl),
                 "a leader that stood still for so long is none any more: the cluster was away, not the worker",
             ),
-            (n(self.distrust_after) >= n(self.off_gap_watched), "distrust needs more than a watch"),
-            (n(self.pause_refused) <= n(self.pause_credential), "a wrong password pauses longest"),
-            (self.posts_per_permit >= 1 && self.posts_per_permit <= 2, "one request, at most one more"),
-            (self.watch_at_most > 0, "at least one member can be watched"),
-            (n(self.drill_pause) <= n(self.drill_round), "the drill's pause fits into its round"),
+            (ns(self.distrust_after) >= ns(self.off_gap_watched), "distrust needs more than a watch"),
+            (ns(self.pause_refused) <= ns(self.pause_credential), "a wrong password pauses longest"),
+            (
+                self.max_sends_per_permit >= 1 && self.max_sends_per_permit <= 2,
+                "one request, at most one more",
+            ),
+            (self.max_concurrent_reads > 0, "at least one member can be watched"),
+            (ns(self.drill_pause) <= ns(self.drill_round), "the drill's pause fits into its round"),
         ];
         let mut i = 0;
         while i < rules.len() {
@@ -322,7 +326,7 @@ mod tests {
     fn grace_below_twenty_is_refused_and_twenty_is_not() {
         assert!(matches!(
             Limits::configured(19, 5, 1_200),
-            Err(LimitError::FenceAfter { given: 19, least: 20 })
+            Err(LimitError::FenceAfter { value: 19, minimum: 20 })
         ));
         assert_eq!(Limits::configured(20, 10, 1_200).map(|l| l.fence_after), Ok(secs(20)));
     }
@@ -357,10 +361,10 @@ mod tests {
         );
         assert_eq!([l.permit_valid, l.send_deadline, l.readback_deadline], [5, 10, 60].map(secs));
         assert_eq!([l.off_gap_sent, l.off_gap_watched], [1, 60].map(secs));
-        assert_eq!([l.boot_time, l.recheck_every, l.silent_after_send], [1_200, 10, 60].map(secs));
+        assert_eq!([l.boot_time, l.recheck_interval, l.silent_after_send], [1_200, 10, 60].map(secs));
         assert_eq!([l.readback_fast.as_millis(), l.readback_fast_for.as_millis()], [250, 2000]);
         assert_eq!([l.pause_refused, l.pause_credential, l.readback_slow], [30, 60, 1].map(secs));
-        assert_eq!([l.drill_pause, l.drill_round, l.watch_every], [10, 900, 60].map(secs));
-        assert_eq!((l.watch_at_most, l.posts_per_permit), (8, 2));
+        assert_eq!([l.drill_pause, l.drill_round, l.slow_recheck_interval], [10, 900, 60].map(secs));
+        assert_eq!((l.max_concurrent_reads, l.max_sends_per_permit), (8, 2));
     }
 }

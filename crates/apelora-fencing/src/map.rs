@@ -186,6 +186,7 @@ impl MapEntry {
     }
 
     /// This entry and its fallback, in the order in which they are tried.
+    // RENAME with_fallback
     pub fn ways(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Self>> {
         std::iter::once(self).chain(&self.second)
     }
@@ -216,12 +217,12 @@ pub struct BmcMap {
 impl BmcMap {
     /// Parses and checks a map file.
     ///
-    /// `never_stop` lists VMs that the map must not name (`APELORA_LAB_SAN_VMS`).
+    /// `protected_vms` lists VMs that the map must not name (`APELORA_LAB_SAN_VMS`).
     ///
     /// # Errors
     /// Fails if any part of the map is invalid. The error names the member and the key of the first problem.
-    pub fn parse(bytes: &[u8], never_stop: &[String]) -> Result<Self, MapError> {
-        parse::parse(bytes, never_stop)
+    pub fn parse(bytes: &[u8], protected_vms: &[String]) -> Result<Self, MapError> {
+        parse::parse(bytes, protected_vms)
     }
 
     /// The digest that identifies this version of the map.
@@ -303,7 +304,7 @@ pub enum MapError {
     },
     /// The entries of two members use the same BMC, or could refer to the same server.
     #[error("members `{a}` and `{b}` {problem}; correct one of them")]
-    Twins {
+    Conflict {
         /// The first member.
         a: String,
         /// The second member.

@@ -91,8 +91,8 @@ impl MemoryStore {
     }
 
     fn check_lease(&self, now: DbTime, epoch: Epoch, holder: HolderId) -> Result<(), CommitError> {
-        let LeaderLeaseRow { holder: by, epoch: in_force, expires_at } = self.lease;
-        if by == Some(holder) && in_force == epoch && expires_at > now {
+        let LeaderLeaseRow { holder: current_holder, epoch: current_epoch, expires_at } = self.lease;
+        if current_holder == Some(holder) && current_epoch == epoch && expires_at > now {
             Ok(())
         } else {
             Err(CommitError::Deposed)
@@ -131,7 +131,7 @@ impl MemoryStore {
 
     /// Stores a person's confirmation that `member` is off.
     ///
-    /// `shown` is the incarnation that was displayed to the person. The leader lease is not needed. The
+    /// `incarnation` is the incarnation that was displayed to the person. The leader lease is not needed. The
     /// confirmation is withdrawn if the BMC later reads On, unless `although_it_reads_on` is set.
     ///
     /// # Errors
@@ -141,7 +141,7 @@ impl MemoryStore {
         &mut self,
         now: DbTime,
         member: &MemberName,
-        shown: Incarnation,
+        incarnation: Incarnation,
         although_it_reads_on: bool,
     ) -> Result<Vec<AuditRow>, ReasonCode> {
         // A refused confirmation must not even create a row.
@@ -149,14 +149,14 @@ impl MemoryStore {
         if known.is_some_and(|row| row.online) {
             return Err(ReasonCode::SeenOnline);
         }
-        if known.map_or(Incarnation(0), |row| row.incarnation) != shown {
+        if known.map_or(Incarnation(0), |row| row.incarnation) != incarnation {
             return Err(ReasonCode::BackOnline);
         }
         let row = self.members.entry(member.clone()).or_default();
         let recovery_started = row.valid_proof().is_some_and(|p| p.recovery_started);
         row.proof = Some(StoredProof {
             kind: ProofKind::Person,
-            incarnation: shown,
+            incarnation,
             at: now,
             recovery_started,
             seen_alive: false,
@@ -168,8 +168,9 @@ impl MemoryStore {
     }
 
     /// Sets whether `member` has a power lock.
-    pub fn set_held(&mut self, member: &MemberName, held: bool) {
-        self.members.entry(member.clone()).or_default().held = held;
+    // RENAME set_power_locked
+    pub fn set_held(&mut self, member: &MemberName, locked: bool) {
+        self.members.entry(member.clone()).or_default().held = locked;
     }
 
     /// Marks `member`'s map entry as trusted again, on a person's request.
@@ -200,29 +201,31 @@ impl MemoryStore {
         if let Err(deposed) = self.check_lease(now, epoch, holder) {
             return (Err(deposed), Vec::new());
         }
-        let mut rows = Vec::new();
-        let answer = match write {
-            Write::Observed(seen) => self.store_observations(now, seen, &mut rows),
+        let mut audit_rows = Vec::new();
+        let result = match write {
+            Write::Observed(observations) => self.store_observations(now, observations, &mut audit_rows),
             Write::Boots(signs) => self.store_boot_signs(now, signs),
             Write::Bound(nodes) => self.bind_nodes(nodes),
             Write::Cluster(id) => {
                 self.cluster = Some(id.clone());
                 Ok(Committed::Done)
             }
-            Write::Refused(refusals) => Self::audit_refusals(refusals, &mut rows),
+            Write::Refused(refusals) => Self::audit_refusals(refusals, &mut audit_rows),
             Write::Intent(intent) => self.open_record(now, epoch, holder, intent),
             Write::Permit(request) => self.store_permit(now, epoch, request.record(), request.map()),
             Write::Adopt(record) => self.adopt(epoch, holder, *record),
-            Write::Final(end) => self.close_record(now, epoch, end, &mut rows),
+            Write::Final(closing) => self.close_record(now, epoch, closing, &mut audit_rows),
             Write::ReadBack(record) => {
                 Ok(Committed::Record(self.records.iter().find(|r| r.id == *record).map(|r| r.status)))
             }
-            Write::Proof(new) => Ok(Committed::Proof(self.store_proof_without_record(now, new, &mut rows))),
+            Write::Proof(new) => {
+                Ok(Committed::Proof(self.store_proof_without_record(now, new, &mut audit_rows)))
+            }
             Write::Withdraw(withdrawal) => {
-                self.withdraw(now, withdrawal, &mut rows);
+                self.withdraw(now, withdrawal, &mut audit_rows);
                 Ok(Committed::Done)
             }
-            Write::Checked(checks) => self.store_checks(checks, &mut rows),
+            Write::Checked(checks) => self.store_checks(checks, &mut audit_rows),
             Write::RecoveryStarted { member, incarnation } => {
                 self.change_proof(member, *incarnation, |proof| proof.recovery_started = true)
             }
@@ -230,7 +233,7 @@ impl MemoryStore {
                 self.change_proof(member, *incarnation, |proof| proof.seen_alive |= proof.kind == *kind)
             }
         };
-        (answer, rows)
+        (result, audit_rows)
     }
 
     fn store_boot_signs(&mut self, now: DbTime, signs: &[(MemberName, BootSign)]) -> CommitResult {
@@ -251,8 +254,8 @@ impl MemoryStore {
         Ok(Committed::Done)
     }
 
-    fn audit_refusals(refusals: &[AuditedRefusal], rows: &mut Vec<AuditRow>) -> CommitResult {
-        rows.extend(refusals.iter().map(|r| AuditRow {
+    fn audit_refusals(refusals: &[AuditedRefusal], audit_rows: &mut Vec<AuditRow>) -> CommitResult {
+        audit_rows.extend(refusals.iter().map(|r| AuditRow {
             outcome: Some(RecordOutcome::Refused),
             reason: r.reasons.first().copied(),
             ..audit(AuditAction::PowerOff, &r.member, None)
@@ -260,9 +263,9 @@ impl MemoryStore {
         Ok(Committed::Done)
     }
 
-    fn store_checks(&mut self, checks: &[Check], rows: &mut Vec<AuditRow>) -> CommitResult {
+    fn store_checks(&mut self, checks: &[Check], audit_rows: &mut Vec<AuditRow>) -> CommitResult {
         for check in checks {
-            rows.push(AuditRow {
+            audit_rows.push(AuditRow {
                 reason: match check.found {
                     CheckFinding::Bad(reason) => Some(reason),
                     CheckFinding::Contradiction => Some(ReasonCode::Distrusted),
@@ -272,7 +275,7 @@ impl MemoryStore {
             });
             if check.found == CheckFinding::Contradiction {
                 self.members.entry(check.member.clone()).or_default().distrusted = true;
-                rows.push(audit(AuditAction::BmcDistrusted, &check.member, None));
+                audit_rows.push(audit(AuditAction::BmcDistrusted, &check.member, None));
             }
         }
         Ok(Committed::Done)
@@ -299,19 +302,19 @@ impl MemoryStore {
     fn store_observations(
         &mut self,
         now: DbTime,
-        seen: &[Observation],
-        rows: &mut Vec<AuditRow>,
+        observations: &[Observation],
+        audit_rows: &mut Vec<AuditRow>,
     ) -> CommitResult {
-        for Observation { member, seen } in seen {
+        for Observation { member, seen: state } in observations {
             let row = self.members.entry(member.clone()).or_default();
             // The new incarnation invalidates a valid proof.
             let mut start = |row: &mut StoredMember| {
                 if row.valid_proof().is_some() {
-                    rows.push(audit(AuditAction::Returned, member, None));
+                    audit_rows.push(audit(AuditAction::Returned, member, None));
                 }
                 row.start_incarnation(now);
             };
-            match seen {
+            match state {
                 ObservedMember::Away(heartbeat) => {
                     row.online = false;
                     row.heartbeat = heartbeat.or(row.heartbeat);
@@ -365,19 +368,20 @@ impl MemoryStore {
         if let Some(reason) = row.power_off_refusal(intent.incarnation, now, self.boot_time) {
             return refused(reason);
         }
-        if let (Some(own), Some(mapped)) = (row.hardware, intent.uuid)
-            && !own.could_be(mapped)
+        if let (Some(reported), Some(mapped)) = (row.hardware, intent.uuid)
+            && !reported.could_be(mapped)
         {
             return refused(ReasonCode::HardwareMismatch);
         }
-        let since = |at: DbTime| {
+        let blocks_power_off = |at: DbTime| {
             now.saturating_sub(at) < self.loop_guard && row.last_online_at.is_none_or(|online| online <= at)
         };
-        let same = |r: &&RecordRow| r.member == intent.member || (r.uuid.is_some() && r.uuid == intent.uuid);
-        if self.records.iter().filter(same).filter_map(|r| r.send_at).any(since) {
+        let is_same_server =
+            |r: &&RecordRow| r.member == intent.member || (r.uuid.is_some() && r.uuid == intent.uuid);
+        if self.records.iter().filter(is_same_server).filter_map(|r| r.send_at).any(blocks_power_off) {
             return refused(ReasonCode::PoweredOffRecently);
         }
-        if self.history_gap_at.is_some_and(since) {
+        if self.history_gap_at.is_some_and(blocks_power_off) {
             return refused(ReasonCode::HistoryLost);
         }
         self.records.push(RecordRow {
@@ -431,38 +435,38 @@ impl MemoryStore {
         &mut self,
         now: DbTime,
         epoch: Epoch,
-        end: &FinalRecord,
-        rows: &mut Vec<AuditRow>,
+        closing: &FinalRecord,
+        audit_rows: &mut Vec<AuditRow>,
     ) -> CommitResult {
-        let Some(record) = self.open_record_mut(epoch, end.record).cloned() else {
+        let Some(record) = self.open_record_mut(epoch, closing.record).cloned() else {
             return refused(ReasonCode::LeaderChanged);
         };
-        let (mut outcome, mut reason) = (end.outcome, end.reason);
-        let proven = end.proof.is_some()
+        let (mut outcome, mut reason) = (closing.outcome, closing.reason);
+        let proven = closing.proof.is_some()
             && self.store_proof(now, &record.member, record.incarnation, ProofKind::PowerOff);
         if outcome == RecordOutcome::Success && !proven {
-            outcome = if end.sent { RecordOutcome::Failed } else { RecordOutcome::Refused };
+            outcome = if closing.sent { RecordOutcome::Failed } else { RecordOutcome::Refused };
             reason = ReasonCode::BackOnline;
         }
-        if let Some(row) = self.open_record_mut(epoch, end.record) {
+        if let Some(row) = self.open_record_mut(epoch, closing.record) {
             row.status = match (outcome, reason) {
                 (RecordOutcome::Success, _) => RecordStatus::Fenced,
                 (RecordOutcome::Failed, _) => RecordStatus::Failed,
                 (RecordOutcome::Refused, ReasonCode::PersonConfirmed) => RecordStatus::Superseded,
                 (RecordOutcome::Refused, _) => RecordStatus::Refused,
             };
-            if !end.sent {
+            if !closing.sent {
                 row.send_at = None;
             }
         }
-        rows.push(AuditRow {
+        audit_rows.push(AuditRow {
             outcome: Some(outcome),
             reason: Some(reason),
-            sent: end.sent,
-            ..audit(AuditAction::PowerOff, &record.member, Some(end.record))
+            sent: closing.sent,
+            ..audit(AuditAction::PowerOff, &record.member, Some(closing.record))
         });
         if proven {
-            rows.push(audit(AuditAction::Fenced, &record.member, Some(end.record)));
+            audit_rows.push(audit(AuditAction::Fenced, &record.member, Some(closing.record)));
         }
         Ok(Committed::Proof(proven))
     }
@@ -493,14 +497,14 @@ impl MemoryStore {
     }
 
     /// Withdraws the member's current proof if the observation in `withdrawal` contradicts that proof.
-    fn withdraw(&mut self, now: DbTime, withdrawal: &Withdrawal, rows: &mut Vec<AuditRow>) {
-        let Withdrawal { member, incarnation, by } = withdrawal;
+    fn withdraw(&mut self, now: DbTime, withdrawal: &Withdrawal, audit_rows: &mut Vec<AuditRow>) {
+        let Withdrawal { member, incarnation, by: contradiction } = withdrawal;
         let Some(row) = self.members.get_mut(member).filter(|m| m.incarnation == *incarnation) else {
             return;
         };
         let Some(proof) = row.valid_proof() else { return };
         // An On reading contradicts a person's confirmation only if the member is stored as having been off.
-        let is_contradicted = match by {
+        let is_contradicted = match contradiction {
             Contradiction::Reads(_) => proof.kind == ProofKind::PowerOff || row.boot.was_off(),
             Contradiction::FellSilent(_) => proof.kind == ProofKind::PowerOff,
         };
@@ -508,18 +512,19 @@ impl MemoryStore {
             return;
         }
         row.proof = None;
-        let reason = match by {
+        let reason = match contradiction {
             Contradiction::Reads(_) => {
                 row.boot = Boot::Since(now);
                 ReasonCode::CameBackOn
             }
             Contradiction::FellSilent(_) => ReasonCode::AnotherFellSilent,
         };
-        rows.push(AuditRow { reason: Some(reason), ..audit(AuditAction::ProofWithdrawn, member, None) });
-        if let Contradiction::FellSilent(other) = by {
+        audit_rows
+            .push(AuditRow { reason: Some(reason), ..audit(AuditAction::ProofWithdrawn, member, None) });
+        if let Contradiction::FellSilent(other) = contradiction {
             for member in [member, other] {
                 self.members.entry(member.clone()).or_default().distrusted = true;
-                rows.push(AuditRow {
+                audit_rows.push(AuditRow {
                     reason: Some(reason),
                     ..audit(AuditAction::BmcDistrusted, member, None)
                 });
@@ -527,13 +532,18 @@ impl MemoryStore {
         }
     }
 
-    fn store_proof_without_record(&mut self, now: DbTime, new: &NewProof, rows: &mut Vec<AuditRow>) -> bool {
+    fn store_proof_without_record(
+        &mut self,
+        now: DbTime,
+        new: &NewProof,
+        audit_rows: &mut Vec<AuditRow>,
+    ) -> bool {
         if self.members.get(&new.member).is_some_and(|m| m.valid_proof().is_some()) {
             return true;
         }
         let proven = self.store_proof(now, &new.member, new.incarnation, new.ground.kind());
         if proven {
-            rows.push(audit(AuditAction::Fenced, &new.member, None));
+            audit_rows.push(audit(AuditAction::Fenced, &new.member, None));
         }
         proven
     }

@@ -14,7 +14,7 @@ use uuid::Uuid;
 pub struct MemberName {
     /// The name's first eight bytes as a zero-padded integer. Most comparisons only need to look at this
     /// prefix.
-    start: u64,
+    prefix: u64,
     text: Arc<str>,
 }
 
@@ -32,16 +32,16 @@ impl MemberName {
 
 impl From<&str> for MemberName {
     fn from(name: &str) -> Self {
-        let mut start = [0; 8];
-        start.iter_mut().zip(name.bytes()).for_each(|(to, byte)| *to = byte);
-        Self { start: u64::from_be_bytes(start), text: name.into() }
+        let mut prefix = [0; 8];
+        prefix.iter_mut().zip(name.bytes()).for_each(|(slot, byte)| *slot = byte);
+        Self { prefix: u64::from_be_bytes(prefix), text: name.into() }
     }
 }
 
 impl Ord for MemberName {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        self.start.cmp(&other.start).then_with(|| match Arc::ptr_eq(&self.text, &other.text) {
+        self.prefix.cmp(&other.prefix).then_with(|| match Arc::ptr_eq(&self.text, &other.text) {
             true => Ordering::Equal,
             false => self.text.cmp(&other.text),
         })

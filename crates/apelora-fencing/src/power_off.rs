@@ -26,7 +26,7 @@ use crate::write_queue::WriteQueue;
 const MAX_EVIDENCE: usize = 256;
 
 /// The parts of the supervisor that power-offs and BMC read sessions need while handling an event.
-pub(crate) struct Context<'a> {
+pub(crate) struct EventContext<'a> {
     pub(crate) now: BootTime,
     pub(crate) limits: &'a Limits,
     pub(crate) tickets: &'a mut u64,
@@ -34,7 +34,7 @@ pub(crate) struct Context<'a> {
     pub(crate) effects: &'a mut Vec<Effect>,
 }
 
-impl<'a> Context<'a> {
+impl<'a> EventContext<'a> {
     pub(crate) const fn new(
         now: BootTime,
         limits: &'a Limits,
@@ -150,7 +150,7 @@ impl PowerOff {
     }
 
     /// Takes over an earlier leader's power-off record. This leader only reads the BMC and sends no request.
-    pub(crate) fn adopt(open: &OpenRecord, entry: Option<Arc<MapEntry>>, cx: &mut Context<'_>) -> Self {
+    pub(crate) fn adopt(open: &OpenRecord, entry: Option<Arc<MapEntry>>, cx: &mut EventContext<'_>) -> Self {
         cx.writes.queue_record_write(Write::Adopt(open.id));
         Self {
             record: open.id,
@@ -196,22 +196,26 @@ impl PowerOff {
         matches!(&self.phase, Phase::InDialogue(dialogue) if dialogue.may_have_sent())
     }
 
-    fn add_evidence(&mut self, now: BootTime, what: EvidenceKind, detail: &str) {
+    fn add_evidence(&mut self, now: BootTime, kind: EvidenceKind, detail: &str) {
         if self.evidence.len() < MAX_EVIDENCE {
-            self.evidence.push(Evidence { offset: now.since(self.started_at), what, detail: detail.into() });
+            self.evidence.push(Evidence {
+                offset: now.since(self.started_at),
+                what: kind,
+                detail: detail.into(),
+            });
         }
     }
 
-    fn open_session(&self, cx: &mut Context<'_>, entry: &Arc<MapEntry>) -> Ticket {
+    fn open_session(&self, cx: &mut EventContext<'_>, entry: &Arc<MapEntry>) -> Ticket {
         cx.open_session(Target { member: self.member.clone(), entry: entry.clone(), map: self.map })
     }
 
-    fn close_session(&self, cx: &mut Context<'_>) {
+    fn close_session(&self, cx: &mut EventContext<'_>) {
         cx.effects.extend(self.session().map(Effect::Close));
     }
 
     /// Closes the session and the record.
-    fn close_record(&mut self, cx: &mut Context<'_>, reason: ReasonCode, proof: Option<PowerOffProof>) {
+    fn close_record(&mut self, cx: &mut EventContext<'_>, reason: ReasonCode, proof: Option<PowerOffProof>) {
         self.close_session(cx);
         self.commit_final(cx, self.may_have_sent(), reason, proof);
     }
@@ -220,7 +224,7 @@ impl PowerOff {
     /// proof.
     fn commit_final(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &mut EventContext<'_>,
         sent: bool,
         reason: ReasonCode,
         proof: Option<PowerOffProof>,
@@ -231,26 +235,27 @@ impl PowerOff {
             (None, false) => RecordOutcome::Refused,
         };
         let evidence = std::mem::take(&mut self.evidence);
-        let last = FinalRecord { record: self.record, outcome, reason, sent, proof, evidence };
-        self.phase = Phase::CommittingFinal(last.clone());
-        cx.writes.queue_record_write(Write::Final(last));
+        let closing = FinalRecord { record: self.record, outcome, reason, sent, proof, evidence };
+        self.phase = Phase::CommittingFinal(closing.clone());
+        cx.writes.queue_record_write(Write::Final(closing));
     }
 
     /// Advances the power-off after a pass has finished.
     ///
     /// If all guards hold, `guards` contains the expiry time for a permit. Otherwise it contains the first
     /// reason for refusing the power-off.
-    pub(crate) fn on_pass(&mut self, cx: &mut Context<'_>, pass: Ticket, guards: Permit) {
+    pub(crate) fn on_pass(&mut self, cx: &mut EventContext<'_>, pass: Ticket, guards: Permit) {
         match (&self.phase, guards) {
             (Phase::ReadingBack(_), _) => self.retry_write(cx, Write::ReadBack(self.record)),
             (Phase::CommittingIntent(_) | Phase::CommittingAdoption(_), _) => {}
-            (Phase::CommittingFinal(last), _) => self.retry_write(cx, Write::Final(last.clone())),
+            (Phase::CommittingFinal(closing), _) => self.retry_write(cx, Write::Final(closing.clone())),
             (phase, Err(ReasonCode::BackOnline)) => {
                 // Once a request was sent, keep polling the BMC, so that the record shows what really
                 // happened.
-                let goes_on = matches!(phase, Phase::InDialogue(dialogue) if dialogue.must_be_read_back());
+                let keeps_polling =
+                    matches!(phase, Phase::InDialogue(dialogue) if dialogue.must_be_read_back());
                 self.mark_alive();
-                if !goes_on {
+                if !keeps_polling {
                     self.close_record(cx, ReasonCode::BackOnline, None);
                 }
             }
@@ -302,7 +307,7 @@ impl PowerOff {
     }
 
     /// Retries a write that the database did not accept. This runs once per pass.
-    fn retry_write(&self, cx: &mut Context<'_>, write: Write) {
+    fn retry_write(&self, cx: &mut EventContext<'_>, write: Write) {
         if !cx.writes.is_busy() {
             cx.writes.queue_record_write(write);
         }
@@ -312,12 +317,12 @@ impl PowerOff {
     /// ended.
     pub(crate) fn on_committed(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &mut EventContext<'_>,
         write: &Write,
         result: &Result<Committed, CommitError>,
     ) -> bool {
-        if let (Write::ReadBack(_), Ok(Committed::Record(found))) = (write, result) {
-            return self.on_read_back(cx, *found);
+        if let (Write::ReadBack(_), Ok(Committed::Record(status))) = (write, result) {
+            return self.on_read_back(cx, *status);
         }
         match (&self.phase, result) {
             (_, Err(CommitError::Deposed)) => return true,
@@ -326,7 +331,7 @@ impl PowerOff {
             (phase, Err(CommitError::Unknown)) => {
                 let lost = match phase {
                     Phase::CommittingAdoption(entry) => LostCommit::Adoption(entry.clone()),
-                    Phase::CommittingFinal(last) => LostCommit::Final(last.clone()),
+                    Phase::CommittingFinal(closing) => LostCommit::Final(closing.clone()),
                     _ => LostCommit::Preparation,
                 };
                 self.close_session(cx);
@@ -376,9 +381,9 @@ impl PowerOff {
 
     /// Handles the result of rereading the power-off record after the reply to a commit was lost. Returns
     /// whether the power-off has ended.
-    fn on_read_back(&mut self, cx: &mut Context<'_>, found: Option<RecordStatus>) -> bool {
+    fn on_read_back(&mut self, cx: &mut EventContext<'_>, status: Option<RecordStatus>) -> bool {
         let Phase::ReadingBack(lost) = &self.phase else { return false };
-        if !found.is_some_and(RecordStatus::is_open) {
+        if !status.is_some_and(RecordStatus::is_open) {
             return true;
         }
         match lost.clone() {
@@ -388,16 +393,16 @@ impl PowerOff {
                 self.phase = Phase::CommittingAdoption(entry);
                 cx.writes.queue_record_write(Write::Adopt(self.record));
             }
-            LostCommit::Final(last) => {
-                self.phase = Phase::CommittingFinal(last.clone());
-                cx.writes.queue_record_write(Write::Final(last));
+            LostCommit::Final(closing) => {
+                self.phase = Phase::CommittingFinal(closing.clone());
+                cx.writes.queue_record_write(Write::Final(closing));
             }
         }
         false
     }
 
     /// Handles the result of opening a BMC session.
-    pub(crate) fn on_opened(&mut self, cx: &mut Context<'_>, result: Result<(), BmcError>) {
+    pub(crate) fn on_opened(&mut self, cx: &mut EventContext<'_>, result: Result<(), BmcError>) {
         match &result {
             Ok(()) => self.add_evidence(cx.now, EvidenceKind::Opened, ""),
             Err(error) => self.add_evidence(cx.now, EvidenceKind::Error(error.reason), &error.detail),
@@ -415,7 +420,7 @@ impl PowerOff {
     }
 
     /// Starts a reading of the BMC, opening a session first if necessary.
-    fn start_reading(&mut self, cx: &mut Context<'_>) {
+    fn start_reading(&mut self, cx: &mut EventContext<'_>) {
         let Phase::InDialogue(dialogue) = &self.phase else { return };
         let step = match dialogue.step.session() {
             Some(session) => {
@@ -424,10 +429,10 @@ impl PowerOff {
             }
             None => DialogueStep::Opening(self.open_session(cx, &dialogue.entry)),
         };
-        self.take_step(step);
+        self.set_step(step);
     }
 
-    fn take_step(&mut self, step: DialogueStep) {
+    fn set_step(&mut self, step: DialogueStep) {
         if let Phase::InDialogue(dialogue) = &mut self.phase {
             dialogue.step = step;
         }
@@ -437,7 +442,7 @@ impl PowerOff {
     /// the expected server.
     pub(crate) fn on_read(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &mut EventContext<'_>,
         session: Ticket,
         done: ReadDone,
     ) -> Option<PowerState> {
@@ -459,7 +464,7 @@ impl PowerOff {
                     AfterReading::Wait => self.schedule_reading(cx, Some(session)),
                     AfterReading::End(reason, proof) => self.close_record(cx, reason, proof),
                     AfterReading::Send => {
-                        self.take_step(DialogueStep::Sending {
+                        self.set_step(DialogueStep::Sending {
                             session,
                             reads_off: reading.power() == PowerState::Off,
                         });
@@ -480,15 +485,15 @@ impl PowerOff {
     ///
     /// Raises an alarm if the identity matched earlier, because the power-off request may have reached the
     /// wrong server.
-    fn on_wrong_server(&mut self, cx: &mut Context<'_>, error: &IdentityError) {
-        let known = matches!(&self.phase, Phase::InDialogue(dialogue) if dialogue.has_answered());
-        let reason = if known { ReasonCode::UuidChanged } else { error.reason() };
+    fn on_wrong_server(&mut self, cx: &mut EventContext<'_>, error: &IdentityError) {
+        let matched_before = matches!(&self.phase, Phase::InDialogue(dialogue) if dialogue.has_answered());
+        let reason = if matched_before { ReasonCode::UuidChanged } else { error.reason() };
         self.add_evidence(cx.now, EvidenceKind::Error(reason), &error.to_string());
         self.close_record(cx, reason, None);
     }
 
     /// Handles the result of a power-off request.
-    pub(crate) fn on_sent(&mut self, cx: &mut Context<'_>, report: SendReport) {
+    pub(crate) fn on_sent(&mut self, cx: &mut EventContext<'_>, report: SendReport) {
         let answer = report.answer;
         self.add_evidence(cx.now, EvidenceKind::Sent(answer), &report.detail);
         if let Phase::InDialogue(dialogue) = &mut self.phase {
@@ -503,7 +508,7 @@ impl PowerOff {
 
     /// Handles a failure to connect to or read the BMC: closes the session and resets the count of Off
     /// readings.
-    fn on_read_failure(&mut self, cx: &mut Context<'_>, error: &BmcError) {
+    fn on_read_failure(&mut self, cx: &mut EventContext<'_>, error: &BmcError) {
         let Phase::InDialogue(dialogue) = &mut self.phase else { return };
         if dialogue.on_failure(cx.now, error) {
             self.schedule_reading(cx, None);
@@ -513,18 +518,18 @@ impl PowerOff {
     }
 
     /// Schedules the next reading, or closes the record if the deadline has passed.
-    fn schedule_reading(&mut self, cx: &mut Context<'_>, session: Option<Ticket>) {
+    fn schedule_reading(&mut self, cx: &mut EventContext<'_>, session: Option<Ticket>) {
         let Phase::InDialogue(dialogue) = &mut self.phase else { return };
         let next = dialogue.next_reading(cx.now, cx.limits);
         dialogue.step = DialogueStep::Waiting(session, next.unwrap_or(cx.now));
         if next.is_none() {
-            let reason = dialogue.failure();
+            let reason = dialogue.timeout_reason();
             self.close_record(cx, reason, None);
         }
     }
 
     /// Starts the next reading if it is due.
-    pub(crate) fn start_due_reading(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn start_due_reading(&mut self, cx: &mut EventContext<'_>) {
         if self.wake_at().is_some_and(|at| cx.now >= at) {
             self.start_reading(cx);
         }
@@ -557,7 +562,9 @@ impl PowerOff {
     /// The reason with which the power-off record is being closed; `None` while the outcome is still open.
     pub(crate) const fn end_reason(&self) -> Option<ReasonCode> {
         match &self.phase {
-            Phase::CommittingFinal(last) | Phase::ReadingBack(LostCommit::Final(last)) => Some(last.reason),
+            Phase::CommittingFinal(closing) | Phase::ReadingBack(LostCommit::Final(closing)) => {
+                Some(closing.reason)
+            }
             _ => None,
         }
     }
@@ -572,7 +579,7 @@ impl PowerOff {
             // off.
             (ReasonCode::ResetNotOffered | ReasonCode::TargetForeign, _) => Some(limits.loop_guard),
             (_, ReasonKind::Bmc) | (ReasonCode::PermitExpired, _) => Some(limits.pause_refused),
-            (ReasonCode::DryRun, _) => Some(limits.audit_again),
+            (ReasonCode::DryRun, _) => Some(limits.audit_repeat_interval),
             _ => None,
         }
     }

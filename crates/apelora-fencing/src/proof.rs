@@ -33,8 +33,8 @@ pub enum PowerState {
 
 impl PowerState {
     /// Parses a Redfish `PowerState`. The match is case-sensitive.
-    pub fn from_redfish(word: Option<&str>) -> Self {
-        match word {
+    pub fn from_redfish(name: Option<&str>) -> Self {
+        match name {
             Some("On") => Self::On,
             Some("Off") => Self::Off,
             Some("PoweringOn") => Self::PoweringOn,
@@ -195,14 +195,14 @@ impl OffOrigin {
 /// Any other reading in between restarts the count (PROOF-STABLE in tests/data/fencing/README.md).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OffStreak {
-    ground: OffOrigin,
+    origin: OffOrigin,
     first: Option<Reading>,
 }
 
 impl OffStreak {
     /// Creates an empty streak.
-    pub const fn new(ground: OffOrigin) -> Self {
-        Self { ground, first: None }
+    pub const fn new(origin: OffOrigin) -> Self {
+        Self { origin, first: None }
     }
 
     /// The first Off reading of the current streak.
@@ -211,8 +211,8 @@ impl OffStreak {
     }
 
     /// The earliest time at which a second Off reading can start and count towards the proof.
-    pub fn second_from(&self, limits: &Limits) -> Option<BootTime> {
-        self.first.as_ref().map(|f| f.ended + self.ground.gap(limits))
+    pub fn second_reading_from(&self, limits: &Limits) -> Option<BootTime> {
+        self.first.as_ref().map(|f| f.ended + self.origin.gap(limits))
     }
 
     /// Resets the count of consecutive Off readings. Call this when a reading fails or reports the wrong
@@ -222,21 +222,22 @@ impl OffStreak {
     }
 
     /// Adds a reading. Returns a proof once there are two Off readings far enough apart.
+    // RENAME observe
     pub fn see(&mut self, reading: &Reading, limits: &Limits) -> Option<PowerOffProof> {
         if reading.power != PowerState::Off {
             self.first = None;
             return None;
         }
-        if let OffOrigin::Sent(at) = self.ground
+        if let OffOrigin::Sent(at) = self.origin
             && reading.began < at
         {
             return None;
         }
         match &self.first {
             Some(first) if first.matched == reading.matched => {
-                if reading.began >= first.ended + self.ground.gap(limits) {
+                if reading.began >= first.ended + self.origin.gap(limits) {
                     return Some(PowerOffProof {
-                        ground: self.ground,
+                        origin: self.origin,
                         first_off: first.ended,
                         second_off: reading.ended,
                         matched: reading.matched.clone(),
@@ -254,7 +255,7 @@ impl OffStreak {
 /// Two verified Off readings, far enough apart, with no other reading in between.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PowerOffProof {
-    ground: OffOrigin,
+    origin: OffOrigin,
     first_off: BootTime,
     second_off: BootTime,
     matched: IdentityMatch,
@@ -262,8 +263,9 @@ pub struct PowerOffProof {
 
 impl PowerOffProof {
     /// Whether a power-off request came before the readings.
+    // RENAME origin
     pub const fn ground(&self) -> OffOrigin {
-        self.ground
+        self.origin
     }
 
     /// When the first and the second Off reading ended.
@@ -379,12 +381,12 @@ mod tests {
 
     #[test]
     fn gap_is_measured_from_end_to_begin() {
-        for (ground, gap) in [(OffOrigin::Sent(at(0)), 1_000), (OffOrigin::Watched, 60_000)] {
-            let mut streak = OffStreak::new(ground);
+        for (origin, gap) in [(OffOrigin::Sent(at(0)), 1_000), (OffOrigin::Watched, 60_000)] {
+            let mut streak = OffStreak::new(origin);
             assert_eq!(streak.see(&reading(PowerState::Off, 0, 500), &L), None);
-            assert_eq!(streak.second_from(&L), Some(at(500 + gap)));
-            assert_eq!(streak.see(&reading(PowerState::Off, 499 + gap, 900 + gap), &L), None, "{ground:?}");
-            assert!(streak.see(&reading(PowerState::Off, 500 + gap, 900 + gap), &L).is_some(), "{ground:?}");
+            assert_eq!(streak.second_reading_from(&L), Some(at(500 + gap)));
+            assert_eq!(streak.see(&reading(PowerState::Off, 499 + gap, 900 + gap), &L), None, "{origin:?}");
+            assert!(streak.see(&reading(PowerState::Off, 500 + gap, 900 + gap), &L).is_some(), "{origin:?}");
         }
     }
 
@@ -418,8 +420,8 @@ mod tests {
 
     #[test]
     fn redfish_words_are_exact() {
-        for word in [None, Some("off"), Some("OFF"), Some("Off "), Some("")] {
-            assert_eq!(PowerState::from_redfish(word), PowerState::Unknown, "{word:?}");
+        for name in [None, Some("off"), Some("OFF"), Some("Off "), Some("")] {
+            assert_eq!(PowerState::from_redfish(name), PowerState::Unknown, "{name:?}");
         }
         assert_eq!(PowerState::from_redfish(Some("Off")), PowerState::Off);
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::event::{BmcError, Effect, ReadDone, Target};
 use crate::map::MapEntry;
 use crate::name::{MemberName, Ticket};
-use crate::power_off::Context;
+use crate::power_off::EventContext;
 use crate::proof::Reading;
 use crate::reason::ReasonCode;
 
@@ -58,7 +58,7 @@ impl ReadSessions {
     }
 
     /// Opens a session.
-    pub(crate) fn start(&mut self, cx: &mut Context<'_>, target: Target, purpose: ReadPurpose) {
+    pub(crate) fn start(&mut self, cx: &mut EventContext<'_>, target: Target, purpose: ReadPurpose) {
         let session = ReadSession {
             member: target.member.clone(),
             purpose,
@@ -69,19 +69,19 @@ impl ReadSessions {
     }
 
     /// Closes all read sessions to the BMC of `member`, to free that BMC for a power-off.
-    pub(crate) fn close(&mut self, cx: &mut Context<'_>, member: &MemberName) {
+    pub(crate) fn close(&mut self, cx: &mut EventContext<'_>, member: &MemberName) {
         self.by_ticket.retain(|ticket, session| {
-            let ends = session.member == *member;
-            if ends {
+            let closes = session.member == *member;
+            if closes {
                 cx.effects.push(Effect::Close(*ticket));
             }
-            !ends
+            !closes
         });
     }
 
     pub(crate) fn on_opened(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &mut EventContext<'_>,
         ticket: Ticket,
         result: Result<(), BmcError>,
     ) -> Option<FinishedRead> {
@@ -101,7 +101,7 @@ impl ReadSessions {
 
     pub(crate) fn on_read(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &mut EventContext<'_>,
         ticket: Ticket,
         done: ReadDone,
     ) -> Option<FinishedRead> {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 macro_rules! reasons {
-    ($($name:ident, $word:literal, $kind:ident, $sentence:literal, $remedy:literal;)+) => {
+    ($($name:ident, $code:literal, $kind:ident, $sentence:literal, $remedy:literal;)+) => {
         /// Why a member was or was not switched off.
         ///
         /// The name ([`ReasonCode::as_str`]) is stable: it is stored, audited and used in metrics.
@@ -22,7 +22,7 @@ macro_rules! reasons {
 
             /// The stable name.
             pub const fn as_str(self) -> &'static str {
-                match self { $(Self::$name => $word,)+ }
+                match self { $(Self::$name => $code,)+ }
             }
 
             /// Explains the reason in one sentence.
@@ -320,8 +320,8 @@ impl Serialize for ReasonCode {
 
 impl<'de> Deserialize<'de> for ReasonCode {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let word = std::borrow::Cow::<'de, str>::deserialize(d)?;
-        word.parse().map_err(serde::de::Error::custom)
+        let code = std::borrow::Cow::<'de, str>::deserialize(d)?;
+        code.parse().map_err(serde::de::Error::custom)
     }
 }
 
@@ -333,8 +333,8 @@ mod tests {
 
     #[test]
     fn words_are_distinct_snake_case_and_parse_back() {
-        let words: BTreeSet<_> = ReasonCode::ALL.iter().map(|r| r.as_str()).collect();
-        assert_eq!(words.len(), ReasonCode::ALL.len());
+        let codes: BTreeSet<_> = ReasonCode::ALL.iter().map(|r| r.as_str()).collect();
+        assert_eq!(codes.len(), ReasonCode::ALL.len());
         for reason in ReasonCode::ALL {
             assert!(reason.as_str().chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{reason}");
             assert_eq!(reason.as_str().parse(), Ok(*reason));

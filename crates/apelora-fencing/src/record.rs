@@ -180,11 +180,11 @@ impl<T> Boot<T> {
         matches!(self, Self::WasOff | Self::Paused(_))
     }
 
-    /// Applies `form` to the start time of the boot.
-    pub fn map<U>(self, form: impl FnOnce(T) -> U) -> Boot<U> {
+    /// Applies `convert` to the start time of the boot.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Boot<U> {
         match self {
-            Self::Since(at) => Boot::Since(form(at)),
-            Self::Paused(at) => Boot::Paused(form(at)),
+            Self::Since(at) => Boot::Since(convert(at)),
+            Self::Paused(at) => Boot::Paused(convert(at)),
             Self::No => Boot::No,
             Self::WasOff => Boot::WasOff,
             Self::Awaited => Boot::Awaited,
@@ -195,10 +195,11 @@ impl<T> Boot<T> {
 
 impl Boot<Duration> {
     /// How much longer the member counts as booting; `None` if it does not count as booting now.
+    // RENAME time_left
     pub fn left(self, boot_time: Duration) -> Option<Duration> {
         match self {
             Self::Awaited => Some(boot_time),
-            Self::Since(ago) | Self::Paused(ago) => boot_time.checked_sub(ago).filter(|left| !left.is_zero()),
+            Self::Since(age) | Self::Paused(age) => boot_time.checked_sub(age).filter(|left| !left.is_zero()),
             Self::No | Self::WasOff | Self::Over => None,
         }
     }
@@ -219,7 +220,7 @@ pub enum BootSign {
 ///
 /// `proven` must be the member's current incarnation, and the member must not be marked as Online in the
 /// database (PROOF-INCARNATION in tests/data/fencing/README.md).
-pub(crate) fn is_proven_off(proven: Incarnation, current: Incarnation, online: bool) -> bool {
+pub(crate) fn is_proof_valid(proven: Incarnation, current: Incarnation, online: bool) -> bool {
     proven == current && !online
 }
 
@@ -235,6 +236,7 @@ pub struct MemberRow {
     /// The latest proof that was not withdrawn. It may belong to an earlier incarnation.
     pub proof: Option<ProofRow>,
     /// Whether the member's node has a power lock.
+    // RENAME power_locked
     pub held: bool,
     /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
@@ -256,11 +258,13 @@ pub struct MemberRow {
 
 impl MemberRow {
     /// The proof that is valid now.
+    // RENAME valid_proof
     pub fn standing_proof(&self) -> Option<&ProofRow> {
-        self.proof.as_ref().filter(|proof| is_proven_off(proof.incarnation, self.incarnation, self.online))
+        self.proof.as_ref().filter(|proof| is_proof_valid(proof.incarnation, self.incarnation, self.online))
     }
 
     /// Whether the member is proven off.
+    // RENAME is_proven_off
     pub fn is_fenced(&self) -> bool {
         self.standing_proof().is_some()
     }
@@ -284,16 +288,18 @@ impl Persisted {
     ///
     /// Clusters are identified by their certificate. If the certificate has changed, the members' hardware
     /// UUIDs can still show that it is the same cluster.
+    // RENAME belongs_to_other_cluster
     pub fn is_of_another_cluster(
         &self,
-        found: &ClusterId,
+        connected: &ClusterId,
         reports: &BTreeMap<MemberName, MemberReport>,
     ) -> bool {
         let is_known = |(member, row): (&MemberName, &MemberRow)| {
-            let own = reports.get(member).and_then(|report| report.hardware.known());
-            own.zip(row.hardware).is_some_and(|(own, before)| own == before)
+            let reported = reports.get(member).and_then(|report| report.hardware.known());
+            reported.zip(row.hardware).is_some_and(|(reported, stored)| reported == stored)
         };
-        self.cluster.as_ref().is_some_and(|cluster| cluster != found) && !self.members.iter().any(is_known)
+        self.cluster.as_ref().is_some_and(|cluster| cluster != connected)
+            && !self.members.iter().any(is_known)
     }
 }
 

@@ -21,7 +21,7 @@ use crate::name::{Incarnation, MemberName};
 /// How many times a move or start is tried before a person must step in.
 ///
 /// The attempts span half an hour, far longer than the 140 s for which a dead host's storage lease lasts.
-pub const MOST_ATTEMPTS: u32 = 64;
+pub const MAX_ATTEMPTS: u32 = 64;
 
 /// How many times an instance may stop again after a successful start before Apelora gives up.
 const MAX_STARTS_WITHOUT_EFFECT: u32 = 3;
@@ -77,11 +77,13 @@ impl RestartStep {
     }
 
     /// Parses a stable name.
-    pub fn from_word(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|step| step.as_str() == word)
+    // RENAME from_name
+    pub fn from_word(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|step| step.as_str() == name)
     }
 
     /// Whether the restart has ended.
+    // RENAME is_final
     pub const fn is_end(self) -> bool {
         matches!(self, Self::Done | Self::Stays) || self.is_failure()
     }
@@ -126,6 +128,7 @@ pub enum Permission {
     /// later.
     NotNow,
     /// The action will never be allowed for this incarnation: the member is back, or its proof was withdrawn.
+    // RENAME Revoked
     Over,
 }
 
@@ -185,9 +188,9 @@ pub struct Restart {
     /// The row in the database, if known.
     stored: Option<RecoveryRow>,
     /// Where the instance was after the last action.
-    place: Option<InstanceLocation>,
+    location: Option<InstanceLocation>,
     /// How long to wait before the next action.
-    rest: Option<Duration>,
+    pause: Option<Duration>,
     /// Whether a person must be warned that the instance may be running on two servers.
     may_run_twice: bool,
     /// Members that were chosen as the target earlier. A pending move to one of them may still complete.
@@ -204,8 +207,8 @@ impl Restart {
         Self {
             row,
             stored: None,
-            place: None,
-            rest: None,
+            location: None,
+            pause: None,
             may_run_twice: false,
             earlier_targets: Vec::new(),
             reported_done: false,
@@ -226,6 +229,7 @@ impl Restart {
     /// Whether the restart has ended and the instance may still be running on its old server.
     ///
     /// In that case, two copies of the instance could be using the same storage.
+    // RENAME may_run_twice
     pub const fn is_doubtful(&self) -> bool {
         self.may_run_twice
     }
@@ -254,26 +258,26 @@ impl Restart {
         if self.row.step.is_end() {
             return RestartAction::End;
         }
-        if let Some(rest) = self.rest {
-            return RestartAction::Wait(rest);
+        if let Some(pause) = self.pause {
+            return RestartAction::Wait(pause);
         }
-        let Some(place) = self.place.clone() else { return RestartAction::Locate };
-        if let InstanceLocation::At { member, .. } = &place
+        let Some(location) = self.location.clone() else { return RestartAction::Locate };
+        if let InstanceLocation::At { member, .. } = &location
             && self.earlier_targets.contains(member)
             && self.row.step <= RestartStep::Moving
         {
             self.row.target = Some(member.clone());
         }
-        if self.runs_on_old_server(&place) {
-            let why = format!("it runs on {}, which may be back", self.row.member);
-            self.place = None;
-            self.heard(ActionResult::Unreadable(why));
+        if self.runs_on_old_server(&location) {
+            let detail = format!("it runs on {}, which may be back", self.row.member);
+            self.location = None;
+            self.heard(ActionResult::Unreadable(detail));
             return self.next(permission);
         }
-        let (step, act) = match self.next_step(&place) {
+        let (step, action) = match self.next_step(&location) {
             Ok(planned) => planned,
-            Err((step, why)) => {
-                self.end(step, why);
+            Err((step, detail)) => {
+                self.end(step, detail);
                 return RestartAction::Save(self.row.clone());
             }
         };
@@ -284,82 +288,88 @@ impl Restart {
             return RestartAction::Save(self.row.clone());
         }
         if std::mem::take(&mut self.reported_done) {
-            self.on_no_effect(&act);
+            self.on_no_effect(&action);
             return self.next(permission);
         }
-        if matches!(act, RestartAction::Move(_) | RestartAction::Start) {
+        if matches!(action, RestartAction::Move(_) | RestartAction::Start) {
             // Both the action and the wait make the cached location of the instance stale.
-            self.place = None;
+            self.location = None;
             if permission != Permission::Granted {
                 return RestartAction::Wait(RETRY_PAUSE);
             }
         }
-        act
+        action
     }
 
     /// Handles the result of an action.
-    pub fn heard(&mut self, heard: ActionResult) {
-        match heard {
+    // RENAME on_result
+    pub fn heard(&mut self, result: ActionResult) {
+        match result {
             ActionResult::Saved => {
                 self.stored = Some(self.row.clone());
-                self.place = None;
+                self.location = None;
             }
-            ActionResult::Located(place) => self.place = Some(place),
-            ActionResult::Waited => self.rest = None,
+            ActionResult::Located(location) => self.location = Some(location),
+            ActionResult::Waited => self.pause = None,
             ActionResult::Accepted => self.reported_done = true,
             // This is not a failed attempt. A long outage of the cluster must not use up the attempts.
-            ActionResult::Unreadable(why) => {
-                self.row.detail = why;
-                self.rest = Some(RETRY_PAUSE);
+            ActionResult::Unreadable(detail) => {
+                self.row.detail = detail;
+                self.pause = Some(RETRY_PAUSE);
             }
-            ActionResult::Failed(why) => {
+            ActionResult::Failed(detail) => {
                 self.row.attempts += 1;
-                self.row.detail = why;
-                self.rest = Some(retry_pause(self.row.attempts));
-                if self.row.attempts >= MOST_ATTEMPTS {
-                    let why = format!("given up after {MOST_ATTEMPTS} attempts: {}", self.row.detail);
-                    self.end(RestartStep::GaveUp, why);
+                self.row.detail = detail;
+                self.pause = Some(retry_pause(self.row.attempts));
+                if self.row.attempts >= MAX_ATTEMPTS {
+                    let detail = format!("given up after {MAX_ATTEMPTS} attempts: {}", self.row.detail);
+                    self.end(RestartStep::GaveUp, detail);
                 }
             }
         }
     }
 
     /// Handles an action that the cluster reported as successful but that had no effect.
-    fn on_no_effect(&mut self, act: &RestartAction) {
-        self.place = None;
-        let is_start = *act == RestartAction::Start;
+    fn on_no_effect(&mut self, action: &RestartAction) {
+        self.location = None;
+        let is_start = *action == RestartAction::Start;
         self.starts_without_effect += u32::from(is_start);
-        let what =
+        let problem =
             if is_start { "started, but it does not run" } else { "moved, but its location did not change" };
-        self.heard(ActionResult::Failed(format!("the cluster says that it was {what}")));
+        self.heard(ActionResult::Failed(format!("the cluster says that it was {problem}")));
         if self.starts_without_effect >= MAX_STARTS_WITHOUT_EFFECT && !self.row.step.is_end() {
-            let why = format!(
+            let detail = format!(
                 "it was started {MAX_STARTS_WITHOUT_EFFECT} times, and did not run afterwards: look at its own log"
             );
-            self.end(RestartStep::GaveUp, why);
+            self.end(RestartStep::GaveUp, detail);
         }
     }
 
     /// Whether the instance is running on its old server. If so, that server is not off, and the instance
     /// must not be moved.
-    fn runs_on_old_server(&self, place: &InstanceLocation) -> bool {
-        let at_home =
-            matches!(place, InstanceLocation::At { member, running: true } if *member == self.row.member);
-        at_home && self.row.step <= RestartStep::Moving && self.row.target.as_ref() != Some(&self.row.member)
+    fn runs_on_old_server(&self, location: &InstanceLocation) -> bool {
+        let is_on_old_server =
+            matches!(location, InstanceLocation::At { member, running: true } if *member == self.row.member);
+        is_on_old_server
+            && self.row.step <= RestartStep::Moving
+            && self.row.target.as_ref() != Some(&self.row.member)
     }
 
     /// Whether the instance was last seen running on its old server, although that server is supposed to be
     /// off.
+    // RENAME was_seen_on_old_server
     pub fn seen_at_home(&self) -> bool {
-        self.place.as_ref().is_some_and(|place| self.runs_on_old_server(place))
+        self.location.as_ref().is_some_and(|location| self.runs_on_old_server(location))
     }
 
     /// Ends this restart because its target member has failed too. A new restart will move the instance off
     /// that target.
+    // RENAME on_target_failed
     pub fn followed(&mut self) {
         if let (false, Some(target)) = (self.row.step.is_end(), self.row.target.clone()) {
-            let why = format!("{target}, where it was moved to, failed too; its restart goes on from there");
-            self.end(RestartStep::GaveUp, why);
+            let detail =
+                format!("{target}, where it was moved to, failed too; its restart goes on from there");
+            self.end(RestartStep::GaveUp, detail);
         }
     }
 
@@ -367,17 +377,17 @@ impl Restart {
     /// message.
     fn next_step(
         &self,
-        place: &InstanceLocation,
+        location: &InstanceLocation,
     ) -> Result<(RestartStep, RestartAction), (RestartStep, String)> {
-        let InstanceLocation::At { member, running } = place else {
+        let InstanceLocation::At { member, running } = location else {
             return Err((RestartStep::GaveUp, "it was deleted".to_owned()));
         };
         let Some(target) = &self.row.target else {
-            let why = match *member == self.row.member {
+            let detail = match *member == self.row.member {
                 true => "there is no member to move it to".to_owned(),
                 false => format!("somebody moved it to {member}; it is left to them"),
             };
-            return Err((RestartStep::GaveUp, why));
+            return Err((RestartStep::GaveUp, detail));
         };
         if member == target {
             return match (self.row.start, running) {
@@ -413,10 +423,10 @@ impl Restart {
         format!("runs on {target}; starts that failed before: {attempts}, the last one with: {detail}")
     }
 
-    fn end(&mut self, step: RestartStep, why: String) {
+    fn end(&mut self, step: RestartStep, detail: String) {
         self.row.step = step;
-        self.row.detail = why;
-        self.rest = None;
+        self.row.detail = detail;
+        self.pause = None;
     }
 
     /// Ends the restart because the member is back or its proof was withdrawn.
@@ -424,7 +434,7 @@ impl Restart {
         let RecoveryRow { member, .. } = &self.row;
         // An action is only requested after its step was stored.
         let step = self.stored.as_ref().map_or(RestartStep::Planned, |stored| stored.step);
-        let why = match (step, &self.row.target) {
+        let detail = match (step, &self.row.target) {
             (RestartStep::Planned, _) | (_, None) => {
                 format!("{member} is not proven off any more; it was not moved and starts there by itself")
             }
@@ -436,7 +446,7 @@ impl Restart {
                 )
             }
         };
-        self.end(RestartStep::ProofLost, why);
+        self.end(RestartStep::ProofLost, detail);
     }
 }
 

@@ -134,13 +134,13 @@ impl CaseInput {
     /// Fails if a field is not a valid duration. The error names the field.
     pub fn world(&self) -> Result<(World, Limits), InvalidDuration> {
         // Rounds down to milliseconds, so the result is never longer than the input.
-        let time = |field, s: f64| {
+        let duration = |field, s: f64| {
             let whole = Duration::try_from_secs_f64(s).map_err(|_| InvalidDuration { field })?;
             Ok(Duration::from_millis(
                 u64::try_from(whole.as_millis()).map_err(|_| InvalidDuration { field })?,
             ))
         };
-        let last_send = self.last_send_age_s.map(|s| time("last_send_age_s", s)).transpose()?;
+        let last_send = self.last_send_age_s.map(|s| duration("last_send_age_s", s)).transpose()?;
         let proof = match (self.person_confirmed, self.standing_proof) {
             (true, _) => Some(ProofKind::Person),
             (false, true) => Some(ProofKind::PowerOff),
@@ -151,7 +151,7 @@ impl CaseInput {
         if !members.iter().any(|m| m.name == self.candidate) {
             members.push(MemberFacts::new(self.candidate.clone(), None));
         }
-        let offline_for = time("offline_for_s", self.offline_for_s)?;
+        let offline_for = duration("offline_for_s", self.offline_for_s)?;
         for facts in members.iter_mut().filter(|m| m.name == self.candidate) {
             facts.offline_for = Some(offline_for);
             facts.second_view_agrees = self.second_view_agrees;
@@ -164,7 +164,7 @@ impl CaseInput {
             facts.online_since_send = self.online_after_last_send;
         }
         let world = World {
-            fence_after: time("fence_after_s", self.fence_after_s)?,
+            fence_after: duration("fence_after_s", self.fence_after_s)?,
             view: ViewFacts {
                 readable: true,
                 responder_online: self.responder_online,
@@ -173,7 +173,7 @@ impl CaseInput {
             },
             lease: LeaseFacts {
                 held: self.lease_held,
-                remaining: time("lease_remaining_s", self.lease_remaining_s)?,
+                remaining: duration("lease_remaining_s", self.lease_remaining_s)?,
             },
             mapping_valid: self.mapping_valid,
             open: self.open_record_for.clone(),
@@ -184,8 +184,8 @@ impl CaseInput {
             members,
         };
         let limits = Limits {
-            send_deadline: time("send_deadline_s", self.send_deadline_s)?,
-            lease_margin: time("margin_s", self.margin_s)?,
+            send_deadline: duration("send_deadline_s", self.send_deadline_s)?,
+            lease_margin: duration("margin_s", self.margin_s)?,
             ..Limits::PRODUCTION
         };
         Ok((world, limits))
@@ -220,7 +220,7 @@ struct GuardLine {
 }
 
 impl<'a> MemberLine<'a> {
-    fn of(verdict: &'a Verdict) -> Self {
+    fn from_verdict(verdict: &'a Verdict) -> Self {
         let mut reasons: Vec<_> = verdict.reasons().into_iter().map(ReasonCode::as_str).collect();
         reasons.sort_unstable();
         let guards = verdict.findings.iter().map(|f| GuardLine {
@@ -245,14 +245,14 @@ impl<'a> MemberLine<'a> {
 /// Fails at the first document that is neither a [`World`] nor a test case. The error names the line and the
 /// field. The results for earlier documents have already been written by then.
 pub fn replay(input: impl BufRead, output: impl Write) -> Result<ReplaySummary, ReplayError> {
-    let mut replay = Replay { output, done: ReplaySummary::default() };
+    let mut replay = Replayer { output, summary: ReplaySummary::default() };
     let mut document = String::new();
-    let mut begins = 1;
+    let mut first_line = 1;
     for (i, text) in input.lines().enumerate() {
         let line = i + 1;
         let text = text.map_err(|source| ReplayError::Io { line, source })?;
         if document.is_empty() {
-            begins = line;
+            first_line = line;
         }
         document.push_str(&text);
         document.push('\n');
@@ -261,17 +261,17 @@ pub fn replay(input: impl BufRead, output: impl Write) -> Result<ReplaySummary, 
             continue;
         }
         match serde_json::from_str::<&RawValue>(&document) {
-            Ok(raw) => replay.document(begins, raw)?,
+            Ok(raw) => replay.replay_document(first_line, raw)?,
             Err(e) if e.is_eof() && document.len() <= MAX_BYTES => continue,
-            Err(e) if e.is_eof() => return Err(ReplayError::TooLarge { line: begins }),
-            Err(e) => return Err(document_error(begins, &".", &e)),
+            Err(e) if e.is_eof() => return Err(ReplayError::TooLarge { line: first_line }),
+            Err(e) => return Err(document_error(first_line, &".", &e)),
         }
         document.clear();
     }
     if document.is_empty() {
-        Ok(replay.done)
+        Ok(replay.summary)
     } else {
-        Err(document_error(begins, &".", &"the document is not complete"))
+        Err(document_error(first_line, &".", &"the document is not complete"))
     }
 }
 
@@ -284,33 +284,35 @@ fn parse<'a, T: Deserialize<'a>>(line: usize, raw: &'a RawValue) -> Result<T, Re
     serde_path_to_error::deserialize(&mut json).map_err(|e| document_error(line, e.path(), e.inner()))
 }
 
-struct Replay<W> {
+struct Replayer<W> {
     output: W,
-    done: ReplaySummary,
+    summary: ReplaySummary,
 }
 
-impl<W: Write> Replay<W> {
-    fn document(&mut self, line: usize, raw: &RawValue) -> Result<(), ReplayError> {
+impl<W: Write> Replayer<W> {
+    fn replay_document(&mut self, line: usize, raw: &RawValue) -> Result<(), ReplayError> {
         // Detects the kind of document by its keys. The document is then parsed strictly as that kind.
         #[derive(Deserialize)]
-        struct Keys<'a> {
+        struct DocumentKeys<'a> {
             #[serde(borrow)]
             cases: Option<Vec<&'a RawValue>>,
             #[serde(borrow)]
             input: Option<&'a RawValue>,
         }
-        let keys: Keys<'_> = parse(line, raw)?;
+        let keys: DocumentKeys<'_> = parse(line, raw)?;
         match keys {
-            Keys { cases: Some(cases), .. } => cases.into_iter().try_for_each(|case| self.case(line, case)),
-            Keys { input: Some(_), .. } => self.case(line, raw),
-            Keys { .. } => {
+            DocumentKeys { cases: Some(cases), .. } => {
+                cases.into_iter().try_for_each(|case| self.replay_case(line, case))
+            }
+            DocumentKeys { input: Some(_), .. } => self.replay_case(line, raw),
+            DocumentKeys { .. } => {
                 let world: World = parse(line, raw)?;
                 self.write(line, None, &decide(&world, &Limits::PRODUCTION))
             }
         }
     }
 
-    fn case(&mut self, line: usize, raw: &RawValue) -> Result<(), ReplayError> {
+    fn replay_case(&mut self, line: usize, raw: &RawValue) -> Result<(), ReplayError> {
         let case: Case = parse(line, raw)?;
         let (world, limits) =
             case.input.world().map_err(|e| document_error(line, &format!("input.{}", e.field), &e))?;
@@ -323,9 +325,9 @@ impl<W: Write> Replay<W> {
 
     fn write(&mut self, line: usize, name: Option<&str>, decision: &Decision) -> Result<(), ReplayError> {
         let intent = decision.chosen().map(|v| &v.member);
-        self.done.worlds += 1;
-        self.done.intents += usize::from(intent.is_some());
-        let members = decision.verdicts.iter().map(MemberLine::of).collect();
+        self.summary.worlds += 1;
+        self.summary.intents += usize::from(intent.is_some());
+        let members = decision.verdicts.iter().map(MemberLine::from_verdict).collect();
         let line_out = WorldLine { line, name, intent, members };
         let io = |source| ReplayError::Io { line, source };
         serde_json::to_writer(&mut self.output, &line_out).map_err(|e| io(e.into()))?;

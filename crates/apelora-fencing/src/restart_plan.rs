@@ -22,8 +22,9 @@ pub enum Evacuate {
 
 impl Evacuate {
     /// Parses an instance's `cluster.evacuate` setting. The default is `auto`.
-    pub fn from_word(word: Option<&str>) -> Self {
-        match word {
+    // RENAME from_setting
+    pub fn from_word(value: Option<&str>) -> Self {
+        match value {
             None | Some("" | "auto") => Self::Auto,
             Some("migrate" | "live-migrate") => Self::Migrate,
             Some(_) => Self::Stop,
@@ -161,20 +162,24 @@ pub fn sort(instances: &mut [Instance]) {
 /// An instance whose member is not in `fenced` gets [`StayReason::NotFenced`]. Each moved instance goes to
 /// the member with the most memory left after the earlier placements. Ties are broken by fewest instances,
 /// then by name. Members whose free memory is not known come last.
-pub fn plan(instances: &[Instance], fenced: &[MemberName], rooms: &[MemberCapacity]) -> Vec<RestartPlan> {
-    let mut left: BTreeMap<&MemberName, (Option<u64>, usize)> =
-        rooms.iter().map(|r| (&r.member, (r.free_memory, r.instances))).collect();
+pub fn plan(
+    instances: &[Instance],
+    fenced: &[MemberName],
+    capacities: &[MemberCapacity],
+) -> Vec<RestartPlan> {
+    let mut remaining: BTreeMap<&MemberName, (Option<u64>, usize)> =
+        capacities.iter().map(|r| (&r.member, (r.free_memory, r.instances))).collect();
     instances
         .iter()
         .map(|instance| {
-            if let Some(stays) = reason_to_stay(instance, fenced) {
-                return RestartPlan::Stay(stays);
+            if let Some(reason) = reason_to_stay(instance, fenced) {
+                return RestartPlan::Stay(reason);
             }
-            let target = match choose_target(instance, fenced, rooms, &left) {
+            let target = match choose_target(instance, fenced, capacities, &remaining) {
                 Ok(target) => target,
-                Err(stays) => return RestartPlan::Stay(stays),
+                Err(reason) => return RestartPlan::Stay(reason),
             };
-            if let Some((memory, count)) = left.get_mut(target) {
+            if let Some((memory, count)) = remaining.get_mut(target) {
                 *memory = memory.map(|free| free.saturating_sub(instance.memory.unwrap_or(0)));
                 *count += 1;
             }
@@ -198,17 +203,17 @@ fn reason_to_stay(instance: &Instance, fenced: &[MemberName]) -> Option<StayReas
         (instance.evacuate == Evacuate::Stop, StayReason::Evacuate),
         (instance.has_backups, StayReason::Backups),
     ];
-    reasons.into_iter().find(|(is, _)| *is).map(|(_, stays)| stays)
+    reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
 }
 
 fn choose_target<'a>(
     instance: &Instance,
     fenced: &[MemberName],
-    rooms: &'a [MemberCapacity],
-    left: &BTreeMap<&MemberName, (Option<u64>, usize)>,
+    capacities: &'a [MemberCapacity],
+    remaining: &BTreeMap<&MemberName, (Option<u64>, usize)>,
 ) -> Result<&'a MemberName, StayReason> {
     let usable: Vec<_> =
-        rooms.iter().filter(|r| r.online && !r.in_maintenance && !fenced.contains(&r.member)).collect();
+        capacities.iter().filter(|r| r.online && !r.in_maintenance && !fenced.contains(&r.member)).collect();
     if usable.is_empty() {
         return Err(StayReason::NoTarget);
     }
@@ -217,16 +222,17 @@ fn choose_target<'a>(
     if fitting.is_empty() {
         return Err(StayReason::Architecture);
     }
-    let of = |room: &MemberCapacity| left.get(&room.member).copied().unwrap_or_default();
-    let enough = |room: &&MemberCapacity| match (of(room).0, instance.memory) {
+    let remaining_on =
+        |capacity: &MemberCapacity| remaining.get(&capacity.member).copied().unwrap_or_default();
+    let has_enough_memory = |capacity: &&MemberCapacity| match (remaining_on(capacity).0, instance.memory) {
         (Some(free), Some(needed)) => free >= needed,
         _ => true,
     };
-    let best = fitting.into_iter().filter(enough).max_by_key(|room| {
-        let (free, count) = of(room);
-        (free, Reverse(count), Reverse(&room.member))
+    let best = fitting.into_iter().filter(has_enough_memory).max_by_key(|capacity| {
+        let (free, count) = remaining_on(capacity);
+        (free, Reverse(count), Reverse(&capacity.member))
     });
-    best.map(|room| &room.member).ok_or(StayReason::NoRoom)
+    best.map(|capacity| &capacity.member).ok_or(StayReason::NoRoom)
 }
 
 #[cfg(test)]
@@ -251,7 +257,7 @@ mod tests {
         }
     }
 
-    fn room(member: &str, free: u64) -> MemberCapacity {
+    fn capacity(member: &str, free: u64) -> MemberCapacity {
         MemberCapacity {
             member: member.into(),
             online: true,
@@ -262,13 +268,16 @@ mod tests {
         }
     }
 
-    fn one(instance: Instance, rooms: &[MemberCapacity]) -> RestartPlan {
-        plan(&[instance], &["s1".into()], rooms).remove(0)
+    fn plan_one(instance: Instance, capacities: &[MemberCapacity]) -> RestartPlan {
+        plan(&[instance], &["s1".into()], capacities).remove(0)
     }
 
     #[test]
     fn nothing_restarts_without_a_fenced_member() {
-        assert_eq!(plan(&[instance("a")], &[], &[room("s2", 9)]), [RestartPlan::Stay(StayReason::NotFenced)]);
+        assert_eq!(
+            plan(&[instance("a")], &[], &[capacity("s2", 9)]),
+            [RestartPlan::Stay(StayReason::NotFenced)]
+        );
     }
 
     #[test]
@@ -281,10 +290,10 @@ mod tests {
             (|i| i.evacuate = Evacuate::from_word(Some("stop")), StayReason::Evacuate),
             (|i| i.has_backups = true, StayReason::Backups),
         ];
-        for (change, stays) in changes {
+        for (change, reason) in changes {
             let mut tied = instance("a");
             change(&mut tied);
-            assert_eq!(one(tied, &[room("s2", 9)]), RestartPlan::Stay(stays));
+            assert_eq!(plan_one(tied, &[capacity("s2", 9)]), RestartPlan::Stay(reason));
         }
     }
 
@@ -293,48 +302,55 @@ mod tests {
         for (autostart, was_running, restarts) in
             [(None, true, true), (None, false, false), (Some(true), false, true), (Some(false), true, false)]
         {
-            let is = one(Instance { autostart, was_running, ..instance("a") }, &[room("s2", 9)]);
+            let actual = plan_one(Instance { autostart, was_running, ..instance("a") }, &[capacity("s2", 9)]);
             let target = "s2".into();
-            assert_eq!(is, if restarts { RestartPlan::Restart(target) } else { RestartPlan::Move(target) });
+            assert_eq!(
+                actual,
+                if restarts { RestartPlan::Restart(target) } else { RestartPlan::Move(target) }
+            );
         }
     }
 
     #[test]
     fn instances_spread_over_the_room_there_is() {
         let many: Vec<_> = ["a", "b", "c", "d"].map(instance).to_vec();
-        let rooms = [room("s3", 9), room("s2", 9)];
-        let plans = plan(&many, &["s1".into()], &rooms);
+        let capacities = [capacity("s3", 9), capacity("s2", 9)];
+        let plans = plan(&many, &["s1".into()], &capacities);
         let targets: Vec<_> = plans
             .iter()
             .map(|p| match p {
                 RestartPlan::Restart(m) | RestartPlan::Move(m) => m.as_str(),
-                RestartPlan::Stay(stays) => stays.as_str(),
+                RestartPlan::Stay(reason) => reason.as_str(),
             })
             .collect();
         assert_eq!(targets, ["s2", "s3", "s2", "s3"]);
-        let five = plan(&[many, vec![instance("e")]].concat(), &["s1".into()], &rooms);
+        let five = plan(&[many, vec![instance("e")]].concat(), &["s1".into()], &capacities);
         assert_eq!(five[4], RestartPlan::Stay(StayReason::NoRoom));
     }
 
     #[test]
     fn higher_priorities_come_first_and_names_decide_among_equals() {
-        let with = |name: &str, priority| Instance { priority, ..instance(name) };
-        let mut all = [with("c", 0), with("b", 9), with("a", 0), with("d", -1)];
+        let with_priority = |name: &str, priority| Instance { priority, ..instance(name) };
+        let mut all =
+            [with_priority("c", 0), with_priority("b", 9), with_priority("a", 0), with_priority("d", -1)];
         sort(&mut all);
         assert_eq!(all.map(|i| i.name), ["b", "a", "c", "d"]);
     }
 
     #[test]
     fn a_target_is_online_out_of_maintenance_and_of_the_architecture() {
-        let away = MemberCapacity { online: false, ..room("s2", 9) };
-        let maintained = MemberCapacity { in_maintenance: true, ..room("s3", 9) };
-        let other = MemberCapacity { architectures: vec!["aarch64".into()], ..room("s4", 9) };
-        let fenced = room("s1", 9);
+        let away = MemberCapacity { online: false, ..capacity("s2", 9) };
+        let maintained = MemberCapacity { in_maintenance: true, ..capacity("s3", 9) };
+        let other = MemberCapacity { architectures: vec!["aarch64".into()], ..capacity("s4", 9) };
+        let fenced = capacity("s1", 9);
         let none = [away, maintained, fenced];
-        assert_eq!(one(instance("a"), &none), RestartPlan::Stay(StayReason::NoTarget));
-        assert_eq!(one(instance("a"), &[other]), RestartPlan::Stay(StayReason::Architecture));
-        let unknown = MemberCapacity { free_memory: None, ..room("s2", 0) };
-        assert_eq!(one(instance("a"), &[unknown.clone(), room("s5", 4)]), RestartPlan::Restart("s5".into()));
-        assert_eq!(one(instance("a"), &[unknown]), RestartPlan::Restart("s2".into()));
+        assert_eq!(plan_one(instance("a"), &none), RestartPlan::Stay(StayReason::NoTarget));
+        assert_eq!(plan_one(instance("a"), &[other]), RestartPlan::Stay(StayReason::Architecture));
+        let unknown = MemberCapacity { free_memory: None, ..capacity("s2", 0) };
+        assert_eq!(
+            plan_one(instance("a"), &[unknown.clone(), capacity("s5", 4)]),
+            RestartPlan::Restart("s5".into())
+        );
+        assert_eq!(plan_one(instance("a"), &[unknown]), RestartPlan::Restart("s2".into()));
     }
 }

@@ -190,17 +190,18 @@ pub struct SettingStatus {
 
 impl MemberStatus {
     /// Builds the status of all members from a decision. BMC checks and restarts are not filled in.
+    // RENAME from_decision
     pub fn of(decision: &Decision) -> Vec<Self> {
-        decision.verdicts.iter().map(Self::of_verdict).collect()
+        decision.verdicts.iter().map(Self::from_verdict).collect()
     }
 
-    fn of_verdict(verdict: &Verdict) -> Self {
+    fn from_verdict(verdict: &Verdict) -> Self {
         Self {
             member: verdict.member.clone(),
             condition: None,
             action: verdict.action.as_str().to_owned(),
             sentence: verdict.sentence(),
-            guards: verdict.findings.iter().map(GuardStatus::of).collect(),
+            guards: verdict.findings.iter().map(GuardStatus::from_finding).collect(),
             check: None,
             power: None,
             answers: false,
@@ -210,7 +211,7 @@ impl MemberStatus {
 }
 
 impl GuardStatus {
-    fn of(finding: &Finding) -> Self {
+    fn from_finding(finding: &Finding) -> Self {
         Self {
             guard: finding.guard.as_str().to_owned(),
             reason: finding.refusal.map(|reason| reason.as_str().to_owned()),

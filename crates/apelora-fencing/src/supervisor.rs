@@ -15,7 +15,7 @@ use crate::lease::{LeaseConfig, LeaseWatch};
 use crate::limits::Limits;
 use crate::map::{MapEntry, MapState, Provider};
 use crate::name::{Epoch, HolderId, MemberName, RecordId, Ticket};
-use crate::power_off::{Context, PowerOff};
+use crate::power_off::{EventContext, PowerOff};
 use crate::proof::PowerState;
 use crate::read_session::{ReadPurpose, ReadSessions};
 use crate::record::{MemberRow, Persisted};
@@ -30,6 +30,7 @@ pub use obstacle::Obstacle;
 
 /// The supervisor's settings, apart from [`Limits`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+// RENAME SupervisorSettings
 pub struct Settings {
     /// The cluster member that this worker runs on, if any.
     pub own_host: Option<MemberName>,
@@ -76,7 +77,7 @@ pub(crate) struct LatestPass {
     pub(crate) map: MapState,
     pub(crate) world: Arc<World>,
     pub(crate) decision: Arc<Decision>,
-    pub(crate) judged_at: BootTime,
+    pub(crate) decided_at: BootTime,
 }
 
 /// Runs the fencing protocol for one term as leader.
@@ -89,8 +90,8 @@ pub struct Supervisor {
     pub(crate) settings: Arc<Settings>,
     pub(crate) leadership: Leadership,
     /// The earliest time at which this leader may act: the time of its election plus `Limits::lease_margin`.
-    pub(crate) acts_from: BootTime,
-    pub(crate) over: bool,
+    pub(crate) active_from: BootTime,
+    pub(crate) stepped_down: bool,
     pub(crate) last_ticket: u64,
     /// The pass whose result is awaited, and when it was requested.
     pub(crate) awaited_pass: Option<(Ticket, BootTime)>,
@@ -115,12 +116,12 @@ pub struct Supervisor {
 impl Supervisor {
     /// Creates the supervisor for a worker that became the leader at `now`.
     pub fn elected(now: BootTime, leadership: Leadership, limits: Limits, settings: Settings) -> Self {
-        let acts_from = now + limits.lease_margin;
+        let active_from = now + limits.lease_margin;
         Self {
             settings: Arc::new(settings),
             leadership,
-            acts_from,
-            over: false,
+            active_from,
+            stepped_down: false,
             last_ticket: 0,
             awaited_pass: None,
             next_pass_at: now,
@@ -141,9 +142,10 @@ impl Supervisor {
     /// Handles an event and returns the actions to carry out.
     ///
     /// After the election, call this once with [`Event::Woke`] to start the supervisor.
+    // RENAME handle_event
     pub fn on(&mut self, now: BootTime, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
-        if self.over {
+        if self.stepped_down {
             return effects;
         }
         if let Event::Renewed(deadline) = event {
@@ -155,8 +157,8 @@ impl Supervisor {
         match event {
             Event::Lost => return self.step_down(StepDownCause::Deposed),
             Event::Pass(pass) => {
-                if let Some(why) = self.on_pass(now, *pass, &mut effects) {
-                    return self.step_down(why);
+                if let Some(cause) = self.on_pass(now, *pass, &mut effects) {
+                    return self.step_down(cause);
                 }
             }
             Event::Done(ticket, outcome) => {
@@ -181,8 +183,9 @@ impl Supervisor {
     }
 
     /// When the latest decision was made.
+    // RENAME decided_at
     pub fn judged_at(&self) -> Option<BootTime> {
-        self.latest.as_ref().map(|l| l.judged_at)
+        self.latest.as_ref().map(|l| l.decided_at)
     }
 
     /// The member and the record of the power-off in progress.
@@ -199,6 +202,7 @@ impl Supervisor {
     ///
     /// Probing is needed while any member is down. Members that have been proven off for longer than
     /// `Limits::loop_guard` are ignored.
+    // RENAME should_probe_members
     pub fn asks_members(&self) -> bool {
         // Waiting for answers would make the member list too old for the permit.
         if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit) {
@@ -227,11 +231,11 @@ impl Supervisor {
         self.latest.as_ref()?.stored.members.get(member)
     }
 
-    fn step_down(&mut self, why: StepDownCause) -> Vec<Effect> {
-        self.over = true;
+    fn step_down(&mut self, cause: StepDownCause) -> Vec<Effect> {
+        self.stepped_down = true;
         let session = self.power_off.take().and_then(|power_off| power_off.session());
         let readings = std::mem::take(&mut self.sessions.by_ticket).into_keys();
-        readings.chain(session).map(Effect::Close).chain([Effect::StepDown(why)]).collect()
+        readings.chain(session).map(Effect::Close).chain([Effect::StepDown(cause)]).collect()
     }
 
     /// Handles the result of an effect. Returns whether the leadership has ended.
@@ -242,25 +246,25 @@ impl Supervisor {
         outcome: EffectOutcome,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let is_its_session =
+        let is_power_off_session =
             self.power_off.as_ref().is_some_and(|power_off| power_off.session() == Some(ticket));
-        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
-        let mut read = None;
+        let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut power_reading = None;
         let finished_read = match (outcome, &mut self.power_off) {
             (EffectOutcome::Committed(result), _) => {
                 let Some(finished) = cx.writes.finish(ticket, result) else { return false };
                 return self.on_committed(now, finished, effects);
             }
-            (EffectOutcome::Opened(result), Some(power_off)) if is_its_session => {
+            (EffectOutcome::Opened(result), Some(power_off)) if is_power_off_session => {
                 power_off.on_opened(&mut cx, result);
                 None
             }
-            (EffectOutcome::Read(done), Some(power_off)) if is_its_session => {
-                read =
+            (EffectOutcome::Read(done), Some(power_off)) if is_power_off_session => {
+                power_reading =
                     power_off.on_read(&mut cx, ticket, done).map(|power| (power_off.member.clone(), power));
                 None
             }
-            (EffectOutcome::Sent(report), Some(power_off)) if is_its_session => {
+            (EffectOutcome::Sent(report), Some(power_off)) if is_power_off_session => {
                 power_off.on_sent(&mut cx, report);
                 None
             }
@@ -268,7 +272,7 @@ impl Supervisor {
             (EffectOutcome::Read(done), _) => self.sessions.on_read(&mut cx, ticket, done),
             (EffectOutcome::Sent(_), _) => None,
         };
-        match read {
+        match power_reading {
             // The Off is stored later: with the proof if there is one, otherwise by the next pass.
             Some((member, PowerState::Off)) => {
                 self.tracker.member_mut(&member).record_power(PowerState::Off, now);
@@ -288,14 +292,14 @@ impl Supervisor {
             return true;
         }
         self.stale_passes = Ticket(self.last_ticket);
-        if let (Write::Observed(seen), Ok(_), Some(latest)) = (&write, &result, &mut self.latest) {
+        if let (Write::Observed(observations), Ok(_), Some(latest)) = (&write, &result, &mut self.latest) {
             let latest = Arc::make_mut(latest);
             // This write made the cached rows stale. Update them now, so that an invalidated proof is not
             // used again.
-            for Observation { member, seen } in seen {
+            for Observation { member, seen: state } in observations {
                 let Some(row) = latest.stored.members.get_mut(member) else { continue };
-                row.online = matches!(seen, ObservedMember::Online(_));
-                match seen {
+                row.online = matches!(state, ObservedMember::Online(_));
+                match state {
                     ObservedMember::Online(details) => {
                         row.hardware = details.hardware.or_stored(row.hardware);
                     }
@@ -320,7 +324,7 @@ impl Supervisor {
                 self.tracker.member_mut(&refusal.member).last_audited = Some((refusal.reasons.clone(), now));
             }
         }
-        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         if let Some(power_off) =
             self.power_off.as_mut().filter(|power_off| write.record() == Some(power_off.record))
             && power_off.on_committed(&mut cx, &write, &result)
@@ -344,7 +348,7 @@ impl Supervisor {
             }
             effects.push(effect);
         }
-        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         if let Some(power_off) = &mut self.power_off {
             power_off.start_due_reading(&mut cx);
         }
@@ -366,7 +370,7 @@ impl Supervisor {
         };
         let was_off = self.stored_row(&intent.member).is_some_and(|row| row.boot.was_off());
         let target = Target { member: intent.member, entry, map: intent.map };
-        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         self.sessions.close(&mut cx, &target.member);
         self.tracker.member_mut(&target.member).watch = None;
         self.power_off = Some(PowerOff::new(
@@ -383,10 +387,11 @@ impl Supervisor {
     /// does (tests/data/fencing/lease.md section 4).
     fn request_renewal(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         let needed = self.limits.lease_for_send() + self.limits.permit_valid;
-        let asked = self.renewal_requested_at.is_some_and(|at| now.since(at) < self.limits.lease_statement);
+        let is_requested =
+            self.renewal_requested_at.is_some_and(|at| now.since(at) < self.limits.lease_statement);
         if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit)
             && self.leadership.deadline.since(now) < needed
-            && !asked
+            && !is_requested
         {
             self.renewal_requested_at = Some(now);
             effects.push(Effect::Renew);
@@ -398,12 +403,13 @@ impl Supervisor {
     /// A pass is requested when the interval has elapsed, the power-off needs fresh data, or the last pass
     /// timed out.
     fn request_pass(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
-        let wants = self.power_off.as_ref().and_then(PowerOff::awaited_pass_after);
+        let required_after = self.power_off.as_ref().and_then(PowerOff::awaited_pass_after);
         let due = match self.awaited_pass {
             Some((ticket, began)) => {
-                now.since(began) >= self.limits.pass_deadline || wants.is_some_and(|after| ticket <= after)
+                now.since(began) >= self.limits.pass_deadline
+                    || required_after.is_some_and(|after| ticket <= after)
             }
-            None => wants.is_some() || now >= self.next_pass_at,
+            None => required_after.is_some() || now >= self.next_pass_at,
         };
         if due {
             self.last_ticket += 1;
@@ -416,20 +422,20 @@ impl Supervisor {
 
     /// The next time at which the supervisor must wake up, even if no other event arrives.
     fn next_wake(&self) -> BootTime {
-        let look = match self.awaited_pass {
+        let next_pass = match self.awaited_pass {
             Some((_, began)) => began + self.limits.pass_deadline,
             None => self.next_pass_at,
         };
         let watches = self.tracker.watches().filter(|(member, _)| !self.sessions.is_reading(member));
-        let full = self.sessions.count(ReadPurpose::Watch) >= self.limits.watch_at_most;
-        let watch = watches.map(|(_, w)| w.next_read_at.max(self.acts_from)).min().filter(|_| !full);
+        let full = self.sessions.count(ReadPurpose::Watch) >= self.limits.max_concurrent_reads;
+        let watch = watches.map(|(_, w)| w.next_read_at.max(self.active_from)).min().filter(|_| !full);
         let power_off = self.power_off.as_ref().and_then(PowerOff::wake_at);
-        let mapped = matches!(self.latest.as_ref().map(|l| &l.map), Some(MapState::Valid(_)));
-        let drills = mapped && self.sessions.count(ReadPurpose::Drill) == 0;
-        let drill = drills.then(|| self.drill.next_read_at.max(self.acts_from));
+        let has_map = matches!(self.latest.as_ref().map(|l| &l.map), Some(MapState::Valid(_)));
+        let may_drill = has_map && self.sessions.count(ReadPurpose::Drill) == 0;
+        let drill = may_drill.then(|| self.drill.next_read_at.max(self.active_from));
         [power_off, watch, drill, Some(self.leadership.deadline)]
             .into_iter()
             .flatten()
-            .fold(look, BootTime::min)
+            .fold(next_pass, BootTime::min)
     }
 }

@@ -32,9 +32,9 @@ impl BootTime {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Subtracts `by` from `self`.
-    pub const fn earlier(self, by: Duration) -> Self {
-        Self(self.0.saturating_sub(by))
+    /// Subtracts `duration` from `self`.
+    pub const fn earlier(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(duration))
     }
 }
 
@@ -53,8 +53,9 @@ pub trait Clock: Send + Sync {
 }
 
 /// Formats a duration for people: `12 s`, `4 min`, `3 h`, `2 days`.
-pub fn in_words(of: Duration) -> String {
-    match of.as_secs() {
+// RENAME format_duration
+pub fn in_words(duration: Duration) -> String {
+    match duration.as_secs() {
         seconds @ 0..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} min", seconds / 60),
         seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),

@@ -88,13 +88,13 @@ impl TrackedMember {
 }
 
 impl Reachability {
-    fn update(&mut self, report: Option<&MemberReport>, asked: BootTime) {
+    fn update(&mut self, report: Option<&MemberReport>, probed_at: BootTime) {
         *self = match (*self, report.and_then(|report| report.answers)) {
             // The member was not asked in this pass, so the last result still counts.
             (unchanged, None) => unchanged,
             (_, Some(true)) => Self::Answers,
-            (Self::Unknown, Some(false)) => Self::Silent { since: asked, answered: false },
-            (Self::Answers, Some(false)) => Self::Silent { since: asked, answered: true },
+            (Self::Unknown, Some(false)) => Self::Silent { since: probed_at, answered: false },
+            (Self::Answers, Some(false)) => Self::Silent { since: probed_at, answered: true },
             (unchanged @ Self::Silent { .. }, Some(false)) => unchanged,
         };
     }
@@ -155,14 +155,14 @@ impl MemberTracker {
             let tracked = self.members.entry(listed.name.clone()).or_default();
             // Count from the arrival of the answer, not from the request, so that the duration is never
             // overestimated.
-            let series = |holds: bool, since: Option<BootTime>| holds.then(|| since.unwrap_or(now));
+            let series = |continues: bool, since: Option<BootTime>| continues.then(|| since.unwrap_or(now));
             tracked.offline_since = series(listed.status == ListedStatus::Offline, tracked.offline_since);
             tracked.online_since = series(listed.status.is_alive(), tracked.online_since);
             tracked.away_since = series(!listed.status.is_alive(), tracked.away_since);
         }
         // Every listed member is tracked by now, so any extra entries are members that left the cluster.
-        let some_are_gone = self.members.len() > view.members().len();
-        for (name, tracked) in self.members.iter_mut().filter(|_| some_are_gone) {
+        let has_removed_members = self.members.len() > view.members().len();
+        for (name, tracked) in self.members.iter_mut().filter(|_| has_removed_members) {
             if view.status(name).is_none() {
                 tracked.end_series();
             }
@@ -170,19 +170,19 @@ impl MemberTracker {
         ViewGap { series_broken, cluster_away }
     }
 
-    /// Records which members answered the direct probes sent at `asked`.
+    /// Records which members answered the direct probes sent at `probed_at`.
     ///
     /// If a watched member answers, its count of consecutive Off readings is reset.
     pub(crate) fn update_reachability(
         &mut self,
         reports: &BTreeMap<MemberName, MemberReport>,
-        asked: BootTime,
+        probed_at: BootTime,
     ) {
         for member in reports.keys() {
             self.members.entry(member.clone()).or_default();
         }
         for (member, tracked) in &mut self.members {
-            tracked.reachability.update(reports.get(member), asked);
+            tracked.reachability.update(reports.get(member), probed_at);
             if let (Reachability::Answers, Some(watch)) = (tracked.reachability, &mut tracked.watch) {
                 watch.streak.interrupt();
             }
@@ -202,9 +202,9 @@ impl MemberTracker {
         now: BootTime,
         limits: &Limits,
     ) -> Option<&MemberName> {
-        let within = |at: BootTime| at >= sent && at.since(sent) <= limits.silent_after_send;
+        let is_soon_after_send = |at: BootTime| at >= sent && at.since(sent) <= limits.silent_after_send;
         let mut suspects = view.members().iter().filter(|listed| listed.name != *switched_off);
-        let found = suspects.find(|listed| {
+        let suspect = suspects.find(|listed| {
             let reachability =
                 self.members.get(&listed.name).map(|tracked| tracked.reachability).unwrap_or_default();
             match reachability {
@@ -214,16 +214,18 @@ impl MemberTracker {
                 Reachability::Unknown | Reachability::Silent { answered: false, .. }
                     if listed.status == ListedStatus::Offline =>
                 {
-                    listed.heartbeat.is_some_and(|h| within(now.earlier(h.ago) + limits.heartbeat_round))
+                    listed
+                        .heartbeat
+                        .is_some_and(|h| is_soon_after_send(now.earlier(h.ago) + limits.heartbeat_round))
                 }
                 Reachability::Unknown => false,
                 Reachability::Silent { since, .. } => {
-                    within(since)
+                    is_soon_after_send(since)
                         && !(listed.status.is_alive() && now.since(since) > limits.silent_after_send)
                 }
             }
         })?;
-        self.members.get_key_value(&found.name).map(|(name, _)| name)
+        self.members.get_key_value(&suspect.name).map(|(name, _)| name)
     }
 
     /// All members that are being watched, each with its watch.

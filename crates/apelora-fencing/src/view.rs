@@ -42,8 +42,9 @@ pub enum EvacuationStatus {
 
 impl ListedStatus {
     /// Parses a status.
-    pub fn from_word(word: &str) -> Self {
-        match word {
+    // RENAME from_name
+    pub fn from_word(name: &str) -> Self {
+        match name {
             "Online" => Self::Online,
             "Offline" => Self::Offline,
             "Blocked" => Self::Blocked,
@@ -63,7 +64,7 @@ impl ListedStatus {
             Self::Moved(EvacuationStatus::Evacuated) => "Evacuated",
             Self::Moved(EvacuationStatus::Evacuating) => "Evacuating",
             Self::Moved(EvacuationStatus::Restoring) => "Restoring",
-            Self::Unknown(word) => word,
+            Self::Unknown(name) => name,
         }
     }
 
@@ -87,8 +88,8 @@ impl Serialize for ListedStatus {
 
 impl<'de> Deserialize<'de> for ListedStatus {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let word = std::borrow::Cow::<'de, str>::deserialize(d)?;
-        Ok(Self::from_word(&word))
+        let name = std::borrow::Cow::<'de, str>::deserialize(d)?;
+        Ok(Self::from_word(&name))
     }
 }
 
@@ -119,6 +120,7 @@ pub struct LastHeartbeat {
     /// The time of the heartbeat.
     pub at: HeartbeatTime,
     /// The age of the heartbeat, by the clock of the member that returned the member list.
+    // RENAME age
     pub ago: Duration,
 }
 
@@ -131,7 +133,7 @@ pub struct HeartbeatTime(pub i64);
 /// The member list, as one member reported it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterView {
-    asked: BootTime,
+    requested_at: BootTime,
     responder: MemberName,
     leader: Option<MemberName>,
     members: Vec<ListedMember>,
@@ -148,19 +150,20 @@ pub enum ViewError {
     Empty,
     /// The list contains this member twice.
     #[error("the member list names {0} twice")]
+    // RENAME Duplicate
     Twice(MemberName),
 }
 
 impl ClusterView {
     /// Creates a view from the member list that one member returned.
     ///
-    /// `asked` is the time just *before* the request was sent. `responder` is the name that the answering
+    /// `requested_at` is the time just *before* the request was sent. `responder` is the name that the answering
     /// member reported for itself. `leader` is the member with the role `database-leader`.
     ///
     /// # Errors
     /// Fails if `members` is empty or contains a member twice.
     pub fn new(
-        asked: BootTime,
+        requested_at: BootTime,
         responder: MemberName,
         leader: Option<MemberName>,
         mut members: Vec<ListedMember>,
@@ -172,12 +175,13 @@ impl ClusterView {
         if let Some(pair) = members.windows(2).find(|w| w[0].name == w[1].name) {
             return Err(ViewError::Twice(pair[0].name.clone()));
         }
-        Ok(Self { asked, responder, leader, members })
+        Ok(Self { requested_at, responder, leader, members })
     }
 
     /// The time just before the request was sent.
+    // RENAME requested_at
     pub const fn asked(&self) -> BootTime {
-        self.asked
+        self.requested_at
     }
 
     /// The member that answered.
@@ -221,6 +225,7 @@ impl ClusterView {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum SecondView {
     /// The list that another member returned.
+    // RENAME Available
     Seen(ClusterView),
     /// There is no second list: only one Incus endpoint is configured, or the other endpoints do not answer.
     Missing,
@@ -261,9 +266,9 @@ pub enum Healing {
 pub fn dead_domains<'a>(members: impl Iterator<Item = (&'a str, bool)>) -> BTreeSet<&'a str> {
     let mut domains: std::collections::BTreeMap<&str, (usize, bool)> = std::collections::BTreeMap::new();
     for (domain, offline) in members {
-        let seen = domains.entry(domain).or_insert((0, true));
-        seen.0 += 1;
-        seen.1 &= offline;
+        let tally = domains.entry(domain).or_insert((0, true));
+        tally.0 += 1;
+        tally.1 &= offline;
     }
     domains.into_iter().filter(|(_, (n, all))| *n >= 2 && *all).map(|(d, _)| d).collect()
 }

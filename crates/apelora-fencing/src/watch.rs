@@ -39,9 +39,9 @@ impl Watch {
                 None
             }
         };
-        let next = now + limits.recheck_every;
+        let next = now + limits.recheck_interval;
         self.next_read_at =
-            self.streak.second_from(limits).filter(|at| *at > now).map_or(next, |at| at.min(next));
+            self.streak.second_reading_from(limits).filter(|at| *at > now).map_or(next, |at| at.min(next));
         proof
     }
 }

@@ -92,6 +92,8 @@ pub struct MemberFacts {
     /// How the member was proven off; `None` if it has no valid proof.
     pub proof: Option<ProofKind>,
     /// Whether the member has a power lock.
+    #[serde(rename = "held")]
+    // RENAME power_locked
     pub held: bool,
     /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
@@ -174,12 +176,12 @@ mod ms {
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    fn number(d: &Duration) -> u64 {
+    fn to_millis(d: &Duration) -> u64 {
         u64::try_from(d.as_millis()).unwrap_or(u64::MAX)
     }
 
     pub(super) fn serialize<S: Serializer>(d: &Duration, s: S) -> Result<S::Ok, S::Error> {
-        s.serialize_u64(number(d))
+        s.serialize_u64(to_millis(d))
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Duration, D::Error> {
@@ -187,11 +189,11 @@ mod ms {
     }
 
     pub(super) mod option {
-        use super::{Deserialize, Deserializer, Duration, Serialize, Serializer, number};
+        use super::{Deserialize, Deserializer, Duration, Serialize, Serializer, to_millis};
 
         #[allow(clippy::ref_option, reason = "serde calls it so")]
         pub(crate) fn serialize<S: Serializer>(d: &Option<Duration>, s: S) -> Result<S::Ok, S::Error> {
-            d.as_ref().map(number).serialize(s)
+            d.as_ref().map(to_millis).serialize(s)
         }
 
         pub(crate) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Duration>, D::Error> {

@@ -130,6 +130,7 @@ pub struct Observation {
     /// The member.
     pub member: MemberName,
     /// The state.
+    // RENAME state
     pub seen: ObservedMember,
 }
 
@@ -150,6 +151,7 @@ pub enum ObservedMember {
 impl ObservedMember {
     /// Whether this observation invalidates the member's proof, because the member is or may have been up
     /// again.
+    // RENAME invalidates_proof
     pub const fn ends_proof(&self) -> bool {
         matches!(self, Self::Online(_) | Self::WasBack(_))
     }
@@ -172,6 +174,7 @@ pub struct AuditedRefusal {
     /// All reasons.
     pub reasons: BTreeSet<ReasonCode>,
     /// The values that the guards checked.
+    // RENAME guard_values
     pub numbers: GuardValues,
 }
 
@@ -206,6 +209,7 @@ pub struct Intent {
     /// The version of the BMC map.
     pub map: MapSha,
     /// The values that the guards checked.
+    // RENAME guard_values
     pub numbers: GuardValues,
     /// The members that returned the first and the second member list.
     pub witnesses: (MemberName, Option<MemberName>),
@@ -257,6 +261,7 @@ pub struct Evidence {
     /// The time since this leader opened or adopted the record, on the boot-time clock.
     pub offset: Duration,
     /// What happened.
+    // RENAME kind
     pub what: EvidenceKind,
     /// Details from the adapter, limited in length and without secrets.
     pub detail: String,
@@ -283,6 +288,7 @@ pub struct NewProof {
     /// The member's incarnation.
     pub incarnation: Incarnation,
     /// What the proof is based on.
+    // RENAME source
     pub ground: ProofSource,
 }
 
@@ -313,6 +319,7 @@ pub struct Withdrawal {
     /// The incarnation that the proof was for.
     pub incarnation: Incarnation,
     /// What contradicts the proof.
+    // RENAME contradiction
     pub by: Contradiction,
 }
 
@@ -333,6 +340,7 @@ pub struct Check {
     /// The member.
     pub member: MemberName,
     /// The finding.
+    // RENAME finding
     pub found: CheckFinding,
 }
 

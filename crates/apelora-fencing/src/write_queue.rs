@@ -82,11 +82,12 @@ impl WriteQueue {
     /// Passes regenerate two kinds of writes: refusals, and observations that a member is not Online.
     fn requeue(&mut self, write: &Write) {
         match write {
-            Write::Observed(seen) => {
+            Write::Observed(observations) => {
                 let newer = &mut self.pending.observed;
-                for Observation { member, seen } in seen.iter().filter(|o| o.seen.ends_proof()) {
+                for Observation { member, seen: state } in observations.iter().filter(|o| o.seen.ends_proof())
+                {
                     if !newer.get(member).is_some_and(ObservedMember::ends_proof) {
-                        newer.insert(member.clone(), seen.clone());
+                        newer.insert(member.clone(), state.clone());
                     }
                 }
             }
@@ -118,18 +119,18 @@ impl WriteQueue {
 
     /// Whether an uncommitted write records that `member` has come back.
     pub(crate) fn has_unstored_return(&self, member: &MemberName) -> bool {
-        let waiting = self.pending.observed.get(member).is_some_and(ObservedMember::ends_proof);
-        let going = match &self.in_flight {
-            Some((_, Write::Observed(seen))) => {
-                seen.iter().any(|o| o.member == *member && o.seen.ends_proof())
+        let is_queued = self.pending.observed.get(member).is_some_and(ObservedMember::ends_proof);
+        let is_in_flight = match &self.in_flight {
+            Some((_, Write::Observed(observations))) => {
+                observations.iter().any(|o| o.member == *member && o.seen.ends_proof())
             }
             _ => false,
         };
-        waiting || going
+        is_queued || is_in_flight
     }
 
     /// Whether an uncommitted write will invalidate the proof of `member`.
-    pub(crate) fn ends_proof_of(&self, member: &MemberName) -> bool {
+    pub(crate) fn invalidates_proof_of(&self, member: &MemberName) -> bool {
         self.pending.withdrawals.iter().any(|w| w.member == *member) || self.has_unstored_return(member)
     }
 
@@ -139,8 +140,8 @@ impl WriteQueue {
             return None;
         }
         let settled = !self.must_read_again;
-        let may_go = |w: &mut Write| settled || !matches!(w, Write::Permit(_));
-        let record = self.pending.record.take_if(may_go);
+        let may_commit = |w: &mut Write| settled || !matches!(w, Write::Permit(_));
+        let record = self.pending.record.take_if(may_commit);
         let write = record.or_else(|| if settled { self.pending.pop(now) } else { None })?;
         self.in_flight = Some((ticket, write.clone()));
         Some(match write {
@@ -158,8 +159,10 @@ impl WriteQueue {
 impl PendingWrites {
     fn pop(&mut self, now: BootTime) -> Option<Write> {
         if !self.observed.is_empty() {
-            let seen = std::mem::take(&mut self.observed).into_iter();
-            return Some(Write::Observed(seen.map(|(member, seen)| Observation { member, seen }).collect()));
+            let observations = std::mem::take(&mut self.observed).into_iter();
+            return Some(Write::Observed(
+                observations.map(|(member, state)| Observation { member, seen: state }).collect(),
+            ));
         }
         if let Some(cluster) = self.cluster.take() {
             return Some(Write::Cluster(cluster));

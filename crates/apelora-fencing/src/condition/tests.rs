@@ -91,7 +91,13 @@ impl MemberCase {
     }
 
     /// Adds an instance to the member. The instance's restart has reached `step`.
-    fn ran(mut self, name: &str, step: Option<RestartStep>, target: Option<&str>, sentence: &str) -> Self {
+    fn with_instance(
+        mut self,
+        name: &str,
+        step: Option<RestartStep>,
+        target: Option<&str>,
+        sentence: &str,
+    ) -> Self {
         self.instances.push(InstanceStatus {
             project: "default".to_owned(),
             name: name.to_owned(),
@@ -126,13 +132,13 @@ impl MemberCase {
             now: NOW,
         };
         let condition = situation.condition();
-        is_for_people(&condition.sentence);
+        assert_no_identifiers(&condition.sentence);
         condition
     }
 }
 
 /// Asserts that `sentence` contains no internal identifiers, except for names of commands and settings.
-fn is_for_people(sentence: &str) {
+fn assert_no_identifiers(sentence: &str) {
     assert!(!sentence.is_empty() && !sentence.ends_with('.') && !sentence.contains('\n'), "{sentence}");
     let words = sentence.split('`').step_by(2).flat_map(|text| text.split(' '));
     for word in words.map(|word| word.trim_matches(|c: char| !c.is_alphanumeric())) {
@@ -143,7 +149,7 @@ fn is_for_people(sentence: &str) {
 }
 
 #[track_caller]
-fn says(case: &MemberCase, state: MemberState, needs_person: bool, sentence: &str) {
+fn assert_condition(case: &MemberCase, state: MemberState, needs_person: bool, sentence: &str) {
     let condition = case.condition();
     assert_eq!(
         (condition.sentence.as_str(), condition.state, condition.needs_person),
@@ -155,12 +161,12 @@ fn says(case: &MemberCase, state: MemberState, needs_person: bool, sentence: &st
 fn a_member_that_runs() {
     use MemberState::{Healthy, Locked, Unprotected};
     let mut case = MemberCase::new("Online");
-    says(&case, Healthy, false, "healthy");
+    assert_condition(&case, Healthy, false, "healthy");
     case.check =
         Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".to_owned()), detail: String::new() });
     let unreachable = "running, but if it fails, it cannot be switched off: its BMC cannot be reached. On the worker's host, \
                        `apelora bmc check s4` says more";
-    says(&case, Unprotected, true, unreachable);
+    assert_condition(&case, Unprotected, true, unreachable);
     case.world.view.healing = Healing::On;
     assert!(case.condition().sentence.contains("`incus config set cluster.healing_threshold=0`"));
     case.facts().distrusted = true;
@@ -169,10 +175,10 @@ fn a_member_that_runs() {
     case.row.hardware = Some("4c4c4544-0051-3610-8057-b7c04f4e4d32".parse().unwrap());
     let other = "running, but its BMC belongs to another server (its own hardware UUID is \
                  4c4c4544-0051-3610-8057-b7c04f4e4d32): correct its entry in the BMC map";
-    says(&case, Unprotected, true, other);
+    assert_condition(&case, Unprotected, true, other);
     assert_eq!(case.condition().reason.as_deref(), Some("hardware_mismatch"));
     case.facts().held = true;
-    says(&case, Locked, false, "running; it stays on: its node has a power lock");
+    assert_condition(&case, Locked, false, "running; it stays on: its node has a power lock");
 }
 
 #[test]
@@ -181,39 +187,49 @@ fn a_member_that_is_silent() {
     let mut case = MemberCase::new("Offline");
     case.facts().offline_for = Some(secs(10));
     case.age = secs(2);
-    says(&case, Silent, false, "silent for 12 s; it is switched off in 18 s unless it comes back");
+    assert_condition(
+        &case,
+        Silent,
+        false,
+        "silent for 12 s; it is switched off in 18 s unless it comes back",
+    );
     assert!(case.condition().will_be_switched_off);
     case.heartbeat = Some(secs(33));
-    says(&case, Silent, false, "silent for 35 s; it is switched off in 18 s unless it comes back");
+    assert_condition(
+        &case,
+        Silent,
+        false,
+        "silent for 35 s; it is switched off in 18 s unless it comes back",
+    );
     case.heartbeat = None;
     case.facts().mapped = false;
     let unmapped = "silent for 12 s, and it cannot be switched off: the BMC map does not name it";
-    says(&case, Silent, false, unmapped);
+    assert_condition(&case, Silent, false, unmapped);
     assert!(!case.condition().will_be_switched_off);
 
     let mut case = MemberCase::new("Offline");
-    says(&case, BeingSwitchedOff, false, "silent for 4 min; it is being switched off now");
+    assert_condition(&case, BeingSwitchedOff, false, "silent for 4 min; it is being switched off now");
     case.power_off = Some(RecordStatus::Intent);
     case.world.open = Some("s4".into());
-    says(&case, BeingSwitchedOff, false, "silent for 4 min; it is being switched off now");
+    assert_condition(&case, BeingSwitchedOff, false, "silent for 4 min; it is being switched off now");
     // A retry of the power-off must not change the sentence each time.
     case.failed = Some(ReasonCode::BmcUnreachable);
     let unreachable = "NOT PROVEN OFF, silent for 4 min: its BMC cannot be reached. Look at the server; if it is off: \
                        `apelora member confirm-off s4`";
-    says(&case, NotProvenOff, true, unreachable);
+    assert_condition(&case, NotProvenOff, true, unreachable);
     (case.power_off, case.world.open) = (None, None);
-    says(&case, NotProvenOff, true, unreachable);
+    assert_condition(&case, NotProvenOff, true, unreachable);
     // The sentence reports why the power-off failed, not merely that one was sent recently.
     case.facts().last_send = Some(secs(60));
     case.failed = Some(ReasonCode::NeverOff);
     assert_eq!(case.condition().reason.as_deref(), Some("never_off"));
     case.power_off = Some(RecordStatus::Sent);
     let sent = "being switched off: the power-off was sent, and its BMC does not read Off yet";
-    says(&case, BeingSwitchedOff, false, sent);
+    assert_condition(&case, BeingSwitchedOff, false, sent);
 
     let mut case = MemberCase::new("Offline");
     case.world.open = Some("s2".into());
-    says(&case, Silent, false, "silent for 4 min; another member is switched off first");
+    assert_condition(&case, Silent, false, "silent for 4 min; another member is switched off first");
     case.dry_run = true;
     assert_eq!((case.condition().state, case.condition().reason.as_deref()), (NotProvenOff, Some("dry_run")));
 }
@@ -225,7 +241,7 @@ fn somebody_works_on_it() {
     let since = NOW.checked_sub(secs(294 * 60)).unwrap();
     case.lock = Some(PowerLock { by: "ada".to_owned(), reason: Some("new disk".to_owned()), since });
     let locked = "silent for 4 min; it stays on: locked by ada for \"new disk\" since 21:03 UTC";
-    says(&case, MemberState::Locked, true, locked);
+    assert_condition(&case, MemberState::Locked, true, locked);
     case.facts().offline_for = Some(secs(5));
     assert!(!case.condition().needs_person, "a reboot is no alarm");
     case.lock =
@@ -234,7 +250,7 @@ fn somebody_works_on_it() {
     case.facts().status = Some(ListedStatus::Moved(EvacuationStatus::Evacuated));
     let evacuated =
         "evacuated: its instances were moved away on purpose; it stays on: locked by ada for 2 days";
-    says(&case, MemberState::Evacuated, false, evacuated);
+    assert_condition(&case, MemberState::Evacuated, false, evacuated);
 }
 
 #[test]
@@ -244,7 +260,7 @@ fn it_may_be_booting() {
     case.row.boot = Boot::Since(secs(180));
     let boots = "booting, or hanging: its power came back 3 min ago; it is not switched off for 17 min more (until 02:14 \
                  UTC). If it hangs: `apelora member end-boot s4`";
-    says(&case, MemberState::Booting, false, boots);
+    assert_condition(&case, MemberState::Booting, false, boots);
     case.row.boot = Boot::Awaited;
     let awaited = case.condition().sentence;
     assert!(
@@ -256,47 +272,60 @@ fn it_may_be_booting() {
 fn a_member_that_is_off() {
     use MemberState::{ProvenOff, RestartingElsewhere};
     let off = || MemberCase::new("Offline").proven(ProofKind::PowerOff);
-    says(&off(), ProvenOff, false, "proven off 40 s ago, no instance has to run elsewhere");
+    assert_condition(&off(), ProvenOff, false, "proven off 40 s ago, no instance has to run elsewhere");
     let both = || {
-        off().ran("web", Some(RestartStep::Done), Some("s1"), "It runs on s1.").ran(
+        off().with_instance("web", Some(RestartStep::Done), Some("s1"), "It runs on s1.").with_instance(
             "db",
             Some(RestartStep::Done),
             Some("s2"),
             "It runs on s2.",
         )
     };
-    says(&both(), ProvenOff, false, "proven off 40 s ago, its 2 instances run elsewhere");
+    assert_condition(&both(), ProvenOff, false, "proven off 40 s ago, its 2 instances run elsewhere");
     let no_room = "It waits. No other member has enough free memory for it.";
-    let big = both().ran("big3", Some(RestartStep::Planned), None, no_room);
+    let big = both().with_instance("big3", Some(RestartStep::Planned), None, no_room);
     let waits = "proven off 40 s ago, 2 of 3 instances run elsewhere, big3 waits: no other member has enough free memory \
                  for it";
-    says(&big, RestartingElsewhere, true, waits);
-    let more =
-        both().ran("mail", Some(RestartStep::Starting), Some("s1"), "It is on s1 and is being started.");
+    assert_condition(&big, RestartingElsewhere, true, waits);
+    let more = both().with_instance(
+        "mail",
+        Some(RestartStep::Starting),
+        Some("s1"),
+        "It is on s1 and is being started.",
+    );
     let on_the_way = "proven off 40 s ago, 2 of 3 instances run elsewhere";
-    says(&more, RestartingElsewhere, false, on_the_way);
-    let given_up =
-        both().ran("mail", Some(RestartStep::GaveUp), Some("s1"), "Given up: it was started 3 times.");
-    says(
+    assert_condition(&more, RestartingElsewhere, false, on_the_way);
+    let given_up = both().with_instance(
+        "mail",
+        Some(RestartStep::GaveUp),
+        Some("s1"),
+        "Given up: it was started 3 times.",
+    );
+    assert_condition(
         &given_up,
         ProvenOff,
         true,
         "proven off 40 s ago, 2 of 3 instances run elsewhere, mail was given up",
     );
-    let mut tied = both().ran("disk", None, None, "A volume is on a local pool.");
+    let mut tied = both().with_instance("disk", None, None, "A volume is on a local pool.");
     tied.instances[2].plan = "stay".to_owned();
-    says(&tied, ProvenOff, false, "proven off 40 s ago, its 2 instances run elsewhere, 1 more cannot");
+    assert_condition(
+        &tied,
+        ProvenOff,
+        false,
+        "proven off 40 s ago, its 2 instances run elsewhere, 1 more cannot",
+    );
 
     let mut waits = more;
     waits.obstacle = Some(Obstacle::StorageLease);
     let lease = "proven off 40 s ago, 2 of 3 instances run elsewhere, one waits: its storage lease is not released \
                  yet";
-    says(&waits, ProvenOff, false, lease);
+    assert_condition(&waits, ProvenOff, false, lease);
     waits.dry_run = true;
     assert!(waits.condition().needs_person);
     // The member is back, but its row is not updated yet.
     waits.facts().status = Some(ListedStatus::Online);
-    says(&waits, MemberState::Healthy, false, "healthy");
+    assert_condition(&waits, MemberState::Healthy, false, "healthy");
 }
 
 #[test]
@@ -309,18 +338,18 @@ fn every_refusal_and_every_end_of_a_power_off_has_its_sentence() {
             refused.refusal = Some(*reason);
             let condition = refused.condition();
             if offline_for > refused.world.fence_after {
-                assert_eq!(condition.needs_person, lasting_reason(*reason).is_some(), "{reason}");
+                assert_eq!(condition.needs_person, persistent_reason_text(*reason).is_some(), "{reason}");
                 assert_eq!(condition.state == MemberState::NotProvenOff, condition.needs_person, "{reason}");
                 sentences.insert(condition.sentence);
             }
         }
         let mut failed = MemberCase::new("Offline");
         failed.failed = Some(*reason);
-        assert_eq!(failed.condition().needs_person, lasting_reason(*reason).is_some(), "{reason}");
+        assert_eq!(failed.condition().needs_person, persistent_reason_text(*reason).is_some(), "{reason}");
         let mut checked = MemberCase::new("Online");
         checked.check =
             Some(CheckStatus { age_ms: 0, reason: Some(reason.as_str().to_owned()), detail: String::new() });
-        assert_eq!(checked.condition().needs_person, lasting_reason(*reason).is_some(), "{reason}");
+        assert_eq!(checked.condition().needs_person, persistent_reason_text(*reason).is_some(), "{reason}");
     }
     assert!(sentences.len() > 30, "{sentences:?}");
 }
@@ -347,7 +376,8 @@ fn every_obstacle_and_every_proof_has_its_sentence() {
     ];
     for kind in ProofKind::ALL {
         for obstacle in listed.iter().chain(&others) {
-            let mut case = MemberCase::new("Offline").proven(kind).ran("web", None, Some("s1"), "It moves.");
+            let mut case =
+                MemberCase::new("Offline").proven(kind).with_instance("web", None, Some("s1"), "It moves.");
             case.obstacle = Some(obstacle.clone());
             let condition = case.condition();
             assert!(condition.sentence.contains(" off "), "{condition:?}");
@@ -369,7 +399,12 @@ fn every_status_has_its_sentence() {
     case.facts().status = None;
     assert_eq!(case.condition().state, MemberState::NotAMember);
     case.world.view.readable = false;
-    says(&case, MemberState::Unknown, true, "not known: the cluster's member list cannot be read");
+    assert_condition(
+        &case,
+        MemberState::Unknown,
+        true,
+        "not known: the cluster's member list cannot be read",
+    );
 }
 
 #[test]
@@ -385,7 +420,7 @@ fn what_is_old_is_not_shown_as_current() {
         Condition::just_confirmed(secs(2)),
         Condition::removed(),
     ] {
-        is_for_people(&condition.sentence);
+        assert_no_identifiers(&condition.sentence);
     }
 }
 

@@ -42,7 +42,7 @@ pub enum LeaseConfigError {
         "members `{a}` and `{b}`: `host_ids` give both the id {host_id} in `{lockspace}`; each server has its own (host_id \
          in its /etc/lvm/lvmlocal.conf)"
     )]
-    Twins {
+    Conflict {
         /// The first member.
         a: String,
         /// The second member.
@@ -99,7 +99,7 @@ impl LeaseConfig {
             for (lockspace, host_id) in &host.host_ids {
                 if let Some(other) = owners.insert((lockspace.clone(), *host_id), name.clone()) {
                     let (lockspace, host_id) = (lockspace.clone(), *host_id);
-                    return Err(LeaseConfigError::Twins { a: other, b: name, lockspace, host_id });
+                    return Err(LeaseConfigError::Conflict { a: other, b: name, lockspace, host_id });
                 }
             }
             members.insert(MemberName::from(name.as_str()), host);
@@ -109,34 +109,34 @@ impl LeaseConfig {
 }
 
 fn check_lockspaces(names: Vec<String>) -> Result<Vec<String>, LeaseConfigError> {
-    let wrong = |problem: String| Err(LeaseConfigError::Lockspaces(problem));
+    let invalid = |problem: String| Err(LeaseConfigError::Lockspaces(problem));
     if names.is_empty() {
-        return wrong("is empty: name every lockspace that holds volumes, such as lvm_vg0".into());
+        return invalid("is empty: name every lockspace that holds volumes, such as lvm_vg0".into());
     }
     for (i, name) in names.iter().enumerate() {
         if name.is_empty() {
-            return wrong("has an empty name".into());
+            return invalid("has an empty name".into());
         }
         if name.len() > MAX_NAME_BYTES {
-            return wrong(format!("has `{name}`, which is longer than 48 bytes"));
+            return invalid(format!("has `{name}`, which is longer than 48 bytes"));
         }
         if name.contains(|c: char| c.is_control() || c.is_whitespace() || c == ':') {
-            return wrong(format!("has {name:?}: a name has no spaces, colons or control characters"));
+            return invalid(format!("has {name:?}: a name has no spaces, colons or control characters"));
         }
         if names[..i].contains(name) {
-            return wrong(format!("has `{name}` twice"));
+            return invalid(format!("has `{name}` twice"));
         }
     }
     Ok(names)
 }
 
 fn check_member(name: &str, raw: RawHost, lockspaces: &[String]) -> Result<LeaseHost, LeaseConfigError> {
-    let wrong = |key, problem: String| Err(LeaseConfigError::Member { member: name.into(), key, problem });
+    let invalid = |key, problem: String| Err(LeaseConfigError::Member { member: name.into(), key, problem });
     if !MemberName::is_valid(name) {
-        return wrong("members", "has a name that no cluster member can have".into());
+        return invalid("members", "has a name that no cluster member can have".into());
     }
     if raw.host_ids.is_empty() {
-        return wrong(
+        return invalid(
             "host_ids",
             "is empty: give the host id in each lockspace, or leave the member out".into(),
         );
@@ -144,10 +144,10 @@ fn check_member(name: &str, raw: RawHost, lockspaces: &[String]) -> Result<Lease
     let mut host_ids = BTreeMap::new();
     for (lockspace, host_id) in raw.host_ids {
         if !lockspaces.contains(&lockspace) {
-            return wrong("host_ids", format!("has `{lockspace}`, which `lockspaces` does not name"));
+            return invalid("host_ids", format!("has `{lockspace}`, which `lockspaces` does not name"));
         }
         if !(1..=MAX_HOST_ID).contains(&host_id) {
-            return wrong("host_ids", format!("gives `{lockspace}` the id {host_id}; ids are 1 to 2000"));
+            return invalid("host_ids", format!("gives `{lockspace}` the id {host_id}; ids are 1 to 2000"));
         }
         host_ids.insert(lockspace, host_id);
     }

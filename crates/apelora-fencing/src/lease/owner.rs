@@ -9,7 +9,7 @@ use super::LeaseConfig;
 use crate::name::MemberName;
 
 /// The maximum length of an owner's name in a lease, in bytes.
-const NAME_BYTES: usize = 48;
+const MAX_NAME_BYTES: usize = 48;
 /// The length of a UUID as text, in bytes.
 const UUID_BYTES: usize = 36;
 
@@ -20,10 +20,11 @@ impl LeaseConfig {
     /// names itself `UUID.HOST`, cut to 48 bytes (tests/data/fencing/sanlock.md section 6).
     pub fn other_owner<'a>(&self, member: &MemberName, owner_name: &'a str) -> Option<&'a str> {
         let host = owner_name.get(UUID_BYTES..).and_then(|tail| tail.strip_prefix('.'));
-        let by_default = owner_name.get(..UUID_BYTES).is_some_and(|id| Uuid::try_parse(id).is_ok());
+        let has_uuid_prefix = owner_name.get(..UUID_BYTES).is_some_and(|id| Uuid::try_parse(id).is_ok());
         match host {
-            Some(host) if by_default => {
-                (!is_host(member.as_str(), host, owner_name.len() >= NAME_BYTES)).then_some(host)
+            Some(host) if has_uuid_prefix => {
+                (!matches_host_name(member.as_str(), host, owner_name.len() >= MAX_NAME_BYTES))
+                    .then_some(host)
             }
             _ => (owner_name != member.as_str() && self.members.contains_key(&MemberName::from(owner_name)))
                 .then_some(owner_name),
@@ -31,13 +32,13 @@ impl LeaseConfig {
     }
 }
 
-/// Whether `host` could be the host name of `member`. `cut` means that sanlock may have truncated `host`.
+/// Whether `host` could be the host name of `member`. `truncated` means that sanlock may have truncated `host`.
 ///
 /// Domains are not compared, because either name may lack one.
-fn is_host(member: &str, host: &str, cut: bool) -> bool {
+fn matches_host_name(member: &str, host: &str, truncated: bool) -> bool {
     let label = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
     let (ours, theirs) = (label(member), label(host));
-    if cut && !host.contains('.') {
+    if truncated && !host.contains('.') {
         return !theirs.is_empty() && ours.starts_with(&theirs);
     }
     ours == theirs

@@ -78,7 +78,7 @@ fn reason(code: &'static str, lasting: bool, sentence: impl Into<String>) -> Lea
 }
 
 impl LeaseReason {
-    fn remedy(self, remedy: &'static str) -> Self {
+    fn with_remedy(self, remedy: &'static str) -> Self {
         Self { remedy: Some(remedy), ..self }
     }
 }
@@ -88,28 +88,28 @@ impl DistrustReason {
         const OBSERVER: &str = "see `sanlock client status -D` and the storage paths on this host";
         let code = self.as_str();
         match self {
-            Self::NotJoined => reason(code, true, "This host is joining or leaving the lockspace.").remedy(
+            Self::NotJoined => reason(code, true, "This host is joining or leaving the lockspace.").with_remedy(
                 "wait, or start the lockspace on this host (vgchange --lockstart)",
             ),
-            Self::SpaceDead => reason(code, true, "This host, the observer, has lost its own lease.").remedy(
+            Self::SpaceDead => reason(code, true, "This host, the observer, has lost its own lease.").with_remedy(
                 "the lockspace must be stopped and started again on this host; until then another host has to lead",
             ),
             Self::KillingPids => {
-                reason(code, true, "This host lost its lease and is killing the processes that used it.").remedy(OBSERVER)
+                reason(code, true, "This host lost its lease and is killing the processes that used it.").with_remedy(OBSERVER)
             }
             Self::RenewFail | Self::RenewalResult => {
-                reason(code, true, "This host, the observer, cannot renew its own lease.").remedy(OBSERVER)
+                reason(code, true, "This host, the observer, cannot renew its own lease.").with_remedy(OBSERVER)
             }
-            Self::Corrupt => reason(code, true, "This host, the observer, read a corrupt lease.").remedy(OBSERVER),
+            Self::Corrupt => reason(code, true, "This host, the observer, read a corrupt lease.").with_remedy(OBSERVER),
             Self::OwnRenewalOld => {
                 reason(code, true, "This host's own last renewal is too old: it was stopped or lost its storage.")
-                    .remedy(OBSERVER)
+                    .with_remedy(OBSERVER)
             }
             Self::RowCheckOld => {
-                reason(code, true, "This host has not read the lease recently.").remedy(OBSERVER)
+                reason(code, true, "This host has not read the lease recently.").with_remedy(OBSERVER)
             }
             Self::NoOtherLive => {
-                reason(code, true, "This host sees no other host alive, so it is probably cut off itself.").remedy(OBSERVER)
+                reason(code, true, "This host sees no other host alive, so it is probably cut off itself.").with_remedy(OBSERVER)
             }
         }
     }
@@ -118,30 +118,36 @@ impl DistrustReason {
 impl LeaseWatch {
     /// Returns a row for every host of every lockspace.
     ///
-    /// The configured lockspaces come first, followed by any other lockspaces that were read. `seen` contains
-    /// the storage leases that each member held while it was Online. If `seen` is `None`, no member can be
+    /// The configured lockspaces come first, followed by any other lockspaces that were read. `recorded` contains
+    /// the storage leases that each member held while it was Online. If `recorded` is `None`, no member can be
     /// proven dead. `problems` contains an error message for each lockspace that could not be read.
+    // RENAME report_rows
     pub fn rows(
         &self,
         config: &LeaseConfig,
-        seen: Option<&BTreeMap<MemberName, Vec<RecordedLease>>>,
+        recorded: Option<&BTreeMap<MemberName, Vec<RecordedLease>>>,
         problems: &BTreeMap<String, String>,
     ) -> Vec<LeaseReportRow> {
-        let report = ReportBuilder { watch: self, config, seen, problems };
+        let report = ReportBuilder { watch: self, config, recorded, problems };
         let others = self.latest.keys().filter(|name| !config.lockspaces.contains(name));
-        config.lockspaces.iter().chain(others).flat_map(|lockspace| report.lockspace(lockspace)).collect()
+        config
+            .lockspaces
+            .iter()
+            .chain(others)
+            .flat_map(|lockspace| report.lockspace_rows(lockspace))
+            .collect()
     }
 }
 
 struct ReportBuilder<'a> {
     watch: &'a LeaseWatch,
     config: &'a LeaseConfig,
-    seen: Option<&'a BTreeMap<MemberName, Vec<RecordedLease>>>,
+    recorded: Option<&'a BTreeMap<MemberName, Vec<RecordedLease>>>,
     problems: &'a BTreeMap<String, String>,
 }
 
 impl ReportBuilder<'_> {
-    fn lockspace(&self, lockspace: &str) -> Vec<LeaseReportRow> {
+    fn lockspace_rows(&self, lockspace: &str) -> Vec<LeaseReportRow> {
         let reading = self.watch.latest.get(lockspace);
         let by_id: BTreeMap<u64, &MemberName> = self
             .config
@@ -154,8 +160,8 @@ impl ReportBuilder<'_> {
         let mut rows: Vec<_> =
             ids.iter().map(|id| self.row(lockspace, Some(*id), by_id.get(id).copied(), reading)).collect();
         if self.config.lockspaces.iter().any(|l| l == lockspace) {
-            let without = self.config.members.iter().filter(|(_, h)| !h.host_ids.contains_key(lockspace));
-            rows.extend(without.map(|(name, _)| self.row(lockspace, None, Some(name), reading)));
+            let without_id = self.config.members.iter().filter(|(_, h)| !h.host_ids.contains_key(lockspace));
+            rows.extend(without_id.map(|(name, _)| self.row(lockspace, None, Some(name), reading)));
         }
         rows
     }
@@ -176,7 +182,7 @@ impl ReportBuilder<'_> {
             (None, _) => {}
         }
         let dead = member.is_some_and(|m| {
-            self.stored_leases(m).is_some_and(|seen| self.watch.dead(self.config, m, seen).is_some())
+            self.stored_leases(m).is_some_and(|recorded| self.watch.dead(self.config, m, recorded).is_some())
         });
         let first_only = |r: &LeaseReason| r.code == "first_reading";
         let proves = if dead {
@@ -191,7 +197,7 @@ impl ReportBuilder<'_> {
         if proves == ProofProgress::ThisLockspace {
             reasons.push(
                 reason("other_lockspace", false, "The member is not proven dead in every other lockspace.")
-                    .remedy("see the member's rows of the other lockspaces"),
+                    .with_remedy("see the member's rows of the other lockspaces"),
             );
         }
         LeaseReportRow {
@@ -212,14 +218,14 @@ impl ReportBuilder<'_> {
     }
 
     fn stored_leases(&self, member: &MemberName) -> Option<&[RecordedLease]> {
-        self.seen.map(|seen| seen.get(member).map(Vec::as_slice).unwrap_or_default())
+        self.recorded.map(|recorded| recorded.get(member).map(Vec::as_slice).unwrap_or_default())
     }
 
     fn unreadable(&self, lockspace: &str) -> LeaseReason {
         let problem = self.problems.get(lockspace).map(|p| format!("The lockspace could not be read: {p}."));
         let sentence =
             problem.unwrap_or_else(|| "The daemon of this host did not report the lockspace.".into());
-        reason("unreadable", true, sentence).remedy(
+        reason("unreadable", true, sentence).with_remedy(
             "start the lockspace on this host (vgchange --lockstart), or correct its name in the file",
         )
     }
@@ -236,21 +242,21 @@ impl ReportBuilder<'_> {
             let sentence = "The lockspace is not named in the file of APELORA_SANLOCK_HOSTS.";
             let remedy =
                 "add it to `lockspaces` if it holds volumes of instances, with the host ids of all members";
-            reasons.push(reason("lockspace_not_configured", true, sentence).remedy(remedy));
+            reasons.push(reason("lockspace_not_configured", true, sentence).with_remedy(remedy));
         } else if member.is_none() {
             let sentence = "No member has this host id in the file of APELORA_SANLOCK_HOSTS.";
             let remedy =
                 "give it to its member in `host_ids`; the id is in the server's /etc/lvm/lvmlocal.conf";
-            reasons.push(reason("not_mapped", true, sentence).remedy(remedy));
+            reasons.push(reason("not_mapped", true, sentence).with_remedy(remedy));
         } else if host_id.is_none() {
             let sentence = "The member has no host id here, and a member must be dead in every lockspace.";
             let remedy = "add its id for this lockspace to its `host_ids`";
-            reasons.push(reason("no_host_id", true, sentence).remedy(remedy));
+            reasons.push(reason("no_host_id", true, sentence).with_remedy(remedy));
         }
         if member.is_some() && !watchdog {
             let sentence = "The member's watchdog is not attested: it may go on running without its lease.";
             let remedy = "give the server a watchdog that sanlock uses, then set `watchdog` to true for it";
-            reasons.push(reason("no_watchdog", true, sentence).remedy(remedy));
+            reasons.push(reason("no_watchdog", true, sentence).with_remedy(remedy));
         }
         reasons
     }
@@ -266,14 +272,15 @@ impl ReportBuilder<'_> {
         let Some(lease) = lease else {
             let sentence = "There is no lease with this id: it was never used, or the id is wrong.";
             let remedy = "compare the id with host_id in the server's /etc/lvm/lvmlocal.conf";
-            reasons.push(reason("no_lease", true, sentence).remedy(remedy));
+            reasons.push(reason("no_lease", true, sentence).with_remedy(remedy));
             return reasons;
         };
         reasons.extend(state_reason(lease));
         if lease.owner_id != lease.host_id {
             let sentence = format!("The lease names host id {} as its owner.", lease.owner_id);
             reasons.push(
-                reason("other_owner_id", true, sentence).remedy("check the lockspace: sanlock direct dump"),
+                reason("other_owner_id", true, sentence)
+                    .with_remedy("check the lockspace: sanlock direct dump"),
             );
         }
         if let Some(other) = member.and_then(|m| self.config.other_owner(m, &lease.owner_name)) {
@@ -281,7 +288,7 @@ impl ReportBuilder<'_> {
                 format!("The lease belongs to `{other}` by its owner's name, which is not this member.");
             let remedy = "correct the id in `host_ids`; or, if the server's host name differs from its name in the \
                           cluster, set our_host_name in its /etc/sanlock/sanlock.conf to the latter";
-            reasons.push(reason("other_owner", true, sentence).remedy(remedy));
+            reasons.push(reason("other_owner", true, sentence).with_remedy(remedy));
         }
         if let Some(member) = member {
             reasons.extend(self.stored_lease_reason(reading, member, lease));
@@ -289,7 +296,7 @@ impl ReportBuilder<'_> {
         if lease.says_dead() && !self.is_second_reading(reading, lease) {
             let sentence =
                 format!("It is the first such reading; the second is due {} s later.", lease.renewal_s());
-            reasons.push(reason("first_reading", false, sentence).remedy("ask again"));
+            reasons.push(reason("first_reading", false, sentence).with_remedy("ask again"));
         }
         reasons
     }
@@ -305,17 +312,17 @@ impl ReportBuilder<'_> {
         member: &MemberName,
         lease: &HostRow,
     ) -> Option<LeaseReason> {
-        let Some(seen) = self.stored_leases(member) else {
+        let Some(recorded) = self.stored_leases(member) else {
             let sentence = "No database was asked whether this lease was seen alive.";
             return Some(
-                reason("not_compared", false, sentence).remedy("the worker checks this automatically"),
+                reason("not_compared", false, sentence).with_remedy("the worker checks this automatically"),
             );
         };
-        let stored = seen.iter().find(|s| s.lockspace == reading.lockspace && s.host_id == lease.host_id);
+        let stored = recorded.iter().find(|s| s.lockspace == reading.lockspace && s.host_id == lease.host_id);
         match stored {
             None => {
                 let sentence = "The lease was never seen alive while the member was Online.";
-                Some(reason("never_seen_alive", true, sentence).remedy("a running worker records this"))
+                Some(reason("never_seen_alive", true, sentence).with_remedy("a running worker records this"))
             }
             Some(s) if s.generation != lease.generation || s.owner_name != lease.owner_name => {
                 let sentence =
@@ -329,8 +336,8 @@ impl ReportBuilder<'_> {
 
 /// Explains why a lease does not show its host as dead.
 fn state_reason(lease: &HostRow) -> Option<LeaseReason> {
-    let left = (lease.dead_after_s() + 1).saturating_sub(lease.unchanged_s());
-    let due = || format!("{left} s more must pass without a renewal.");
+    let seconds_left = (lease.dead_after_s() + 1).saturating_sub(lease.unchanged_s());
+    let due = || format!("{seconds_left} s more must pass without a renewal.");
     match lease.state {
         Some(HostState::Live) => Some(reason("alive", false, "The host renews its lease.")),
         Some(HostState::Fail) => {

@@ -45,24 +45,33 @@ pub(super) fn config(watchdog: bool) -> LeaseConfig {
     LeaseConfig { lockspaces: vec!["vg".into()], members: BTreeMap::from([("b".into(), host)]) }
 }
 
-pub(super) fn seen() -> Vec<RecordedLease> {
+pub(super) fn recorded() -> Vec<RecordedLease> {
     vec![RecordedLease { lockspace: "vg".into(), host_id: 2, generation: 3, owner_name: "host-2".into() }]
 }
 
-fn judge(readings: Vec<LeaseReading>, config: &LeaseConfig, seen: &[RecordedLease]) -> bool {
+fn is_proven_dead(readings: Vec<LeaseReading>, config: &LeaseConfig, recorded: &[RecordedLease]) -> bool {
     let mut watch = LeaseWatch::default();
     readings.into_iter().for_each(|r| watch.see(vec![r]));
-    watch.dead(config, &"b".into(), seen).is_some()
+    watch.dead(config, &"b".into(), recorded).is_some()
 }
 
 #[test]
 fn two_fresh_readings_a_renewal_apart_with_a_watchdog() {
     let dead = || row(2, HostState::Dead, 859);
-    assert!(judge(vec![reading(0, dead()), reading(20, dead())], &config(true), &seen()));
-    assert!(!judge(vec![reading(0, dead()), reading(19, dead())], &config(true), &seen()), "too close");
-    assert!(!judge(vec![reading(20, dead())], &config(true), &seen()), "one reading");
-    assert!(!judge(vec![reading(0, dead()), reading(20, dead())], &config(false), &seen()), "no watchdog");
-    assert!(!judge(vec![reading(0, dead()), reading(20, dead())], &config(true), &[]), "never seen alive");
+    assert!(is_proven_dead(vec![reading(0, dead()), reading(20, dead())], &config(true), &recorded()));
+    assert!(
+        !is_proven_dead(vec![reading(0, dead()), reading(19, dead())], &config(true), &recorded()),
+        "too close"
+    );
+    assert!(!is_proven_dead(vec![reading(20, dead())], &config(true), &recorded()), "one reading");
+    assert!(
+        !is_proven_dead(vec![reading(0, dead()), reading(20, dead())], &config(false), &recorded()),
+        "no watchdog"
+    );
+    assert!(
+        !is_proven_dead(vec![reading(0, dead()), reading(20, dead())], &config(true), &[]),
+        "never seen alive"
+    );
 }
 
 #[test]
@@ -71,7 +80,7 @@ fn the_second_reading_needs_a_look_of_its_own() {
     let mut not_looked = reading(20, dead());
     not_looked.hosts[1].last_check = 1_000;
     assert!(not_looked.doubts(2).is_empty(), "fresh enough to be believed");
-    assert!(!judge(vec![reading(0, dead()), not_looked], &config(true), &seen()));
+    assert!(!is_proven_dead(vec![reading(0, dead()), not_looked], &config(true), &recorded()));
 }
 
 #[test]
@@ -88,14 +97,17 @@ fn anything_that_changed_is_no_proof() {
     for (i, change) in changed.iter().enumerate() {
         let mut second = dead();
         change(&mut second);
-        assert!(!judge(vec![reading(0, dead()), reading(20, second)], &config(true), &seen()), "change {i}");
+        assert!(
+            !is_proven_dead(vec![reading(0, dead()), reading(20, second)], &config(true), &recorded()),
+            "change {i}"
+        );
     }
     let mut other_daemon = reading(20, dead());
     other_daemon.daemon = "d2".into();
-    assert!(!judge(vec![reading(0, dead()), other_daemon], &config(true), &seen()));
+    assert!(!is_proven_dead(vec![reading(0, dead()), other_daemon], &config(true), &recorded()));
     let live = reading(10, row(2, HostState::Live, 1_000));
     assert!(
-        !judge(vec![reading(0, dead()), live, reading(20, dead())], &config(true), &seen()),
+        !is_proven_dead(vec![reading(0, dead()), live, reading(20, dead())], &config(true), &recorded()),
         "alive between"
     );
 }
@@ -105,9 +117,9 @@ fn an_observer_in_doubt_and_another_generation_prove_nothing() {
     let dead = || row(2, HostState::Dead, 859);
     let mut doubtful = reading(20, dead());
     doubtful.observer.space_dead = true;
-    assert!(!judge(vec![reading(0, dead()), doubtful], &config(true), &seen()));
+    assert!(!is_proven_dead(vec![reading(0, dead()), doubtful], &config(true), &recorded()));
     let later = HostRow { generation: 4, ..dead() };
-    assert!(!judge(vec![reading(0, later.clone()), reading(20, later)], &config(true), &seen()));
+    assert!(!is_proven_dead(vec![reading(0, later.clone()), reading(20, later)], &config(true), &recorded()));
 }
 
 #[test]
@@ -122,7 +134,7 @@ fn every_lockspace_must_agree() {
     let mut config = config(true);
     config.lockspaces.push("vg2".into());
     let dead = || row(2, HostState::Dead, 859);
-    assert!(!judge(vec![reading(0, dead()), reading(20, dead())], &config, &seen()));
+    assert!(!is_proven_dead(vec![reading(0, dead()), reading(20, dead())], &config, &recorded()));
 }
 
 #[test]
@@ -143,9 +155,13 @@ fn a_lease_of_somebody_else_by_its_name_is_neither_alive_nor_dead() {
         let mut watch = LeaseWatch::default();
         watch.see(vec![reading(0, with(HostState::Live, 1_000))]);
         assert_eq!(watch.alive(&config, &"b".into()).len(), usize::from(fits), "{owner}");
-        let seen: Vec<_> =
-            seen().into_iter().map(|s| RecordedLease { owner_name: owner.clone(), ..s }).collect();
+        let recorded: Vec<_> =
+            recorded().into_iter().map(|s| RecordedLease { owner_name: owner.clone(), ..s }).collect();
         let dead = || with(HostState::Dead, 859);
-        assert_eq!(judge(vec![reading(0, dead()), reading(20, dead())], &config, &seen), fits, "{owner}");
+        assert_eq!(
+            is_proven_dead(vec![reading(0, dead()), reading(20, dead())], &config, &recorded),
+            fits,
+            "{owner}"
+        );
     }
 }

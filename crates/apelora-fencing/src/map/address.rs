@@ -27,7 +27,7 @@ pub enum AddressError {
     Empty,
     /// The text contains more than host and port: a scheme, user, path or zone.
     #[error("holds more than a host and a port: leave out scheme, user, path and zone")]
-    More,
+    ExtraParts,
     /// The port is invalid.
     #[error("has a port that is not 1 to 65535")]
     Port,
@@ -38,7 +38,7 @@ pub enum AddressError {
     Host,
     /// The address cannot belong to a single BMC.
     #[error("cannot be one BMC's address: it is unspecified, broadcast or multicast")]
-    NoHost,
+    NotUnicast,
 }
 
 impl Address {
@@ -49,12 +49,12 @@ impl Address {
     ///
     /// # Errors
     /// Fails if `text` is not a valid address in one of these forms.
-    pub fn parse(text: &str, usual_port: u16) -> Result<Self, AddressError> {
+    pub fn parse(text: &str, default_port: u16) -> Result<Self, AddressError> {
         if text.is_empty() {
             return Err(AddressError::Empty);
         }
         if text.contains(['/', '@', '?', '#', '%', '\\']) || text.contains(char::is_whitespace) {
-            return Err(AddressError::More);
+            return Err(AddressError::ExtraParts);
         }
         let (host, port) = if let Ok(bare) = text.parse::<Ipv6Addr>() {
             (Host::Ip(bare.to_canonical()), None)
@@ -68,12 +68,12 @@ impl Address {
             (Host::Ip(ip.to_canonical()), port)
         } else {
             match text.split_once(':') {
-                Some((host, port)) => (name_or_v4(host)?, Some(port)),
-                None => (name_or_v4(text)?, None),
+                Some((host, port)) => (parse_name_or_ipv4(host)?, Some(port)),
+                None => (parse_name_or_ipv4(text)?, None),
             }
         };
         let port = match port {
-            None => usual_port,
+            None => default_port,
             Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) && !digits.starts_with('0') => {
                 digits.parse().map_err(|_| AddressError::Port)?
             }
@@ -82,7 +82,7 @@ impl Address {
         if let Host::Ip(ip) = host
             && (ip.is_unspecified() || ip.is_multicast() || ip == IpAddr::from([255; 4]))
         {
-            return Err(AddressError::NoHost);
+            return Err(AddressError::NotUnicast);
         }
         Ok(Self { host, port })
     }
@@ -106,12 +106,12 @@ impl Address {
     }
 }
 
-fn name_or_v4(text: &str) -> Result<Host, AddressError> {
+fn parse_name_or_ipv4(text: &str) -> Result<Host, AddressError> {
     if let Ok(ip) = text.parse::<std::net::Ipv4Addr>() {
         return Ok(Host::Ip(ip.into()));
     }
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-    let label = |l: &str| {
+    let is_label = |l: &str| {
         (1..=63).contains(&l.len())
             && l.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
             && !l.starts_with('-')
@@ -120,7 +120,7 @@ fn name_or_v4(text: &str) -> Result<Host, AddressError> {
     // Digits and dots that are not an IPv4 address (`10.0.0.256`, `10.1`) are a mistake. Some resolvers would
     // turn them into an unintended address.
     let numeric = name.rsplit('.').next().is_some_and(|l| l.bytes().all(|b| b.is_ascii_digit()));
-    if name.len() > 253 || numeric || !name.split('.').all(label) {
+    if name.len() > 253 || numeric || !name.split('.').all(is_label) {
         return Err(AddressError::Host);
     }
     Ok(Host::Name(name))
@@ -157,11 +157,11 @@ mod tests {
     fn anything_else_is_refused() {
         for (text, error) in [
             ("", AddressError::Empty),
-            ("https://bmc", AddressError::More),
-            ("user@bmc", AddressError::More),
-            ("bmc/redfish", AddressError::More),
-            ("fe80::1%eth0", AddressError::More),
-            ("bmc 1", AddressError::More),
+            ("https://bmc", AddressError::ExtraParts),
+            ("user@bmc", AddressError::ExtraParts),
+            ("bmc/redfish", AddressError::ExtraParts),
+            ("fe80::1%eth0", AddressError::ExtraParts),
+            ("bmc 1", AddressError::ExtraParts),
             ("bmc:0", AddressError::Port),
             ("bmc:070", AddressError::Port),
             ("bmc:65536", AddressError::Port),
@@ -172,9 +172,9 @@ mod tests {
             ("[fd00::1]443", AddressError::Host),
             ("-bmc", AddressError::Host),
             ("bmc..example", AddressError::Host),
-            ("0.0.0.0", AddressError::NoHost),
-            ("[::]:443", AddressError::NoHost),
-            ("224.0.0.1", AddressError::NoHost),
+            ("0.0.0.0", AddressError::NotUnicast),
+            ("[::]:443", AddressError::NotUnicast),
+            ("224.0.0.1", AddressError::NotUnicast),
         ] {
             assert_eq!(
                 Address::parse(text, 443).map_err(|e| e.to_string()),

@@ -47,7 +47,7 @@ struct RawEntry {
     ///
     /// Omitting the key disables certificate pinning. A JSON `null` is preserved, so that it cannot disable
     /// pinning by accident.
-    #[serde(default, deserialize_with = "present")]
+    #[serde(default, deserialize_with = "keep_null")]
     certificate_sha256: Option<serde_json::Value>,
     uuid: Option<String>,
     cipher_suites: Option<Vec<u8>>,
@@ -55,11 +55,11 @@ struct RawEntry {
     second: Option<Box<Self>>,
 }
 
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<serde_json::Value>, D::Error> {
-    serde_json::Value::deserialize(from).map(Some)
+fn keep_null<'de, D: Deserializer<'de>>(d: D) -> Result<Option<serde_json::Value>, D::Error> {
+    serde_json::Value::deserialize(d).map(Some)
 }
 
-pub(super) fn parse(bytes: &[u8], never_stop: &[String]) -> Result<BmcMap, MapError> {
+pub(super) fn parse(bytes: &[u8], protected_vms: &[String]) -> Result<BmcMap, MapError> {
     if bytes.len() > MAX_BYTES {
         return Err(MapError::TooLarge(bytes.len()));
     }
@@ -67,10 +67,10 @@ pub(super) fn parse(bytes: &[u8], never_stop: &[String]) -> Result<BmcMap, MapEr
 
     let mut members = BTreeMap::new();
     for (name, raw) in raw.members {
-        let entry = check_entry(&name, raw, never_stop)?;
+        let entry = check_entry(&name, raw, protected_vms)?;
         members.insert(MemberName::from(name.as_str()), Arc::new(entry));
     }
-    check_no_twins(&members)?;
+    check_no_conflicts(&members)?;
     Ok(BmcMap { sha: MapSha(Sha256::digest(bytes).into()), members })
 }
 
@@ -80,39 +80,41 @@ struct EntryChecker<'a> {
 }
 
 impl EntryChecker<'_> {
-    fn wrong<T>(&self, key: &'static str, problem: impl Into<String>) -> Result<T, MapError> {
+    fn invalid<T>(&self, key: &'static str, problem: impl Into<String>) -> Result<T, MapError> {
         Err(MapError::Entry { member: self.member.into(), key, problem: problem.into() })
     }
 
     fn required(&self, key: &'static str, value: Option<String>) -> Result<String, MapError> {
-        value.map_or_else(|| self.wrong(key, "is missing; this provider needs it"), Ok)
+        value.map_or_else(|| self.invalid(key, "is missing; this provider needs it"), Ok)
     }
 
-    fn unused<T>(&self, key: &'static str, value: Option<&T>) -> Result<(), MapError> {
-        value.map_or(Ok(()), |_| self.wrong(key, "does not apply to this provider; remove it"))
+    fn reject_if_set<T>(&self, key: &'static str, value: Option<&T>) -> Result<(), MapError> {
+        value.map_or(Ok(()), |_| self.invalid(key, "does not apply to this provider; remove it"))
     }
 
     fn address(&self, text: &str, port: u16) -> Result<Address, MapError> {
-        Address::parse(text, port).or_else(|e| self.wrong("address", e.to_string()))
+        Address::parse(text, port).or_else(|e| self.invalid("address", e.to_string()))
     }
 
-    fn user(&self, value: Option<String>, most: usize) -> Result<String, MapError> {
+    fn user(&self, value: Option<String>, max_bytes: usize) -> Result<String, MapError> {
         let user = self.required("user", value)?;
-        if user.is_empty() || user.len() > most || user.contains(|c: char| c.is_control() || c == ':') {
-            return self
-                .wrong("user", format!("must have 1 to {most} bytes without colons and control characters"));
+        if user.is_empty() || user.len() > max_bytes || user.contains(|c: char| c.is_control() || c == ':') {
+            return self.invalid(
+                "user",
+                format!("must have 1 to {max_bytes} bytes without colons and control characters"),
+            );
         }
         Ok(user)
     }
 
     fn secret(&self, key: &'static str, name: String) -> Result<SecretName, MapError> {
         let tail = name.strip_prefix(SECRET_PREFIX).unwrap_or("");
-        let fine = !tail.is_empty()
+        let is_valid = !tail.is_empty()
             && name.len() <= 128
             && tail.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_');
-        if !fine {
+        if !is_valid {
             // Do not quote the value in the error: it may be the password itself.
-            return self.wrong(
+            return self.invalid(
                 key,
                 format!("must be the name of a variable: {SECRET_PREFIX} and then A-Z, 0-9 and _"),
             );
@@ -122,17 +124,19 @@ impl EntryChecker<'_> {
 
     fn uuid(&self, value: Option<String>) -> Result<SystemUuid, MapError> {
         let text = self.required("uuid", value)?;
-        let uuid: SystemUuid = text.parse().or_else(|e| self.wrong("uuid", format!("is {e}")))?;
+        let uuid: SystemUuid = text.parse().or_else(|e| self.invalid("uuid", format!("is {e}")))?;
         if uuid.is_placeholder() {
-            return self
-                .wrong("uuid", format!("{uuid} is a placeholder that firmware reports when no UUID is set"));
+            return self.invalid(
+                "uuid",
+                format!("{uuid} is a placeholder that firmware reports when no UUID is set"),
+            );
         }
         Ok(uuid)
     }
 
     fn node(&self, value: Option<&str>) -> Result<Option<Uuid>, MapError> {
         let node = value.map(|text| text.parse::<SystemUuid>().map(SystemUuid::to_uuid));
-        node.transpose().or_else(|_| self.wrong("node", "must be the UUID of a node of the Bare Metal API"))
+        node.transpose().or_else(|_| self.invalid("node", "must be the UUID of a node of the Bare Metal API"))
     }
 
     fn system(&self, value: Option<String>) -> Result<Option<String>, MapError> {
@@ -140,7 +144,7 @@ impl EntryChecker<'_> {
         let segment = path.strip_prefix(SYSTEM_PREFIX).map(|s| s.strip_suffix('/').unwrap_or(s));
         match segment {
             Some(s) if is_segment(s) => Ok(Some(format!("{SYSTEM_PREFIX}{s}"))),
-            _ => self.wrong("system", format!("must be {SYSTEM_PREFIX} and one path segment")),
+            _ => self.invalid("system", format!("must be {SYSTEM_PREFIX} and one path segment")),
         }
     }
 
@@ -150,12 +154,12 @@ impl EntryChecker<'_> {
         if id.len() == 6 && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit()) {
             return Ok(id);
         }
-        self.wrong("system", "must be the machine's system id in MAAS, such as 4y3h7n")
+        self.invalid("system", "must be the machine's system id in MAAS, such as 4y3h7n")
     }
 
     fn ca_file(&self, value: Option<String>) -> Result<Option<String>, MapError> {
         if value.as_deref().is_some_and(|f| !f.starts_with('/') || f.contains('\0')) {
-            return self.wrong("ca_file", "must be an absolute path");
+            return self.invalid("ca_file", "must be an absolute path");
         }
         Ok(value)
     }
@@ -166,10 +170,10 @@ impl EntryChecker<'_> {
             Some(serde_json::Value::Array(texts)) => texts,
             Some(text) => vec![text],
         };
-        let pins: Option<Vec<_>> = texts.iter().map(|text| fingerprint(text.as_str()?)).collect();
+        let pins: Option<Vec<_>> = texts.iter().map(|text| parse_fingerprint(text.as_str()?)).collect();
         match pins {
             Some(pins) if matches!(pins.len(), 1 | 2) => Ok(pins),
-            _ => self.wrong(
+            _ => self.invalid(
                 "certificate_sha256",
                 "must be the SHA-256 fingerprint of the BMC's certificate (64 hexadecimal digits, with or without \
                  colons), or a list of two",
@@ -182,13 +186,13 @@ impl EntryChecker<'_> {
             None | Some([17, 3]) => Ok(vec![CipherSuite::Suite17, CipherSuite::Suite3]),
             Some([17]) => Ok(vec![CipherSuite::Suite17]),
             Some([3]) => Ok(vec![CipherSuite::Suite3]),
-            Some(_) => self.wrong("cipher_suites", "must be [17], [3] or [17, 3]"),
+            Some(_) => self.invalid("cipher_suites", "must be [17], [3] or [17, 3]"),
         }
     }
 }
 
 /// Parses a SHA-256 fingerprint, as `openssl x509 -fingerprint -sha256` and BMCs print it.
-fn fingerprint(text: &str) -> Option<[u8; 32]> {
+fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
     let digits = match text.len() {
         64 => text.to_owned(),
         95 if text.split(':').all(|byte| byte.len() == 2) => text.replace(':', ""),
@@ -214,68 +218,74 @@ fn is_segment(s: &str) -> bool {
 }
 
 /// Validates a map entry, including its fallback provider (`second`).
-fn check_entry(member: &str, mut raw: RawEntry, never_stop: &[String]) -> Result<MapEntry, MapError> {
-    let e = EntryChecker { member };
-    let Some(mut second) = raw.second.take() else { return check_access(&e, raw, never_stop) };
+fn check_entry(member: &str, mut raw: RawEntry, protected_vms: &[String]) -> Result<MapEntry, MapError> {
+    let checker = EntryChecker { member };
+    let Some(mut second) = raw.second.take() else { return check_access(&checker, raw, protected_vms) };
     if [raw.provider, second.provider].contains(&Provider::Lima) {
-        return e.wrong("second", "does not apply to a lab VM; remove it");
+        return checker.invalid("second", "does not apply to a lab VM; remove it");
     }
     if second.uuid.is_some() || second.node.is_some() || second.second.is_some() {
-        return e
-            .wrong("second", "is another way to the same server: it has no uuid, node or second of its own");
+        return checker.invalid(
+            "second",
+            "is another way to the same server: it has no uuid, node or second of its own",
+        );
     }
     second.uuid.clone_from(&raw.uuid);
-    let first = check_access(&e, raw, never_stop)?;
-    Ok(MapEntry { second: Some(Arc::new(check_access(&e, *second, never_stop)?)), ..first })
+    let first = check_access(&checker, raw, protected_vms)?;
+    Ok(MapEntry { second: Some(Arc::new(check_access(&checker, *second, protected_vms)?)), ..first })
 }
 
-fn check_access(e: &EntryChecker<'_>, raw: RawEntry, never_stop: &[String]) -> Result<MapEntry, MapError> {
-    if !MemberName::is_valid(e.member) {
-        return e.wrong("members", "has a name that no cluster member can have");
+fn check_access(
+    checker: &EntryChecker<'_>,
+    raw: RawEntry,
+    protected_vms: &[String],
+) -> Result<MapEntry, MapError> {
+    if !MemberName::is_valid(checker.member) {
+        return checker.invalid("members", "has a name that no cluster member can have");
     }
-    let node = e.node(raw.node.as_deref())?;
+    let node = checker.node(raw.node.as_deref())?;
     let (access, identity) = match raw.provider {
         Provider::Redfish => {
-            e.unused("kg_secret", raw.kg_secret.as_ref())?;
-            e.unused("cipher_suites", raw.cipher_suites.as_ref())?;
+            checker.reject_if_set("kg_secret", raw.kg_secret.as_ref())?;
+            checker.reject_if_set("cipher_suites", raw.cipher_suites.as_ref())?;
             if raw.certificate_sha256.is_some() && raw.ca_file.is_some() {
-                return e.wrong("ca_file", "has no effect with certificate_sha256; remove one");
+                return checker.invalid("ca_file", "has no effect with certificate_sha256; remove one");
             }
             let access = Access::Redfish {
-                address: e.address(&raw.address, HTTPS_PORT)?,
-                system: e.system(raw.system)?,
-                user: e.user(raw.user, 255)?,
-                secret: e.secret("secret", e.required("secret", raw.secret)?)?,
-                ca_file: e.ca_file(raw.ca_file)?,
-                certificate_sha256: e.pins(raw.certificate_sha256)?,
+                address: checker.address(&raw.address, HTTPS_PORT)?,
+                system: checker.system(raw.system)?,
+                user: checker.user(raw.user, 255)?,
+                secret: checker.secret("secret", checker.required("secret", raw.secret)?)?,
+                ca_file: checker.ca_file(raw.ca_file)?,
+                certificate_sha256: checker.pins(raw.certificate_sha256)?,
             };
-            (access, MappedIdentity::Exact(e.uuid(raw.uuid)?))
+            (access, MappedIdentity::Exact(checker.uuid(raw.uuid)?))
         }
         Provider::Ipmi => {
-            e.unused("system", raw.system.as_ref())?;
-            e.unused("ca_file", raw.ca_file.as_ref())?;
-            e.unused("certificate_sha256", raw.certificate_sha256.as_ref())?;
+            checker.reject_if_set("system", raw.system.as_ref())?;
+            checker.reject_if_set("ca_file", raw.ca_file.as_ref())?;
+            checker.reject_if_set("certificate_sha256", raw.certificate_sha256.as_ref())?;
             let access = Access::Ipmi {
-                address: e.address(&raw.address, IPMI_PORT)?,
-                user: e.user(raw.user, 16)?,
-                secret: e.secret("secret", e.required("secret", raw.secret)?)?,
-                kg_secret: raw.kg_secret.map(|k| e.secret("kg_secret", k)).transpose()?,
-                cipher_suites: e.cipher_suites(raw.cipher_suites.as_deref())?,
+                address: checker.address(&raw.address, IPMI_PORT)?,
+                user: checker.user(raw.user, 16)?,
+                secret: checker.secret("secret", checker.required("secret", raw.secret)?)?,
+                kg_secret: raw.kg_secret.map(|k| checker.secret("kg_secret", k)).transpose()?,
+                cipher_suites: checker.cipher_suites(raw.cipher_suites.as_deref())?,
             };
-            (access, MappedIdentity::AnyOrder(e.uuid(raw.uuid)?))
+            (access, MappedIdentity::AnyOrder(checker.uuid(raw.uuid)?))
         }
         Provider::Maas => {
-            e.unused("user", raw.user.as_ref())?;
-            e.unused("kg_secret", raw.kg_secret.as_ref())?;
-            e.unused("cipher_suites", raw.cipher_suites.as_ref())?;
-            e.unused("certificate_sha256", raw.certificate_sha256.as_ref())?;
+            checker.reject_if_set("user", raw.user.as_ref())?;
+            checker.reject_if_set("kg_secret", raw.kg_secret.as_ref())?;
+            checker.reject_if_set("cipher_suites", raw.cipher_suites.as_ref())?;
+            checker.reject_if_set("certificate_sha256", raw.certificate_sha256.as_ref())?;
             let access = Access::Maas {
-                address: e.address(&raw.address, MAAS_PORT)?,
-                system: e.system_id(raw.system)?,
-                secret: e.secret("secret", e.required("secret", raw.secret)?)?,
-                ca_file: e.ca_file(raw.ca_file)?,
+                address: checker.address(&raw.address, MAAS_PORT)?,
+                system: checker.system_id(raw.system)?,
+                secret: checker.secret("secret", checker.required("secret", raw.secret)?)?,
+                ca_file: checker.ca_file(raw.ca_file)?,
             };
-            (access, MappedIdentity::Exact(e.uuid(raw.uuid)?))
+            (access, MappedIdentity::Exact(checker.uuid(raw.uuid)?))
         }
         Provider::Lima => {
             for (key, value) in [
@@ -286,17 +296,17 @@ fn check_access(e: &EntryChecker<'_>, raw: RawEntry, never_stop: &[String]) -> R
                 ("ca_file", &raw.ca_file),
                 ("uuid", &raw.uuid),
             ] {
-                e.unused(key, value.as_ref())?;
+                checker.reject_if_set(key, value.as_ref())?;
             }
-            e.unused("cipher_suites", raw.cipher_suites.as_ref())?;
-            e.unused("certificate_sha256", raw.certificate_sha256.as_ref())?;
+            checker.reject_if_set("cipher_suites", raw.cipher_suites.as_ref())?;
+            checker.reject_if_set("certificate_sha256", raw.certificate_sha256.as_ref())?;
             let vm = raw.address;
             let tail = vm.strip_prefix(LAB_PREFIX).unwrap_or("");
             if !is_segment(tail) || tail.contains(':') {
-                return e.wrong("address", format!("must be the name of a lab VM: {LAB_PREFIX}…"));
+                return checker.invalid("address", format!("must be the name of a lab VM: {LAB_PREFIX}…"));
             }
-            if never_stop.contains(&vm) {
-                return e.wrong("address", format!("{vm} serves the storage and is never stopped"));
+            if protected_vms.contains(&vm) {
+                return checker.invalid("address", format!("{vm} serves the storage and is never stopped"));
             }
             (Access::Lima { vm: vm.clone() }, MappedIdentity::LabName(vm))
         }
@@ -305,45 +315,45 @@ fn check_access(e: &EntryChecker<'_>, raw: RawEntry, never_stop: &[String]) -> R
 }
 
 /// Returns an error if the entries of two members use the same BMC or could refer to the same server.
-fn check_no_twins(members: &BTreeMap<MemberName, Arc<MapEntry>>) -> Result<(), MapError> {
-    let twins = |a: &MemberName, b: &MemberName, problem| {
-        Err(MapError::Twins { a: a.to_string(), b: b.to_string(), problem })
+fn check_no_conflicts(members: &BTreeMap<MemberName, Arc<MapEntry>>) -> Result<(), MapError> {
+    let conflict = |a: &MemberName, b: &MemberName, problem| {
+        Err(MapError::Conflict { a: a.to_string(), b: b.to_string(), problem })
     };
     // All byte strings that a BMC may send for a member. If two members share one, they may be the same
     // server.
-    let mut sent: BTreeMap<[u8; 16], &MemberName> = BTreeMap::new();
+    let mut by_guid: BTreeMap<[u8; 16], &MemberName> = BTreeMap::new();
     let mut by_host: BTreeMap<String, Vec<(&MemberName, &MapEntry)>> = BTreeMap::new();
     let mut pinned: BTreeMap<[u8; 32], (&MemberName, &Address)> = BTreeMap::new();
     for (name, entry) in members {
         if let Some(uuid) = entry.identity.uuid() {
             for order in ByteOrder::ALL {
-                match sent.insert(uuid.encoded(order), name) {
+                match by_guid.insert(uuid.encoded(order), name) {
                     Some(other) if other != name => {
-                        return twins(other, name, "have UUIDs that are equal up to byte order");
+                        return conflict(other, name, "have UUIDs that are equal up to byte order");
                     }
                     _ => {}
                 }
             }
         }
-        for way in entry.ways() {
-            let host = match &way.access {
+        for provider in entry.ways() {
+            let host = match &provider.access {
                 Access::Redfish { address, .. }
                 | Access::Ipmi { address, .. }
                 | Access::Maas { address, .. } => address.host(),
                 Access::Lima { vm } => vm.clone(),
             };
             let others = by_host.entry(host).or_default();
-            for (other, there) in &*others {
-                if *other != name && is_same_bmc(there, way) {
-                    return twins(other, name, "lead to one BMC");
+            for (other, earlier) in &*others {
+                if *other != name && is_same_bmc(earlier, provider) {
+                    return conflict(other, name, "lead to one BMC");
                 }
             }
-            others.push((name, way));
-            if let Access::Redfish { address, certificate_sha256, .. } = &way.access {
+            others.push((name, provider));
+            if let Access::Redfish { address, certificate_sha256, .. } = &provider.access {
                 for pin in certificate_sha256 {
                     match pinned.insert(*pin, (name, address)) {
-                        Some((other, there)) if other != name && there != address => {
-                            return twins(other, name, SHARED_CERTIFICATE);
+                        Some((other, earlier)) if other != name && earlier != address => {
+                            return conflict(other, name, SHARED_CERTIFICATE);
                         }
                         _ => {}
                     }
@@ -359,18 +369,20 @@ fn check_no_twins(members: &BTreeMap<MemberName, Arc<MapEntry>>) -> Result<(), M
 /// A Redfish service may manage several servers, each with its own `system` path.
 fn is_same_bmc(a: &MapEntry, b: &MapEntry) -> bool {
     match (&a.access, &b.access) {
-        (Access::Redfish { address: at, system: a, .. }, Access::Redfish { address: bt, system: b, .. }) => {
-            at == bt && (a.is_none() || b.is_none() || a == b)
-        }
+        (
+            Access::Redfish { address: address_a, system: a, .. },
+            Access::Redfish { address: address_b, system: b, .. },
+        ) => address_a == address_b && (a.is_none() || b.is_none() || a == b),
         (Access::Ipmi { address: a, .. }, Access::Ipmi { address: b, .. }) => a == b,
         // One BMC may offer both protocols, each on its default port.
-        (Access::Redfish { address: r, .. }, Access::Ipmi { address: i, .. })
-        | (Access::Ipmi { address: i, .. }, Access::Redfish { address: r, .. }) => {
-            r.same_host(i) && r.port() == HTTPS_PORT && i.port() == IPMI_PORT
+        (Access::Redfish { address: redfish, .. }, Access::Ipmi { address: ipmi, .. })
+        | (Access::Ipmi { address: ipmi, .. }, Access::Redfish { address: redfish, .. }) => {
+            redfish.same_host(ipmi) && redfish.port() == HTTPS_PORT && ipmi.port() == IPMI_PORT
         }
-        (Access::Maas { address: at, system: a, .. }, Access::Maas { address: bt, system: b, .. }) => {
-            at == bt && a == b
-        }
+        (
+            Access::Maas { address: address_a, system: a, .. },
+            Access::Maas { address: address_b, system: b, .. },
+        ) => address_a == address_b && a == b,
         (Access::Lima { vm: a }, Access::Lima { vm: b }) => a == b,
         _ => false,
     }

@@ -9,7 +9,7 @@ use crate::lease::RecordedLease;
 use crate::map::MapSha;
 use crate::name::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::reason::ReasonCode;
-use crate::record::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus, is_proven_off};
+use crate::record::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus, is_proof_valid};
 use crate::view::HeartbeatTime;
 
 /// A time on the database's clock.
@@ -77,6 +77,7 @@ pub struct StoredMember {
     /// The latest proof that was not withdrawn.
     pub proof: Option<StoredProof>,
     /// Whether the member has a power lock.
+    // RENAME power_locked
     pub held: bool,
     /// Whether the member's map entry is distrusted.
     pub distrusted: bool,
@@ -131,7 +132,7 @@ impl StoredMember {
     }
 
     pub(super) fn valid_proof(&self) -> Option<&StoredProof> {
-        self.proof.as_ref().filter(|proof| is_proven_off(proof.incarnation, self.incarnation, self.online))
+        self.proof.as_ref().filter(|proof| is_proof_valid(proof.incarnation, self.incarnation, self.online))
     }
 
     /// Why the stored state forbids a power-off, if it does.
@@ -155,6 +156,6 @@ impl StoredMember {
             (self.distrusted, ReasonCode::Distrusted),
             (self.boot.map(|at| now.saturating_sub(at)).left(boot_time).is_some(), ReasonCode::Booting),
         ];
-        flags.into_iter().find(|(is, _)| *is).map(|(_, reason)| reason)
+        flags.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
     }
 }

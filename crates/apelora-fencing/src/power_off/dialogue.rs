@@ -60,7 +60,7 @@ pub(crate) enum RequestState {
     Sent {
         permit: Permit,
         /// The number of attempts to send the request.
-        tries: u8,
+        attempts: u8,
         /// The latest request that may have reached the BMC.
         last: SendReport,
         /// Whether the reading before the first request was Off.
@@ -119,7 +119,7 @@ impl RequestState {
     }
 }
 
-fn holds(permit: Permit, now: BootTime) -> bool {
+fn permit_is_valid(permit: Permit, now: BootTime) -> bool {
     permit.is_ok_and(|until| now < until)
 }
 
@@ -203,9 +203,9 @@ impl Dialogue {
     /// retry once the BMC has read Off, because a later On then means that somebody switched the server on
     /// again.
     fn may_send_again(&self, now: BootTime, power: PowerState, limits: &Limits) -> bool {
-        let RequestState::Sent { permit, tries, last, after, .. } = &self.request else { return false };
-        holds(*permit, now)
-            && *tries < limits.posts_per_permit
+        let RequestState::Sent { permit, attempts, last, after, .. } = &self.request else { return false };
+        permit_is_valid(*permit, now)
+            && *attempts < limits.max_sends_per_permit
             && last.answer == SendAnswer::Unanswered
             && !after.read_off
             && power == PowerState::On
@@ -222,10 +222,11 @@ impl Dialogue {
                     read_until: report.began + limits.readback_deadline,
                 };
                 let was_off = matches!(self.step, DialogueStep::Sending { reads_off: true, .. });
-                self.request = RequestState::Sent { permit: *permit, tries: 1, last: report, was_off, after };
+                self.request =
+                    RequestState::Sent { permit: *permit, attempts: 1, last: report, was_off, after };
             }
-            RequestState::Sent { tries, last, after, .. } => {
-                *tries += 1;
+            RequestState::Sent { attempts, last, after, .. } => {
+                *attempts += 1;
                 if is_sent {
                     after.streak = OffStreak::new(OffOrigin::Sent(report.ended));
                     *last = report;
@@ -239,7 +240,7 @@ impl Dialogue {
     pub(crate) fn on_failure(&mut self, now: BootTime, error: &BmcError) -> bool {
         self.last_reading = LastReading::Failed(error.reason);
         match &mut self.request {
-            RequestState::Permitted { permit, .. } => error.transient && holds(*permit, now),
+            RequestState::Permitted { permit, .. } => error.transient && permit_is_valid(*permit, now),
             RequestState::Sent { after, .. } | RequestState::Adopted(after) => {
                 after.streak.interrupt();
                 true
@@ -249,22 +250,22 @@ impl Dialogue {
 
     /// The time of the next reading; `None` if the deadline for readings has passed.
     pub(crate) fn next_reading(&self, now: BootTime, limits: &Limits) -> Option<BootTime> {
-        let pace: Duration = match &self.request {
+        let interval: Duration = match &self.request {
             RequestState::Sent { last, .. } if now.since(last.ended) < limits.readback_fast_for => {
                 limits.readback_fast
             }
             // In an adopted record, two readings of Off must be a minute apart.
-            RequestState::Adopted(after) if after.read_off => limits.recheck_every,
+            RequestState::Adopted(after) if after.read_off => limits.recheck_interval,
             _ => limits.readback_slow,
         };
-        let Some(after) = self.request.after() else { return Some(now + pace) };
-        let second = after.streak.second_from(limits).filter(|second| *second > now);
-        let at = second.map_or(now + pace, |second| second.min(now + pace));
+        let Some(after) = self.request.after() else { return Some(now + interval) };
+        let second = after.streak.second_reading_from(limits).filter(|second| *second > now);
+        let at = second.map_or(now + interval, |second| second.min(now + interval));
         (at < after.read_until).then_some(at)
     }
 
     /// Why the member could not be proven off in time.
-    pub(crate) fn failure(&self) -> ReasonCode {
+    pub(crate) fn timeout_reason(&self) -> ReasonCode {
         let LastReading::Power(power) = self.last_reading else { return ReasonCode::ReadbackTimeout };
         match &self.request {
             _ if power == PowerState::Unknown => ReasonCode::PowerStateUnknown,
@@ -286,10 +287,10 @@ impl Dialogue {
 /// the request count towards a proof.
 fn before_request(power: PowerState, permit: Permit, was_off: bool, now: BootTime) -> AfterReading {
     match power {
-        PowerState::Unknown if holds(permit, now) => AfterReading::Wait,
+        PowerState::Unknown if permit_is_valid(permit, now) => AfterReading::Wait,
         PowerState::Unknown => AfterReading::End(ReasonCode::PowerStateUnknown, None),
         power if was_off && power.is_running() => AfterReading::End(ReasonCode::Booting, None),
-        _ if holds(permit, now) => AfterReading::Send,
+        _ if permit_is_valid(permit, now) => AfterReading::Send,
         _ => AfterReading::End(permit.err().unwrap_or(ReasonCode::PermitExpired), None),
     }
 }

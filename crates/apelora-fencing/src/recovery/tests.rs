@@ -24,24 +24,24 @@ struct OneInstanceCluster {
     /// Scripted results of the next moves and starts. Once the queue is empty, every move and start succeeds.
     answers: VecDeque<bool>,
     stored: Option<RecoveryRow>,
-    acts: Vec<RestartAction>,
+    actions: Vec<RestartAction>,
 }
 
 impl OneInstanceCluster {
     fn new(answers: &[bool]) -> Self {
         let answers = answers.iter().copied().collect();
-        Self { at: "s1", running: false, gone: false, answers, stored: None, acts: Vec::new() }
+        Self { at: "s1", running: false, gone: false, answers, stored: None, actions: Vec::new() }
     }
 
-    /// Simulates `act`, asserts that it obeys the safety rules for restarts, and returns its result.
-    fn does(&mut self, act: RestartAction, permission: Permission) -> Option<ActionResult> {
-        let last_look = self.acts.last() == Some(&RestartAction::Locate);
+    /// Simulates `action`, asserts that it obeys the safety rules for restarts, and returns its result.
+    fn execute(&mut self, action: RestartAction, permission: Permission) -> Option<ActionResult> {
+        let last_look = self.actions.last() == Some(&RestartAction::Locate);
         let stored = self.stored.as_ref().map(|r| r.step);
-        if matches!(act, RestartAction::Move(_) | RestartAction::Start) {
-            assert!(last_look, "acted on a memory: {:?}", self.acts);
+        if matches!(action, RestartAction::Move(_) | RestartAction::Start) {
+            assert!(last_look, "acted on a memory: {:?}", self.actions);
             assert_eq!(permission, Permission::Granted);
         }
-        let heard = match &act {
+        let result = match &action {
             RestartAction::Save(row) => {
                 self.stored = Some(row.clone());
                 ActionResult::Saved
@@ -72,27 +72,27 @@ impl OneInstanceCluster {
             RestartAction::Wait(_) => ActionResult::Waited,
             RestartAction::End => return None,
         };
-        self.acts.push(act);
-        Some(heard)
+        self.actions.push(action);
+        Some(result)
     }
 
     /// Runs the restart to its end. The `permission` callback decides whether each next action is allowed.
     fn run(&mut self, restart: &mut Restart, mut permission: impl FnMut(usize) -> Permission) {
         for i in 0..2000 {
             let may = permission(i);
-            let act = restart.next(may);
-            let Some(heard) = self.does(act, may) else { return };
-            restart.heard(heard);
+            let action = restart.next(may);
+            let Some(result) = self.execute(action, may) else { return };
+            restart.heard(result);
         }
         panic!("no end: {:?}", restart.row());
     }
 
-    fn granted(&mut self, restart: &mut Restart) {
+    fn run_granted(&mut self, restart: &mut Restart) {
         self.run(restart, |_| Permission::Granted);
     }
 
     fn count(&self, wanted: impl Fn(&RestartAction) -> bool) -> usize {
-        self.acts.iter().filter(|a| wanted(a)).count()
+        self.actions.iter().filter(|a| wanted(a)).count()
     }
 }
 
@@ -100,7 +100,7 @@ impl OneInstanceCluster {
 fn moved_started_and_stored_as_done() {
     let mut cluster = OneInstanceCluster::new(&[]);
     let mut restart = Restart::planned(row(true));
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!((restart.row().step, cluster.at, cluster.running), (RestartStep::Done, "s2", true));
     assert_eq!(cluster.stored.as_ref(), Some(restart.row()));
     assert_eq!(cluster.count(|a| matches!(a, RestartAction::Move(_))), 1);
@@ -111,7 +111,7 @@ fn moved_started_and_stored_as_done() {
 fn only_moved_when_it_is_not_to_run() {
     let mut cluster = OneInstanceCluster::new(&[]);
     let mut restart = Restart::planned(row(false));
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!((restart.row().step, cluster.at, cluster.running), (RestartStep::Done, "s2", false));
 }
 
@@ -119,9 +119,9 @@ fn only_moved_when_it_is_not_to_run() {
 fn a_start_is_tried_again_while_the_storage_holds_the_lease_and_not_for_ever() {
     let mut cluster = OneInstanceCluster::new(&[true, false, false, false]);
     let mut restart = Restart::planned(row(true));
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!((restart.row().step, restart.row().attempts), (RestartStep::Done, 3));
-    let rests: Vec<_> = cluster.acts.iter().filter(|a| matches!(a, RestartAction::Wait(_))).collect();
+    let rests: Vec<_> = cluster.actions.iter().filter(|a| matches!(a, RestartAction::Wait(_))).collect();
     assert_eq!(
         rests,
         [5, 10, 15].map(|s| RestartAction::Wait(Duration::from_secs(s))).iter().collect::<Vec<_>>()
@@ -129,9 +129,9 @@ fn a_start_is_tried_again_while_the_storage_holds_the_lease_and_not_for_ever() {
 
     let mut cluster = OneInstanceCluster::new(&[[true].as_slice(), &[false; 100]].concat());
     let mut restart = Restart::planned(row(true));
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!(restart.row().step, RestartStep::GaveUp);
-    assert_eq!(cluster.count(|a| *a == RestartAction::Start), MOST_ATTEMPTS as usize);
+    assert_eq!(cluster.count(|a| *a == RestartAction::Start), MAX_ATTEMPTS as usize);
     assert!(restart.row().detail.contains("locked"), "{}", restart.row().detail);
 }
 
@@ -139,24 +139,24 @@ fn a_start_is_tried_again_while_the_storage_holds_the_lease_and_not_for_ever() {
 fn a_leader_that_dies_anywhere_is_followed_by_one_that_finishes() {
     let whole = {
         let mut cluster = OneInstanceCluster::new(&[false, true, false]);
-        cluster.granted(&mut Restart::planned(row(true)));
-        cluster.acts.len()
+        cluster.run_granted(&mut Restart::planned(row(true)));
+        cluster.actions.len()
     };
     for (died_after, answered) in (0..whole).flat_map(|n| [(n, true), (n, false)]) {
         let mut cluster = OneInstanceCluster::new(&[false, true, false]);
         let mut restart = Restart::planned(row(true));
         for i in 0..=died_after {
-            let act = restart.next(Permission::Granted);
+            let action = restart.next(Permission::Granted);
             // The leader crashes before or after its last action, depending on `answered`.
             if i < died_after || answered {
-                let Some(heard) = cluster.does(act, Permission::Granted) else { break };
-                restart.heard(heard);
+                let Some(result) = cluster.execute(action, Permission::Granted) else { break };
+                restart.heard(result);
             }
         }
         let next = cluster.stored.clone();
         let mut restart = next.map_or_else(|| Restart::planned(row(true)), Restart::resumed);
-        cluster.acts.clear();
-        cluster.granted(&mut restart);
+        cluster.actions.clear();
+        cluster.run_granted(&mut restart);
         assert_eq!(
             (restart.row().step, cluster.at, cluster.running),
             (RestartStep::Done, "s2", true),
@@ -190,11 +190,11 @@ fn a_server_that_is_back_ends_it_and_whoever_was_moved_is_doubtful() {
     let mut starts = 0;
     for i in 0..200 {
         let may = if starts < 2 { Permission::Granted } else { Permission::Over };
-        let act = restart.next(may);
-        moved |= matches!(act, RestartAction::Move(_));
-        starts += usize::from(act == RestartAction::Start);
-        let Some(heard) = cluster.does(act, may) else { break };
-        restart.heard(heard);
+        let action = restart.next(may);
+        moved |= matches!(action, RestartAction::Move(_));
+        starts += usize::from(action == RestartAction::Start);
+        let Some(result) = cluster.execute(action, may) else { break };
+        restart.heard(result);
         assert!(i < 199);
     }
     assert!(moved && restart.is_doubtful() && !cluster.running);
@@ -206,17 +206,17 @@ fn a_server_that_is_back_ends_it_and_whoever_was_moved_is_doubtful() {
 fn an_instance_that_somebody_else_touched_is_left_to_them() {
     let mut cluster = OneInstanceCluster { at: "s3", ..OneInstanceCluster::new(&[]) };
     let mut restart = Restart::planned(row(true));
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!((restart.row().step, cluster.at), (RestartStep::GaveUp, "s3"));
 
     let mut back = OneInstanceCluster::new(&[]);
     let mut restart = Restart::resumed(RecoveryRow { step: RestartStep::Starting, ..row(true) });
-    back.granted(&mut restart);
+    back.run_granted(&mut restart);
     assert_eq!((restart.row().step, back.count(|a| *a == RestartAction::Start)), (RestartStep::GaveUp, 0));
 
     let mut gone = OneInstanceCluster { gone: true, ..OneInstanceCluster::new(&[]) };
     let mut restart = Restart::planned(row(true));
-    gone.granted(&mut restart);
+    gone.run_granted(&mut restart);
     assert_eq!((restart.row().step, restart.row().detail.as_str()), (RestartStep::GaveUp, "it was deleted"));
 }
 
@@ -233,7 +233,7 @@ fn a_cluster_that_cannot_be_read_uses_up_no_attempt() {
     }
     assert_eq!((restart.row().step, restart.row().attempts), (RestartStep::Planned, 0));
     let mut cluster = OneInstanceCluster::new(&[]);
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!(restart.row().step, RestartStep::Done);
 }
 
@@ -253,14 +253,14 @@ fn another_target_is_taken_only_before_it_was_seen_at_one() {
     let mut cluster = OneInstanceCluster { at: "s2", ..OneInstanceCluster::new(&[]) };
     let mut restart = Restart::resumed(RecoveryRow { step: RestartStep::Moving, ..row(true) });
     restart.retarget(Some("s3".into()));
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!((restart.row().step, restart.row().target.clone()), (RestartStep::Done, Some("s2".into())));
     assert_eq!(cluster.count(|a| *a == RestartAction::Start), 1);
     // Apelora requested no move to that member, so somebody else moved the instance.
     let mut cluster = OneInstanceCluster { at: "s2", ..OneInstanceCluster::new(&[]) };
     let mut restart = Restart::planned(row(true));
     restart.retarget(Some("s3".into()));
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!((restart.row().step, cluster.count(|a| *a == RestartAction::Start)), (RestartStep::GaveUp, 0));
 }
 
@@ -268,24 +268,24 @@ fn another_target_is_taken_only_before_it_was_seen_at_one() {
 fn the_last_trouble_of_a_start_stays_visible_at_its_end() {
     let mut cluster = OneInstanceCluster::new(&[true, false, false, true]);
     let mut restart = Restart::planned(row(true));
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!(restart.row().step, RestartStep::Done);
     let detail = &restart.row().detail;
     assert_eq!(detail, "runs on s2; starts that failed before: 2, the last one with: locked");
 }
 
 /// Runs `restart` against a cluster that reports success for every request but does nothing.
-fn lied_to(restart: &mut Restart, place: &InstanceLocation) -> Vec<RestartAction> {
-    let mut acts = Vec::new();
+fn run_without_effect(restart: &mut Restart, location: &InstanceLocation) -> Vec<RestartAction> {
+    let mut actions = Vec::new();
     for _ in 0..2_000 {
-        let act = restart.next(Permission::Granted);
-        acts.push(act.clone());
-        restart.heard(match act {
+        let action = restart.next(Permission::Granted);
+        actions.push(action.clone());
+        restart.heard(match action {
             RestartAction::Save(_) => ActionResult::Saved,
-            RestartAction::Locate => ActionResult::Located(place.clone()),
+            RestartAction::Locate => ActionResult::Located(location.clone()),
             RestartAction::Move(_) | RestartAction::Start => ActionResult::Accepted,
             RestartAction::Wait(_) => ActionResult::Waited,
-            RestartAction::End => return acts,
+            RestartAction::End => return actions,
         });
     }
     panic!("no end: {:?}", restart.row());
@@ -294,21 +294,23 @@ fn lied_to(restart: &mut Restart, place: &InstanceLocation) -> Vec<RestartAction
 #[test]
 fn a_move_that_succeeded_and_did_not_happen_is_trouble_and_not_tried_for_ever() {
     let mut restart = Restart::planned(row(true));
-    let acts = lied_to(&mut restart, &InstanceLocation::At { member: "s1".into(), running: false });
-    let count = |is: fn(&RestartAction) -> bool| acts.iter().filter(|a| is(a)).count();
+    let actions =
+        run_without_effect(&mut restart, &InstanceLocation::At { member: "s1".into(), running: false });
+    let count = |is: fn(&RestartAction) -> bool| actions.iter().filter(|a| is(a)).count();
     assert_eq!(restart.row().step, RestartStep::GaveUp);
     assert!(restart.row().detail.contains("its location did not change"), "{}", restart.row().detail);
-    assert_eq!(count(|a| matches!(a, RestartAction::Move(_))), MOST_ATTEMPTS as usize);
-    assert_eq!(count(|a| matches!(a, RestartAction::Wait(_))), MOST_ATTEMPTS as usize - 1);
+    assert_eq!(count(|a| matches!(a, RestartAction::Move(_))), MAX_ATTEMPTS as usize);
+    assert_eq!(count(|a| matches!(a, RestartAction::Wait(_))), MAX_ATTEMPTS as usize - 1);
 }
 
 #[test]
 fn an_instance_that_ends_by_itself_is_started_a_few_times_only() {
     let mut restart = Restart::planned(row(true));
-    let acts = lied_to(&mut restart, &InstanceLocation::At { member: "s2".into(), running: false });
+    let actions =
+        run_without_effect(&mut restart, &InstanceLocation::At { member: "s2".into(), running: false });
     assert_eq!(restart.row().step, RestartStep::GaveUp);
     assert!(restart.row().detail.contains("did not run afterwards"), "{}", restart.row().detail);
-    assert_eq!(acts.iter().filter(|a| **a == RestartAction::Start).count(), 3);
+    assert_eq!(actions.iter().filter(|a| **a == RestartAction::Start).count(), 3);
 }
 
 #[test]
@@ -327,7 +329,7 @@ fn what_runs_at_home_is_not_moved() {
     assert_eq!(restart.row().attempts, 0);
     // The old server fails again, so the instance no longer runs there.
     let mut cluster = OneInstanceCluster::new(&[]);
-    cluster.granted(&mut restart);
+    cluster.run_granted(&mut restart);
     assert_eq!(restart.row().step, RestartStep::Done);
 }
 

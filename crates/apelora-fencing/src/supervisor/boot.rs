@@ -33,8 +33,8 @@ impl Supervisor {
         }
         let before = self.latest.iter().flat_map(|latest| &latest.stored.members);
         for (member, _) in before.filter(|(_, row)| row.held) {
-            let is_held = stored.members.get(member).is_some_and(|row| row.held);
-            if !is_held && view.status(member).is_some_and(ListedStatus::is_alive) {
+            let is_locked = stored.members.get(member).is_some_and(|row| row.held);
+            if !is_locked && view.status(member).is_some_and(ListedStatus::is_alive) {
                 self.tracker.member_mut(member).unlocked_at = Some(view.asked());
             }
         }
@@ -42,12 +42,12 @@ impl Supervisor {
             let Some(row) = stored.members.get_mut(&listed.name).filter(|row| !row.is_fenced()) else {
                 continue;
             };
-            let sign = if cluster_away || self.restarted_with_all(pass, view, listed, row) {
+            let sign = if cluster_away || self.went_down_with_cluster(pass, view, listed, row) {
                 BootSign::ClusterWasAway
             } else if self.has_read_off(view, listed, row) {
                 BootSign::ReadsOff
             } else if row.boot == Boot::No
-                && (self.was_unlocked_lately(view, listed)
+                && (self.was_recently_unlocked(view, listed)
                     || self.is_after_heartbeat(view, listed, |tracked| tracked.power_back_at))
             {
                 BootSign::PowerCameBack
@@ -64,7 +64,7 @@ impl Supervisor {
 
     /// Whether the member `listed` went down in a restart of the whole cluster, judging by the other members'
     /// uptimes.
-    fn restarted_with_all(
+    fn went_down_with_cluster(
         &self,
         pass: &Pass,
         view: &ClusterView,
@@ -78,20 +78,20 @@ impl Supervisor {
             Boot::No | Boot::WasOff => {
                 // If its last heartbeat is unknown, it may have been silent for the length of a boot.
                 let silent_for = listed.heartbeat.map_or(self.limits.boot_time, |heartbeat| heartbeat.ago);
-                let (started, told) = started_within(silent_for, view, &pass.reports);
-                started > 0 && 2 * started >= told
+                let (started, total) = started_within(silent_for, view, &pass.reports);
+                started > 0 && 2 * started >= total
             }
             // After one outage the members start at different times. Only another outage restarts them all.
-            Boot::Since(ago) | Boot::Paused(ago) => {
-                let (started, told) = started_within(ago, view, &pass.reports);
-                started > 0 && started == told
+            Boot::Since(age) | Boot::Paused(age) => {
+                let (started, total) = started_within(age, view, &pass.reports);
+                started > 0 && started == total
             }
             Boot::Awaited | Boot::Over => false,
         }
     }
 
     /// Whether the member's power lock was released recently, and the member has sent no heartbeat since.
-    fn was_unlocked_lately(&self, view: &ClusterView, listed: &ListedMember) -> bool {
+    fn was_recently_unlocked(&self, view: &ClusterView, listed: &ListedMember) -> bool {
         let unlocked_at = self.tracker.members.get(&listed.name).and_then(|tracked| tracked.unlocked_at);
         let last = listed.heartbeat.map(|heartbeat| view.asked().earlier(heartbeat.ago));
         unlocked_at.is_some_and(|at| {
@@ -156,8 +156,9 @@ impl Supervisor {
             self.writes.pending.proofs.remove(member);
         }
         if let Some(proof) = contradicted {
-            let by = Contradiction::Reads(power);
-            let withdrawal = Withdrawal { member: member.clone(), incarnation: proof.incarnation, by };
+            let contradiction = Contradiction::Reads(power);
+            let withdrawal =
+                Withdrawal { member: member.clone(), incarnation: proof.incarnation, by: contradiction };
             if !row.boot.was_off() {
                 self.writes.pending.boots.insert(member.clone(), BootSign::ReadsOff);
             }
@@ -180,6 +181,6 @@ fn started_within(
     reports: &BTreeMap<MemberName, MemberReport>,
 ) -> (usize, usize) {
     let alive = view.members().iter().filter(|listed| listed.status.is_alive());
-    let up_for: Vec<_> = alive.filter_map(|listed| reports.get(&listed.name)?.up_for).collect();
-    (up_for.iter().filter(|up| **up < time).count(), up_for.len())
+    let uptimes: Vec<_> = alive.filter_map(|listed| reports.get(&listed.name)?.up_for).collect();
+    (uptimes.iter().filter(|up| **up < time).count(), uptimes.len())
 }

@@ -120,11 +120,11 @@ impl Supervisor {
     /// * There is no suspicion that the BMC that read Off belongs to another silent member.
     /// * The member's storage lease is released or dead, or `Limits::lease_delay` has passed.
     pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
-        let latest = self.latest.as_ref().filter(|_| !self.over && now < self.leadership.deadline);
+        let latest = self.latest.as_ref().filter(|_| !self.stepped_down && now < self.leadership.deadline);
         let Some(latest) = latest else { return Some(Obstacle::NotLeading) };
         let Some(row) = latest.stored.members.get(member) else { return Some(Obstacle::NotProven) };
         let Some(proof) = row.standing_proof() else { return Some(Obstacle::NotProven) };
-        if self.tracker.series_view_at.is_none_or(|asked| now.since(asked) > self.limits.pass_gap()) {
+        if self.tracker.series_view_at.is_none_or(|view_at| now.since(view_at) > self.limits.pass_gap()) {
             return Some(Obstacle::Unreadable);
         }
         let Some(view) = &latest.view else { return Some(Obstacle::Unreadable) };
@@ -135,15 +135,15 @@ impl Supervisor {
             ListedStatus::Moved(_) if proof.kind == ProofKind::Person => {}
             status => return Some(Obstacle::Listed(status.clone())),
         }
-        if self.writes.ends_proof_of(member) {
+        if self.writes.invalidates_proof_of(member) {
             return Some(Obstacle::NotProven);
         }
         let is_away_since_proof = self.is_away_since_proof(view.asked(), member, row);
-        let covers = match (row.heartbeat, listed.heartbeat) {
+        let stayed_away = match (row.heartbeat, listed.heartbeat) {
             (Some(before), Some(heartbeat)) => before == heartbeat.at,
             _ => is_away_since_proof,
         };
-        if !covers {
+        if !stayed_away {
             return Some(Obstacle::NotWatched);
         }
         if latest.healing != Healing::Off {
@@ -154,11 +154,11 @@ impl Supervisor {
         // sending a heartbeat.
         let is_power = proof.kind == ProofKind::PowerOff;
         let is_confirmed = proof.kind == ProofKind::Person && row.boot.was_off();
-        let is_read = self.tracker.members.get(member).is_some_and(|tracked| {
-            let off = tracked.off_at.is_some_and(|at| now.since(at) <= self.limits.recheck_every);
+        let is_rechecked = self.tracker.members.get(member).is_some_and(|tracked| {
+            let off = tracked.off_at.is_some_and(|at| now.since(at) <= self.limits.recheck_interval);
             off || tracked.rechecked_at.is_some()
         });
-        if !is_read && (is_power || is_confirmed || !is_away_since_proof) {
+        if !is_rechecked && (is_power || is_confirmed || !is_away_since_proof) {
             // With an invalid map, it is unknown whether the member has a BMC.
             if latest.map == MapState::Invalid {
                 return Some(Obstacle::InvalidMap);
@@ -170,14 +170,14 @@ impl Supervisor {
         if !is_power {
             return None;
         }
-        if let Some(other) = self.silenced_by_power_off_of(latest.judged_at, member, view, &latest.stored) {
+        if let Some(other) = self.silenced_by_power_off_of(latest.decided_at, member, view, &latest.stored) {
             return Some(Obstacle::FellSilent(other.clone()));
         }
         let earlier_suspect = || self.tracker.members.get(member)?.swap_suspect.as_ref();
         if let Some(other) = self.possibly_swapped_with(member, latest).or_else(earlier_suspect) {
             return Some(Obstacle::MayBeSwapped(other.clone()));
         }
-        let is_locked = self.lease_watch.is_held(&self.settings.leases, member);
-        (is_locked && proof.age < self.limits.lease_delay).then_some(Obstacle::StorageLease)
+        let holds_lease = self.lease_watch.is_held(&self.settings.leases, member);
+        (holds_lease && proof.age < self.limits.lease_delay).then_some(Obstacle::StorageLease)
     }
 }

@@ -9,7 +9,7 @@ use crate::event::{Effect, Pass, StepDownCause};
 use crate::guard::MemberCounts;
 use crate::map::MapState;
 use crate::name::MemberName;
-use crate::power_off::{Context, PowerOff};
+use crate::power_off::{EventContext, PowerOff};
 use crate::reason::ReasonCode;
 use crate::record::{Boot, MemberRow, Persisted};
 use crate::supervisor::{LatestPass, Supervisor};
@@ -52,8 +52,8 @@ impl Supervisor {
             {
                 power_off.on_member_answer();
             }
-            let own = self.settings.own_host.as_ref().and_then(|h| view.status(h));
-            if own == Some(&ListedStatus::Offline) {
+            let own_status = self.settings.own_host.as_ref().and_then(|h| view.status(h));
+            if own_status == Some(&ListedStatus::Offline) {
                 return Some(StepDownCause::OwnHostOffline);
             }
         } else {
@@ -68,12 +68,12 @@ impl Supervisor {
         match pass.stored.take() {
             Some(stored) => {
                 self.writes.must_read_again = false;
-                self.judge(now, pass, stored, cluster_away, effects);
+                self.evaluate_pass(now, pass, stored, cluster_away, effects);
             }
             // Nothing new starts, and a power-off in preparation ends.
             None => {
                 let mut cx =
-                    Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+                    EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
                 if let Some(power_off) = &mut self.power_off {
                     power_off.on_pass(&mut cx, ticket, Err(ReasonCode::StoreUnreadable));
                 }
@@ -86,12 +86,12 @@ impl Supervisor {
     ///
     /// If the database is not bound to a cluster yet, this binds it to the cluster that answered in `pass`.
     fn is_other_cluster(&mut self, pass: &Pass) -> bool {
-        let (Some(found), Some(stored)) = (&pass.cluster, &pass.stored) else { return false };
-        if stored.is_of_another_cluster(found, &pass.reports) {
+        let (Some(cluster), Some(stored)) = (&pass.cluster, &pass.stored) else { return false };
+        if stored.is_of_another_cluster(cluster, &pass.reports) {
             return true;
         }
         self.writes.pending.cluster =
-            Some(found.clone()).filter(|found| stored.cluster.as_ref() != Some(found));
+            Some(cluster.clone()).filter(|cluster| stored.cluster.as_ref() != Some(cluster));
         false
     }
 
@@ -107,12 +107,12 @@ impl Supervisor {
         let read_at = latest.view.as_ref().map(ClusterView::asked).unwrap_or_default();
         for (member, row) in latest.stored.members.iter().filter(|(_, row)| !row.online) {
             let Some(listed) = view.listed(member) else { continue };
-            let seen = match listed.status.is_alive() {
+            let state = match listed.status.is_alive() {
                 true => Some(ObservedMember::Online(self.online_details(pass, &listed.name))),
                 false => self.changes_while_away(read_at, listed, row).filter(ObservedMember::ends_proof),
             };
-            if let Some(seen) = seen {
-                self.writes.pending.observed.insert(listed.name.clone(), seen);
+            if let Some(state) = state {
+                self.writes.pending.observed.insert(listed.name.clone(), state);
             }
         }
     }
@@ -156,7 +156,7 @@ impl Supervisor {
     }
 
     /// Makes the decision of this pass and queues the resulting writes.
-    fn judge(
+    fn evaluate_pass(
         &mut self,
         now: BootTime,
         pass: Pass,
@@ -195,7 +195,7 @@ impl Supervisor {
             map: pass.map,
             world: Arc::new(world),
             decision: Arc::new(decision),
-            judged_at: now,
+            decided_at: now,
         };
         self.remember_possible_swaps(&latest);
         self.latest = Some(Arc::new(latest));
@@ -221,13 +221,13 @@ impl Supervisor {
     ///
     /// A write that invalidates a proof stays in the queue until it is committed.
     fn queue_observations(&mut self, pass: &Pass, stored: &Persisted) {
-        self.writes.pending.observed.retain(|member, seen| {
-            seen.ends_proof() && !stored.members.get(member).is_some_and(|row| is_stored(seen, row))
+        self.writes.pending.observed.retain(|member, state| {
+            state.ends_proof() && !stored.members.get(member).is_some_and(|row| is_stored(state, row))
         });
         let Ok(view) = &pass.view else {
             // Without a view, the age of the last heartbeat is no longer known.
-            for seen in self.writes.pending.observed.values_mut() {
-                if let ObservedMember::WasBack(heartbeat) = seen {
+            for state in self.writes.pending.observed.values_mut() {
+                if let ObservedMember::WasBack(heartbeat) = state {
                     *heartbeat = None;
                 }
             }
@@ -235,15 +235,15 @@ impl Supervisor {
         };
         for listed in view.members() {
             let row = stored.members.get(&listed.name);
-            let seen = match row {
+            let state = match row {
                 _ if listed.status.is_alive() => self.changes_while_online(pass, listed, row),
                 Some(row) if !row.online => self.changes_while_away(view.asked(), listed, row),
                 _ => Some(ObservedMember::Away(listed.heartbeat.map(|heartbeat| heartbeat.at))),
             };
             let observed = &mut self.writes.pending.observed;
-            match seen {
-                Some(seen) if seen.ends_proof() => drop(observed.insert(listed.name.clone(), seen)),
-                Some(seen) => drop(observed.entry(listed.name.clone()).or_insert(seen)),
+            match state {
+                Some(state) if state.ends_proof() => drop(observed.insert(listed.name.clone(), state)),
+                Some(state) => drop(observed.entry(listed.name.clone()).or_insert(state)),
                 None => {}
             }
         }
@@ -292,9 +292,10 @@ impl Supervisor {
                 continue;
             }
             if let Some(proof) = self.lease_watch.dead(&self.settings.leases, &listed.name, &row.leases) {
-                let ground = ProofSource::LeaseDead(proof);
-                let new = NewProof { member: listed.name.clone(), incarnation: row.incarnation, ground };
-                self.writes.pending.proofs.insert(listed.name.clone(), new);
+                let source = ProofSource::LeaseDead(proof);
+                let new_proof =
+                    NewProof { member: listed.name.clone(), incarnation: row.incarnation, ground: source };
+                self.writes.pending.proofs.insert(listed.name.clone(), new_proof);
             }
         }
     }
@@ -302,14 +303,14 @@ impl Supervisor {
     /// Queues an audit row for each member whose power-off the guards refuse.
     ///
     /// Members that are still in their grace period are skipped. The leader audits a refusal when its reasons
-    /// change, and again after `Limits::audit_again`.
+    /// change, and again after `Limits::audit_repeat_interval`.
     fn queue_refusals(&mut self, now: BootTime, world: &World, decision: &Decision) {
         use ReasonCode::{AlreadyFenced, AlreadyInProgress, PersonConfirmed};
         self.writes.pending.refusals.clear();
         for (facts, verdict) in world.members.iter().zip(&decision.verdicts) {
-            let ripe =
+            let is_past_grace =
                 facts.status == Some(ListedStatus::Offline) && facts.offline_for >= Some(world.fence_after);
-            if !ripe || verdict.action == Action::Intent {
+            if !is_past_grace || verdict.action == Action::Intent {
                 continue;
             }
             let reasons = verdict.reasons();
@@ -317,16 +318,15 @@ impl Supervisor {
                 continue;
             }
             let tracked = self.tracker.member_mut(&facts.name);
-            let is_audited = tracked
-                .last_audited
-                .as_ref()
-                .is_some_and(|(before, at)| *before == reasons && now.since(*at) < self.limits.audit_again);
+            let is_audited = tracked.last_audited.as_ref().is_some_and(|(before, at)| {
+                *before == reasons && now.since(*at) < self.limits.audit_repeat_interval
+            });
             if !is_audited {
-                let numbers = numbers(world, facts.offline_for);
+                let guard_values = guard_values(world, facts.offline_for);
                 self.writes.pending.refusals.push(AuditedRefusal {
                     member: facts.name.clone(),
                     reasons,
-                    numbers,
+                    numbers: guard_values,
                 });
             }
         }
@@ -344,26 +344,26 @@ impl Supervisor {
         let Some(power_off) = &mut self.power_off else { return };
         let row = stored.members.get(&power_off.member);
         let status = pass.view.as_ref().ok().and_then(|v| v.status(&power_off.member));
-        let back = status.is_some_and(ListedStatus::is_alive)
+        let is_back = status.is_some_and(ListedStatus::is_alive)
             || row.is_none_or(|r| r.incarnation != power_off.incarnation);
         let verdict = decision.verdict(&power_off.member);
-        let against = verdict.map_or(Some(ReasonCode::NotAMember), |v| {
+        let refusal = verdict.map_or(Some(ReasonCode::NotAMember), |v| {
             v.reasons().into_iter().find(|r| *r != ReasonCode::AlreadyInProgress)
         });
         let same_map =
             pass.map.sha() == Some(power_off.map) && pass.map.entry(&power_off.member) == power_off.entry();
-        let guards = if back {
+        let guards = if is_back {
             Err(ReasonCode::BackOnline)
-        } else if let Some(reason) = against {
+        } else if let Some(reason) = refusal {
             Err(reason)
         } else if !same_map {
             Err(ReasonCode::MappingChanged)
         } else {
-            let asked = self.tracker.series_view_at.unwrap_or_default();
-            let covered = self.leadership.deadline.earlier(self.limits.lease_for_send());
-            Ok((asked + self.limits.permit_valid).min(covered))
+            let view_at = self.tracker.series_view_at.unwrap_or_default();
+            let lease_limit = self.leadership.deadline.earlier(self.limits.lease_for_send());
+            Ok((view_at + self.limits.permit_valid).min(lease_limit))
         };
-        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         power_off.on_pass(&mut cx, pass.ticket, guards);
     }
 
@@ -376,13 +376,13 @@ impl Supervisor {
         stored: &Persisted,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(open) = stored.open.as_ref().filter(|_| self.power_off.is_none() && now >= self.acts_from)
+        let Some(open) = stored.open.as_ref().filter(|_| self.power_off.is_none() && now >= self.active_from)
         else {
             return;
         };
         let same_map = pass.map.sha() == Some(open.map);
         let entry = self.allowed_entry(&pass.map, &open.member).filter(|_| same_map).cloned();
-        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         self.sessions.close(&mut cx, &open.member);
         self.power_off = Some(PowerOff::adopt(open, entry, &mut cx));
     }
@@ -409,7 +409,7 @@ impl Supervisor {
             provider: entry.provider(),
             target: entry.target(),
             map,
-            numbers: numbers(world, facts.offline_for),
+            numbers: guard_values(world, facts.offline_for),
             witnesses: (view.responder().clone(), second),
         };
         self.writes.pending.intent = Some((intent, view.asked() + self.limits.permit_valid));
@@ -418,12 +418,12 @@ impl Supervisor {
 
 /// Whether `row` already shows that the member came back. This is the case if the commit succeeded but its
 /// reply was lost.
-fn is_stored(seen: &ObservedMember, row: &MemberRow) -> bool {
-    let ObservedMember::WasBack(heartbeat) = seen else { return false };
+fn is_stored(state: &ObservedMember, row: &MemberRow) -> bool {
+    let ObservedMember::WasBack(heartbeat) = state else { return false };
     !row.online && !row.is_fenced() && row.heartbeat == heartbeat.map(|last| last.at)
 }
 
-fn numbers(world: &World, offline_for: Option<Duration>) -> GuardValues {
+fn guard_values(world: &World, offline_for: Option<Duration>) -> GuardValues {
     let MemberCounts { offline, total, .. } = MemberCounts::new(world);
     GuardValues {
         offline_for: offline_for.unwrap_or_default(),

@@ -7,7 +7,7 @@ use crate::drill::{ClusterStatus, Drill, DrillContext};
 use crate::event::{Effect, Pass, Target};
 use crate::map::MapState;
 use crate::name::MemberName;
-use crate::power_off::Context;
+use crate::power_off::EventContext;
 use crate::read_session::{FinishedRead, ReadPurpose};
 use crate::reason::ReasonCode;
 use crate::record::Persisted;
@@ -39,7 +39,7 @@ impl Supervisor {
                 (slot, None) => *slot = None,
             }
         }
-        let Some(sha) = pass.map.sha().filter(|_| now >= self.acts_from) else { return };
+        let Some(sha) = pass.map.sha().filter(|_| now >= self.active_from) else { return };
         for (member, row) in &stored.members {
             let Some(proof) = row.standing_proof() else {
                 if let Some(tracked) = self.tracker.members.get_mut(member) {
@@ -48,21 +48,25 @@ impl Supervisor {
                 continue;
             };
             // Often while instances restart elsewhere, later as rarely as for watched members.
-            let young = proof.age < self.limits.loop_guard;
-            let pause = if young { self.limits.recheck_every } else { self.limits.watch_every };
+            let is_recent = proof.age < self.limits.loop_guard;
+            let pause =
+                if is_recent { self.limits.recheck_interval } else { self.limits.slow_recheck_interval };
             let tracked = self.tracker.member_mut(member);
             // The first reading must end before restarts would have to wait for it.
-            let early =
+            let lead_time =
                 if tracked.rechecked_at.is_none() { self.limits.pass_interval } else { Duration::ZERO };
-            let old =
-                tracked.rechecked_at.max(tracked.off_at).is_none_or(|last| now.since(last) + early >= pause);
+            let is_due = tracked
+                .rechecked_at
+                .max(tracked.off_at)
+                .is_none_or(|last| now.since(last) + lead_time >= pause);
             let busy = self.sessions.is_reading(member)
-                || self.sessions.count(ReadPurpose::Recheck) >= self.limits.watch_at_most;
-            let Some(entry) = self.allowed_entry(&pass.map, member).filter(|_| old && !busy) else {
+                || self.sessions.count(ReadPurpose::Recheck) >= self.limits.max_concurrent_reads;
+            let Some(entry) = self.allowed_entry(&pass.map, member).filter(|_| is_due && !busy) else {
                 continue;
             };
             let target = Target { member: member.clone(), entry: entry.clone(), map: sha };
-            let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+            let mut cx =
+                EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
             self.sessions.start(&mut cx, target, ReadPurpose::Recheck);
         }
     }
@@ -71,8 +75,8 @@ impl Supervisor {
     pub(crate) fn on_read_finished(&mut self, now: BootTime, FinishedRead { session, result }: FinishedRead) {
         let member = &session.member;
         let facts = self.latest.as_ref().and_then(|l| l.world.members.iter().find(|m| m.name == *member));
-        let different = facts.is_some_and(|facts| facts.hardware == HardwareMatch::Different);
-        if let (Ok(reading), false) = (&result, different) {
+        let is_wrong_server = facts.is_some_and(|facts| facts.hardware == HardwareMatch::Different);
+        if let (Ok(reading), false) = (&result, is_wrong_server) {
             self.handle_power_state(now, member, reading.power());
         }
         let row = self.stored_row(member);
@@ -91,7 +95,8 @@ impl Supervisor {
                     (None, _) => ClusterStatus::Unknown,
                 };
                 let context = DrillContext { cluster, distrusted };
-                let result = if different { result.and(Err(ReasonCode::HardwareMismatch)) } else { result };
+                let result =
+                    if is_wrong_server { result.and(Err(ReasonCode::HardwareMismatch)) } else { result };
                 if let Some(check) = self.drill.on_result(member, &result, &context, now, &self.limits) {
                     // Only the latest finding counts.
                     self.writes.pending.checks.retain(|c| c.member != *member);
@@ -103,9 +108,9 @@ impl Supervisor {
                 if let (Some(watch), Some(incarnation)) = (watch, incarnation)
                     && let Some(proof) = watch.on_result(&result, now, &self.limits)
                 {
-                    let ground = ProofSource::Watched(proof);
-                    let new = NewProof { member: member.clone(), incarnation, ground };
-                    self.writes.pending.proofs.insert(member.clone(), new);
+                    let source = ProofSource::Watched(proof);
+                    let new_proof = NewProof { member: member.clone(), incarnation, ground: source };
+                    self.writes.pending.proofs.insert(member.clone(), new_proof);
                 }
             }
         }
@@ -114,17 +119,17 @@ impl Supervisor {
     /// Starts all BMC readings that are due, for watches and for the drill.
     pub(crate) fn start_due_readings(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         let Some(MapState::Valid(map)) =
-            self.latest.as_ref().map(|l| &l.map).filter(|_| now >= self.acts_from)
+            self.latest.as_ref().map(|l| &l.map).filter(|_| now >= self.active_from)
         else {
             return;
         };
         let member_in_progress = self.power_off.as_ref().map(|e| &e.member);
-        let mut cx = Context::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+        let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         // The longest wait goes first, so slow BMCs cannot block the others forever.
         let mut due: Vec<_> = self.tracker.watches().filter(|(_, w)| now >= w.next_read_at).collect();
         due.sort_by_key(|(_, w)| w.next_read_at);
         for (member, watch) in due {
-            let full = self.sessions.count(ReadPurpose::Watch) >= self.limits.watch_at_most;
+            let full = self.sessions.count(ReadPurpose::Watch) >= self.limits.max_concurrent_reads;
             if !full && member_in_progress != Some(member) && !self.sessions.is_reading(member) {
                 let target = Target { member: member.clone(), entry: watch.entry.clone(), map: map.sha() };
                 self.sessions.start(&mut cx, target, ReadPurpose::Watch);
@@ -133,7 +138,7 @@ impl Supervisor {
         if self.sessions.count(ReadPurpose::Drill) > 0 {
             return;
         }
-        let free = |member: &MemberName| {
+        let is_available = |member: &MemberName| {
             let tracked = self.tracker.members.get(member);
             let paused = tracked.and_then(|t| t.bmc_pause).is_some_and(|(_, until)| now < until);
             let watched = tracked.is_some_and(|t| t.watch.is_some());
@@ -147,7 +152,7 @@ impl Supervisor {
             return;
         }
         let away_since = |member: &MemberName| self.tracker.members.get(member)?.away_since;
-        let due = self.drill.due(now, map, &self.limits, free, away_since);
+        let due = self.drill.next_member(now, map, &self.limits, is_available, away_since);
         self.drill.next_read_at = now + Drill::pause(map, &self.limits);
         if let Some(member) = due
             && let Some(entry) = map.get(&member)

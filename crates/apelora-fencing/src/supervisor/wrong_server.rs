@@ -34,8 +34,8 @@ impl Supervisor {
             let Some(row) = stored.members.get_mut(&member) else { continue };
             row.proof = None;
             row.distrusted = true;
-            let by = Contradiction::FellSilent(other);
-            let withdrawal = Withdrawal { member, incarnation: row.incarnation, by };
+            let contradiction = Contradiction::FellSilent(other);
+            let withdrawal = Withdrawal { member, incarnation: row.incarnation, by: contradiction };
             if !self.writes.pending.withdrawals.contains(&withdrawal) {
                 self.writes.pending.withdrawals.push(withdrawal);
             }

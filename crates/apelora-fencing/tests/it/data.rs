@@ -34,11 +34,11 @@ pub(crate) fn text(path: &str) -> String {
 
 /// Builds a valid BMC map of lab VMs. Different values of `edit` give different digests but the same entries.
 pub(crate) fn lab_map(names: &[MemberName], edit: usize) -> MapState {
-    exchanged_lab_map(names, names, edit)
+    swapped_lab_map(names, names, edit)
 }
 
 /// Like [`lab_map`], but maps each of `names` to the VM at the same index in `machines`.
-pub(crate) fn exchanged_lab_map(names: &[MemberName], machines: &[MemberName], edit: usize) -> MapState {
+pub(crate) fn swapped_lab_map(names: &[MemberName], machines: &[MemberName], edit: usize) -> MapState {
     let entry = |(name, machine): (&MemberName, &MemberName)| {
         format!("\"{name}\": {{\"provider\": \"lima\", \"address\": \"apelora-{machine}\"}}")
     };

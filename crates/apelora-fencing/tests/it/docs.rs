@@ -23,7 +23,7 @@ fn every_reason_is_documented_with_its_sentence_and_remedy() {
 #[test]
 fn every_guard_is_documented() {
     let page = page();
-    let decision = decide(&crate::guards::ripe(), &Limits::PRODUCTION);
+    let decision = decide(&crate::guards::eligible_world(), &Limits::PRODUCTION);
     for Finding { guard, .. } in &decision.verdicts[0].findings {
         assert!(
             page.contains(&format!("| `{}` | ", guard.as_str())),

@@ -40,7 +40,7 @@ fn contract_guard_vectors() {
 }
 
 /// Builds a decision input with three members, in which all guards allow switching off `s1`.
-pub(crate) fn ripe() -> World {
+pub(crate) fn eligible_world() -> World {
     let case = cases().into_iter().find(|c| c.expect.as_ref().is_some_and(|e| e.action == "intent")).unwrap();
     case.input.world().unwrap().0
 }
@@ -113,7 +113,7 @@ fn guards_beyond_the_vectors() {
         ),
     ];
     for (name, change, expected) in cases {
-        let mut world = ripe();
+        let mut world = eligible_world();
         change(&mut world);
         let decision = decide(&world, &Limits::PRODUCTION);
         let verdict = decision.verdict(&"s1".into()).unwrap();
@@ -136,7 +136,7 @@ fn five_in_domains(world: &mut World) {
 
 #[test]
 fn a_status_that_this_code_does_not_know_counts_as_offline() {
-    let mut world = ripe();
+    let mut world = eligible_world();
     world.members[1].status = Some(ListedStatus::from_word("Fenced"));
     let decision = decide(&world, &Limits::PRODUCTION);
     assert_eq!(decision.verdict(&"s1".into()).unwrap().reasons(), [ReasonCode::NotMinority].into());
@@ -144,7 +144,7 @@ fn a_status_that_this_code_does_not_know_counts_as_offline() {
 
 #[test]
 fn a_member_that_is_proven_off_counts_for_the_minority() {
-    let mut world = ripe();
+    let mut world = eligible_world();
     world.members.push(MemberFacts::new("s4".into(), Some(ListedStatus::Online)));
     let s2 = &mut world.members[1];
     (s2.status, s2.proof) = (Some(ListedStatus::Offline), Some(ProofKind::PowerOff));
@@ -154,7 +154,7 @@ fn a_member_that_is_proven_off_counts_for_the_minority() {
 
 #[test]
 fn a_domain_that_is_dead_as_a_whole_is_left_alone() {
-    let mut world = ripe();
+    let mut world = eligible_world();
     five_in_domains(&mut world);
     let reasons = |w: &World| decide(w, &Limits::PRODUCTION).verdict(&"s1".into()).unwrap().reasons();
     assert_eq!(reasons(&world), [ReasonCode::FailureDomain].into());
@@ -165,7 +165,7 @@ fn a_domain_that_is_dead_as_a_whole_is_left_alone() {
 #[test]
 fn reading_is_allowed_where_only_the_danger_of_switching_off_refuses() {
     let action = |change: Change| {
-        let mut world = ripe();
+        let mut world = eligible_world();
         change(&mut world);
         decide(&world, &Limits::PRODUCTION).verdict(&"s1".into()).unwrap().action
     };
@@ -198,7 +198,7 @@ fn reading_is_allowed_where_only_the_danger_of_switching_off_refuses() {
 
 #[test]
 fn the_oldest_goes_first_then_by_name() {
-    let mut world = ripe();
+    let mut world = eligible_world();
     five_in_domains(&mut world);
     world.failure_domain_rule = false;
     let ready = s1(&mut world).clone();
@@ -221,7 +221,7 @@ fn the_oldest_goes_first_then_by_name() {
 
 #[test]
 fn every_finding_says_its_numbers() {
-    let mut world = ripe();
+    let mut world = eligible_world();
     s1(&mut world).offline_for = Some(Duration::from_millis(12_300));
     let decision = decide(&world, &Limits::PRODUCTION);
     let verdict = decision.verdict(&"s1".into()).unwrap();
@@ -236,7 +236,7 @@ fn every_finding_says_its_numbers() {
 #[test]
 fn a_finding_tells_its_numbers() {
     let said = |change: Change| {
-        let mut world = ripe();
+        let mut world = eligible_world();
         change(&mut world);
         let decision = decide(&world, &Limits::PRODUCTION);
         let verdict = decision.verdict(&MemberName::from("s1")).unwrap();
@@ -249,7 +249,7 @@ fn a_finding_tells_its_numbers() {
     let without_dot = |reason: ReasonCode| reason.sentence().trim_end_matches('.').to_owned();
     assert_eq!(said(pause), format!("{} (for 26.1 s more).", without_dot(ReasonCode::BmcUnreachable)));
     let young: Change = |w| s1(w).offline_for = Some(Duration::from_millis(12_300));
-    let limit = ripe().fence_after.as_secs_f64();
+    let limit = eligible_world().fence_after.as_secs_f64();
     assert_eq!(
         said(young),
         format!("{} (12.3 s, the limit is {limit:.1} s).", without_dot(ReasonCode::OfflineTooShort))

@@ -89,7 +89,7 @@ fn reading(commands: &Value, run: &str) -> Option<LeaseReading> {
     })
 }
 
-fn word(state: HostState) -> &'static str {
+fn state_name(state: HostState) -> &'static str {
     match state {
         HostState::Live => "LIVE",
         HostState::Fail => "FAIL",
@@ -128,7 +128,7 @@ fn contract_sanlock_expected() {
             assert_eq!(words, why, "{at}");
             assert_eq!(doubts.is_empty(), expect["fresh"].as_bool().unwrap(), "{at}");
             let row = reading.host(host);
-            assert_eq!(row.and_then(|r| r.state).map(word), expect["state"].as_str(), "{at}");
+            assert_eq!(row.and_then(|r| r.state).map(state_name), expect["state"].as_str(), "{at}");
             // The timeout after which a host counts as dead applies only if the host still has a lease.
             let unchanged = row.is_some_and(|r| r.state.is_some() && r.unchanged_over_dead_time());
             assert_eq!(unchanged, expect["unchanged_over_dead_time"].as_bool().unwrap(), "{at}");

@@ -82,7 +82,7 @@ fn world() -> impl Strategy<Value = World> {
 /// Changes to the input that make switching off one member less safe.
 ///
 /// The only effect that a change may have on other members is to alter the number of Offline members.
-const WORSE: [fn(&mut World, usize); 21] = [
+const LESS_SAFE_CHANGES: [fn(&mut World, usize); 21] = [
     |w, i| w.members[i].offline_for = w.members[i].offline_for.map(|d| d / 2),
     |w, i| w.members[i].offline_for = None,
     |w, i| w.members[i].second_view_agrees = false,
@@ -127,12 +127,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn worse_never_permits(world in world(), which in 0..WORSE.len(), at in 0_usize..7) {
+    fn worse_never_permits(world in world(), which in 0..LESS_SAFE_CHANGES.len(), at in 0_usize..7) {
         let at = at % world.members.len();
         let name = world.members[at].name.clone();
         let before = decide(&world, &Limits::PRODUCTION);
         let mut worse = world.clone();
-        WORSE[which](&mut worse, at);
+        LESS_SAFE_CHANGES[which](&mut worse, at);
         let after = decide(&worse, &Limits::PRODUCTION);
         let action = |d: &apelora_fencing::Decision| d.verdict(&name).map(|v| v.action);
         prop_assert!(

@@ -32,7 +32,7 @@ fn contract_guard_vectors_replayed_as_a_file_and_as_lines() {
 
 #[test]
 fn a_stored_snapshot_decides_the_same_again() {
-    let world = crate::guards::ripe();
+    let world = crate::guards::eligible_world();
     let text = serde_json::to_string(&world).unwrap();
     let again: apelora_fencing::World = serde_json::from_str(&text).unwrap();
     assert_eq!(again, world);
@@ -46,7 +46,7 @@ fn a_stored_snapshot_decides_the_same_again() {
 
 #[test]
 fn errors_name_line_and_field() {
-    let good = serde_json::to_string(&crate::guards::ripe()).unwrap();
+    let good = serde_json::to_string(&crate::guards::eligible_world()).unwrap();
     let cases = [
         (good.replace("\"held\":true", "\"held\":\"yes\""), "lease.held"),
         (good.replace("\"own_host\":false", "\"own_hosts\":false"), "members[0]"),

@@ -1,11 +1,11 @@
 use super::*;
 use crate::lease::LeaseHost;
-use crate::lease::tests::{config, reading, row, seen};
+use crate::lease::tests::{config, reading, recorded, row};
 
 type Stored = BTreeMap<MemberName, Vec<RecordedLease>>;
 
 fn stored() -> Stored {
-    [("b".into(), seen())].into()
+    [("b".into(), recorded())].into()
 }
 
 /// Returns all report rows for `readings`, and separately the row of host 2.

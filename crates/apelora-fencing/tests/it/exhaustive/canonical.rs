@@ -47,7 +47,7 @@ impl Hasher for Mixer {
 
 impl Exploration {
     /// Drops closed records that can have no effect any more.
-    pub(super) fn forget(&self, s: &mut State) {
+    pub(super) fn prune_records(&self, s: &mut State) {
         let keep = s.store.records.len().saturating_sub(3);
         if keep == 0 {
             return;
@@ -69,7 +69,7 @@ impl Exploration {
             members: self.names.iter().map(|n| (n.clone(), Mixer::default())).collect(),
             records: s.store.records.iter().map(|r| r.id).collect(),
         };
-        parts.add((s.budget, s.map, s.database, s.broken.is_some()));
+        parts.add((s.budget, s.map, s.database, s.violation.is_some()));
         let lease = s.store.lease;
         parts.add((lease.epoch, lease.expires_at.saturating_sub(s.db()), lease.expires_at < s.db()));
         for (m, (name, server)) in self.names.iter().zip(&s.servers).enumerate() {
@@ -80,13 +80,17 @@ impl Exploration {
             parts.add_for(name, (row.incarnation, row.online, proof, row.held, row.distrusted));
             let is_known = row.heartbeat.map(|before| before == HeartbeatTime(heartbeat.into()));
             // The last heartbeat matters only relative to earlier power-offs and to the current tick.
-            let beat = s.beats[m].since_boot();
-            let with =
+            let beat = s.heartbeat_times[m].since_boot();
+            let is_earlier_send =
                 |record: &&RecordRow| record.member != *name && record.send_at.is_some_and(|at| beat >= at);
-            let sends = s.store.records.iter().filter(with).count();
+            let sends = s.store.records.iter().filter(is_earlier_send).count();
             parts.add_for(
                 name,
-                (is_known, (!server.alive || server.is_new.is_some()).then_some((sends, s.beats[m] < s.now))),
+                (
+                    is_known,
+                    (!server.alive || server.ticks_until_listed.is_some())
+                        .then_some((sends, s.heartbeat_times[m] < s.now)),
+                ),
             );
             parts.add_for(name, std::mem::discriminant(&row.boot));
         }
@@ -106,22 +110,27 @@ impl Exploration {
             parts.add(lease.holder == Some(holder(w)));
             let until = worker.permit.as_ref().map(|p| p.until().since(s.now));
             parts.add(until);
-            if let Some(Looked { asked, offline, map }) = worker.looked {
+            if let Some(PassSnapshot { requested_at, offline, map }) = worker.last_pass {
                 parts.add(map);
-                parts.add(s.now.since(asked).min(ticks(2)));
+                parts.add(s.now.since(requested_at).min(ticks(2)));
                 for (m, name) in self.names.iter().enumerate() {
                     parts.add_for(name, offline & (1 << m) != 0);
                 }
             }
-            for Task { doing, late } in &worker.doing {
-                let kind = (std::mem::discriminant(doing), late);
-                match doing {
-                    Doing::Look(_, asked) => parts.add((kind, s.now.since(*asked).min(ticks(2)))),
-                    Doing::Commit(..) => parts.add(kind),
-                    Doing::Open(_, m) | Doing::Read(_, m) | Doing::Send(_, m) | Doing::Stalled(_, m) => {
+            for Task { operation, late } in &worker.tasks {
+                let kind = (std::mem::discriminant(operation), late);
+                match operation {
+                    Operation::Pass(_, requested_at) => {
+                        parts.add((kind, s.now.since(*requested_at).min(ticks(2))));
+                    }
+                    Operation::Commit(..) => parts.add(kind),
+                    Operation::Open(_, m)
+                    | Operation::Read(_, m)
+                    | Operation::Send(_, m)
+                    | Operation::Stalled(_, m) => {
                         parts.add_for(&self.names[*m], kind);
                     }
-                    Doing::Report(_, m, report) => parts.add_for(&self.names[*m], (kind, report.answer)),
+                    Operation::Report(_, m, report) => parts.add_for(&self.names[*m], (kind, report.answer)),
                 }
             }
             if let Some(supervisor) = &worker.supervisor {

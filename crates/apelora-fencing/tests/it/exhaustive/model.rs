@@ -20,7 +20,7 @@ use uuid::Uuid;
 pub(super) const TICK: Duration = Duration::from_secs(1);
 pub(super) const WORKERS: usize = 2;
 /// How many ticks a restarted BMC falsely reads Off. This is shorter than the gap between two watch readings.
-pub(super) const LIES: u8 = 2;
+pub(super) const FALSE_OFF_TICKS: u8 = 2;
 
 pub(super) fn ticks(n: u32) -> Duration {
     TICK * n
@@ -42,7 +42,7 @@ pub(crate) fn limits() -> Limits {
         send_deadline: ticks(1),
         open_deadline: ticks(1),
         read_deadline: ticks(1),
-        posts_per_permit: 2,
+        max_sends_per_permit: 2,
         readback_fast: ticks(1),
         readback_fast_for: Duration::ZERO,
         readback_slow: ticks(1),
@@ -54,17 +54,17 @@ pub(crate) fn limits() -> Limits {
         loop_guard: never,
         drill_pause: never,
         drill_round: never,
-        watch_every: ticks(2),
-        watch_at_most: 8,
+        slow_recheck_interval: ticks(2),
+        max_concurrent_reads: 8,
         distrust_after: ticks(2),
-        recheck_every: ticks(1),
+        recheck_interval: ticks(1),
         boot_time: never,
         cluster_away_after: ticks(4),
         silent_after_send: ticks(2),
         heartbeat_round: ticks(1),
         unlock_pause: ticks(1),
         lease_delay: Duration::ZERO,
-        audit_again: never,
+        audit_repeat_interval: never,
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) struct Budget {
 pub(crate) struct Exploration {
     pub(crate) members: usize,
     /// The number of members that may fail: those with an index below this value.
-    pub(crate) mortal: usize,
+    pub(crate) failing_members: usize,
     pub(crate) budget: Budget,
     pub(crate) own_hosts: bool,
     /// Whether a worker may stall between checking the permit and sending the first byte.
@@ -107,9 +107,9 @@ pub(crate) struct Exploration {
     pub(crate) stalls: bool,
     /// Whether the BMC map entries of the first two members are swapped. In that case, the model provides no
     /// hardware UUIDs that could reveal the swap.
-    pub(crate) exchanged: bool,
+    pub(crate) swapped: bool,
     /// Whether the cluster reports the last heartbeat of a member that is away.
-    pub(crate) tells_heartbeats: bool,
+    pub(crate) reports_heartbeats: bool,
     /// Whether all operations except power-off requests and boots complete instantly.
     pub(crate) quick: bool,
     /// How many ticks a boot takes. With 0, servers boot instantly, so no BMC reading can observe the boot.
@@ -132,14 +132,14 @@ impl Exploration {
     }
 
     /// Swaps the BMC map entries of the first two members.
-    pub(crate) fn exchanged(self) -> Self {
+    pub(crate) fn swapped(self) -> Self {
         let mut machines = self.names.clone();
         machines.swap(0, 1);
-        let maps = [0, 1].map(|edit| crate::data::exchanged_lab_map(&self.names, &machines, edit));
-        Self { exchanged: true, symmetric: false, maps, ..self }
+        let maps = [0, 1].map(|edit| crate::data::swapped_lab_map(&self.names, &machines, edit));
+        Self { swapped: true, symmetric: false, maps, ..self }
     }
 
-    pub(crate) fn new(members: usize, mortal: usize, budget: Budget) -> Self {
+    pub(crate) fn new(members: usize, failing_members: usize, budget: Budget) -> Self {
         let names: Vec<_> =
             ["a", "b", "c", "d", "e"][..members].iter().map(|n| MemberName::from(*n)).collect();
         let maps = [0, 1].map(|edit| crate::data::lab_map(&names, edit));
@@ -147,15 +147,15 @@ impl Exploration {
         assert_eq!(limits.broken(), None, "the scaled limits keep the relations");
         Self {
             members,
-            mortal,
+            failing_members,
             budget,
             own_hosts: false,
             stalls: false,
-            exchanged: false,
-            tells_heartbeats: true,
+            swapped: false,
+            reports_heartbeats: true,
             quick: false,
             boots: 0,
-            symmetric: mortal == members,
+            symmetric: failing_members == members,
             names,
             maps,
             limits,
@@ -176,21 +176,21 @@ pub(super) struct Server {
     /// back Online.
     pub(super) heartbeat: u8,
     /// A power-off that the BMC accepted but has not carried out yet.
-    pub(super) off_later: Option<Late>,
+    pub(super) off_later: Option<PendingOffReading>,
     /// Whether the server's BMC does not answer.
     pub(super) bmc_mute: bool,
     /// For how many more ticks the BMC reads Off regardless of the real power state.
     pub(super) lies: u8,
     /// Whether the BMC's last reading was a false Off.
-    pub(super) deceived: bool,
+    pub(super) read_false_off: bool,
     /// After the server has come back: the ticks left until the cluster may list it as Online.
-    pub(super) is_new: Option<u8>,
+    pub(super) ticks_until_listed: Option<u8>,
     /// Whether the server's power was off since it was last Online.
     ///
     /// Either its BMC read Off, or the whole cluster lost power.
     pub(super) was_off: bool,
     /// Whether a person has confirmed that the server is off, but no worker has seen the confirmation yet.
-    pub(super) is_word_new: bool,
+    pub(super) has_unseen_confirmation: bool,
     /// Whether a power-off request was sent since the latest intent for this server.
     pub(super) requested: bool,
     /// Whether a power-off was permitted within the last ten minutes.
@@ -212,7 +212,7 @@ pub(super) enum Power {
 
 /// What a BMC reports between accepting a power-off and carrying it out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Late {
+pub(super) enum PendingOffReading {
     Truth,
     Off,
 }
@@ -224,14 +224,14 @@ impl Server {
 
     /// Whether the server's BMC reads Off.
     pub(super) fn reads_off(&self) -> bool {
-        self.power == Power::Off || self.lies > 0 || self.off_later == Some(Late::Off)
+        self.power == Power::Off || self.lies > 0 || self.off_later == Some(PendingOffReading::Off)
     }
 }
 
 /// An operation that a worker carries out.
 #[derive(Clone, Debug)]
-pub(super) enum Doing {
-    Look(Ticket, BootTime),
+pub(super) enum Operation {
+    Pass(Ticket, BootTime),
     Commit(Ticket, Write),
     Open(Ticket, usize),
     Read(Ticket, usize),
@@ -244,7 +244,7 @@ pub(super) enum Doing {
 
 #[derive(Clone, Debug)]
 pub(super) struct Task {
-    pub(super) doing: Doing,
+    pub(super) operation: Operation,
     /// Whether a tick has passed since the operation started. If so, the operation must end before the next
     /// tick.
     pub(super) late: bool,
@@ -252,8 +252,8 @@ pub(super) struct Task {
 
 /// What a pass found, with one bit for each member.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Looked {
-    pub(super) asked: BootTime,
+pub(super) struct PassSnapshot {
+    pub(super) requested_at: BootTime,
     pub(super) offline: u8,
     /// The version of the map.
     pub(super) map: usize,
@@ -264,13 +264,13 @@ pub(super) struct Worker {
     pub(super) supervisor: Option<Supervisor>,
     pub(super) epoch: Epoch,
     pub(super) hung: bool,
-    pub(super) doing: Vec<Task>,
+    pub(super) tasks: Vec<Task>,
     /// Open BMC sessions.
-    pub(super) talks: Vec<(Ticket, usize)>,
+    pub(super) sessions: Vec<(Ticket, usize)>,
     pub(super) permit: Option<PermitRequest>,
     pub(super) wake: Option<BootTime>,
     /// The last finished pass.
-    pub(super) looked: Option<Looked>,
+    pub(super) last_pass: Option<PassSnapshot>,
     pub(super) barred: bool,
 }
 
@@ -303,7 +303,7 @@ pub(crate) struct State {
     pub(super) now: BootTime,
     pub(super) servers: Vec<Server>,
     /// The time of each server's last heartbeat.
-    pub(super) beats: Vec<BootTime>,
+    pub(super) heartbeat_times: Vec<BootTime>,
     pub(super) database: bool,
     pub(super) store: Shared<MemoryStore>,
     pub(super) workers: [Shared<Worker>; WORKERS],
@@ -311,12 +311,12 @@ pub(crate) struct State {
     pub(super) map: usize,
     pub(super) ids: u128,
     pub(super) reached: u64,
-    pub(super) broken: Option<String>,
+    pub(super) violation: Option<String>,
 }
 
 /// The actions that lead from one state of the model to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Act {
+pub(crate) enum Action {
     Tick,
     LoopPasses,
     Hang(usize),
@@ -339,12 +339,12 @@ pub(crate) enum Act {
     Crash(usize),
     Freeze(usize),
     Thaw(usize),
-    Look(usize),
-    Commit(usize, Fate),
+    Pass(usize),
+    Commit(usize, CommitOutcome),
     CommitThenCrash(usize),
     Open(usize, usize),
     Read(usize, usize),
-    Send(usize, Taking),
+    Send(usize, BmcReaction),
     SendThenCrash(usize),
     Stall(usize),
     Unstall(usize),
@@ -353,15 +353,15 @@ pub(crate) enum Act {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
-    Made,
-    MadeAnswerLost,
-    NotMadeAnswerLost,
+pub(crate) enum CommitOutcome {
+    Applied,
+    AppliedAnswerLost,
+    NotAppliedAnswerLost,
     Unavailable,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Taking {
+pub(crate) enum BmcReaction {
     Acts,
     ActsUnanswered,
     Ignores,
@@ -371,7 +371,7 @@ pub(crate) enum Taking {
 }
 
 /// Situations that the search must reach. Each index is a bit position in `State::reached`.
-pub(crate) const SOMETIMES: [&str; 23] = [
+pub(crate) const COVERAGE_GOALS: [&str; 23] = [
     "fenced by power-off",
     "fenced although already off",
     "fenced by watching",
@@ -397,14 +397,14 @@ pub(crate) const SOMETIMES: [&str; 23] = [
     "limit: switched on after a person's word and before its BMC was read",
 ];
 
-pub(super) fn bit(what: &str) -> u64 {
-    1 << SOMETIMES.iter().position(|s| *s == what).expect("a name of the list")
+pub(super) fn goal_bit(goal: &str) -> u64 {
+    1 << COVERAGE_GOALS.iter().position(|s| *s == goal).expect("a name of the list")
 }
 
 impl State {
-    pub(super) fn must(&mut self, invariant: &str, holds: bool) {
-        if !holds && self.broken.is_none() {
-            self.broken = Some(invariant.into());
+    pub(super) fn check(&mut self, invariant: &str, holds: bool) {
+        if !holds && self.violation.is_none() {
+            self.violation = Some(invariant.into());
         }
     }
 
@@ -412,9 +412,9 @@ impl State {
     ///
     /// `limit` names the limitation, which is marked as reached. The violation is reported only if `applies`
     /// is `false`.
-    pub(super) fn unless(&mut self, invariant: &str, limit: &str, applies: bool) {
-        self.must(invariant, applies);
-        self.reached |= bit(limit);
+    pub(super) fn check_known_limit(&mut self, invariant: &str, limit: &str, applies: bool) {
+        self.check(invariant, applies);
+        self.reached |= goal_bit(limit);
     }
 
     pub(super) fn db(&self) -> Duration {
@@ -427,26 +427,26 @@ pub(super) fn holder(w: usize) -> HolderId {
 }
 
 pub(super) fn power_off(s: &mut State, m: usize) {
-    falls_silent(s, m);
+    stop_heartbeats(s, m);
     s.servers[m] = Server { power: Power::Off, off_later: None, ..s.servers[m] };
 }
 
 /// Stops the heartbeats of server `m`. Does nothing if they have already stopped.
-pub(super) fn falls_silent(s: &mut State, m: usize) {
+pub(super) fn stop_heartbeats(s: &mut State, m: usize) {
     if std::mem::take(&mut s.servers[m].alive) {
-        s.beats[m] = s.now;
+        s.heartbeat_times[m] = s.now;
     }
 }
 
 impl Task {
     pub(super) fn may_last(&self) -> bool {
-        !self.late || matches!(self.doing, Doing::Stalled(..))
+        !self.late || matches!(self.operation, Operation::Stalled(..))
     }
 }
 
 impl Worker {
-    pub(super) fn begin(&mut self, doing: Doing) {
-        self.doing.push(Task { doing, late: false });
+    pub(super) fn begin(&mut self, operation: Operation) {
+        self.tasks.push(Task { operation, late: false });
     }
 
     pub(super) fn down(epoch: Epoch) -> Self {
@@ -454,11 +454,11 @@ impl Worker {
             supervisor: None,
             epoch,
             hung: false,
-            doing: Vec::new(),
-            talks: Vec::new(),
+            tasks: Vec::new(),
+            sessions: Vec::new(),
             permit: None,
             wake: None,
-            looked: None,
+            last_pass: None,
             barred: false,
         }
     }

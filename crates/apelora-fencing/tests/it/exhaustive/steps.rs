@@ -13,7 +13,7 @@ use super::bfs::Model;
 
 impl Model for Exploration {
     type State = State;
-    type Action = Act;
+    type Action = Action;
 
     fn start(&self) -> State {
         let up = Server {
@@ -25,10 +25,10 @@ impl Model for Exploration {
             off_later: None,
             bmc_mute: false,
             lies: 0,
-            deceived: false,
-            is_new: None,
+            read_false_off: false,
+            ticks_until_listed: None,
             was_off: false,
-            is_word_new: false,
+            has_unseen_confirmation: false,
             requested: false,
             sent_lately: false,
         };
@@ -43,7 +43,7 @@ impl Model for Exploration {
         State {
             now,
             servers: vec![up; self.members],
-            beats: vec![now; self.members],
+            heartbeat_times: vec![now; self.members],
             database: true,
             store: Shared::new(store),
             workers: [0, 0].map(|epoch| Shared::new(Worker::down(Epoch(epoch)))),
@@ -51,60 +51,64 @@ impl Model for Exploration {
             map: 0,
             ids: 1_000,
             reached: 0,
-            broken: None,
+            violation: None,
         }
     }
 
-    fn actions(&self, s: &State, into: &mut Vec<Act>) {
+    fn actions(&self, s: &State, actions: &mut Vec<Action>) {
         let b = &s.budget;
         // Every operation ends by its deadline, which is one tick. Only a frozen worker takes longer. The
         // cluster also lists a dead member as Offline within one tick.
-        let is_overdue = |m: usize| !s.servers[m].alive && s.servers[m].online && s.beats[m] < s.now;
-        let operations = s.workers.iter().all(|w| w.hung || w.doing.iter().all(Task::may_last));
+        let is_overdue =
+            |m: usize| !s.servers[m].alive && s.servers[m].online && s.heartbeat_times[m] < s.now;
+        let operations = s.workers.iter().all(|w| w.hung || w.tasks.iter().all(Task::may_last));
         let is_up = s.servers.iter().any(|server| server.power == Power::Boots(self.boots));
         // After a boot, a server is also listed again within one tick.
         let is_back = |m: usize| {
-            self.boots > 0 && s.servers[m].is_new.is_some() && s.servers[m].alive && s.beats[m] < s.now
+            self.boots > 0
+                && s.servers[m].ticks_until_listed.is_some()
+                && s.servers[m].alive
+                && s.heartbeat_times[m] < s.now
         };
         if operations && !is_up && !(0..self.members).any(|m| is_overdue(m) || is_back(m)) {
-            into.push(Act::Tick);
+            actions.push(Action::Tick);
         }
         if b.loops > 0 && s.servers.iter().any(|v| v.sent_lately) {
-            into.push(Act::LoopPasses);
+            actions.push(Action::LoopPasses);
         }
         if b.edits > 0 {
-            into.push(Act::Edit);
+            actions.push(Action::Edit);
         }
         if b.outages > 0 {
-            into.push(Act::Outage);
+            actions.push(Action::Outage);
         }
         match s.database {
-            true if b.databases > 0 => into.push(Act::DatabaseGoes),
+            true if b.databases > 0 => actions.push(Action::DatabaseGoes),
             true => {}
-            false => into.push(Act::DatabaseBack),
+            false => actions.push(Action::DatabaseBack),
         }
         for (m, server) in s.servers.iter().enumerate() {
-            self.actions_at(s, m, server, into);
+            self.server_actions(s, m, server, actions);
         }
         for (w, worker) in s.workers.iter().enumerate() {
             let Some(supervisor) = &worker.supervisor else {
                 let free = s.store.lease.holder.is_none() || s.store.lease.expires_at < s.db();
                 let may = s.store.lease.epoch.0 < u64::from(b.epochs) && !worker.barred && s.database;
                 if free && may {
-                    into.push(Act::Campaign(w));
+                    actions.push(Action::Campaign(w));
                 }
                 continue;
             };
             if b.crashes > 0 {
-                into.push(Act::Crash(w));
+                actions.push(Action::Crash(w));
             }
             if worker.hung {
-                into.push(Act::Thaw(w));
+                actions.push(Action::Thaw(w));
             } else if b.hangs > 0 {
-                into.push(Act::Freeze(w));
+                actions.push(Action::Freeze(w));
             }
-            for task in &worker.doing {
-                self.actions_of(s, w, &task.doing, into);
+            for task in &worker.tasks {
+                self.operation_actions(s, w, &task.operation, actions);
             }
             if worker.hung || !s.database {
                 continue;
@@ -115,36 +119,40 @@ impl Model for Exploration {
                 let server = &s.servers[m];
                 let proof = s.store.members[name].proof.filter(|_| server.occupied && !server.alive);
                 if let Some(proof) = proof.filter(|_| supervisor.may_recover(s.now, name)) {
-                    into.push(if proof.recovery_started { Act::Restart(w, m) } else { Act::Recover(w, m) });
+                    actions.push(if proof.recovery_started {
+                        Action::Restart(w, m)
+                    } else {
+                        Action::Recover(w, m)
+                    });
                 }
             }
         }
     }
 
-    fn apply(&self, s: &mut State, act: Act) {
-        match act {
-            Act::Tick => self.tick(s),
-            Act::LoopPasses => {
+    fn apply(&self, s: &mut State, action: Action) {
+        match action {
+            Action::Tick => self.tick(s),
+            Action::LoopPasses => {
                 s.budget.loops -= 1;
                 s.servers.iter_mut().for_each(|v| v.sent_lately = false);
                 s.store.records.iter_mut().filter(|r| !r.status.is_open()).for_each(|r| r.send_at = None);
             }
-            Act::Hang(m) => {
+            Action::Hang(m) => {
                 s.budget.failures -= 1;
-                falls_silent(s, m);
+                stop_heartbeats(s, m);
             }
-            Act::PowerLoss(m) => {
+            Action::PowerLoss(m) => {
                 s.budget.failures -= 1;
                 power_off(s, m);
             }
-            Act::Outage => {
+            Action::Outage => {
                 s.budget.outages -= 1;
                 // All servers are switched on again.
                 s.budget.returns += self.members as u8;
                 (0..self.members).for_each(|m| power_off(s, m));
                 s.servers.iter_mut().for_each(|v| v.was_off = true);
             }
-            Act::SwitchOn(m) => {
+            Action::SwitchOn(m) => {
                 s.budget.returns -= 1;
                 // A hung server is power-cycled, and no worker sees the Off in between.
                 let was_off = s.servers[m].was_off && s.servers[m].power == Power::Off;
@@ -153,113 +161,117 @@ impl Model for Exploration {
                     self.booted(s, m);
                 }
             }
-            Act::Booted(m) => self.booted(s, m),
-            Act::FalseOffline(m) => {
+            Action::Booted(m) => self.booted(s, m),
+            Action::FalseOffline(m) => {
                 s.budget.false_offline -= 1;
                 s.servers[m].online = false;
             }
-            Act::ViewCatchesUp(m) => {
+            Action::ViewCatchesUp(m) => {
                 let server = &mut s.servers[m];
                 server.online = server.alive;
                 if server.alive {
                     server.heartbeat += 1;
                     // An instance is placed on the server at once.
                     server.occupied = true;
-                    server.is_new = None;
+                    server.ticks_until_listed = None;
                     server.sent_lately = false;
                 }
             }
-            Act::LateOff(m) => power_off(s, m),
-            Act::BmcLies(m) => {
+            Action::LateOff(m) => power_off(s, m),
+            Action::BmcLies(m) => {
                 s.budget.lies -= 1;
-                s.servers[m].lies = LIES;
+                s.servers[m].lies = FALSE_OFF_TICKS;
             }
-            Act::BmcMute(m) => {
+            Action::BmcMute(m) => {
                 s.budget.mute_bmcs -= 1;
                 s.servers[m].bmc_mute = true;
             }
-            Act::BmcBack(m) => s.servers[m].bmc_mute = false,
-            Act::DatabaseGoes => {
+            Action::BmcBack(m) => s.servers[m].bmc_mute = false,
+            Action::DatabaseGoes => {
                 s.budget.databases -= 1;
                 s.database = false;
             }
-            Act::DatabaseBack => s.database = true,
-            Act::Person(m) => {
+            Action::DatabaseBack => s.database = true,
+            Action::Person(m) => {
                 s.budget.persons -= 1;
-                s.servers[m].is_word_new = true;
-                let shown = s.store.members[&self.names[m]].incarnation;
+                s.servers[m].has_unseen_confirmation = true;
+                let incarnation = s.store.members[&self.names[m]].incarnation;
                 let now = s.db();
-                s.store.confirm_off(now, &self.names[m], shown, false).expect("a member that is not Online");
+                s.store
+                    .confirm_off(now, &self.names[m], incarnation, false)
+                    .expect("a member that is not Online");
             }
-            Act::Edit => {
+            Action::Edit => {
                 s.budget.edits -= 1;
                 s.map = 1 - s.map;
             }
-            Act::Lock(m) => {
+            Action::Lock(m) => {
                 s.budget.locks -= 1;
                 s.store.set_held(&self.names[m], true);
             }
-            Act::Campaign(w) => self.campaign(s, w),
-            Act::Crash(w) => {
+            Action::Campaign(w) => self.campaign(s, w),
+            Action::Crash(w) => {
                 s.budget.crashes -= 1;
                 Self::crash(s, w);
             }
-            Act::Freeze(w) => {
+            Action::Freeze(w) => {
                 s.budget.hangs -= 1;
                 s.workers[w].hung = true;
             }
-            Act::Thaw(w) => self.thaw(s, w),
-            Act::Look(w) => self.look(s, w),
-            Act::Commit(w, fate) => {
-                if fate != Fate::Made {
+            Action::Thaw(w) => self.thaw(s, w),
+            Action::Pass(w) => self.finish_pass(s, w),
+            Action::Commit(w, outcome) => {
+                if outcome != CommitOutcome::Applied {
                     s.budget.lost_answers -= 1;
                 }
-                self.commit(s, w, fate);
+                self.commit(s, w, outcome);
             }
-            Act::CommitThenCrash(w) => {
+            Action::CommitThenCrash(w) => {
                 s.budget.crashes -= 1;
-                if let Some(Doing::Commit(_, write)) = Self::take(s, w, |d| matches!(d, Doing::Commit(..))) {
-                    let _ = self.make(s, w, &write);
+                if let Some(Operation::Commit(_, write)) =
+                    Self::take(s, w, |d| matches!(d, Operation::Commit(..)))
+                {
+                    let _ = self.commit_and_check(s, w, &write);
                 }
                 Self::crash(s, w);
             }
-            Act::Open(w, m) => self.open(s, w, m),
-            Act::Read(w, m) => self.read(s, w, m),
-            Act::Send(w, taking) => {
-                if !matches!(taking, Taking::Acts | Taking::Fails) {
+            Action::Open(w, m) => self.open(s, w, m),
+            Action::Read(w, m) => self.read(s, w, m),
+            Action::Send(w, reaction) => {
+                if !matches!(reaction, BmcReaction::Acts | BmcReaction::Fails) {
                     s.budget.bad_sends -= 1;
                 }
-                self.send(s, w, taking);
+                self.send(s, w, reaction);
             }
-            Act::SendThenCrash(w) => {
+            Action::SendThenCrash(w) => {
                 s.budget.crashes -= 1;
-                if let Some(Doing::Send(_, m)) = Self::take(s, w, |d| matches!(d, Doing::Send(..))) {
-                    self.byte_leaves(s, w, m, Taking::Acts);
+                if let Some(Operation::Send(_, m)) = Self::take(s, w, |d| matches!(d, Operation::Send(..))) {
+                    self.send_first_byte(s, w, m, BmcReaction::Acts);
                 }
                 Self::crash(s, w);
             }
-            Act::Stall(w) => {
-                if let Some(Doing::Send(t, m)) = Self::take(s, w, |d| matches!(d, Doing::Send(..))) {
-                    s.workers[w].begin(Doing::Stalled(t, m));
+            Action::Stall(w) => {
+                if let Some(Operation::Send(t, m)) = Self::take(s, w, |d| matches!(d, Operation::Send(..))) {
+                    s.workers[w].begin(Operation::Stalled(t, m));
                 }
             }
-            Act::Unstall(w) => self.send(s, w, Taking::Acts),
-            Act::Recover(w, m) => {
+            Action::Unstall(w) => self.send(s, w, BmcReaction::Acts),
+            Action::Recover(w, m) => {
                 let member = self.names[m].clone();
                 let incarnation = s.store.members[&member].incarnation;
-                let _ = self.make(s, w, &Write::RecoveryStarted { member, incarnation });
+                let _ = self.commit_and_check(s, w, &Write::RecoveryStarted { member, incarnation });
             }
-            Act::Restart(_, m) => self.restart(s, m),
+            Action::Restart(_, m) => self.restart(s, m),
         }
-        self.forget(s);
+        self.prune_records(s);
     }
 
     fn fingerprint(&self, s: &State) -> u64 {
         self.canonical(s)
     }
 
-    fn broken(&self, s: &State) -> Option<String> {
-        s.broken.clone()
+    fn violation(&self, s: &State) -> Option<String> {
+        s.violation.clone()
     }
 
     fn reached(&self, s: &State) -> u64 {
@@ -270,54 +282,56 @@ impl Model for Exploration {
 /// The number of ticks between a server coming back and the cluster listing it as Online.
 ///
 /// By then, every write that started before the server came back has ended, including retries.
-const NEW: u8 = 6;
+const TICKS_UNTIL_LISTED: u8 = 6;
 
 impl Exploration {
     fn booted(&self, s: &mut State, m: usize) {
-        let is_new = Some(if self.boots == 0 { NEW } else { 0 });
-        s.servers[m] = Server { power: Power::Runs, alive: true, is_new, ..s.servers[m] };
-        s.beats[m] = s.now;
+        let ticks_until_listed = Some(if self.boots == 0 { TICKS_UNTIL_LISTED } else { 0 });
+        s.servers[m] = Server { power: Power::Runs, alive: true, ticks_until_listed, ..s.servers[m] };
+        s.heartbeat_times[m] = s.now;
     }
 
     /// Adds the actions that are possible for server `m`.
-    fn actions_at(&self, s: &State, m: usize, server: &Server, into: &mut Vec<Act>) {
+    fn server_actions(&self, s: &State, m: usize, server: &Server, actions: &mut Vec<Action>) {
         let b = &s.budget;
-        if server.online != server.alive && (server.online || server.is_new.is_none_or(|left| left == 0)) {
-            into.push(Act::ViewCatchesUp(m));
+        if server.online != server.alive
+            && (server.online || server.ticks_until_listed.is_none_or(|left| left == 0))
+        {
+            actions.push(Action::ViewCatchesUp(m));
         }
         if server.off_later.is_some() {
-            into.push(Act::LateOff(m));
+            actions.push(Action::LateOff(m));
         }
         if server.bmc_mute {
-            into.push(Act::BmcBack(m));
+            actions.push(Action::BmcBack(m));
         }
         if server.power == Power::Boots(self.boots) {
-            into.push(Act::Booted(m));
+            actions.push(Action::Booted(m));
         }
         if b.returns > 0 && !server.alive && !matches!(server.power, Power::Boots(_)) {
-            into.push(Act::SwitchOn(m));
+            actions.push(Action::SwitchOn(m));
         }
-        if m >= self.mortal {
+        if m >= self.failing_members {
             return;
         }
         if b.failures > 0 && server.alive {
-            into.extend([Act::Hang(m), Act::PowerLoss(m)]);
+            actions.extend([Action::Hang(m), Action::PowerLoss(m)]);
         }
         if b.false_offline > 0 && server.alive && server.online {
-            into.push(Act::FalseOffline(m));
+            actions.push(Action::FalseOffline(m));
         }
         if b.lies > 0 && server.power != Power::Off {
-            into.push(Act::BmcLies(m));
+            actions.push(Action::BmcLies(m));
         }
         if b.mute_bmcs > 0 {
-            into.push(Act::BmcMute(m));
+            actions.push(Action::BmcMute(m));
         }
         let row = &s.store.members[&self.names[m]];
         if b.persons > 0 && server.power == Power::Off && !row.online {
-            into.push(Act::Person(m));
+            actions.push(Action::Person(m));
         }
         if b.locks > 0 && !row.held {
-            into.push(Act::Lock(m));
+            actions.push(Action::Lock(m));
         }
     }
 
@@ -325,49 +339,64 @@ impl Exploration {
         let now = s.db();
         let epoch = s.store.campaign(now, holder(w)).expect("an expired lease");
         let deadline = s.now + self.limits.lease_ttl.saturating_sub(self.limits.lease_margin);
-        let me = Leadership { epoch, holder: holder(w), deadline };
+        let leadership = Leadership { epoch, holder: holder(w), deadline };
         let own_host = self.own_hosts.then(|| self.names[w].clone());
         let settings = Settings { own_host, allow_lab: true, ..Settings::default() };
         s.workers[w] = Shared::new(Worker::down(epoch));
-        s.workers[w].supervisor = Some(Supervisor::elected(s.now, me, self.limits.clone(), settings));
-        self.tell(s, w, Event::Woke);
+        s.workers[w].supervisor = Some(Supervisor::elected(s.now, leadership, self.limits.clone(), settings));
+        self.deliver(s, w, Event::Woke);
     }
 
-    pub(super) fn actions_of(&self, s: &State, w: usize, doing: &Doing, into: &mut Vec<Act>) {
+    pub(super) fn operation_actions(
+        &self,
+        s: &State,
+        w: usize,
+        operation: &Operation,
+        actions: &mut Vec<Action>,
+    ) {
         let (b, hung) = (&s.budget, s.workers[w].hung);
-        match doing {
-            Doing::Send(..) => {
-                if !Self::allows(s, w) {
-                    return into.push(Act::Send(w, Taking::Fails));
+        match operation {
+            Operation::Send(..) => {
+                if !Self::has_valid_permit(s, w) {
+                    return actions.push(Action::Send(w, BmcReaction::Fails));
                 }
-                into.push(Act::Send(w, Taking::Acts));
+                actions.push(Action::Send(w, BmcReaction::Acts));
                 if b.bad_sends > 0 {
-                    let bad = [Taking::Ignores, Taking::ActsLate, Taking::ActsEarly, Taking::ActsUnanswered];
-                    into.extend(bad.map(|taking| Act::Send(w, taking)));
+                    let bad = [
+                        BmcReaction::Ignores,
+                        BmcReaction::ActsLate,
+                        BmcReaction::ActsEarly,
+                        BmcReaction::ActsUnanswered,
+                    ];
+                    actions.extend(bad.map(|reaction| Action::Send(w, reaction)));
                 }
                 if b.crashes > 0 {
-                    into.push(Act::SendThenCrash(w));
+                    actions.push(Action::SendThenCrash(w));
                 }
                 if self.stalls {
-                    into.push(Act::Stall(w));
+                    actions.push(Action::Stall(w));
                 }
             }
-            Doing::Stalled(..) => into.push(Act::Unstall(w)),
+            Operation::Stalled(..) => actions.push(Action::Unstall(w)),
             _ if hung => {}
-            Doing::Look(..) => into.push(Act::Look(w)),
-            Doing::Commit(_, write) => {
-                into.push(Act::Commit(w, Fate::Made));
+            Operation::Pass(..) => actions.push(Action::Pass(w)),
+            Operation::Commit(_, write) => {
+                actions.push(Action::Commit(w, CommitOutcome::Applied));
                 if b.lost_answers > 0 {
-                    let fates = [Fate::MadeAnswerLost, Fate::NotMadeAnswerLost, Fate::Unavailable];
-                    into.extend(fates.map(|fate| Act::Commit(w, fate)));
+                    let outcomes = [
+                        CommitOutcome::AppliedAnswerLost,
+                        CommitOutcome::NotAppliedAnswerLost,
+                        CommitOutcome::Unavailable,
+                    ];
+                    actions.extend(outcomes.map(|outcome| Action::Commit(w, outcome)));
                 }
                 if b.crashes > 0 && write.record().is_some() {
-                    into.push(Act::CommitThenCrash(w));
+                    actions.push(Action::CommitThenCrash(w));
                 }
             }
-            Doing::Open(_, m) => into.push(Act::Open(w, *m)),
-            Doing::Read(_, m) => into.push(Act::Read(w, *m)),
-            Doing::Report(..) => {}
+            Operation::Open(_, m) => actions.push(Action::Open(w, *m)),
+            Operation::Read(_, m) => actions.push(Action::Read(w, *m)),
+            Operation::Report(..) => {}
         }
     }
 }

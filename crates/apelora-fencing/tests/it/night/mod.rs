@@ -5,22 +5,22 @@
 //! To print a night's events, run `APELORA_NIGHT=<seed> cargo test -p apelora-fencing --test it night::one --
 //! --ignored --nocapture`.
 
-mod ghosts;
+mod invariants;
 mod recovery;
 mod rng;
 mod script;
 mod server;
-mod shell;
 mod site;
+mod workers;
 
 use std::collections::BTreeMap;
 
 use apelora_fencing::MemberName;
 use rng::Rng;
-use script::{Fault, ScriptEvent, faults, happens};
-use server::{BmcBehaviour, Cut, Server};
-use shell::{Act, Night};
+use script::{Fault, ScriptEvent, apply_event, random_script};
+use server::{BmcBehaviour, Partition, Server};
 use site::Site;
+use workers::{Action, Night};
 
 /// The length of a simulation run in milliseconds, enough for 200 passes.
 const END: u64 = 1_000_000;
@@ -29,40 +29,43 @@ const LONGEST_RECORD: u64 = 200_000;
 
 /// Runs one simulation ("night") with the given random seed.
 ///
-/// Returns the final state, and whether exactly one fault was simulated. If `tell` is set, the events are
+/// Returns the final state, and whether exactly one fault was simulated. If `verbose` is set, the events are
 /// logged.
-fn night(seed: u64, tell: bool) -> (Night, bool) {
+fn night(seed: u64, verbose: bool) -> (Night, bool) {
     let mut rng = Rng::new(seed);
     let clean = rng.once_in(5);
     // Faults meet more often in small clusters, and these nights take less time.
-    let most = if rng.once_in(20) { 50 } else { 10 };
-    let members = rng.range(if clean { 3..12 } else { 5..most }) as usize;
+    let max_members = if rng.once_in(20) { 50 } else { 10 };
+    let members = rng.range(if clean { 3..12 } else { 5..max_members }) as usize;
     let own_hosts = !clean && rng.once_in(4);
     let site = Site::new(members, &mut rng, clean);
     let script = if clean {
         let fault = rng.pick(&[
             Fault::PowerLoss { with_bmc: false },
             Fault::Hang,
-            Fault::Cut(Cut::Cluster),
-            Fault::Cut(Cut::ClusterAndWorkers),
+            Fault::Partition(Partition::Cluster),
+            Fault::Partition(Partition::ClusterAndWorkers),
         ]);
         vec![(rng.range(60_000..90_000), ScriptEvent::Fault(fault, rng.index(members)))]
     } else {
-        faults(&mut rng, members)
+        random_script(&mut rng, members)
     };
-    let mut night = Night::new(rng, site, own_hosts, clean, tell);
-    night.tell(|| format!("{members} members, own hosts: {own_hosts}"));
-    let (traits, exchanged) = (night.site.traits, night.site.exchanged);
-    night.tell(|| format!("{traits:?}, exchanged {exchanged:?}"));
+    let mut night = Night::new(rng, site, own_hosts, clean, verbose);
+    night.log(|| format!("{members} members, own hosts: {own_hosts}"));
+    let (capabilities, swapped) = (night.site.capabilities, night.site.swapped);
+    night.log(|| format!("{capabilities:?}, exchanged {swapped:?}"));
     play(&mut night, script);
     let store = night.store.clone();
-    night.ghosts.ends(&store);
+    night.invariants.check_at_end(&store);
     if clean {
-        liveness(&mut night);
+        check_liveness(&mut night);
     }
     let quiet_since = night.now.saturating_sub(LONGEST_RECORD);
-    if night.db_away_until < quiet_since && night.forgot_a_record(quiet_since) && !long_ago_led(&night) {
-        night.ghosts.count("open at the end");
+    if night.db_away_until < quiet_since
+        && night.has_stale_record(quiet_since)
+        && !workers_up_for_long(&night)
+    {
+        night.invariants.count("open at the end");
     }
     (night, clean)
 }
@@ -70,38 +73,40 @@ fn night(seed: u64, tell: bool) -> (Night, bool) {
 /// Runs the simulation to its end, with the events of `script` at their times.
 fn play(night: &mut Night, mut script: Vec<(u64, ScriptEvent)>) {
     for (i, (at, _)) in script.iter().enumerate() {
-        night.at(*at, Act::Script(i));
+        night.schedule(*at, Action::Script(i));
     }
-    while let Some(act) = night.step(END) {
-        match act {
-            Act::Script(i) => {
-                let later = script[i].1;
-                night.tell(|| format!("*** {later:?}"));
-                for (at, what) in happens(night, later) {
-                    script.push((at, what));
-                    night.at(at, Act::Script(script.len() - 1));
+    while let Some(action) = night.step(END) {
+        match action {
+            Action::Script(i) => {
+                let event = script[i].1;
+                night.log(|| format!("*** {event:?}"));
+                for (at, follow_up) in apply_event(night, event) {
+                    script.push((at, follow_up));
+                    night.schedule(at, Action::Script(script.len() - 1));
                 }
             }
-            Act::Lease(w) => {
-                if night.put_off(w, Act::Lease(w)).is_some() {
-                    night.lease(w);
+            Action::Lease(w) => {
+                if night.defer_if_away(w, Action::Lease(w)).is_some() {
+                    night.renew_or_campaign(w);
                 }
             }
-            Act::Wake(w, term, number) => {
-                if night.put_off(w, Act::Wake(w, term, number)).is_some() {
-                    night.woken(w, term, number);
+            Action::Wake(w, term, number) => {
+                if night.defer_if_away(w, Action::Wake(w, term, number)).is_some() {
+                    night.on_timer(w, term, number);
                 }
             }
-            Act::Answer(w, term, answer) => {
-                if let Some(Act::Answer(w, term, answer)) = night.put_off(w, Act::Answer(w, term, answer)) {
-                    night.arrives(w, term, answer);
+            Action::Answer(w, term, answer) => {
+                if let Some(Action::Answer(w, term, answer)) =
+                    night.defer_if_away(w, Action::Answer(w, term, answer))
+                {
+                    night.on_answer(w, term, answer);
                 }
             }
         }
     }
 }
 
-fn long_ago_led(night: &Night) -> bool {
+fn workers_up_for_long(night: &Night) -> bool {
     night.workers.iter().all(|w| w.away_until + LONGEST_RECORD < night.now)
 }
 
@@ -110,26 +115,26 @@ fn long_ago_led(night: &Night) -> bool {
 /// This assumes a healthy leader, a working BMC, and a cluster of at least three members with one Offline.
 /// The proof must come at most 60 s after the grace period ends, and at most 5 s after the power goes off.
 /// The first instance must restart at most 15 s after the proof.
-fn liveness(night: &mut Night) {
+fn check_liveness(night: &mut Night) {
     let grace = night.limits.fence_after.as_millis() as u64;
     let away = |server: &&Server| server.beats_since.is_none();
     let victims: Vec<_> = night.site.servers.iter().filter(away).cloned().collect();
     for Server { name, bmc, .. } in victims {
-        let ghosts = &mut night.ghosts;
+        let invariants = &mut night.invariants;
         let BmcBehaviour::Good(switches) = bmc else { unreachable!("the BMCs of a clean night are good") };
         let within = |from: &BTreeMap<MemberName, u64>, to: &BTreeMap<MemberName, u64>, limit: u64| {
             from.get(&name).zip(to.get(&name)).is_some_and(|(from, to)| *to <= from + limit)
         };
         let in_time = [
-            within(&ghosts.shown, &ghosts.proven, grace + 60_000),
-            within(&ghosts.sent, &ghosts.proven, switches + 5_000),
-            within(&ghosts.proven, &ghosts.restarted, 15_000),
+            within(&invariants.first_offline, &invariants.proven, grace + 60_000),
+            within(&invariants.sent, &invariants.proven, switches + 5_000),
+            within(&invariants.proven, &invariants.restarted, 15_000),
         ];
         match in_time {
-            [true, true, true] => ghosts.count("fenced and restarted in time"),
-            _ => ghosts.broken.push(format!(
+            [true, true, true] => invariants.count("fenced and restarted in time"),
+            _ => invariants.violations.push(format!(
                 "LIVE-POSSIBLE: {name}: shown {:?}, sent {:?}, proven {:?}, restarted {:?}",
-                ghosts.shown, ghosts.sent, ghosts.proven, ghosts.restarted
+                invariants.first_offline, invariants.sent, invariants.proven, invariants.restarted
             )),
         }
     }
@@ -139,7 +144,7 @@ fn liveness(night: &mut Night) {
 struct Tally {
     counts: BTreeMap<&'static str, u64>,
     passes: u64,
-    broken: Vec<(u64, String)>,
+    violations: Vec<(u64, String)>,
 }
 
 fn nights(seeds: std::ops::Range<u64>) -> Tally {
@@ -148,11 +153,11 @@ fn nights(seeds: std::ops::Range<u64>) -> Tally {
         let (night, clean) = night(seed, false);
         tally.passes += night.passes;
         *tally.counts.entry(if clean { "clean nights" } else { "bad nights" }).or_default() += 1;
-        for (what, n) in &night.ghosts.counts {
-            *tally.counts.entry(what).or_default() += n;
+        for (situation, n) in &night.invariants.counts {
+            *tally.counts.entry(situation).or_default() += n;
         }
-        tally.broken.extend(night.ghosts.broken.iter().map(|b| (seed, b.clone())));
-        assert!(tally.broken.len() < 20, "broken: {:#?}", tally.broken);
+        tally.violations.extend(night.invariants.violations.iter().map(|b| (seed, b.clone())));
+        assert!(tally.violations.len() < 20, "broken: {:#?}", tally.violations);
     }
     tally
 }
@@ -160,9 +165,9 @@ fn nights(seeds: std::ops::Range<u64>) -> Tally {
 impl Tally {
     fn add(&mut self, other: Self) {
         self.passes += other.passes;
-        self.broken.extend(other.broken);
-        for (what, n) in other.counts {
-            *self.counts.entry(what).or_default() += n;
+        self.violations.extend(other.violations);
+        for (situation, n) in other.counts {
+            *self.counts.entry(situation).or_default() += n;
         }
     }
 }
@@ -170,10 +175,10 @@ impl Tally {
 /// The number of simulation runs between two progress reports of a long test.
 const CHUNK: u64 = 50_000;
 
-/// Simulates `many` consecutive seeds, starting at `from`, on two threads.
-fn run(from: u64, many: u64) {
+/// Simulates `count` consecutive seeds, starting at `from`, on two threads.
+fn run(from: u64, count: u64) {
     let start = std::time::Instant::now();
-    let (mut tally, end) = (Tally::default(), from + many);
+    let (mut tally, end) = (Tally::default(), from + count);
     for chunk in (from..end).step_by(CHUNK as usize) {
         let chunk_end = end.min(chunk + CHUNK);
         let middle = chunk.midpoint(chunk_end);
@@ -182,15 +187,20 @@ fn run(from: u64, many: u64) {
             tally.add(nights(middle..chunk_end));
             tally.add(other.join().expect("the nights of the other thread"));
         });
-        println!("{} nights, {} broken rules {:?}", chunk_end - from, tally.broken.len(), tally.broken);
+        println!(
+            "{} nights, {} broken rules {:?}",
+            chunk_end - from,
+            tally.violations.len(),
+            tally.violations
+        );
     }
     println!("nights {from}..{end}: {} passes in {:.1} s", tally.passes, start.elapsed().as_secs_f64());
     println!("{:#?}", tally.counts);
-    assert!(tally.broken.is_empty(), "broken: {:#?}", tally.broken);
-    for what in SOMETIMES {
+    assert!(tally.violations.is_empty(), "broken: {:#?}", tally.violations);
+    for situation in COVERAGE_GOALS {
         assert!(
-            tally.counts.contains_key(what),
-            "`{what}` never happened: the nights prove nothing about it"
+            tally.counts.contains_key(situation),
+            "`{situation}` never happened: the nights prove nothing about it"
         );
     }
     assert!(!tally.counts.contains_key("open at the end"), "a record stayed open under a leader");
@@ -198,7 +208,7 @@ fn run(from: u64, many: u64) {
 
 /// Situations that must occur in at least one run. Without this check, a supervisor that does nothing would
 /// pass.
-const SOMETIMES: [&str; 24] = [
+const COVERAGE_GOALS: [&str; 24] = [
     "sent",
     "fenced and restarted in time",
     "recovered",
@@ -234,7 +244,7 @@ fn nights_of_the_suite() {
 #[test]
 fn nights_that_once_broke_a_rule() {
     for seed in [1_262_499, 1_368_574, 1_380_563, 1_388_381, 1_678_904] {
-        assert_eq!(nights(seed..seed + 1).broken, []);
+        assert_eq!(nights(seed..seed + 1).violations, []);
     }
 }
 
@@ -249,12 +259,12 @@ fn nights_with_a_long_false_off() {
         let victim = rng.index(5);
         let script = [
             (30_000, Fault::Lock(END)),
-            (rng.range(60_000..200_000), Fault::Cut(Cut::Cluster)),
+            (rng.range(60_000..200_000), Fault::Partition(Partition::Cluster)),
             (rng.range(60_000..300_000), Fault::BmcRestarts(rng.range(70_000..400_000))),
         ];
         let mut night = Night::new(rng, site, false, false, false);
         play(&mut night, script.map(|(at, fault)| (at, ScriptEvent::Fault(fault, victim))).into());
-        assert!(night.ghosts.broken.is_empty(), "seed {seed}: {:#?}", night.ghosts.broken);
+        assert!(night.invariants.violations.is_empty(), "seed {seed}: {:#?}", night.invariants.violations);
     }
 }
 
@@ -264,7 +274,7 @@ fn nights_with_an_off_that_cannot_be_stored() {
     for seed in 0..500 {
         let mut rng = Rng::new(seed);
         let mut site = Site::new(5, &mut rng, true);
-        site.traits.tells_heartbeats = false;
+        site.capabilities.reports_heartbeats = false;
         let (victim, at) = (rng.index(5), rng.range(20_000..100_000));
         let script = [
             (at, Fault::Reboot(rng.range(20_000..55_000))),
@@ -272,7 +282,7 @@ fn nights_with_an_off_that_cannot_be_stored() {
         ];
         let mut night = Night::new(rng, site, false, false, false);
         play(&mut night, script.map(|(at, fault)| (at, ScriptEvent::Fault(fault, victim))).into());
-        assert!(night.ghosts.broken.is_empty(), "seed {seed}: {:#?}", night.ghosts.broken);
+        assert!(night.invariants.violations.is_empty(), "seed {seed}: {:#?}", night.invariants.violations);
     }
 }
 
@@ -288,7 +298,7 @@ fn nights_of_a_lifetime() {
 fn one() {
     let seed = crate::data::setting("APELORA_NIGHT").and_then(|s| s.parse().ok()).unwrap_or(0);
     let (night, _) = night(seed, true);
-    night.story.iter().flatten().for_each(|line| println!("{line}"));
-    println!("{:#?}", night.ghosts.counts);
-    assert!(night.ghosts.broken.is_empty(), "{:#?}", night.ghosts.broken);
+    night.event_log.iter().flatten().for_each(|line| println!("{line}"));
+    println!("{:#?}", night.invariants.counts);
+    assert!(night.invariants.violations.is_empty(), "{:#?}", night.invariants.violations);
 }

@@ -5,8 +5,8 @@ use apelora_fencing::map::MapState;
 
 use super::END;
 use super::rng::Rng;
-use super::server::Cut;
-use super::shell::Night;
+use super::server::Partition;
+use super::workers::Night;
 
 /// A fault of the site, the database or the workers.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +15,7 @@ pub(super) enum Fault {
         with_bmc: bool,
     },
     Hang,
-    Cut(Cut),
+    Partition(Partition),
     Reboot(u64),
     HalfOfAll,
     /// All members lose power. Power returns to each member within the given number of milliseconds.
@@ -53,35 +53,35 @@ pub(super) enum ScriptEvent {
     Unlock(usize),
     MapBack,
     Boot(usize),
-    Confirm { whom: usize, looks: bool },
+    Confirm { target: usize, checks_power: bool },
 }
 
-pub(super) fn faults(rng: &mut Rng, members: usize) -> Vec<(u64, ScriptEvent)> {
+pub(super) fn random_script(rng: &mut Rng, members: usize) -> Vec<(u64, ScriptEvent)> {
     let mut script = Vec::new();
     let victim = rng.index(members);
     for i in 0..rng.range(1..6) {
         let at = rng.range(60_000..400_000);
-        let whom = if i > 0 && rng.once_in(3) { rng.index(members) } else { victim };
-        let long = rng.range(5_000..120_000);
+        let target = if i > 0 && rng.once_in(3) { rng.index(members) } else { victim };
+        let duration = rng.range(5_000..120_000);
         let fault = match rng.range(0..32) {
             0..=2 => Fault::PowerLoss { with_bmc: rng.once_in(3) },
             3..=5 => Fault::Hang,
-            6 | 7 => Fault::Cut(rng.pick(&[Cut::Cluster, Cut::ClusterAndWorkers])),
+            6 | 7 => Fault::Partition(rng.pick(&[Partition::Cluster, Partition::ClusterAndWorkers])),
             8 => Fault::Reboot(rng.range(1_000..300_000)),
             9 => Fault::HalfOfAll,
-            10 => Fault::SkewedResponder(long),
-            11 => Fault::MuteCluster(long),
-            12 => Fault::OneEndpoint(long),
-            13 => Fault::BmcAway(long),
+            10 => Fault::SkewedResponder(duration),
+            11 => Fault::MuteCluster(duration),
+            12 => Fault::OneEndpoint(duration),
+            13 => Fault::BmcAway(duration),
             14 => Fault::Evacuated,
             15 | 16 => Fault::Database(rng.range(1_000..50_000)),
             17 => Fault::DatabaseClock(rng.range(1_000..40_000)),
             18 => Fault::Restored,
             19 => Fault::Suspend(rng.range(2_000..90_000)),
             20 | 21 => Fault::Kill,
-            22 => Fault::InvalidMap(long),
+            22 => Fault::InvalidMap(duration),
             23 => Fault::EditedMap,
-            24 => Fault::Lock(long),
+            24 => Fault::Lock(duration),
             25 => Fault::Outage(rng.range(1_000..200_000)),
             26 | 27 => Fault::BmcRestarts(rng.range(5_000..30_000)),
             28 => Fault::NoWorker(rng.range(30_000..300_000)),
@@ -89,20 +89,20 @@ pub(super) fn faults(rng: &mut Rng, members: usize) -> Vec<(u64, ScriptEvent)> {
             30 => Fault::WrongPerson(rng.range(30_000..100_000)),
             _ => Fault::Person(rng.range(1_000..100_000)),
         };
-        script.push((at, ScriptEvent::Fault(fault, whom)));
+        script.push((at, ScriptEvent::Fault(fault, target)));
         if rng.once_in(3) {
-            script.push((at + rng.range(20_000..300_000), ScriptEvent::Fault(Fault::Return, whom)));
+            script.push((at + rng.range(20_000..300_000), ScriptEvent::Fault(Fault::Return, target)));
         }
     }
     script
 }
 
-pub(super) fn happens(night: &mut Night, later: ScriptEvent) -> Vec<(u64, ScriptEvent)> {
+pub(super) fn apply_event(night: &mut Night, event: ScriptEvent) -> Vec<(u64, ScriptEvent)> {
     let now = night.now;
-    match later {
-        ScriptEvent::Fault(fault, whom) => strikes(night, fault, whom),
-        ScriptEvent::Unlock(whom) => {
-            let name = night.site.servers[whom].name.clone();
+    match event {
+        ScriptEvent::Fault(fault, target) => inject_fault(night, fault, target),
+        ScriptEvent::Unlock(target) => {
+            let name = night.site.servers[target].name.clone();
             night.store.set_held(&name, false);
             Vec::new()
         }
@@ -110,24 +110,24 @@ pub(super) fn happens(night: &mut Night, later: ScriptEvent) -> Vec<(u64, Script
             night.site.edit_map();
             Vec::new()
         }
-        ScriptEvent::Boot(whom) => {
-            let server = &mut night.site.servers[whom];
+        ScriptEvent::Boot(target) => {
+            let server = &mut night.site.servers[target];
             server.bmc_away_until = now;
             server.off_at = None;
             server.back_at = Some(now);
-            host_dies(night, whom);
+            stop_workers_on(night, target);
             Vec::new()
         }
-        ScriptEvent::Confirm { whom, looks } => {
-            let server = night.site.servers[whom].clone();
+        ScriptEvent::Confirm { target, checks_power } => {
+            let server = night.site.servers[target].clone();
             // The confirmation is for the incarnation that the person saw.
-            let shown = night.store.members.get(&server.name).map_or(Incarnation(0), |m| m.incarnation);
-            if (!looks || !server.powered) && now >= night.db_away_until {
+            let incarnation = night.store.members.get(&server.name).map_or(Incarnation(0), |m| m.incarnation);
+            if (!checks_power || !server.powered) && now >= night.db_away_until {
                 let at = night.db_now();
-                if night.store.confirm_off(at, &server.name, shown, false).is_ok() {
-                    night.ghosts.count("a person confirmed");
+                if night.store.confirm_off(at, &server.name, incarnation, false).is_ok() {
+                    night.invariants.count("a person confirmed");
                     if server.powered {
-                        night.ghosts.wrong_word.push(server.name);
+                        night.invariants.wrongly_confirmed.push(server.name);
                     }
                 }
             }
@@ -136,100 +136,103 @@ pub(super) fn happens(night: &mut Night, later: ScriptEvent) -> Vec<(u64, Script
     }
 }
 
-fn strikes(night: &mut Night, fault: Fault, whom: usize) -> Vec<(u64, ScriptEvent)> {
+fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, ScriptEvent)> {
     let now = night.now;
-    let mut more = Vec::new();
-    let server = &mut night.site.servers[whom];
+    let mut follow_ups = Vec::new();
+    let server = &mut night.site.servers[target];
     match fault {
         Fault::PowerLoss { with_bmc } => {
             if with_bmc {
                 server.bmc_away_until = END;
             }
-            loses_power(night, whom);
+            cut_power(night, target);
         }
         Fault::Hang => server.hung = true,
-        Fault::Cut(cut) => server.cut = Some(cut),
+        Fault::Partition(partition) => server.partition = Some(partition),
         Fault::Reboot(after) => {
             server.back_at = Some(now + after);
-            loses_power(night, whom);
+            cut_power(night, target);
         }
         Fault::HalfOfAll => {
-            (0..night.site.servers.len().div_ceil(2)).for_each(|n| loses_power(night, n));
+            (0..night.site.servers.len().div_ceil(2)).for_each(|n| cut_power(night, n));
         }
         Fault::Outage(spread) => {
             night.site.outage_at = Some(now);
             for n in 0..night.site.servers.len() {
                 let after = 20_000 + night.rng.range(0..spread);
                 night.site.servers[n].back_at = Some(now + after);
-                loses_power(night, n);
+                cut_power(night, n);
             }
         }
-        Fault::SkewedResponder(long) => night.site.skewed_until = now + long,
-        Fault::MuteCluster(long) => night.site.mute_until = now + long,
-        Fault::OneEndpoint(long) => night.site.alone_until = now + long,
-        Fault::BmcAway(long) => server.bmc_away_until = server.bmc_away_until.max(now + long),
-        Fault::BmcRestarts(long) => {
+        Fault::SkewedResponder(duration) => night.site.skewed_until = now + duration,
+        Fault::MuteCluster(duration) => night.site.mute_until = now + duration,
+        Fault::OneEndpoint(duration) => night.site.single_view_until = now + duration,
+        Fault::BmcAway(duration) => server.bmc_away_until = server.bmc_away_until.max(now + duration),
+        Fault::BmcRestarts(duration) => {
             server.bmc_away_until = server.bmc_away_until.max(now + 5_000);
-            server.reads_off_until = now + 5_000 + long;
+            server.reads_off_until = now + 5_000 + duration;
         }
         Fault::Evacuated => {
             server.evacuated = true;
-            loses_power(night, whom);
+            cut_power(night, target);
         }
-        Fault::Database(long) => night.db_away_until = now + long,
+        Fault::Database(duration) => night.db_away_until = now + duration,
         Fault::DatabaseClock(ahead) => night.db_offset += ahead,
         Fault::Restored => night.store.history_gap_at = Some(night.db_now()),
-        Fault::Suspend(long) => night.workers[whom % 2].away_until = now + long,
-        Fault::NoWorker(long) => {
+        Fault::Suspend(duration) => night.workers[target % 2].away_until = now + duration,
+        Fault::NoWorker(duration) => {
             for w in 0..2 {
                 night.kill(w);
-                night.workers[w].away_until = night.workers[w].away_until.max(now + long);
+                night.workers[w].away_until = night.workers[w].away_until.max(now + duration);
             }
         }
         Fault::Kill => {
-            let w = night.workers.iter().position(|w| w.supervisor.is_some()).unwrap_or(whom % 2);
+            let w = night.workers.iter().position(|w| w.supervisor.is_some()).unwrap_or(target % 2);
             night.kill(w);
             night.workers[w].away_until = now + 5_000;
         }
-        Fault::InvalidMap(long) => {
+        Fault::InvalidMap(duration) => {
             night.site.map = MapState::Invalid;
-            more.push((now + long, ScriptEvent::MapBack));
+            follow_ups.push((now + duration, ScriptEvent::MapBack));
         }
         Fault::EditedMap => night.site.edit_map(),
-        Fault::Lock(long) => {
+        Fault::Lock(duration) => {
             let name = server.name.clone();
             night.store.set_held(&name, true);
-            more.push((now + long, ScriptEvent::Unlock(whom)));
+            follow_ups.push((now + duration, ScriptEvent::Unlock(target)));
         }
-        Fault::Return => more.push((now, ScriptEvent::Boot(whom))),
+        Fault::Return => follow_ups.push((now, ScriptEvent::Boot(target))),
         Fault::BackForAMoment(after) => {
-            let runs = now + server.boots_for;
-            more.push((now, ScriptEvent::Boot(whom)));
-            more.push((runs + after, ScriptEvent::Fault(Fault::Cut(Cut::ClusterAndWorkers), whom)));
+            let runs = now + server.boot_duration;
+            follow_ups.push((now, ScriptEvent::Boot(target)));
+            follow_ups.push((
+                runs + after,
+                ScriptEvent::Fault(Fault::Partition(Partition::ClusterAndWorkers), target),
+            ));
         }
         Fault::Person(after) => {
-            loses_power(night, whom);
-            more.push((now + after, ScriptEvent::Confirm { whom, looks: true }));
+            cut_power(night, target);
+            follow_ups.push((now + after, ScriptEvent::Confirm { target, checks_power: true }));
         }
         Fault::WrongPerson(after) => {
             server.hung = true;
-            more.push((now + after, ScriptEvent::Confirm { whom, looks: false }));
+            follow_ups.push((now + after, ScriptEvent::Confirm { target, checks_power: false }));
         }
     }
-    more
+    follow_ups
 }
 
-fn loses_power(night: &mut Night, whom: usize) {
-    night.site.servers[whom].goes_off(night.now);
-    host_dies(night, whom);
+fn cut_power(night: &mut Night, target: usize) {
+    night.site.servers[target].power_off(night.now);
+    stop_workers_on(night, target);
 }
 
-/// Stops any worker that runs on the failed server `whom`. The worker starts again when that server does.
-fn host_dies(night: &mut Night, whom: usize) {
-    let server = &night.site.servers[whom];
-    let back = server.back_at.map_or(u64::MAX / 2, |back| back + server.boots_for);
+/// Stops any worker that runs on the failed server `target`. The worker starts again when that server does.
+fn stop_workers_on(night: &mut Night, target: usize) {
+    let server = &night.site.servers[target];
+    let back = server.back_at.map_or(u64::MAX / 2, |back| back + server.boot_duration);
     for w in 0..2 {
-        if night.workers[w].host.as_ref() == Some(&night.site.servers[whom].name) {
+        if night.workers[w].host.as_ref() == Some(&night.site.servers[target].name) {
             night.kill(w);
             night.workers[w].away_until = back;
         }

@@ -10,7 +10,7 @@ use super::rng::Rng;
 use crate::data::uuid;
 
 /// The time between two rounds of the cluster's heartbeats.
-const ROUND: u64 = 10_000;
+const HEARTBEAT_ROUND: u64 = 10_000;
 
 /// The behaviour of a BMC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(crate) enum BmcBehaviour {
 
 /// A network partition: who the server is cut off from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum Partition {
     Cluster,
     ClusterAndWorkers,
 }
@@ -53,14 +53,14 @@ pub(crate) struct Server {
     /// When the server's power last went off.
     pub(crate) off_since: u64,
     /// Duration of a boot.
-    pub(crate) boots_for: u64,
+    pub(crate) boot_duration: u64,
     /// Whether the server has started its instances. After a boot, it can only do so once the cluster's
     /// database is available.
     started: bool,
     /// Whether the server is hung: it is powered on and its instances are still in memory, but it does not
     /// respond.
     pub(crate) hung: bool,
-    pub(crate) cut: Option<Cut>,
+    pub(crate) partition: Option<Partition>,
     pub(crate) evacuated: bool,
     /// The number of instances on the server.
     pub(crate) instances: u8,
@@ -80,17 +80,17 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn new(i: usize, bmc: BmcBehaviour, boots_for: u64) -> Self {
+    pub(crate) fn new(i: usize, bmc: BmcBehaviour, boot_duration: u64) -> Self {
         Self {
             name: format!("s{i:02}").as_str().into(),
             hardware: uuid(i as u8),
             powered: true,
             on_at: 0,
             off_since: 0,
-            boots_for,
+            boot_duration,
             started: true,
             hung: false,
-            cut: None,
+            partition: None,
             evacuated: false,
             instances: 3,
             heartbeat: 0,
@@ -104,7 +104,7 @@ impl Server {
     }
 
     /// Cuts the server's power at `now`.
-    pub(crate) fn goes_off(&mut self, now: u64) {
+    pub(crate) fn power_off(&mut self, now: u64) {
         self.off_at = None;
         if self.powered {
             self.powered = false;
@@ -114,7 +114,7 @@ impl Server {
 
     /// Whether the server's operating system has booted. A hung server also counts as up.
     pub(crate) fn is_up(&self, now: u64) -> bool {
-        self.powered && (self.on_at == 0 || now >= self.on_at + self.boots_for)
+        self.powered && (self.on_at == 0 || now >= self.on_at + self.boot_duration)
     }
 
     /// Whether the server's instances are really running, regardless of what the cluster or the BMC reports.
@@ -132,30 +132,30 @@ impl Server {
 
     /// Whether the server answers requests that a worker sends directly to its address.
     pub(crate) fn answers(&self, now: u64) -> bool {
-        self.is_up(now) && !self.hung && self.cut != Some(Cut::ClusterAndWorkers)
+        self.is_up(now) && !self.hung && self.partition != Some(Partition::ClusterAndWorkers)
     }
 
     /// Applies everything that is due by `now`.
-    pub(crate) fn settle(&mut self, now: u64) {
+    pub(crate) fn advance_to(&mut self, now: u64) {
         let is_due = |at: Option<u64>| at.filter(|at| *at <= now);
         if let Some(back) = is_due(self.back_at) {
             // Somebody switches the hanging server off and on.
             let off = is_due(self.off_at).map_or(back, |off| off.min(back));
-            self.goes_off(off);
+            self.power_off(off);
             self.back_at = None;
             self.powered = true;
             self.on_at = back;
             self.started = false;
             self.hung = false;
-            self.cut = None;
+            self.partition = None;
         }
         if let Some(off) = is_due(self.off_at) {
-            self.goes_off(off);
+            self.power_off(off);
         }
-        let beats = self.is_up(now) && !self.hung && self.cut.is_none();
+        let beats = self.is_up(now) && !self.hung && self.partition.is_none();
         self.started |= beats;
         self.beats_since = self.beats_since.filter(|_| beats).or_else(|| beats.then_some(now));
-        let round = now - now % ROUND;
+        let round = now - now % HEARTBEAT_ROUND;
         if self.beats_since.is_some_and(|since| since <= round) {
             self.heartbeat = round;
         }

@@ -18,31 +18,31 @@ use crate::data::redfish_map;
 /// How old a member's last heartbeat is when the cluster reports the member as Offline.
 pub(crate) const OFFLINE_AFTER: u64 = 20_000;
 /// How long healthy members are wrongly listed as Offline after the Incus database leader changes.
-const FALSE_PICTURE: u64 = 3_000;
+const FALSE_OFFLINE_FOR: u64 = 3_000;
 
 /// Properties of the whole site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Traits {
+pub(crate) struct Capabilities {
     /// Whether workers can reach the members' own addresses.
-    pub(crate) asks_members: bool,
+    pub(crate) probes_members: bool,
     /// Whether members report their hardware UUIDs.
-    pub(crate) tells_hardware: bool,
+    pub(crate) reports_hardware: bool,
     /// Whether the cluster reports last heartbeats.
-    pub(crate) tells_heartbeats: bool,
+    pub(crate) reports_heartbeats: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Site {
     pub(crate) servers: Vec<Server>,
-    pub(crate) traits: Traits,
+    pub(crate) capabilities: Capabilities,
     /// Two members whose map entries are swapped.
-    pub(crate) exchanged: Option<(usize, usize)>,
+    pub(crate) swapped: Option<(usize, usize)>,
     /// The time until which a member with a wrong clock may list all other members as Offline.
     pub(crate) skewed_until: u64,
     /// The time until which the cluster's API does not answer.
     pub(crate) mute_until: u64,
     /// The time until which no second member list is available.
-    pub(crate) alone_until: u64,
+    pub(crate) single_view_until: u64,
     /// When all members lost power.
     pub(crate) outage_at: Option<u64>,
     /// The index of the Incus database leader, and the time when it took over.
@@ -71,19 +71,19 @@ impl Site {
             Server::new(i, bmc, rng.range(40_000..280_000))
         });
         let servers = servers.collect();
-        let traits = Traits {
-            asks_members: clean || !rng.once_in(6),
-            tells_hardware: clean || !rng.once_in(3),
-            tells_heartbeats: clean || !rng.once_in(8),
+        let capabilities = Capabilities {
+            probes_members: clean || !rng.once_in(6),
+            reports_hardware: clean || !rng.once_in(3),
+            reports_heartbeats: clean || !rng.once_in(8),
         };
-        let exchanged = (!clean && rng.once_in(8)).then(|| (rng.index(members), rng.index(members)));
+        let swapped = (!clean && rng.once_in(8)).then(|| (rng.index(members), rng.index(members)));
         let mut site = Self {
             servers,
-            traits,
-            exchanged: exchanged.filter(|(a, b)| a != b),
+            capabilities,
+            swapped: swapped.filter(|(a, b)| a != b),
             skewed_until: 0,
             mute_until: 0,
-            alone_until: 0,
+            single_view_until: 0,
             outage_at: None,
             leader: (0, 0),
             map: MapState::Invalid,
@@ -94,8 +94,8 @@ impl Site {
     }
 
     /// Returns the index of the server that is actually controlled by the BMC mapped to member `n`.
-    pub(crate) fn behind(&self, n: usize) -> usize {
-        match self.exchanged {
+    pub(crate) fn controlled_server(&self, n: usize) -> usize {
+        match self.swapped {
             Some((a, b)) if n == a => b,
             Some((a, b)) if n == b => a,
             _ => n,
@@ -105,13 +105,13 @@ impl Site {
     /// Creates another version of the same valid map.
     pub(crate) fn edit_map(&mut self) {
         let names: Vec<_> = self.servers.iter().map(|server| server.name.clone()).collect();
-        let owners: Vec<_> = (0..names.len()).map(|n| self.behind(n) as u8).collect();
+        let owners: Vec<_> = (0..names.len()).map(|n| self.controlled_server(n) as u8).collect();
         self.edits += 1;
         self.map = redfish_map(&names, &owners, self.edits);
     }
 
-    pub(crate) fn settle(&mut self, now: u64) {
-        self.servers.iter_mut().for_each(|server| server.settle(now));
+    pub(crate) fn advance_to(&mut self, now: u64) {
+        self.servers.iter_mut().for_each(|server| server.advance_to(now));
         if self.servers[self.leader.0].beats_since.is_none()
             && let Some(next) = self.servers.iter().position(|server| server.beats_since.is_some())
         {
@@ -126,7 +126,7 @@ impl Site {
     /// The status that the cluster reports for server `n`.
     pub(crate) fn status(&self, n: usize, now: u64) -> ListedStatus {
         let server = &self.servers[n];
-        let is_false = now < self.leader.1 + FALSE_PICTURE && self.leader.1 > 0 && n % 2 == 1;
+        let is_false = now < self.leader.1 + FALSE_OFFLINE_FOR && self.leader.1 > 0 && n % 2 == 1;
         match server.evacuated {
             true => ListedStatus::from_word("Evacuated"),
             false if is_false || now > server.heartbeat + OFFLINE_AFTER => ListedStatus::Offline,
@@ -137,9 +137,9 @@ impl Site {
     fn listed(&self, n: usize, now: u64, skewed: bool) -> ListedMember {
         let status = if skewed { ListedStatus::Offline } else { self.status(n, now) };
         let heartbeat = self.servers[n].heartbeat;
-        let told = status == ListedStatus::Offline && self.traits.tells_heartbeats;
+        let is_reported = status == ListedStatus::Offline && self.capabilities.reports_heartbeats;
         ListedMember {
-            heartbeat: told.then(|| LastHeartbeat {
+            heartbeat: is_reported.then(|| LastHeartbeat {
                 at: HeartbeatTime((heartbeat / 1_000) as i64),
                 ago: ms(now - heartbeat),
             }),
@@ -147,10 +147,10 @@ impl Site {
         }
     }
 
-    /// Returns the two member lists for a request that was sent at `asked` and is answered at `now`.
+    /// Returns the two member lists for a request that was sent at `requested_at` and is answered at `now`.
     pub(crate) fn views(
         &self,
-        asked: BootTime,
+        requested_at: BootTime,
         now: u64,
         rng: &mut Rng,
     ) -> (Result<ClusterView, ViewError>, SecondView, Healing) {
@@ -163,11 +163,11 @@ impl Site {
         let leader = self.servers[self.leader.0].name.clone();
         let first = healthy[rng.index(healthy.len())];
         let skewed = now < self.skewed_until;
-        let list = |by: usize, skewed: bool| {
-            let listed = all.clone().map(|n| self.listed(n, now, skewed && n != by)).collect();
-            ClusterView::new(asked, self.servers[by].name.clone(), Some(leader.clone()), listed)
+        let list = |responder: usize, skewed: bool| {
+            let listed = all.clone().map(|n| self.listed(n, now, skewed && n != responder)).collect();
+            ClusterView::new(requested_at, self.servers[responder].name.clone(), Some(leader.clone()), listed)
         };
-        let second = healthy.iter().find(|n| **n != first && now >= self.alone_until);
+        let second = healthy.iter().find(|n| **n != first && now >= self.single_view_until);
         let second = second.and_then(|n| list(*n, false).ok()).map_or(SecondView::Missing, SecondView::Seen);
         (list(first, skewed), second, Healing::Off)
     }
@@ -181,11 +181,11 @@ impl Site {
         let report = |(n, server): (usize, &Server)| {
             let answers = server.answers(now);
             let hardware =
-                answers && self.traits.tells_hardware && self.status(n, now) == ListedStatus::Online;
+                answers && self.capabilities.reports_hardware && self.status(n, now) == ListedStatus::Online;
             let report = MemberReport {
-                answers: self.traits.asks_members.then_some(answers),
+                answers: self.capabilities.probes_members.then_some(answers),
                 hardware: if hardware { OwnUuid::Is(server.hardware) } else { OwnUuid::Unread },
-                up_for: answers.then(|| ms(now + LONG_BEFORE - server.up_since())),
+                up_for: answers.then(|| ms(now + INITIAL_UPTIME - server.up_since())),
             };
             (server.name.clone(), report)
         };
@@ -194,13 +194,13 @@ impl Site {
 }
 
 /// The uptime of all servers at the start of a simulation run.
-const LONG_BEFORE: u64 = 1_000_000_000;
+const INITIAL_UPTIME: u64 = 1_000_000_000;
 
 impl Server {
-    /// When the server's operating system started, on a clock that is `LONG_BEFORE` ahead of the simulated
+    /// When the server's operating system started, on a clock that is `INITIAL_UPTIME` ahead of the simulated
     /// time.
     fn up_since(&self) -> u64 {
-        if self.on_at == 0 { 0 } else { LONG_BEFORE + self.on_at + self.boots_for / 2 }
+        if self.on_at == 0 { 0 } else { INITIAL_UPTIME + self.on_at + self.boot_duration / 2 }
     }
 }
 

@@ -14,9 +14,9 @@ fn settings() -> Settings {
 /// time.
 fn fenced(runs: fn(u64) -> bool) -> Rig {
     let mut rig = Rig::new(3);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.answers = Some(Box::new(move |rig, member, _| {
-        let sent = rig.calls.iter().rfind(|call| call.what == "send" && call.member == member);
+        let sent = rig.calls.iter().rfind(|call| call.kind == "send" && call.member == member);
         let is_on = sent.is_none_or(|call| runs(rig.now) && !runs(call.at));
         (0, power(member, if is_on { PowerState::On } else { PowerState::Off }))
     }));
@@ -27,7 +27,7 @@ fn fenced(runs: fn(u64) -> bool) -> Rig {
 }
 
 /// Simulates 44 s without a leader, then elects a new leader.
-fn nobody_leads(rig: &mut Rig) {
+fn run_without_leader(rig: &mut Rig) {
     rig.now += 44_000;
     rig.elect(settings());
 }
@@ -48,24 +48,24 @@ fn may_recover_from(rig: &mut Rig, end: u64) -> Option<u64> {
 #[test]
 fn a_member_that_was_not_back_stays_proven_off() {
     let mut rig = fenced(|_| false);
-    nobody_leads(&mut rig);
+    run_without_leader(&mut rig);
     let elected = rig.now;
     let from = may_recover_from(&mut rig, elected + 60_000).unwrap();
     assert!(from - elected <= 6_000, "one reading of its BMC later: {from}");
     assert_eq!(rig.store.members[&rig.names[0]].incarnation.0, 1);
-    assert_eq!(rig.times("send").len(), 1);
+    assert_eq!(rig.call_times("send").len(), 1);
 }
 
 #[test]
 fn a_member_that_was_back_unseen_needs_a_new_proof() {
     // The member returns at 50 s and gets an instance. At 70 s it is cut off but keeps running.
     let mut rig = fenced(|now| now >= 50_000);
-    nobody_leads(&mut rig);
+    run_without_leader(&mut rig);
     rig.server(0).last_heartbeat = START + 70_000;
     let elected = rig.now;
     let from = may_recover_from(&mut rig, elected + 120_000).unwrap();
-    assert_eq!(rig.times("send").len(), 2, "switched off again, because it was back in between");
-    assert!(from > *rig.times("send").last().unwrap());
+    assert_eq!(rig.call_times("send").len(), 2, "switched off again, because it was back in between");
+    assert!(from > *rig.call_times("send").last().unwrap());
     assert!(from - elected >= 30_000, "not before the grace: {from}");
     assert_eq!(rig.store.members[&rig.names[0]].incarnation.0, 2);
 }
@@ -73,28 +73,28 @@ fn a_member_that_was_back_unseen_needs_a_new_proof() {
 #[test]
 fn without_a_readable_heartbeat_only_the_leader_that_watched_relies_on_the_proof() {
     let mut rig = fenced(|_| false);
-    rig.server(0).is_mute = true;
+    rig.server(0).hides_heartbeat = true;
     rig.run(60_000);
     assert!(rig.supervisor.may_recover(rig.boot(), &rig.names[0].clone()), "it has watched since the proof");
-    nobody_leads(&mut rig);
+    run_without_leader(&mut rig);
     let elected = rig.now;
     let from = may_recover_from(&mut rig, elected + 200_000).unwrap();
     // No leader saw the member Online, so a second power-off is still blocked for ten minutes. Instead, two
     // Off readings a minute apart prove it off.
-    assert_eq!(rig.times("send").len(), 1);
+    assert_eq!(rig.call_times("send").len(), 1);
     assert!((90_000..100_000).contains(&(from - elected)), "{from}");
 }
 
 #[test]
 fn a_boot_that_nobody_saw_is_not_cut_short() {
     // A person switches the server on at 60 s. It is still booting, so the cluster has seen no new heartbeat.
-    for is_mute in [false, true] {
+    for hides_heartbeat in [false, true] {
         let mut rig = fenced(|now| now >= 60_000);
-        rig.server(0).is_mute = is_mute;
-        nobody_leads(&mut rig);
+        rig.server(0).hides_heartbeat = hides_heartbeat;
+        run_without_leader(&mut rig);
         let elected = rig.now;
-        assert_eq!(may_recover_from(&mut rig, elected + 1_000_000), None, "mute: {is_mute}");
-        assert_eq!(rig.times("send").len(), 1, "mute: {is_mute}");
+        assert_eq!(may_recover_from(&mut rig, elected + 1_000_000), None, "mute: {hides_heartbeat}");
+        assert_eq!(rig.call_times("send").len(), 1, "mute: {hides_heartbeat}");
     }
 }
 

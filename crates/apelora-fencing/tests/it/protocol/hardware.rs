@@ -16,14 +16,14 @@ use crate::data::{redfish_map, uuid};
 ///
 /// Member `i` reports the hardware UUID of server `reported[i]`.
 fn rig(mapped: [u8; 3], reported: [Option<u8>; 3], settings: Settings) -> Rig {
-    let mut rig = Rig::with(3, settings);
+    let mut rig = Rig::with_settings(3, settings);
     rig.map = redfish_map(&rig.names, &mapped, 0);
     for (m, server) in reported.into_iter().enumerate() {
         rig.server(m).hardware = server.map_or(OwnUuid::Missing, |server| OwnUuid::Is(uuid(server)));
     }
     rig.answers = Some(Box::new(move |rig, member, _| {
         let m = rig.names.iter().position(|name| name.as_str() == member).unwrap();
-        let off = rig.calls.iter().any(|call| call.what == "send" && call.member == member);
+        let off = rig.calls.iter().any(|call| call.kind == "send" && call.member == member);
         let power = if off { PowerState::Off } else { PowerState::On };
         let identity = RawIdentity::Text(uuid(mapped[m]).to_string());
         (0, Ok(Reported { identity, power, detail: String::new() }))
@@ -34,7 +34,7 @@ fn rig(mapped: [u8; 3], reported: [Option<u8>; 3], settings: Settings) -> Rig {
 /// Makes `m000` fail after it has reported its hardware UUID, then simulates eleven minutes.
 fn fail(rig: &mut Rig) {
     rig.run(6_000);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.run(660_000);
 }
 
@@ -50,7 +50,11 @@ fn the_mapped_hardware_is_switched_off() {
 fn exchanged_entries_are_neither_sent_to_nor_believed() {
     let mut rig = rig([2, 1, 3], [Some(1), Some(2), Some(3)], Settings::default());
     fail(&mut rig);
-    assert!(rig.times("send").is_empty() && rig.times("intent").is_empty() && rig.times("read").is_empty());
+    assert!(
+        rig.call_times("send").is_empty()
+            && rig.call_times("intent").is_empty()
+            && rig.call_times("read").is_empty()
+    );
     let reasons = |m: usize| rig.supervisor.decision().unwrap().verdicts[m].reasons();
     assert!((0..2).all(|m| reasons(m).contains(&ReasonCode::HardwareMismatch)));
     assert!(!reasons(2).contains(&ReasonCode::HardwareMismatch), "the third entry is right");
@@ -62,7 +66,7 @@ fn exchanged_entries_are_neither_sent_to_nor_believed() {
 fn exchanged_entries_are_found_by_the_neighbour_alone() {
     let mut rig = rig([2, 1, 3], [None, Some(2), Some(3)], Settings::default());
     fail(&mut rig);
-    assert!(rig.times("send").is_empty() && rig.times("read").is_empty());
+    assert!(rig.call_times("send").is_empty() && rig.call_times("read").is_empty());
     assert_eq!(rig.supervisor.world().unwrap().members[0].hardware, HardwareMatch::Different);
 }
 
@@ -107,9 +111,9 @@ fn a_member_on_other_hardware_is_another_member() {
     let name = rig.names[0].clone();
     let row = &rig.store.members[&name];
     assert_eq!((row.incarnation.0, row.online, row.hardware), (2, true, Some(uuid(9))));
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.run(100_000);
-    assert!(rig.times("send").is_empty(), "the map still names the old server");
+    assert!(rig.call_times("send").is_empty(), "the map still names the old server");
     rig.map = redfish_map(&rig.names, &[9, 2, 3], 0);
     rig.answers = Some(Box::new(|_, _, _| {
         let identity = RawIdentity::Text(uuid(9).to_string());
@@ -165,17 +169,17 @@ fn the_intent_compares_the_hardware_for_the_last_time() {
         }
     }));
     fail(&mut rig);
-    assert_eq!(rig.times("intent").len(), 1);
-    assert!(rig.store.records.is_empty() && rig.times("open").is_empty());
+    assert_eq!(rig.call_times("intent").len(), 1);
+    assert!(rig.store.records.is_empty() && rig.call_times("open").is_empty());
 }
 
 /// Switches `m000` off while `m001` has long been evacuated and silent.
 fn with_silent_neighbour(reported: [Option<u8>; 3]) -> Rig {
     let mut rig = rig([1, 2, 3], reported, Settings { single_view: true, ..Settings::default() });
     rig.run(6_000);
-    rig.set(1, "Evacuated");
+    rig.set_status(1, "Evacuated");
     rig.run(100_000);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.run(200_000);
     assert!(rig.is_fenced(0));
     rig
@@ -192,7 +196,7 @@ fn an_off_that_may_be_the_neighbours_restarts_nothing_until_the_neighbour_runs()
     rig.elect(Settings::default());
     rig.run(1_000_000);
     assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())), "also for a later leader");
-    rig.set(1, "Online");
+    rig.set_status(1, "Online");
     rig.run(1_080_000);
     assert_eq!(obstacle(&rig), None);
 }
@@ -211,7 +215,7 @@ fn the_return_of_the_neighbour_does_not_make_an_old_off_count() {
         (0, Err(BmcError { reason: ReasonCode::BmcUnreachable, transient: true, detail: String::new() }))
     }));
     rig.run(230_000);
-    rig.set(1, "Online");
+    rig.set_status(1, "Online");
     rig.run(400_000);
     assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
 }
@@ -227,9 +231,9 @@ fn a_neighbour_with_a_wrong_entry_may_be_swapped_too() {
 #[test]
 fn restarts_wait_until_the_cluster_could_have_noticed_that_an_unreachable_neighbour_is_off() {
     let mut rig = rig([1, 2, 3], [None; 3], Settings::default());
-    rig.server(1).is_unasked = true;
+    rig.server(1).is_unprobed = true;
     rig.run(6_000);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.run(90_000);
     assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
     rig.run(130_000);

@@ -6,61 +6,61 @@ use apelora_fencing::proof::PowerState;
 use apelora_fencing::supervisor::Settings;
 use apelora_fencing::write::{AuditAction, CommitError};
 
-use super::course::{failed, on_until_sent};
+use super::course::{on_until_sent, with_failed_member};
 use super::rig::{Rig, power};
 use crate::data::lab_map;
 
 #[test]
 fn a_record_of_a_dead_leader_is_read_to_its_end() {
     let dead_leader = |sent: bool| {
-        let mut rig = failed(|_, _| PowerState::On);
+        let mut rig = with_failed_member(|_, _| PowerState::On);
         if !sent {
             rig.answers = Some(Box::new(|_, member, _| (1_000_000, power(member, PowerState::On))));
-            rig.fates.push_back(("permit", CommitError::Unavailable, false));
-            rig.fates.push_back(("final", CommitError::Unavailable, false));
+            rig.commit_failures.push_back(("permit", CommitError::Unavailable, false));
+            rig.commit_failures.push_back(("final", CommitError::Unavailable, false));
         }
         rig.run(31_000);
         assert!(rig.store.records[0].status.is_open());
         rig.calls.clear();
-        rig.fates.clear();
+        rig.commit_failures.clear();
         rig
     };
-    for (word, end) in [
+    for (power_state, end) in [
         (PowerState::Off, ("success", ReasonCode::PoweredOff, true)),
         (PowerState::On, ("failed", ReasonCode::LeaderChanged, true)),
     ] {
         let mut rig = dead_leader(true);
-        rig.answers = Some(Box::new(move |_, member, _| (0, power(member, word))));
+        rig.answers = Some(Box::new(move |_, member, _| (0, power(member, power_state))));
         rig.elect(Settings { allow_lab: true, ..Settings::default() });
         let elected = rig.now;
         rig.run(elected + 4_999);
-        assert!(rig.times("adopt").is_empty(), "one margin first");
+        assert!(rig.call_times("adopt").is_empty(), "one margin first");
         rig.run(elected + 130_000);
-        assert_eq!(rig.ends()[0], end, "{word:?}");
-        assert!(rig.times("send").is_empty(), "an adopted record is only read");
-        let took = rig.times("final")[0] - rig.times("adopt")[0];
-        assert_eq!(took, if word == PowerState::Off { 60_000 } else { 59_000 });
+        assert_eq!(rig.closed_records()[0], end, "{power_state:?}");
+        assert!(rig.call_times("send").is_empty(), "an adopted record is only read");
+        let took = rig.call_times("final")[0] - rig.call_times("adopt")[0];
+        assert_eq!(took, if power_state == PowerState::Off { 60_000 } else { 59_000 });
     }
     let mut rig = dead_leader(false);
     rig.elect(Settings { allow_lab: true, ..Settings::default() });
     rig.run(45_000);
-    assert_eq!(rig.ends()[0], ("refused", ReasonCode::LeaderChanged, false));
+    assert_eq!(rig.closed_records()[0], ("refused", ReasonCode::LeaderChanged, false));
     assert_eq!(rig.store.records[0].send_at, None);
 }
 
 #[test]
 fn an_adopted_record_from_another_map_is_closed() {
-    let mut rig = failed(|_, _| PowerState::On);
+    let mut rig = with_failed_member(|_, _| PowerState::On);
     rig.run(31_000);
     rig.map = lab_map(&rig.names, 1);
     rig.elect(Settings { allow_lab: true, ..Settings::default() });
     rig.run(40_000);
-    assert_eq!(rig.ends()[0], ("failed", ReasonCode::MappingChanged, true));
+    assert_eq!(rig.closed_records()[0], ("failed", ReasonCode::MappingChanged, true));
 }
 
 #[test]
 fn the_lease_ends_the_role() {
-    let mut rig = failed(|_, _| PowerState::On);
+    let mut rig = with_failed_member(|_, _| PowerState::On);
     rig.renews = false;
     rig.run(24_999);
     assert_eq!(rig.stepped_down, None);
@@ -74,38 +74,40 @@ fn the_lease_ends_the_role() {
 #[test]
 fn a_short_lease_is_renewed_before_the_permit() {
     // The lease is renewed at 10 s and then only on request, so five seconds are left at 30 s.
-    let mut rig = failed(on_until_sent(0));
+    let mut rig = with_failed_member(on_until_sent(0));
     rig.run(10_001);
     rig.renews = false;
     rig.run(14_999);
-    rig.set(0, "Online");
+    rig.set_status(0, "Online");
     rig.run(15_001);
-    assert!(rig.times("renew").is_empty());
+    assert!(rig.call_times("renew").is_empty());
     // If too little of the lease is left for permit and request, it is renewed when the intent is written.
-    let mut rig = failed(on_until_sent(0));
-    rig.renewal_every = 12_000;
+    let mut rig = with_failed_member(on_until_sent(0));
+    rig.renewal_interval = 12_000;
     rig.run(45_000);
-    assert_eq!(rig.times("renew"), [30_000]);
-    assert_eq!(rig.ends(), [("success", ReasonCode::PoweredOff, true)]);
+    assert_eq!(rig.call_times("renew"), [30_000]);
+    assert_eq!(rig.closed_records(), [("success", ReasonCode::PoweredOff, true)]);
 }
 
 #[test]
 fn a_write_of_a_deposed_leader_ends_the_role() {
-    let mut rig = failed(|_, _| PowerState::On);
+    let mut rig = with_failed_member(|_, _| PowerState::On);
     rig.run(21_000);
     rig.store.lease.epoch.0 += 1;
     rig.run(31_000);
     assert_eq!(rig.stepped_down, Some(StepDownCause::Deposed));
-    assert!(rig.times("send").is_empty());
+    assert!(rig.call_times("send").is_empty());
     assert!(rig.audit.iter().all(|(_, r)| r.action != AuditAction::PowerOff));
 }
 
 #[test]
 fn the_own_host_offline_ends_the_role() {
-    let mut rig =
-        Rig::with(3, Settings { own_host: Some("m000".into()), allow_lab: true, ..Settings::default() });
+    let mut rig = Rig::with_settings(
+        3,
+        Settings { own_host: Some("m000".into()), allow_lab: true, ..Settings::default() },
+    );
     rig.run(10_000);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.run(20_000);
     assert_eq!(rig.stepped_down, Some(StepDownCause::OwnHostOffline));
 }

@@ -6,17 +6,17 @@ use apelora_fencing::record::Boot;
 use apelora_fencing::supervisor::{Obstacle, Settings};
 use apelora_fencing::write::{AuditAction, Write};
 
-use super::rig::{Rig, power, trouble};
+use super::rig::{Rig, bmc_error, power};
 
 /// Creates three members, with `m000` Offline.
 ///
-/// `word` returns the power state of `m000`, given the current time and the time since the power-off request.
-fn failed(word: impl Fn(u64, Option<u64>) -> PowerState + 'static) -> Rig {
+/// `power_state` returns the power state of `m000`, given the current time and the time since the power-off request.
+fn with_failed_member(power_state: impl Fn(u64, Option<u64>) -> PowerState + 'static) -> Rig {
     let mut rig = Rig::new(3);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.answers = Some(Box::new(move |rig, member, _| {
-        let sent = rig.times("send").last().map(|at| rig.now - at);
-        (0, power(member, word(rig.now, sent)))
+        let sent = rig.call_times("send").last().map(|at| rig.now - at);
+        (0, power(member, power_state(rig.now, sent)))
     }));
     rig
 }
@@ -25,32 +25,32 @@ fn failed(word: impl Fn(u64, Option<u64>) -> PowerState + 'static) -> Rig {
 fn a_bmc_that_reads_off_after_its_own_restart_proves_nothing_by_that() {
     // The BMC falsely reads Off until 55 s. It really switches the server off three seconds after the
     // request.
-    let mut rig = failed(|now, sent| match sent {
+    let mut rig = with_failed_member(|now, sent| match sent {
         Some(3_000..) => PowerState::Off,
         _ if now < 30_100 => PowerState::Off,
         _ => PowerState::On,
     });
     rig.run(60_000);
-    assert_eq!(rig.ends(), [("success", ReasonCode::AlreadyOff, true)]);
-    let sent = rig.times("send")[0];
-    assert!(rig.times("final")[0] - sent >= 4_000, "two readings after it really went off");
+    assert_eq!(rig.closed_records(), [("success", ReasonCode::AlreadyOff, true)]);
+    let sent = rig.call_times("send")[0];
+    assert!(rig.call_times("final")[0] - sent >= 4_000, "two readings after it really went off");
 }
 
 #[test]
 fn a_bmc_that_cannot_switch_but_reads_is_proven_by_watching() {
-    let mut rig = failed(|_, _| PowerState::Off);
+    let mut rig = with_failed_member(|_, _| PowerState::Off);
     rig.send = SendAnswer::NotSent(ReasonCode::ResetNotOffered);
     rig.run(100_000);
-    assert_eq!(rig.ends(), [("refused", ReasonCode::ResetNotOffered, false)]);
+    assert_eq!(rig.closed_records(), [("refused", ReasonCode::ResetNotOffered, false)]);
     assert!(rig.is_fenced(0));
-    let first = rig.times("read").into_iter().find(|at| *at > rig.times("final")[0]).unwrap();
-    assert!(rig.times("proof")[0] - first >= 60_000, "two readings a minute apart");
-    assert_eq!(rig.times("send").len(), 1, "it is not asked again");
+    let first = rig.call_times("read").into_iter().find(|at| *at > rig.call_times("final")[0]).unwrap();
+    assert!(rig.call_times("proof")[0] - first >= 60_000, "two readings a minute apart");
+    assert_eq!(rig.call_times("send").len(), 1, "it is not asked again");
 }
 
 #[test]
 fn watching_proves_nothing_while_the_member_answers() {
-    let mut rig = failed(|_, _| PowerState::Off);
+    let mut rig = with_failed_member(|_, _| PowerState::Off);
     let name = rig.names[0].clone();
     rig.store.set_held(&name, true);
     rig.server(0).answers = Some(true);
@@ -59,24 +59,24 @@ fn watching_proves_nothing_while_the_member_answers() {
     rig.server(0).answers = None;
     rig.run(420_000);
     assert!(rig.is_fenced(0));
-    assert!(rig.times("proof")[0] >= 360_000, "the minute begins with its silence");
+    assert!(rig.call_times("proof")[0] >= 360_000, "the minute begins with its silence");
 }
 
 #[test]
 fn a_dead_leaders_record_is_no_proof_while_the_member_answers() {
-    let mut rig = failed(|_, _| PowerState::Off);
+    let mut rig = with_failed_member(|_, _| PowerState::Off);
     rig.run(30_500);
-    assert_eq!(rig.times("send").len(), 1);
+    assert_eq!(rig.call_times("send").len(), 1);
     rig.server(0).answers = Some(true);
     rig.elect(Settings { allow_lab: true, ..Settings::default() });
     rig.run(200_000);
     assert!(!rig.is_fenced(0));
-    assert_eq!(rig.ends()[0].0, "failed");
+    assert_eq!(rig.closed_records()[0].0, "failed");
 }
 
 #[test]
 fn an_on_ends_the_proof_although_restarts_build_on_it() {
-    let mut rig = failed(|now, sent| match sent {
+    let mut rig = with_failed_member(|now, sent| match sent {
         Some(_) if now < 50_000 => PowerState::Off,
         _ => PowerState::On,
     });
@@ -99,7 +99,9 @@ fn an_on_ends_the_proof_although_restarts_build_on_it() {
 fn an_on_ends_a_confirmation_unless_it_was_given_in_spite_of_it() {
     for (although_it_reads_on, was_off) in [(true, false), (true, true), (false, false), (false, true)] {
         let mut rig =
-            failed(move |now, _| if was_off && now < 80_000 { PowerState::Off } else { PowerState::On });
+            with_failed_member(
+                move |now, _| if was_off && now < 80_000 { PowerState::Off } else { PowerState::On },
+            );
         rig.run(6_000);
         let name = rig.names[0].clone();
         let now = rig.db();
@@ -117,9 +119,9 @@ fn an_on_ends_a_confirmation_unless_it_was_given_in_spite_of_it() {
 
 #[test]
 fn a_bmc_that_is_gone_ends_no_proof() {
-    let mut rig = failed(|_, sent| if sent.is_some() { PowerState::Off } else { PowerState::On });
+    let mut rig = with_failed_member(|_, sent| if sent.is_some() { PowerState::Off } else { PowerState::On });
     rig.run(40_000);
-    rig.answers = Some(Box::new(|_, _, _| (0, trouble(ReasonCode::BmcUnreachable, true))));
+    rig.answers = Some(Box::new(|_, _, _| (0, bmc_error(ReasonCode::BmcUnreachable, true))));
     rig.run(300_000);
     assert!(rig.is_fenced(0) && rig.supervisor.may_recover(rig.boot(), &rig.names[0].clone()));
 }

@@ -8,23 +8,23 @@ use apelora_fencing::supervisor::Settings;
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{MemberName, ReasonCode};
 
-use super::rig::{Rig, power, trouble};
+use super::rig::{Rig, bmc_error, power};
 
 /// Half of the members are Offline, so no power-off is allowed.
-fn half_dead(members: usize, word: PowerState) -> Rig {
+fn half_dead(members: usize, power_state: PowerState) -> Rig {
     let mut rig = Rig::new(members);
-    (0..members / 2).for_each(|m| rig.set(m, "Offline"));
+    (0..members / 2).for_each(|m| rig.set_status(m, "Offline"));
     rig.answers = Some(Box::new(move |rig, member, _| {
         let offline =
             rig.names.iter().position(|n| n.as_str() == member).is_some_and(|m| m < rig.names.len() / 2);
-        (0, power(member, if offline { word } else { PowerState::On }))
+        (0, power(member, if offline { power_state } else { PowerState::On }))
     }));
     rig
 }
 
 fn reads_of(rig: &Rig, member: usize) -> Vec<u64> {
     let name = rig.names[member].as_str();
-    rig.calls.iter().filter(|c| c.what == "read" && c.member == name).map(|c| c.at).collect()
+    rig.calls.iter().filter(|c| c.kind == "read" && c.member == name).map(|c| c.at).collect()
 }
 
 #[test]
@@ -36,24 +36,24 @@ fn half_a_rack_without_power_is_proven_by_reading() {
         let watched: Vec<_> = reads_of(&rig, m).into_iter().filter(|t| *t >= 30_000).collect();
         assert_eq!(watched[1] - watched[0], 10_000, "an On in between would be seen");
     }
-    assert!(rig.times("send").is_empty() && rig.times("intent").is_empty());
-    let proofs = rig.times("proof");
+    assert!(rig.call_times("send").is_empty() && rig.call_times("intent").is_empty());
+    let proofs = rig.call_times("proof");
     assert!(proofs.iter().all(|t| (90_000..91_000).contains(t)), "two readings a minute apart: {proofs:?}");
 }
 
 #[test]
 fn a_watched_member_that_runs_is_proven_nothing() {
-    for word in [PowerState::On, PowerState::PoweringOff, PowerState::Unknown] {
-        let mut rig = half_dead(4, word);
+    for power_state in [PowerState::On, PowerState::PoweringOff, PowerState::Unknown] {
+        let mut rig = half_dead(4, power_state);
         rig.run(400_000);
-        assert!(!rig.is_fenced(0) && rig.times("send").is_empty(), "{word:?}");
+        assert!(!rig.is_fenced(0) && rig.call_times("send").is_empty(), "{power_state:?}");
     }
     // A failed reading restarts the one-minute wait between the two Off readings.
     let mut rig = half_dead(2, PowerState::Off);
     rig.answers = Some(Box::new(|rig, member, _| {
         let fails = (75_000..85_000).contains(&rig.now);
         let result =
-            if fails { trouble(ReasonCode::BmcUnreachable, true) } else { power(member, PowerState::Off) };
+            if fails { bmc_error(ReasonCode::BmcUnreachable, true) } else { power(member, PowerState::Off) };
         (0, result)
     }));
     rig.run(149_000);
@@ -67,11 +67,11 @@ fn at_most_eight_are_watched_at_once() {
     let mut rig = half_dead(40, PowerState::Off);
     rig.answers = Some(Box::new(|_, member, _| (3_000, power(member, PowerState::Off))));
     rig.run(200_000);
-    let from = rig.times("observed")[0];
+    let from = rig.call_times("observed")[0];
     let mut most = 0;
-    for read in rig.calls.iter().filter(|c| c.what == "read" && c.at > from + 30_000) {
+    for read in rig.calls.iter().filter(|c| c.kind == "read" && c.at > from + 30_000) {
         let name: Vec<_> = rig.names[..20].iter().map(MemberName::as_str).collect();
-        let together = rig.calls.iter().filter(|c| c.what == "read" && name.contains(&c.member.as_str()));
+        let together = rig.calls.iter().filter(|c| c.kind == "read" && name.contains(&c.member.as_str()));
         most = most.max(together.filter(|c| c.at <= read.at && c.at + 3_000 > read.at).count());
     }
     assert_eq!(most, 8);
@@ -82,32 +82,32 @@ fn at_most_eight_are_watched_at_once() {
 fn watching_delays_no_send() {
     // Two of five fail. The first is switched off; the second is watched meanwhile and switched off next.
     let mut rig = Rig::new(5);
-    rig.set(0, "Offline");
-    rig.set(1, "Offline");
+    rig.set_status(0, "Offline");
+    rig.set_status(1, "Offline");
     rig.answers = Some(Box::new(|rig, member, _| {
-        let sent = rig.calls.iter().any(|c| c.what == "send" && c.member == member);
+        let sent = rig.calls.iter().any(|c| c.kind == "send" && c.member == member);
         (0, power(member, if sent { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(50_000);
     assert!(!reads_of(&rig, 1).is_empty());
-    let first_end = rig.times("final")[0];
-    assert!(rig.times("intent")[1] - first_end <= 5_000);
+    let first_end = rig.call_times("final")[0];
+    assert!(rig.call_times("intent")[1] - first_end <= 5_000);
 }
 
 #[test]
 fn a_locked_member_is_watched_and_never_sent() {
     let mut rig = Rig::new(3);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     let name = rig.names[0].clone();
     rig.store.set_held(&name, true);
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::Off))));
     rig.run(110_000);
-    assert!(rig.is_fenced(0) && rig.times("intent").is_empty());
+    assert!(rig.is_fenced(0) && rig.call_times("intent").is_empty());
 }
 
 fn fenced_by_power() -> Rig {
     let mut rig = Rig::new(3);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::Off))));
     rig.run(70_000);
     assert!(rig.is_fenced(0));
@@ -136,7 +136,7 @@ fn a_proof_of_an_earlier_leader_is_read_once_more() {
     // A BMC that no longer answers does not contradict the proof.
     let mut rig = fenced_by_power();
     rig.elect(Settings { allow_lab: true, ..Settings::default() });
-    rig.answers = Some(Box::new(|_, _, _| (0, trouble(ReasonCode::BmcUnreachable, true))));
+    rig.answers = Some(Box::new(|_, _, _| (0, bmc_error(ReasonCode::BmcUnreachable, true))));
     rig.run(81_000);
     assert!(rig.is_fenced(0) && rig.supervisor.may_recover(rig.boot(), &rig.names[0].clone()));
 }
@@ -157,7 +157,7 @@ fn a_contradicted_proof_stops_recovery_before_the_next_pass() {
 #[test]
 fn a_restart_may_begin_at_once_and_not_after_a_return() {
     let mut rig = Rig::new(3);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::Off))));
     let name = rig.names[0].clone();
     while !rig.is_fenced(0) {
@@ -167,10 +167,10 @@ fn a_restart_may_begin_at_once_and_not_after_a_return() {
     }
     rig.run(rig.now + 6_000);
     assert!(rig.supervisor.may_recover(rig.boot(), &name));
-    rig.set(0, "Online");
+    rig.set_status(0, "Online");
     rig.run(rig.now + 6_000);
     assert!(!rig.supervisor.may_recover(rig.boot(), &name));
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.run(rig.now + 12_000);
     assert!(!rig.supervisor.may_recover(rig.boot(), &name), "the proof was about an earlier life");
     assert!(!rig.supervisor.may_recover(rig.boot(), &rig.names[1].clone()), "nobody proved anything");
@@ -209,7 +209,7 @@ fn recovery_needs_the_word_offline() {
         let mut rig = fenced_by_power();
         rig.run(81_000);
         let name = rig.names[0].clone();
-        rig.set(0, status);
+        rig.set_status(0, status);
         rig.run(86_000);
         assert_eq!(rig.supervisor.may_recover(rig.boot(), &name), may, "{status}");
     }
@@ -222,10 +222,10 @@ fn a_return_that_could_not_be_stored_stops_recovery_all_the_same() {
     let name = rig.names[0].clone();
     assert!(rig.supervisor.may_recover(rig.boot(), &name));
     rig.database = false;
-    rig.set(0, "Online");
+    rig.set_status(0, "Online");
     rig.run(86_000);
     assert!(!rig.supervisor.may_recover(rig.boot(), &name), "seen alive, not stored");
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.run(88_000);
     rig.database = true;
     rig.run(91_000);
@@ -235,31 +235,31 @@ fn a_return_that_could_not_be_stored_stops_recovery_all_the_same() {
 
 #[test]
 fn the_drill_reads_one_bmc_every_ten_seconds_and_all_within_a_quarter_of_an_hour() {
-    let mut rig = Rig::drilling(3);
+    let mut rig = Rig::with_drill(3);
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(100_000);
-    let reads = rig.times("read");
+    let reads = rig.call_times("read");
     assert!(reads.windows(2).all(|w| (10_000..15_000).contains(&(w[1] - w[0]))), "{reads:?}");
     assert!((0..3).all(|m| !reads_of(&rig, m).is_empty()));
 
-    let mut rig = Rig::drilling(150);
+    let mut rig = Rig::with_drill(150);
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(930_000);
     let unread = (0..150).filter(|m| reads_of(&rig, *m).is_empty()).count();
     assert_eq!(unread, 0);
-    assert!(rig.times("send").is_empty());
+    assert!(rig.call_times("send").is_empty());
 }
 
 #[test]
 fn only_news_of_the_drill_is_written() {
-    let mut rig = Rig::drilling(3);
+    let mut rig = Rig::with_drill(3);
     rig.answers = Some(Box::new(|rig, member, _| {
         (
             0,
             if rig.now < 200_000 {
                 power(member, PowerState::On)
             } else {
-                trouble(ReasonCode::Credential, false)
+                bmc_error(ReasonCode::Credential, false)
             },
         )
     }));
@@ -271,16 +271,17 @@ fn only_news_of_the_drill_is_written() {
 #[test]
 fn a_bmc_that_says_off_of_an_online_member_is_distrusted_after_two_minutes() {
     let distrusted = |off_until: u64, away_at: Option<u64>| {
-        let mut rig = Rig::drilling(3);
+        let mut rig = Rig::with_drill(3);
         rig.answers = Some(Box::new(move |rig, member, _| {
-            let word = if member == "m000" && rig.now < off_until { PowerState::Off } else { PowerState::On };
-            (0, power(member, word))
+            let power_state =
+                if member == "m000" && rig.now < off_until { PowerState::Off } else { PowerState::On };
+            (0, power(member, power_state))
         }));
         if let Some(at) = away_at {
             rig.run(at);
-            rig.set(0, "Evacuated");
+            rig.set_status(0, "Evacuated");
             rig.run(at + 6_000);
-            rig.set(0, "Online");
+            rig.set_status(0, "Online");
         }
         rig.run(200_000);
         let row = rig.audit.iter().find(|(_, r)| r.action == AuditAction::BmcDistrusted).map(|(at, _)| *at);
@@ -312,7 +313,7 @@ fn other_findings(rig: &Rig, from: u64) -> usize {
 
 #[test]
 fn a_new_leader_does_not_call_a_contradiction_good() {
-    let mut rig = Rig::drilling(3);
+    let mut rig = Rig::with_drill(3);
     rig.answers = Some(Box::new(|_, member, _| {
         (0, power(member, if member == "m000" { PowerState::Off } else { PowerState::On }))
     }));
@@ -329,7 +330,7 @@ fn a_new_leader_does_not_call_a_contradiction_good() {
 
 #[test]
 fn off_is_no_finding_while_the_cluster_cannot_be_read_and_good_once_the_member_is_away() {
-    let mut rig = Rig::drilling(3);
+    let mut rig = Rig::with_drill(3);
     rig.answers = Some(Box::new(|_, member, _| {
         (0, power(member, if member == "m000" { PowerState::Off } else { PowerState::On }))
     }));
@@ -339,7 +340,7 @@ fn off_is_no_finding_while_the_cluster_cannot_be_read_and_good_once_the_member_i
     assert!(reads_of(&rig, 0).len() > 2);
     assert_eq!((contradictions(&rig, 0).len(), other_findings(&rig, 0)), (0, 0));
     rig.view = Ok(());
-    rig.set(0, "Evacuated");
+    rig.set_status(0, "Evacuated");
     rig.run(260_000);
     assert_eq!((contradictions(&rig, 0).len(), other_findings(&rig, 0)), (0, 1));
 }
@@ -348,7 +349,7 @@ fn off_is_no_finding_while_the_cluster_cannot_be_read_and_good_once_the_member_i
 fn a_contradiction_that_outlives_a_persons_trust_is_found_again() {
     // With one member, its BMC is read every ten seconds; with three, they take turns.
     for members in [1, 3] {
-        let mut rig = Rig::drilling(members);
+        let mut rig = Rig::with_drill(members);
         rig.answers = Some(Box::new(|_, member, _| {
             (0, power(member, if member == "m000" { PowerState::Off } else { PowerState::On }))
         }));
@@ -367,10 +368,10 @@ fn a_contradiction_that_outlives_a_persons_trust_is_found_again() {
 
 #[test]
 fn the_latest_finding_is_written_when_the_database_answers_again() {
-    let mut rig = Rig::drilling(3);
+    let mut rig = Rig::with_drill(3);
     rig.answers = Some(Box::new(|rig, member, _| {
         let well = rig.now < 60_000 || rig.now > 100_000;
-        (0, if well { power(member, PowerState::On) } else { trouble(ReasonCode::Credential, false) })
+        (0, if well { power(member, PowerState::On) } else { bmc_error(ReasonCode::Credential, false) })
     }));
     rig.run(59_000);
     rig.database = false;
@@ -442,7 +443,7 @@ fn a_dead_lease_proves_with_an_attested_watchdog_and_not_without() {
     for watchdog in [true, false] {
         let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog };
         let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
-        let mut rig = Rig::with(2, Settings { leases: config, ..Settings::default() });
+        let mut rig = Rig::with_settings(2, Settings { leases: config, ..Settings::default() });
         rig.leases = leases;
         rig.run(30_000);
         assert_eq!(
@@ -450,7 +451,7 @@ fn a_dead_lease_proves_with_an_attested_watchdog_and_not_without() {
             1,
             "the lease is stored while the member is Online"
         );
-        rig.set(0, "Offline");
+        rig.set_status(0, "Offline");
         rig.run(180_000);
         assert!(!rig.is_fenced(0), "dead since 161 s, and twice a renewal apart");
         rig.run(200_000);
@@ -458,7 +459,7 @@ fn a_dead_lease_proves_with_an_attested_watchdog_and_not_without() {
         let kind = rig.store.members[&rig.names[0]].proof.map(|p| p.kind);
         assert_eq!(kind, watchdog.then_some(ProofKind::LeaseDead));
         // The BMC is neither read nor sent a power-off.
-        assert!(rig.times("send").is_empty() && rig.times("read").is_empty());
+        assert!(rig.call_times("send").is_empty() && rig.call_times("read").is_empty());
     }
 }
 
@@ -467,13 +468,13 @@ fn a_dead_lease_proves_with_an_attested_watchdog_and_not_without() {
 fn a_lease_that_died_before_the_power_came_back_proves_nothing_during_the_boot() {
     let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog: true };
     let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
-    let mut rig = Rig::with(2, Settings { leases: config, allow_lab: true, ..Settings::default() });
+    let mut rig = Rig::with_settings(2, Settings { leases: config, allow_lab: true, ..Settings::default() });
     rig.leases = leases;
     rig.answers = Some(Box::new(|rig, member, _| {
         (0, power(member, if rig.now < 230_000 { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(30_000);
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.run(230_000);
     let proof = |rig: &Rig| rig.store.members[&rig.names[0]].proof.map(|proof| proof.kind);
     assert_eq!(proof(&rig), Some(ProofKind::PowerOff));
@@ -494,7 +495,7 @@ fn a_proof_that_could_not_be_stored_ends_with_an_on() {
     rig.run(85_000);
     rig.database = false;
     rig.run(103_000);
-    assert!(!rig.times("proof").is_empty());
+    assert!(!rig.call_times("proof").is_empty());
     rig.database = true;
     rig.run(130_000);
     assert!(!rig.audit.iter().any(|(_, r)| r.action == AuditAction::Fenced));
@@ -504,8 +505,8 @@ fn a_proof_that_could_not_be_stored_ends_with_an_on() {
 fn a_lease_that_was_never_seen_alive_proves_nothing() {
     let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog: true };
     let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
-    let mut rig = Rig::with(2, Settings { leases: config, ..Settings::default() });
-    rig.set(0, "Offline");
+    let mut rig = Rig::with_settings(2, Settings { leases: config, ..Settings::default() });
+    rig.set_status(0, "Offline");
     rig.run(200_000);
     rig.leases = leases;
     rig.run(300_000);

@@ -22,15 +22,15 @@ use super::server::Server;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) at: u64,
-    pub(crate) what: &'static str,
+    pub(crate) kind: &'static str,
     pub(crate) member: String,
 }
 
 /// A callback that returns the delay and the result of the n-th reading of a member's BMC.
-pub(crate) type Answers = Box<dyn FnMut(&Rig, &str, usize) -> (u64, Result<Reported, BmcError>)>;
+pub(crate) type ReadCallback = Box<dyn FnMut(&Rig, &str, usize) -> (u64, Result<Reported, BmcError>)>;
 
 /// A callback that can change the database before each commit. It receives the kind of write.
-pub(crate) type Before = Box<dyn FnMut(&mut MemoryStore, &'static str)>;
+pub(crate) type CommitHook = Box<dyn FnMut(&mut MemoryStore, &'static str)>;
 
 pub(crate) struct Rig {
     pub(crate) supervisor: Supervisor,
@@ -49,31 +49,31 @@ pub(crate) struct Rig {
     pub(crate) now: u64,
     pub(crate) calls: Vec<Call>,
     pub(crate) audit: Vec<(u64, AuditRow)>,
-    pub(crate) answers: Option<Answers>,
+    pub(crate) answers: Option<ReadCallback>,
     pub(crate) send: SendAnswer,
     /// The lease readings at a given time.
     pub(crate) leases: fn(u64) -> Vec<LeaseReading>,
     /// Injected commit failures: the kind of write, the error to return, and whether the write is applied
     /// anyway.
-    pub(crate) fates: VecDeque<(&'static str, CommitError, bool)>,
+    pub(crate) commit_failures: VecDeque<(&'static str, CommitError, bool)>,
     pub(crate) database: bool,
     pub(crate) renews: bool,
-    pub(crate) renewal_every: u64,
-    pub(crate) open_takes: u64,
+    pub(crate) renewal_interval: u64,
+    pub(crate) open_delay: u64,
     /// How long the answer to a power-off request takes.
-    pub(crate) send_takes: u64,
+    pub(crate) send_delay: u64,
     /// How long a pass takes. A pass sees the database as it was when the pass started.
-    pub(crate) look_takes: u64,
+    pub(crate) pass_delay: u64,
     /// How far each member list is backdated, in milliseconds.
-    pub(crate) asked_before: u64,
+    pub(crate) view_age: u64,
     /// A BMC map that replaces the current one after the next intent.
     pub(crate) map_after_intent: Option<MapState>,
     /// Called before each commit, so that a test can change the database.
-    pub(crate) before: Option<Before>,
-    todo: VecDeque<(u64, Todo)>,
+    pub(crate) before: Option<CommitHook>,
+    queue: VecDeque<(u64, Queued)>,
     wake: Option<u64>,
-    me: (Epoch, HolderId),
-    talks: Vec<(Ticket, MemberName)>,
+    leader: (Epoch, HolderId),
+    sessions: Vec<(Ticket, MemberName)>,
     reads: usize,
     ids: u128,
     permit: Option<BootTime>,
@@ -83,7 +83,7 @@ pub(crate) struct Rig {
 /// The age of a member's last heartbeat when the cluster first reports the member as Offline.
 const HEARTBEAT_AGE: u64 = 20_000;
 
-enum Todo {
+enum Queued {
     Effect(Effect),
     Answer(Event),
 }
@@ -95,7 +95,7 @@ pub(crate) fn power(member: &str, power: PowerState) -> Result<Reported, BmcErro
     Ok(Reported { identity: RawIdentity::LabName(format!("apelora-{member}")), power, detail: String::new() })
 }
 
-pub(crate) fn trouble(reason: ReasonCode, transient: bool) -> Result<Reported, BmcError> {
+pub(crate) fn bmc_error(reason: ReasonCode, transient: bool) -> Result<Reported, BmcError> {
     Err(BmcError { reason, transient, detail: String::new() })
 }
 
@@ -121,10 +121,10 @@ fn kind(write: &Write) -> &'static str {
 
 impl Rig {
     pub(crate) fn new(members: usize) -> Self {
-        Self::with(members, Settings { allow_lab: true, ..Settings::default() })
+        Self::with_settings(members, Settings { allow_lab: true, ..Settings::default() })
     }
 
-    pub(crate) fn with(members: usize, settings: Settings) -> Self {
+    pub(crate) fn with_settings(members: usize, settings: Settings) -> Self {
         // Disable the drill, which most tests do not need. The tests of the drill enable it.
         let never = Duration::from_secs(1 << 30);
         let limits = Limits { drill_pause: never, drill_round: never, ..Limits::PRODUCTION };
@@ -159,20 +159,20 @@ impl Rig {
             answers: None,
             send: SendAnswer::Accepted,
             leases: |_| Vec::new(),
-            fates: VecDeque::new(),
+            commit_failures: VecDeque::new(),
             database: true,
             renews: true,
-            renewal_every: 10_000,
-            open_takes: 0,
-            send_takes: 0,
-            look_takes: 0,
-            asked_before: 0,
+            renewal_interval: 10_000,
+            open_delay: 0,
+            send_delay: 0,
+            pass_delay: 0,
+            view_age: 0,
             before: None,
             map_after_intent: None,
-            todo: VecDeque::new(),
+            queue: VecDeque::new(),
             wake: None,
-            me: (Epoch(0), HolderId(Uuid::from_u128(1))),
-            talks: Vec::new(),
+            leader: (Epoch(0), HolderId(Uuid::from_u128(1))),
+            sessions: Vec::new(),
             reads: 0,
             ids: 10,
             permit: None,
@@ -183,30 +183,30 @@ impl Rig {
     }
 
     /// Changes the limits.
-    pub(crate) fn limited(mut self, change: impl FnOnce(&mut Limits)) -> Self {
+    pub(crate) fn with_limits(mut self, change: impl FnOnce(&mut Limits)) -> Self {
         change(&mut self.limits);
         self.elect(Settings { allow_lab: true, ..Settings::default() });
         self
     }
 
     /// Creates a rig in which the drill runs as in production.
-    pub(crate) fn drilling(members: usize) -> Self {
-        Self::new(members).limited(|l| *l = Limits::PRODUCTION)
+    pub(crate) fn with_drill(members: usize) -> Self {
+        Self::new(members).with_limits(|l| *l = Limits::PRODUCTION)
     }
 
     /// Makes another worker process the leader.
     pub(crate) fn elect(&mut self, settings: Settings) {
         self.store.lease.expires_at = Duration::ZERO;
-        let holder = HolderId(Uuid::from_u128(self.me.1.0.as_u128() + 1));
+        let holder = HolderId(Uuid::from_u128(self.leader.1.0.as_u128() + 1));
         let epoch = self.store.campaign(self.db(), holder).unwrap();
-        self.me = (epoch, holder);
-        self.todo.clear();
-        self.talks.clear();
+        self.leader = (epoch, holder);
+        self.queue.clear();
+        self.sessions.clear();
         self.wake = None;
         self.stepped_down = None;
-        let me = Leadership { epoch, holder, deadline: self.deadline() };
-        self.supervisor = Supervisor::elected(self.boot(), me, self.limits.clone(), settings);
-        self.tell(Event::Woke);
+        let leadership = Leadership { epoch, holder, deadline: self.deadline() };
+        self.supervisor = Supervisor::elected(self.boot(), leadership, self.limits.clone(), settings);
+        self.deliver(Event::Woke);
     }
 
     fn deadline(&self) -> BootTime {
@@ -222,7 +222,7 @@ impl Rig {
     }
 
     /// Changes a member's status in the cluster, and stops or starts the member's heartbeats accordingly.
-    pub(crate) fn set(&mut self, member: usize, status: &str) {
+    pub(crate) fn set_status(&mut self, member: usize, status: &str) {
         let status = ListedStatus::from_word(status);
         if self.status[member].is_alive() && !status.is_alive() {
             self.server(member).last_heartbeat = START + self.now - HEARTBEAT_AGE;
@@ -235,12 +235,12 @@ impl Rig {
     }
 
     /// The times of all calls of one kind.
-    pub(crate) fn times(&self, what: &str) -> Vec<u64> {
-        self.calls.iter().filter(|c| c.what == what).map(|c| c.at).collect()
+    pub(crate) fn call_times(&self, kind: &str) -> Vec<u64> {
+        self.calls.iter().filter(|c| c.kind == kind).map(|c| c.at).collect()
     }
 
     /// The audit rows of closed records: outcome, reason, and whether a request was sent.
-    pub(crate) fn ends(&self) -> Vec<(&'static str, ReasonCode, bool)> {
+    pub(crate) fn closed_records(&self) -> Vec<(&'static str, ReasonCode, bool)> {
         let finals = self
             .audit
             .iter()
@@ -254,15 +254,15 @@ impl Rig {
         row.proof.is_some_and(|p| p.incarnation == row.incarnation && !row.online)
     }
 
-    fn tell(&mut self, event: Event) {
+    fn deliver(&mut self, event: Event) {
         let boot = self.boot();
         for effect in self.supervisor.on(boot, event) {
-            self.todo.push_back((self.now, Todo::Effect(effect)));
+            self.queue.push_back((self.now, Queued::Effect(effect)));
         }
     }
 
     fn answer(&mut self, after: u64, event: Event) {
-        self.todo.push_back((self.now + after, Todo::Answer(event)));
+        self.queue.push_back((self.now + after, Queued::Answer(event)));
     }
 
     /// Simulates until `end`, in milliseconds after the election.
@@ -271,7 +271,7 @@ impl Rig {
         for steps in 0.. {
             assert!(steps < 300_000, "the machine turns in a circle at {} ms", self.now);
             let next = self
-                .todo
+                .queue
                 .iter()
                 .enumerate()
                 .min_by_key(|(i, (at, _))| (*at, *i))
@@ -288,88 +288,88 @@ impl Rig {
             }
             self.now = self.now.max(at);
             if self.renews && at == renewal && next.is_none_or(|(_, t)| t > at) {
-                renewal = self.now + self.renewal_every;
+                renewal = self.now + self.renewal_interval;
                 self.renew();
             } else if let Some((i, t)) = next
                 && t == at
             {
-                let (_, todo) = self.todo.remove(i).unwrap();
-                match todo {
-                    Todo::Effect(effect) => self.carry_out(effect),
-                    Todo::Answer(event) => self.tell(event),
+                let (_, queued) = self.queue.remove(i).unwrap();
+                match queued {
+                    Queued::Effect(effect) => self.execute(effect),
+                    Queued::Answer(event) => self.deliver(event),
                 }
             } else {
                 self.wake = None;
-                self.tell(Event::Woke);
+                self.deliver(Event::Woke);
             }
         }
     }
 
     fn renew(&mut self) {
-        if self.database && self.store.renew(self.db(), self.me.0, self.me.1).is_ok() {
+        if self.database && self.store.renew(self.db(), self.leader.0, self.leader.1).is_ok() {
             let deadline = self.deadline();
-            self.tell(Event::Renewed(deadline));
+            self.deliver(Event::Renewed(deadline));
         }
     }
 
-    fn call(&mut self, what: &'static str, member: &str) {
-        self.calls.push(Call { at: self.now, what, member: member.to_owned() });
+    fn record_call(&mut self, kind: &'static str, member: &str) {
+        self.calls.push(Call { at: self.now, kind, member: member.to_owned() });
     }
 
     fn member_of(&self, ticket: Ticket) -> String {
-        self.talks
+        self.sessions
             .iter()
             .find(|(t, _)| *t == ticket)
             .map(|(_, m)| m.to_string())
             .expect("an open conversation")
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::StartPass(ticket) => {
-                self.call("look", "");
-                self.look(ticket);
+                self.record_call("look", "");
+                self.run_pass(ticket);
             }
             Effect::Commit(ticket, write) => self.commit(ticket, &write),
             Effect::Permit(ticket, request) => self.commit(ticket, &Write::Permit(request)),
             Effect::Open(ticket, target, _) => {
-                self.call("open", target.member.as_str());
-                self.talks.push((ticket, target.member));
-                self.answer(self.open_takes, Event::Done(ticket, EffectOutcome::Opened(Ok(()))));
+                self.record_call("open", target.member.as_str());
+                self.sessions.push((ticket, target.member));
+                self.answer(self.open_delay, Event::Done(ticket, EffectOutcome::Opened(Ok(()))));
             }
             Effect::Read(ticket, _) => {
                 let member = self.member_of(ticket);
-                self.call("read", &member);
+                self.record_call("read", &member);
                 let mut answers = self.answers.take().expect("a BMC");
-                let (took, result) = answers(self, &member, self.reads);
+                let (delay, result) = answers(self, &member, self.reads);
                 self.answers = Some(answers);
                 self.reads += 1;
-                let ended = self.boot() + Duration::from_millis(took);
+                let ended = self.boot() + Duration::from_millis(delay);
                 let done = ReadDone { began: self.boot(), ended, result };
-                self.answer(took, Event::Done(ticket, EffectOutcome::Read(done)));
+                self.answer(delay, Event::Done(ticket, EffectOutcome::Read(done)));
             }
             Effect::SendOff(ticket, reading, _) => {
                 assert_eq!(reading.session(), ticket);
                 let member = self.member_of(ticket);
-                self.call("send", &member);
+                self.record_call("send", &member);
                 assert!(
                     self.permit.is_some_and(|until| self.boot() < until),
                     "a send without a valid permit"
                 );
                 let began = self.boot();
-                let ended = began + Duration::from_millis(self.send_takes);
+                let ended = began + Duration::from_millis(self.send_delay);
                 let report = SendReport { began, ended, answer: self.send, detail: String::new() };
-                self.answer(self.send_takes, Event::Done(ticket, EffectOutcome::Sent(report)));
+                self.answer(self.send_delay, Event::Done(ticket, EffectOutcome::Sent(report)));
             }
-            Effect::Close(ticket) => self.talks.retain(|(t, _)| *t != ticket),
+            Effect::Close(ticket) => self.sessions.retain(|(t, _)| *t != ticket),
             Effect::Renew => {
-                self.call("renew", "");
+                self.record_call("renew", "");
                 self.renew();
             }
             Effect::Wake(at) => self.wake = Some(at.since_boot().as_millis() as u64 - START),
-            Effect::StepDown(why) => {
-                self.call("step down", "");
-                self.stepped_down = Some(why);
+            Effect::StepDown(cause) => {
+                self.record_call("step down", "");
+                self.stepped_down = Some(cause);
             }
         }
     }
@@ -380,15 +380,16 @@ impl Rig {
         readings
     }
 
-    fn look(&mut self, ticket: Ticket) {
+    fn run_pass(&mut self, ticket: Ticket) {
         self.ids += 1;
-        let list = |by: &MemberName| {
+        let list = |responder: &MemberName| {
             let listed = self.names.iter().zip(&self.status).map(|(n, s)| ListedMember {
                 heartbeat: self.servers[n].heartbeat(s, self.now),
                 ..ListedMember::new(n.clone(), s.clone())
             });
-            let asked = self.boot().earlier(Duration::from_millis(self.asked_before));
-            ClusterView::new(asked, by.clone(), self.database_leader.clone(), listed.collect()).unwrap()
+            let requested_at = self.boot().earlier(Duration::from_millis(self.view_age));
+            ClusterView::new(requested_at, responder.clone(), self.database_leader.clone(), listed.collect())
+                .unwrap()
         };
         let mut online = self
             .names
@@ -406,32 +407,35 @@ impl Rig {
             cluster: self.cluster.clone(),
             reports,
             view: self.view.clone().map(|()| list(first)),
-            second: second.map_or(SecondView::Missing, |by| SecondView::Seen(list(by))),
+            second: second.map_or(SecondView::Missing, |responder| SecondView::Seen(list(responder))),
             healing: Healing::Off,
             leases: self.lease_readings(),
             stored: self.database.then(|| self.store.read(self.db())),
             map: self.map.clone(),
             fresh_id: RecordId(Uuid::from_u128(self.ids)),
         };
-        self.answer(self.look_takes, Event::Pass(Box::new(pass)));
+        self.answer(self.pass_delay, Event::Pass(Box::new(pass)));
     }
 
     fn commit(&mut self, ticket: Ticket, write: &Write) {
         let kind = kind(write);
-        self.call(kind, "");
+        self.record_call(kind, "");
         if let Some(before) = &mut self.before {
             before(&mut self.store, kind);
         }
-        let fate =
-            self.fates.front().is_some_and(|(of, ..)| *of == kind).then(|| self.fates.pop_front().unwrap());
-        let made = fate.as_ref().map_or(self.database, |(_, _, made)| *made);
+        let failure = self
+            .commit_failures
+            .front()
+            .is_some_and(|(failing, ..)| *failing == kind)
+            .then(|| self.commit_failures.pop_front().unwrap());
+        let is_applied = failure.as_ref().map_or(self.database, |(_, _, is_applied)| *is_applied);
         let mut answer: Result<Committed, CommitError> = Err(CommitError::Unavailable);
-        if made {
-            let (result, rows) = self.store.commit(self.db(), self.me, write);
+        if is_applied {
+            let (result, rows) = self.store.commit(self.db(), self.leader, write);
             answer = result;
             self.audit.extend(rows.into_iter().map(|r| (self.now, r)));
         }
-        if let Some((_, error, _)) = fate {
+        if let Some((_, error, _)) = failure {
             answer = Err(error);
         }
         if kind == "intent"

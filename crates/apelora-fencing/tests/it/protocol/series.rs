@@ -11,13 +11,13 @@ use super::rig::{Rig, power};
 fn rig() -> Rig {
     let mut rig = Rig::new(3);
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig
 }
 
 fn first_intent(rig: &mut Rig) -> u64 {
     rig.run(120_000);
-    rig.times("intent")[0]
+    rig.call_times("intent")[0]
 }
 
 #[test]
@@ -33,8 +33,8 @@ fn the_grace_runs_from_the_first_look() {
 fn whatever_is_not_an_unbroken_series_starts_again() {
     type Break = (fn(&mut Rig), fn(&mut Rig));
     let breaks: [(&str, Break); 5] = [
-        ("Online", (|r| r.set(0, "Online"), |r| r.set(0, "Offline"))),
-        ("another word", (|r| r.set(0, "Evacuating"), |r| r.set(0, "Offline"))),
+        ("Online", (|r| r.set_status(0, "Online"), |r| r.set_status(0, "Offline"))),
+        ("another word", (|r| r.set_status(0, "Evacuating"), |r| r.set_status(0, "Offline"))),
         ("unreadable", (|r| r.view = Err(ViewError::Empty), |r| r.view = Ok(()))),
         ("database leader moved", (|r| r.database_leader = Some("m001".into()), |_| {})),
         (
@@ -53,14 +53,14 @@ fn whatever_is_not_an_unbroken_series_starts_again() {
             ),
         ),
     ];
-    for (what, (begin, end)) in breaks {
+    for (kind, (begin, end)) in breaks {
         let mut rig = rig();
         rig.run(24_000);
         begin(&mut rig);
         rig.run(26_000);
         end(&mut rig);
         let at = first_intent(&mut rig);
-        assert!(at >= 55_000, "{what}: {at}");
+        assert!(at >= 55_000, "{kind}: {at}");
     }
 }
 
@@ -79,9 +79,9 @@ fn a_gap_of_more_than_two_intervals_breaks_it() {
 #[test]
 fn an_answer_from_before_the_question_is_no_answer() {
     let mut rig = rig();
-    rig.asked_before = 1;
+    rig.view_age = 1;
     rig.run(100_000);
-    assert!(rig.times("intent").is_empty());
+    assert!(rig.call_times("intent").is_empty());
 }
 
 #[test]
@@ -97,21 +97,22 @@ fn without_a_second_view_nothing_is_sent_unless_attested() {
     let mut rig = rig();
     rig.second = false;
     rig.run(100_000);
-    assert!(rig.times("intent").is_empty());
-    let mut rig = Rig::with(3, Settings { allow_lab: true, single_view: true, ..Settings::default() });
+    assert!(rig.call_times("intent").is_empty());
+    let mut rig =
+        Rig::with_settings(3, Settings { allow_lab: true, single_view: true, ..Settings::default() });
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
-    rig.set(0, "Offline");
+    rig.set_status(0, "Offline");
     rig.second = false;
     assert_eq!(first_intent(&mut rig), 30_000);
 }
 
 #[test]
 fn the_lab_needs_its_switch() {
-    let mut rig = Rig::with(3, Settings::default());
-    rig.set(0, "Offline");
+    let mut rig = Rig::with_settings(3, Settings::default());
+    rig.set_status(0, "Offline");
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(100_000);
-    assert!(rig.times("intent").is_empty() && rig.times("read").is_empty());
+    assert!(rig.call_times("intent").is_empty() && rig.call_times("read").is_empty());
 }
 
 #[test]
@@ -128,7 +129,7 @@ fn a_refusal_is_audited_when_it_changes_and_every_ten_minutes() {
     assert_eq!(rows.len(), 3, "{rows:?}");
     assert!(rows.iter().all(|r| r.1 == Some(ReasonCode::Held) && r.2 == Some(RecordOutcome::Refused)));
     assert!(rows.windows(2).all(|w| (600_000..606_000).contains(&(w[1].0 - w[0].0))), "{rows:?}");
-    rig.set(1, "Offline");
+    rig.set_status(1, "Offline");
     rig.run(1_310_000);
     assert_eq!(refused(&rig).len(), 4, "the reasons changed");
 }

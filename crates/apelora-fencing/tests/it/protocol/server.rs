@@ -15,12 +15,12 @@ const TEN_DAYS: Duration = Duration::from_secs(864_000);
 pub(crate) struct Server {
     pub(crate) last_heartbeat: u64,
     /// If true, the cluster does not report this member's last heartbeat.
-    pub(crate) is_mute: bool,
+    pub(crate) hides_heartbeat: bool,
     /// Whether the member answers direct requests. If `None`, the member's status in the cluster determines
     /// this.
     pub(crate) answers: Option<bool>,
     /// If true, the member is never probed at its own address.
-    pub(crate) is_unasked: bool,
+    pub(crate) is_unprobed: bool,
     pub(crate) hardware: OwnUuid,
     /// When the server's operating system started, if that was recently.
     pub(crate) started: Option<u64>,
@@ -30,13 +30,13 @@ impl Server {
     pub(super) fn heartbeat(&self, status: &ListedStatus, now: u64) -> Option<LastHeartbeat> {
         let ago = Duration::from_millis(START + now - self.last_heartbeat);
         let at = HeartbeatTime(i64::try_from(self.last_heartbeat / 1_000).unwrap());
-        (*status == ListedStatus::Offline && !self.is_mute).then_some(LastHeartbeat { at, ago })
+        (*status == ListedStatus::Offline && !self.hides_heartbeat).then_some(LastHeartbeat { at, ago })
     }
 
     pub(super) fn report(&self, status: &ListedStatus, now: u64) -> MemberReport {
         let is_alive = status.is_alive();
         MemberReport {
-            answers: (!self.is_unasked).then(|| self.answers.unwrap_or(is_alive)),
+            answers: (!self.is_unprobed).then(|| self.answers.unwrap_or(is_alive)),
             hardware: if is_alive { self.hardware } else { OwnUuid::Unread },
             up_for: is_alive.then(|| {
                 self.started.map_or(TEN_DAYS, |started| Duration::from_millis(START + now - started))

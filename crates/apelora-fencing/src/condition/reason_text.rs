@@ -8,7 +8,7 @@ use crate::supervisor::Obstacle;
 use crate::view::ListedStatus;
 
 /// Returns the text for `reason` if the problem persists until someone fixes it; otherwise `None`.
-pub(super) const fn lasting_reason(reason: ReasonCode) -> Option<&'static str> {
+pub(super) const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> {
     use ReasonCode as R;
     Some(match reason {
         R::BadConfiguration => "the worker's settings forbid it (APELORA_BMC_FENCE_AFTER_SECS is too short)",
@@ -85,7 +85,7 @@ pub(super) const fn lasting_reason(reason: ReasonCode) -> Option<&'static str> {
 }
 
 /// What a person should check before confirming that the member is off.
-pub(super) const fn what_to_check(reason: ReasonCode) -> &'static str {
+pub(super) const fn inspection_hint(reason: ReasonCode) -> &'static str {
     match reason {
         ReasonCode::NotMinority | ReasonCode::FailureDomain => "Look at network and power first",
         _ => "Look at the server",
@@ -93,7 +93,7 @@ pub(super) const fn what_to_check(reason: ReasonCode) -> &'static str {
 }
 
 /// Returns the text for `reason` if the problem is temporary; otherwise `None`.
-pub(super) const fn passing_reason(reason: ReasonCode) -> Option<&'static str> {
+pub(super) const fn transient_reason_text(reason: ReasonCode) -> Option<&'static str> {
     Some(match reason {
         ReasonCode::AnotherInProgress => "another member is switched off first",
         ReasonCode::HistoryLost => {
@@ -133,12 +133,12 @@ impl Obstacle {
 
     /// Explains what the restarts wait for, and what a person can do.
     pub fn clause(&self, member: &MemberName) -> String {
-        let a_person_knows = match self {
+        let confirmation_helps = match self {
             Self::Listed(status) => !status.is_alive(),
             Self::NotWatched | Self::MayBeSwapped(_) | Self::WasAlive => true,
             _ => false,
         };
-        if a_person_knows {
+        if confirmation_helps {
             format!("{self}. If it is off: `apelora member confirm-off {member}`")
         } else {
             self.to_string()

@@ -21,7 +21,7 @@ use super::site::Site;
 /// The latest readable member list that a worker received.
 #[derive(Clone, Debug, Default)]
 struct LastView {
-    asked: u64,
+    requested_at: u64,
     offline: Vec<MemberName>,
     total: usize,
 }
@@ -43,45 +43,45 @@ struct Sent {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Ghosts {
-    looked: BTreeMap<usize, LastView>,
+pub(crate) struct Invariants {
+    last_views: BTreeMap<usize, LastView>,
     /// The last permit for each member.
     permits: BTreeMap<MemberName, Sent>,
     /// For each member, when its BMC last read Off and which worker read it. A member is removed from this
     /// map once it is Online.
     reads_off: BTreeMap<usize, (u64, usize)>,
-    told: BTreeMap<usize, LastReading>,
+    last_readings: BTreeMap<usize, LastReading>,
     /// When each member was last listed as Online.
     online: BTreeMap<usize, u64>,
     /// Members that a person wrongly confirmed to be off.
-    pub(crate) wrong_word: Vec<MemberName>,
+    pub(crate) wrongly_confirmed: Vec<MemberName>,
     finals: BTreeMap<RecordId, usize>,
     /// When each power-off record was opened.
-    begun: BTreeMap<RecordId, u64>,
+    opened_at: BTreeMap<RecordId, u64>,
     /// When the cluster first listed each member as Offline.
     ///
     /// The next three fields hold the times of each member's power-off request, proof and first instance
     /// restart.
-    pub(crate) shown: BTreeMap<MemberName, u64>,
+    pub(crate) first_offline: BTreeMap<MemberName, u64>,
     pub(crate) sent: BTreeMap<MemberName, u64>,
     pub(crate) proven: BTreeMap<MemberName, u64>,
     pub(crate) restarted: BTreeMap<MemberName, u64>,
     pub(crate) counts: BTreeMap<&'static str, u64>,
-    pub(crate) broken: Vec<String>,
+    pub(crate) violations: Vec<String>,
 }
 
-impl Ghosts {
-    pub(crate) fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+impl Invariants {
+    pub(crate) fn count(&mut self, situation: &'static str) {
+        *self.counts.entry(situation).or_default() += 1;
     }
 
-    fn must(&mut self, invariant: &str, holds: bool, detail: impl FnOnce() -> String) {
+    fn check(&mut self, invariant: &str, holds: bool, detail: impl FnOnce() -> String) {
         if !holds {
-            self.broken.push(format!("{invariant}: {}", detail()));
+            self.violations.push(format!("{invariant}: {}", detail()));
         }
     }
 
-    pub(crate) fn looked(&mut self, w: usize, now: u64, pass: &Pass, took: Duration) {
+    pub(crate) fn on_pass(&mut self, w: usize, now: u64, pass: &Pass, took: Duration) {
         let Ok(view) = &pass.view else { return };
         for (n, listed) in view.members().iter().enumerate() {
             if listed.status == ListedStatus::Online {
@@ -93,17 +93,17 @@ impl Ghosts {
             view.members().iter().filter(|l| l.status == ListedStatus::Offline).map(|l| l.name.clone());
         let offline: Vec<_> = offline.collect();
         for member in &offline {
-            self.shown.entry(member.clone()).or_insert(now);
+            self.first_offline.entry(member.clone()).or_insert(now);
         }
-        let asked = now - took.as_millis() as u64;
+        let requested_at = now - took.as_millis() as u64;
         // A slow answer can arrive after the answer to a later request. The supervisor ignores it.
-        if self.looked.get(&w).is_none_or(|last| last.asked <= asked) {
-            self.looked.insert(w, LastView { asked, offline, total: view.members().len() });
+        if self.last_views.get(&w).is_none_or(|last| last.requested_at <= requested_at) {
+            self.last_views.insert(w, LastView { requested_at, offline, total: view.members().len() });
         }
     }
 
     /// Forgets what the worker `w` read but could not store before its leadership ended.
-    pub(crate) fn leadership_ends(&mut self, w: usize, site: &Site, store: &MemoryStore) {
+    pub(crate) fn on_step_down(&mut self, w: usize, site: &Site, store: &MemoryStore) {
         let is_stored = |n: usize| {
             let row = store.members.get(&site.servers[n].name);
             row.is_some_and(|row| !matches!(row.boot, Boot::No | Boot::Over))
@@ -112,52 +112,58 @@ impl Ghosts {
     }
 
     /// Records that worker `w` has read the BMC mapped to member `n`.
-    pub(crate) fn read(&mut self, w: usize, n: usize, now: u64, said: &BmcAnswer, site: &Site) {
-        let power = said.result.as_ref().ok().map(|reported| reported.power.is_running());
-        let is_true = said.is_true && power == Some(site.servers[n].powered);
-        self.told.insert(n, LastReading { at: now, is_true });
+    pub(crate) fn read(&mut self, w: usize, n: usize, now: u64, answer: &BmcAnswer, site: &Site) {
+        let power = answer.result.as_ref().ok().map(|reported| reported.power.is_running());
+        let is_true = answer.is_true && power == Some(site.servers[n].powered);
+        self.last_readings.insert(n, LastReading { at: now, is_true });
         if power == Some(false) {
             self.reads_off.insert(n, (now, w));
         }
     }
 
     /// Checks the invariants when a power-off request is sent for member `n`.
-    pub(crate) fn sends(&mut self, now: u64, n: usize, site: &Site, store: &MemoryStore, boot_time: u64) {
+    pub(crate) fn check_send(
+        &mut self,
+        now: u64,
+        n: usize,
+        site: &Site,
+        store: &MemoryStore,
+        boot_time: u64,
+    ) {
         self.count("sent");
         let member = &site.servers[n].name;
         self.sent.insert(member.clone(), now);
         // The worker that sends has the most recent list. Any list of the last 5 s that shows the member as
         // Offline counts.
-        let justified = self
-            .looked
-            .values()
-            .any(|l| now <= l.asked + 5_000 && l.offline.contains(member) && 2 * l.offline.len() < l.total);
-        self.must("SEND-GUARDED", justified, || format!("{member} at {now}"));
+        let justified = self.last_views.values().any(|l| {
+            now <= l.requested_at + 5_000 && l.offline.contains(member) && 2 * l.offline.len() < l.total
+        });
+        self.check("SEND-GUARDED", justified, || format!("{member} at {now}"));
         let record = store.records.iter().find(|r| r.member == *member && r.status == RecordStatus::Sent);
-        self.must("SEND-INTENT-FIRST", record.is_some(), || format!("{member} at {now}"));
+        self.check("SEND-INTENT-FIRST", record.is_some(), || format!("{member} at {now}"));
         let open = store.records.iter().filter(|r| r.status.is_open()).count();
-        self.must("SEND-SINGLE", open == 1, || format!("{open} open records"));
+        self.check("SEND-SINGLE", open == 1, || format!("{open} open records"));
         let row = &store.members[member];
-        self.must("SEND-MAPPED", !row.distrusted, || format!("{member} is distrusted"));
+        self.check("SEND-MAPPED", !row.distrusted, || format!("{member} is distrusted"));
         if row.held {
             // The lock may be set after the permit, but never before it.
             self.count("locked after its permit");
         }
-        let behind = site.behind(n);
-        let server = &site.servers[behind];
-        self.must("PROOF-IDENTITY", server.bmc != BmcBehaviour::Stranger, || format!("{member}'s BMC"));
+        let controlled = site.controlled_server(n);
+        let server = &site.servers[controlled];
+        self.check("PROOF-IDENTITY", server.bmc != BmcBehaviour::Stranger, || format!("{member}'s BMC"));
         if let Some(permit) = self.permits.get_mut(member) {
-            permit.answered = site.traits.asks_members && server.answers(now);
+            permit.answered = site.capabilities.probes_members && server.answers(now);
         }
-        if behind != n {
+        if controlled != n {
             // If members do not report their hardware, nobody can notice this.
-            self.must("SEND-HARDWARE", !site.traits.tells_hardware, || format!("{member} at {now}"));
+            self.check("SEND-HARDWARE", !site.capabilities.reports_hardware, || format!("{member} at {now}"));
             self.count("limit: exchanged entries, and members that do not tell their hardware");
             return;
         }
         if let Some(since) = server.beats_since.filter(|_| !server.evacuated) {
             // The member is listed again after one round of heartbeats, and the next pass sees it.
-            self.must("SEND-HEALTHY", now <= since + 25_000, || {
+            self.check("SEND-HEALTHY", now <= since + 25_000, || {
                 format!("{member} at {now}, up since {since}")
             });
             self.count("limit: back in the moment of the power-off");
@@ -166,7 +172,7 @@ impl Ghosts {
             let read_off =
                 self.reads_off.get(&n).is_some_and(|(at, _)| (server.off_since..server.on_at).contains(at));
             let outage = site.outage_at.is_some_and(|at| (server.off_since..server.on_at).contains(&at));
-            self.must("SEND-BOOTING", !read_off && !outage, || {
+            self.check("SEND-BOOTING", !read_off && !outage, || {
                 format!("{member} at {now}, on since {}: read Off {read_off}, outage {outage}", server.on_at)
             });
             self.count("limit: a restart during which nobody read Off");
@@ -174,7 +180,7 @@ impl Ghosts {
     }
 
     /// Checks the invariants after a write was committed or refused.
-    pub(crate) fn committed(
+    pub(crate) fn check_commit(
         &mut self,
         (now, db_now): (u64, u64),
         write: &Write,
@@ -194,7 +200,7 @@ impl Ghosts {
             store.records.iter().find(|r| r.id == id).map(|r| r.member.clone()).expect("a stored record")
         };
         match write {
-            Write::Intent(intent) => drop(self.begun.insert(intent.record, now)),
+            Write::Intent(intent) => drop(self.opened_at.insert(intent.record, now)),
             // The invariants count this as the sending of the request.
             Write::Permit(request) => {
                 let member = member_of(request.record());
@@ -203,7 +209,7 @@ impl Ghosts {
                     let n = site.index(&member);
                     let heartbeat = site.servers[n].heartbeat;
                     let was_back = heartbeat.max(self.online.get(&n).copied().unwrap_or(0)) > before.at;
-                    self.must("SEND-LOOP", was_back || db_now - before.db_at >= 600_000, || {
+                    self.check("SEND-LOOP", was_back || db_now - before.db_at >= 600_000, || {
                         format!("{member}: {}, {now}", before.at)
                     });
                 }
@@ -211,7 +217,7 @@ impl Ghosts {
             Write::Final(FinalRecord { record, sent, proof, .. }) => {
                 let member = member_of(*record);
                 if let Some(proof) = proof.as_ref().filter(|_| is_proven) {
-                    self.proves(now, &member, proof, site);
+                    self.check_proof(now, &member, proof, site);
                 }
                 if !sent {
                     // It was permitted, but nothing was sent.
@@ -223,7 +229,7 @@ impl Ghosts {
             Write::RecoveryStarted { .. } => self.count("recovered"),
             Write::Proof(NewProof { member, ground: ProofSource::Watched(proof), .. }) if is_proven => {
                 self.count("proven by watching");
-                self.proves(now, member, proof, site);
+                self.check_proof(now, member, proof, site);
             }
             Write::Observed(seen) => {
                 let was_back = seen.iter().filter(|o| matches!(o.seen, ObservedMember::WasBack(_))).count();
@@ -250,24 +256,24 @@ impl Ghosts {
     }
 
     /// Checks a proof made of two readings of Off.
-    fn proves(&mut self, now: u64, member: &MemberName, proof: &PowerOffProof, site: &Site) {
+    fn check_proof(&mut self, now: u64, member: &MemberName, proof: &PowerOffProof, site: &Site) {
         let n = site.index(member);
         if !site.servers[n].is_up(now) {
             return;
         }
-        let lies = self.told.get(&n).is_some_and(|told| !told.is_true);
+        let lies = self.last_readings.get(&n).is_some_and(|reading| !reading.is_true);
         let is_limit = match proof.ground() {
-            _ if site.behind(n) != n => !site.traits.tells_hardware,
+            _ if site.controlled_server(n) != n => !site.capabilities.reports_hardware,
             // A BMC that reads Off after the request, but acts late or never, looks like a good one.
             OffOrigin::Sent(_) => lies,
             OffOrigin::Watched => false,
         };
-        self.must("PROOF-READBACK", is_limit, || format!("{member} runs at {now}, {:?}", proof.ground()));
+        self.check("PROOF-READBACK", is_limit, || format!("{member} runs at {now}, {:?}", proof.ground()));
         self.count("limit: proven off by readings that were not true");
     }
 
     /// Checks that the worker `w` may start an instance of member `n` elsewhere.
-    pub(crate) fn restarts(&mut self, w: usize, now: u64, n: usize, site: &Site, store: &MemoryStore) {
+    pub(crate) fn check_restart(&mut self, w: usize, now: u64, n: usize, site: &Site, store: &MemoryStore) {
         self.count("restarted");
         let server = &site.servers[n];
         self.restarted.entry(server.name.clone()).or_insert(now);
@@ -275,46 +281,46 @@ impl Ghosts {
             return;
         }
         let proof = store.members[&server.name].proof.expect("a proof");
-        if proof.kind == ProofKind::Person && self.wrong_word.contains(&server.name) {
+        if proof.kind == ProofKind::Person && self.wrongly_confirmed.contains(&server.name) {
             return self.count("limit: a person called a server off that ran");
         }
-        let told = self.told.get(&n).copied().filter(|told| now <= told.at + 30_000);
-        if site.behind(n) != n {
+        let reading = self.last_readings.get(&n).copied().filter(|reading| now <= reading.at + 30_000);
+        if site.controlled_server(n) != n {
             let answered = self.permits.get(&server.name).is_some_and(|permit| permit.answered);
             // A BMC that reads Off too early proves the member off before the other server is off.
-            let other = &site.servers[site.behind(n)];
-            let asked = self.looked.get(&w).map_or(0, |looked| looked.asked);
-            let was_silent = !other.powered && other.off_since < asked;
-            self.must("TWICE: although another member fell silent", !(answered && was_silent), || {
+            let other = &site.servers[site.controlled_server(n)];
+            let requested_at = self.last_views.get(&w).map_or(0, |view| view.requested_at);
+            let was_silent = !other.powered && other.off_since < requested_at;
+            self.check("TWICE: although another member fell silent", !(answered && was_silent), || {
                 format!("{} at {now}", server.name)
             });
-            let is_offline = self.looked.get(&w).is_some_and(|looked| looked.offline.contains(&other.name));
+            let is_offline = self.last_views.get(&w).is_some_and(|view| view.offline.contains(&other.name));
             let both_read_off =
                 store.members[&other.name].proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff);
-            self.must(
+            self.check(
                 "TWICE: by the Off of an Offline member",
                 !(was_silent && is_offline) || both_read_off,
                 || format!("{} at {now}", server.name),
             );
             return self.count("limit: exchanged entries, and nobody heard the other one fall silent");
         }
-        self.must("TWICE", told.is_some_and(|told| !told.is_true), || {
-            format!("{} runs at {now}, on since {}, told {told:?}", server.name, server.on_at)
+        self.check("TWICE", reading.is_some_and(|reading| !reading.is_true), || {
+            format!("{} runs at {now}, on since {}, told {reading:?}", server.name, server.on_at)
         });
         self.count("limit: started twice, because the BMC did not tell the truth");
     }
 
     /// Whether the record `id` was opened before `time`.
-    pub(crate) fn is_begun_before(&self, id: RecordId, time: u64) -> bool {
-        self.begun.get(&id).is_some_and(|at| *at < time)
+    pub(crate) fn was_opened_before(&self, id: RecordId, time: u64) -> bool {
+        self.opened_at.get(&id).is_some_and(|at| *at < time)
     }
 
     /// Checks at the end that every closed record has exactly one final audit row.
-    pub(crate) fn ends(&mut self, store: &MemoryStore) {
-        for id in self.begun.keys().copied().collect::<Vec<_>>() {
+    pub(crate) fn check_at_end(&mut self, store: &MemoryStore) {
+        for id in self.opened_at.keys().copied().collect::<Vec<_>>() {
             let open = store.records.iter().any(|r| r.id == id && r.status.is_open());
             let rows = self.finals.get(&id).copied().unwrap_or(0);
-            self.must("AUDIT-EACH", rows == usize::from(!open), || {
+            self.check("AUDIT-EACH", rows == usize::from(!open), || {
                 format!("{id:?}: {rows} rows, open: {open}")
             });
         }

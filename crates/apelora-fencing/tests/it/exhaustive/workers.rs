@@ -20,47 +20,49 @@ impl Exploration {
     }
 
     /// Returns the index of the server that is actually controlled by the BMC mapped to member `m`.
-    pub(super) fn behind(&self, m: usize) -> usize {
-        if self.exchanged && m < 2 { 1 - m } else { m }
+    pub(super) fn controlled_server(&self, m: usize) -> usize {
+        if self.swapped && m < 2 { 1 - m } else { m }
     }
 
-    pub(super) fn tell(&self, s: &mut State, w: usize, event: Event) {
+    pub(super) fn deliver(&self, s: &mut State, w: usize, event: Event) {
         let Some(supervisor) = &mut s.workers[w].supervisor else { return };
         let effects = supervisor.on(s.now, event);
         for effect in effects {
-            self.carry_out(s, w, effect);
+            self.execute(s, w, effect);
         }
-        self.at_once(s, w);
+        self.run_instant_operations(s, w);
     }
 
-    pub(super) fn carry_out(&self, s: &mut State, w: usize, effect: Effect) {
+    pub(super) fn execute(&self, s: &mut State, w: usize, effect: Effect) {
         let now = s.now;
         let worker = &mut s.workers[w];
         match effect {
             Effect::StartPass(ticket) => {
-                worker.doing.retain(|t| !matches!(t.doing, Doing::Look(..)));
-                worker.begin(Doing::Look(ticket, now));
+                worker.tasks.retain(|t| !matches!(t.operation, Operation::Pass(..)));
+                worker.begin(Operation::Pass(ticket, now));
             }
-            Effect::Commit(ticket, write) => worker.begin(Doing::Commit(ticket, write)),
-            Effect::Permit(ticket, request) => worker.begin(Doing::Commit(ticket, Write::Permit(request))),
+            Effect::Commit(ticket, write) => worker.begin(Operation::Commit(ticket, write)),
+            Effect::Permit(ticket, request) => {
+                worker.begin(Operation::Commit(ticket, Write::Permit(request)));
+            }
             Effect::Open(ticket, target, _) => {
                 let m = self.index(&target.member);
-                worker.talks.push((ticket, m));
-                worker.begin(Doing::Open(ticket, m));
+                worker.sessions.push((ticket, m));
+                worker.begin(Operation::Open(ticket, m));
             }
             Effect::Read(ticket, _) => {
-                let m = worker.talks.iter().find(|(t, _)| *t == ticket).expect("an open conversation").1;
-                worker.begin(Doing::Read(ticket, m));
+                let m = worker.sessions.iter().find(|(t, _)| *t == ticket).expect("an open conversation").1;
+                worker.begin(Operation::Read(ticket, m));
             }
             Effect::SendOff(ticket, reading, _) => {
                 assert_eq!(reading.session(), ticket);
-                let m = worker.talks.iter().find(|(t, _)| *t == ticket).expect("an open conversation").1;
-                worker.begin(Doing::Send(ticket, m));
+                let m = worker.sessions.iter().find(|(t, _)| *t == ticket).expect("an open conversation").1;
+                worker.begin(Operation::Send(ticket, m));
             }
             Effect::Close(ticket) => {
-                worker.talks.retain(|(t, _)| *t != ticket);
-                worker.doing.retain(|task| !matches!(task.doing,
-                    Doing::Open(t, _) | Doing::Read(t, _) | Doing::Send(t, _) | Doing::Stalled(t, _) | Doing::Report(t, ..)
+                worker.sessions.retain(|(t, _)| *t != ticket);
+                worker.tasks.retain(|task| !matches!(task.operation,
+                    Operation::Open(t, _) | Operation::Read(t, _) | Operation::Send(t, _) | Operation::Stalled(t, _) | Operation::Report(t, ..)
                         if t == ticket));
             }
             Effect::Renew => {
@@ -70,18 +72,18 @@ impl Exploration {
                     if let Some(supervisor) = &mut s.workers[w].supervisor {
                         // At this point the renewal only changes the deadline.
                         let more = supervisor.on(now, Event::Renewed(deadline));
-                        more.into_iter().for_each(|e| self.carry_out(s, w, e));
+                        more.into_iter().for_each(|e| self.execute(s, w, e));
                     }
                 }
             }
             Effect::Wake(at) => worker.wake = Some(at),
-            Effect::StepDown(why) => {
+            Effect::StepDown(cause) => {
                 worker.supervisor = None;
-                worker.doing.clear();
-                worker.talks.clear();
+                worker.tasks.clear();
+                worker.sessions.clear();
                 worker.permit = None;
                 worker.wake = None;
-                worker.barred = why == apelora_fencing::event::StepDownCause::OwnHostOffline;
+                worker.barred = cause == apelora_fencing::event::StepDownCause::OwnHostOffline;
             }
         }
     }
@@ -90,12 +92,12 @@ impl Exploration {
     ///
     /// There are two kinds: passes that run while nothing else is in progress, and writes that only add audit
     /// rows.
-    pub(super) fn at_once(&self, s: &mut State, w: usize) {
+    pub(super) fn run_instant_operations(&self, s: &mut State, w: usize) {
         let Some(supervisor) = &s.workers[w].supervisor else { return };
         let in_progress = supervisor.in_progress().map(|(member, _)| self.index(member));
         // BMC readings that are not part of a power-off.
-        let reads = s.workers[w].doing.iter().find_map(|task| match task.doing {
-            Doing::Open(_, m) | Doing::Read(_, m) if self.quick || in_progress != Some(m) => Some(m),
+        let reads = s.workers[w].tasks.iter().find_map(|task| match task.operation {
+            Operation::Open(_, m) | Operation::Read(_, m) if self.quick || in_progress != Some(m) => Some(m),
             _ => None,
         });
         if let Some(m) = reads {
@@ -103,49 +105,52 @@ impl Exploration {
             return self.read(s, w, m);
         }
         let idle = in_progress.is_none() || self.quick;
-        let quick = |d: &Doing| match d {
-            Doing::Commit(..) if self.quick => true,
-            Doing::Commit(_, Write::Refused(_) | Write::Checked(_)) => true,
+        let quick = |d: &Operation| match d {
+            Operation::Commit(..) if self.quick => true,
+            Operation::Commit(_, Write::Refused(_) | Write::Checked(_)) => true,
             // The search branches on these writes only if their answers can be lost.
-            Doing::Commit(_, Write::Observed(_) | Write::Proof(_) | Write::Boots(_) | Write::Withdraw(_)) => {
-                s.budget.lost_answers == 0
-            }
+            Operation::Commit(
+                _,
+                Write::Observed(_) | Write::Proof(_) | Write::Boots(_) | Write::Withdraw(_),
+            ) => s.budget.lost_answers == 0,
             _ => false,
         };
-        if s.workers[w].doing.iter().any(|t| quick(&t.doing)) {
-            self.commit(s, w, Fate::Made);
-        } else if idle && s.workers[w].doing.iter().any(|t| matches!(t.doing, Doing::Look(..))) {
-            self.look(s, w);
+        if s.workers[w].tasks.iter().any(|t| quick(&t.operation)) {
+            self.commit(s, w, CommitOutcome::Applied);
+        } else if idle && s.workers[w].tasks.iter().any(|t| matches!(t.operation, Operation::Pass(..))) {
+            self.finish_pass(s, w);
         }
     }
 
-    pub(super) fn take(s: &mut State, w: usize, which: impl Fn(&Doing) -> bool) -> Option<Doing> {
-        let i = s.workers[w].doing.iter().position(|t| which(&t.doing))?;
-        Some(s.workers[w].doing.remove(i).doing)
+    pub(super) fn take(s: &mut State, w: usize, predicate: impl Fn(&Operation) -> bool) -> Option<Operation> {
+        let i = s.workers[w].tasks.iter().position(|t| predicate(&t.operation))?;
+        Some(s.workers[w].tasks.remove(i).operation)
     }
 
-    pub(super) fn look(&self, s: &mut State, w: usize) {
-        let Some(Doing::Look(ticket, asked)) = Self::take(s, w, |d| matches!(d, Doing::Look(..))) else {
+    pub(super) fn finish_pass(&self, s: &mut State, w: usize) {
+        let Some(Operation::Pass(ticket, requested_at)) =
+            Self::take(s, w, |d| matches!(d, Operation::Pass(..)))
+        else {
             return;
         };
         let online: Vec<_> = (0..self.members).filter(|m| s.servers[*m].online).collect();
         let alive = s.servers.iter().filter(|server| server.alive).count();
-        let list = |by: usize| {
+        let list = |responder: usize| {
             let listed = (0..self.members).map(|m| {
                 let server = &s.servers[m];
                 let status = if server.online { ListedStatus::Online } else { ListedStatus::Offline };
-                let beat = if server.alive { s.now } else { s.beats[m] };
+                let beat = if server.alive { s.now } else { s.heartbeat_times[m] };
                 let heartbeat =
                     LastHeartbeat { at: HeartbeatTime(server.heartbeat.into()), ago: s.now.since(beat) };
-                let heartbeat = (!server.online && self.tells_heartbeats).then_some(heartbeat);
+                let heartbeat = (!server.online && self.reports_heartbeats).then_some(heartbeat);
                 ListedMember { heartbeat, ..ListedMember::new(self.names[m].clone(), status) }
             });
-            ClusterView::new(asked, self.names[by].clone(), None, listed.collect()).unwrap()
+            ClusterView::new(requested_at, self.names[responder].clone(), None, listed.collect()).unwrap()
         };
         // After a power failure the cluster answers when more than half of the members are back.
         let quorum = self.budget.outages == 0 || 2 * alive > self.members;
         let answers = online.last().filter(|_| quorum);
-        let view = answers.map(|by| list(*by)).ok_or(apelora_fencing::view::ViewError::Empty);
+        let view = answers.map(|responder| list(*responder)).ok_or(apelora_fencing::view::ViewError::Empty);
         let second = if online.len() > 1 { SecondView::Seen(list(online[0])) } else { SecondView::Missing };
         let reports = self.names.iter().zip(&s.servers).map(|(name, server)| {
             let up_for = (s.budget.outages < self.budget.outages).then_some(Duration::ZERO);
@@ -175,67 +180,75 @@ impl Exploration {
                 offline |= 1 << m;
             }
         }
-        s.workers[w].looked = Some(Looked { asked, offline, map: s.map });
-        let words = s.servers.iter().map(|server| server.is_word_new).collect::<Vec<_>>();
-        self.tell(s, w, Event::Pass(Box::new(pass)));
+        s.workers[w].last_pass = Some(PassSnapshot { requested_at, offline, map: s.map });
+        let unseen_confirmations =
+            s.servers.iter().map(|server| server.has_unseen_confirmation).collect::<Vec<_>>();
+        self.deliver(s, w, Event::Pass(Box::new(pass)));
         // The supervisor ignores some passes.
         if s.workers[w].supervisor.as_ref().is_some_and(|supervisor| supervisor.judged_at() == Some(s.now)) {
-            s.servers.iter_mut().zip(words).for_each(|(server, was_new)| server.is_word_new &= !was_new);
+            s.servers
+                .iter_mut()
+                .zip(unseen_confirmations)
+                .for_each(|(server, was_new)| server.has_unseen_confirmation &= !was_new);
         }
     }
 
-    pub(super) fn commit(&self, s: &mut State, w: usize, fate: Fate) {
-        let Some(Doing::Commit(ticket, write)) = Self::take(s, w, |d| matches!(d, Doing::Commit(..))) else {
+    pub(super) fn commit(&self, s: &mut State, w: usize, outcome: CommitOutcome) {
+        let Some(Operation::Commit(ticket, write)) = Self::take(s, w, |d| matches!(d, Operation::Commit(..)))
+        else {
             return;
         };
-        let fate = if s.database { fate } else { Fate::Unavailable };
-        let made = matches!(fate, Fate::Made | Fate::MadeAnswerLost).then(|| self.make(s, w, &write));
-        let result = match (fate, made) {
-            (Fate::Made, Some(answer)) => answer,
-            (Fate::Unavailable, _) => Err(CommitError::Unavailable),
+        let outcome = if s.database { outcome } else { CommitOutcome::Unavailable };
+        let applied = matches!(outcome, CommitOutcome::Applied | CommitOutcome::AppliedAnswerLost)
+            .then(|| self.commit_and_check(s, w, &write));
+        let result = match (outcome, applied) {
+            (CommitOutcome::Applied, Some(answer)) => answer,
+            (CommitOutcome::Unavailable, _) => Err(CommitError::Unavailable),
             _ => Err(CommitError::Unknown),
         };
         if let (Write::Permit(request), Ok(_)) = (&write, &result) {
             s.workers[w].permit = Some(request.clone());
         }
-        self.tell(s, w, Event::Done(ticket, EffectOutcome::Committed(result)));
+        self.deliver(s, w, Event::Done(ticket, EffectOutcome::Committed(result)));
     }
 
-    pub(super) fn send(&self, s: &mut State, w: usize, taking: Taking) {
-        let Some(Doing::Send(ticket, m) | Doing::Stalled(ticket, m)) =
-            Self::take(s, w, |d| matches!(d, Doing::Send(..) | Doing::Stalled(..)))
+    pub(super) fn send(&self, s: &mut State, w: usize, reaction: BmcReaction) {
+        let Some(Operation::Send(ticket, m) | Operation::Stalled(ticket, m)) =
+            Self::take(s, w, |d| matches!(d, Operation::Send(..) | Operation::Stalled(..)))
         else {
             return;
         };
-        self.byte_leaves(s, w, m, taking);
-        let answer = match taking {
-            Taking::ActsUnanswered => SendAnswer::Unanswered,
-            Taking::Fails => SendAnswer::NotSent(ReasonCode::PermitExpired),
-            Taking::Acts | Taking::Ignores | Taking::ActsLate | Taking::ActsEarly => SendAnswer::Accepted,
+        self.send_first_byte(s, w, m, reaction);
+        let answer = match reaction {
+            BmcReaction::ActsUnanswered => SendAnswer::Unanswered,
+            BmcReaction::Fails => SendAnswer::NotSent(ReasonCode::PermitExpired),
+            BmcReaction::Acts | BmcReaction::Ignores | BmcReaction::ActsLate | BmcReaction::ActsEarly => {
+                SendAnswer::Accepted
+            }
         };
         let report = SendReport { began: s.now, ended: s.now, answer, detail: String::new() };
         if s.workers[w].hung {
-            s.workers[w].begin(Doing::Report(ticket, m, report));
+            s.workers[w].begin(Operation::Report(ticket, m, report));
         } else {
-            self.tell(s, w, Event::Done(ticket, EffectOutcome::Sent(report)));
+            self.deliver(s, w, Event::Done(ticket, EffectOutcome::Sent(report)));
         }
     }
 
-    pub(super) fn byte_leaves(&self, s: &mut State, w: usize, m: usize, taking: Taking) {
-        if taking == Taking::Fails {
+    pub(super) fn send_first_byte(&self, s: &mut State, w: usize, m: usize, reaction: BmcReaction) {
+        if reaction == BmcReaction::Fails {
             return;
         }
-        self.sends(s, w, m);
-        let behind = self.behind(m);
-        match taking {
-            Taking::Acts | Taking::ActsUnanswered => power_off(s, behind),
-            Taking::ActsLate => s.servers[behind].off_later = Some(Late::Truth),
-            Taking::ActsEarly => s.servers[behind].off_later = Some(Late::Off),
-            Taking::Ignores | Taking::Fails => {}
+        self.check_send(s, w, m);
+        let controlled = self.controlled_server(m);
+        match reaction {
+            BmcReaction::Acts | BmcReaction::ActsUnanswered => power_off(s, controlled),
+            BmcReaction::ActsLate => s.servers[controlled].off_later = Some(PendingOffReading::Truth),
+            BmcReaction::ActsEarly => s.servers[controlled].off_later = Some(PendingOffReading::Off),
+            BmcReaction::Ignores | BmcReaction::Fails => {}
         }
     }
 
-    pub(super) fn allows(s: &State, w: usize) -> bool {
+    pub(super) fn has_valid_permit(s: &State, w: usize) -> bool {
         s.workers[w].permit.as_ref().is_some_and(|p| s.now < p.until())
     }
 
@@ -250,12 +263,12 @@ impl Exploration {
 
     pub(super) fn tick(&self, s: &mut State) {
         s.now = s.now + TICK;
-        for worker in s.workers.iter_mut().filter(|w| w.doing.iter().any(|task| !task.late)) {
-            worker.doing.iter_mut().for_each(|task| task.late = true);
+        for worker in s.workers.iter_mut().filter(|w| w.tasks.iter().any(|task| !task.late)) {
+            worker.tasks.iter_mut().for_each(|task| task.late = true);
         }
         for server in &mut s.servers {
             server.lies = server.lies.saturating_sub(1);
-            server.is_new = server.is_new.map(|left| left.saturating_sub(1));
+            server.ticks_until_listed = server.ticks_until_listed.map(|left| left.saturating_sub(1));
             server.sent_lately &= !(server.alive && server.online);
             if let Power::Boots(since) = &mut server.power {
                 *since += 1;
@@ -269,57 +282,57 @@ impl Exploration {
             if !s.database {
             } else if s.store.renew(now, epoch, holder(w)).is_ok() {
                 let deadline = s.now + self.limits.lease_ttl.saturating_sub(self.limits.lease_margin);
-                self.tell(s, w, Event::Renewed(deadline));
+                self.deliver(s, w, Event::Renewed(deadline));
             } else {
-                self.tell(s, w, Event::Lost);
+                self.deliver(s, w, Event::Lost);
             }
             if s.workers[w].wake.is_some_and(|at| at <= s.now) {
-                self.tell(s, w, Event::Woke);
+                self.deliver(s, w, Event::Woke);
             }
         }
     }
 
     pub(super) fn open(&self, s: &mut State, w: usize, m: usize) {
-        let which = |d: &Doing| matches!(d, Doing::Open(_, of) if *of == m);
-        let Some(Doing::Open(ticket, _)) = Self::take(s, w, which) else { return };
-        let opens = !s.servers[self.behind(m)].bmc_mute;
+        let predicate = |d: &Operation| matches!(d, Operation::Open(_, member) if *member == m);
+        let Some(Operation::Open(ticket, _)) = Self::take(s, w, predicate) else { return };
+        let opens = !s.servers[self.controlled_server(m)].bmc_mute;
         if !opens {
-            s.workers[w].talks.retain(|(t, _)| *t != ticket);
+            s.workers[w].sessions.retain(|(t, _)| *t != ticket);
         }
         let result = if opens { Ok(()) } else { Err(unreachable_bmc()) };
-        self.tell(s, w, Event::Done(ticket, EffectOutcome::Opened(result)));
+        self.deliver(s, w, Event::Done(ticket, EffectOutcome::Opened(result)));
     }
 
     pub(super) fn read(&self, s: &mut State, w: usize, m: usize) {
-        let which = |d: &Doing| matches!(d, Doing::Read(_, of) if *of == m);
-        let Some(Doing::Read(ticket, _)) = Self::take(s, w, which) else { return };
-        let behind = self.behind(m);
-        let server = &mut s.servers[behind];
+        let predicate = |d: &Operation| matches!(d, Operation::Read(_, member) if *member == m);
+        let Some(Operation::Read(ticket, _)) = Self::take(s, w, predicate) else { return };
+        let controlled = self.controlled_server(m);
+        let server = &mut s.servers[controlled];
         let power = if server.reads_off() { PowerState::Off } else { PowerState::On };
-        let identity = RawIdentity::LabName(format!("apelora-{}", self.names[behind]));
+        let identity = RawIdentity::LabName(format!("apelora-{}", self.names[controlled]));
         let result = match server.bmc_mute {
             true => Err(unreachable_bmc()),
             false => {
                 server.was_off |= server.power == Power::Off;
                 // An On reading does not cancel a person's confirmation that the worker has not seen yet.
-                server.was_off &= !(server.is_word_new && power == PowerState::On);
-                server.deceived = server.power != Power::Off && power == PowerState::Off;
+                server.was_off &= !(server.has_unseen_confirmation && power == PowerState::On);
+                server.read_false_off = server.power != Power::Off && power == PowerState::Off;
                 Ok(Reported { identity, power, detail: String::new() })
             }
         };
         let done = ReadDone { began: s.now, ended: s.now, result };
-        self.tell(s, w, Event::Done(ticket, EffectOutcome::Read(done)));
+        self.deliver(s, w, Event::Done(ticket, EffectOutcome::Read(done)));
     }
 
     /// Resumes a frozen worker, which then receives all pending events.
     pub(super) fn thaw(&self, s: &mut State, w: usize) {
         s.workers[w].hung = false;
-        while let Some(Doing::Report(ticket, _, report)) =
-            Self::take(s, w, |d| matches!(d, Doing::Report(..)))
+        while let Some(Operation::Report(ticket, _, report)) =
+            Self::take(s, w, |d| matches!(d, Operation::Report(..)))
         {
-            self.tell(s, w, Event::Done(ticket, EffectOutcome::Sent(report)));
+            self.deliver(s, w, Event::Done(ticket, EffectOutcome::Sent(report)));
         }
-        self.tell(s, w, Event::Woke);
+        self.deliver(s, w, Event::Woke);
     }
 }
 

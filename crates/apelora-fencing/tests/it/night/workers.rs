@@ -14,13 +14,13 @@ use apelora_fencing::{
 };
 use uuid::Uuid;
 
-use super::ghosts::Ghosts;
+use super::invariants::Invariants;
 use super::rng::Rng;
 use super::site::{Site, ms};
 
 /// A scheduled event of the simulation.
 #[derive(Debug)]
-pub(crate) enum Act {
+pub(crate) enum Action {
     /// An answer reaches a worker. The answer is dropped if the worker has restarted since it sent the
     /// request.
     Answer(usize, u64, Answer),
@@ -57,7 +57,7 @@ pub(crate) struct Worker {
     wakes: u64,
     /// The time until which the worker is down or suspended.
     pub(crate) away_until: u64,
-    talks: BTreeMap<Ticket, MemberName>,
+    sessions: BTreeMap<Ticket, MemberName>,
     permit: Option<SendPermit>,
     barred: bool,
 }
@@ -69,9 +69,9 @@ pub(crate) struct Night {
     pub(crate) store: MemoryStore,
     pub(crate) limits: Limits,
     pub(crate) workers: Vec<Worker>,
-    pub(crate) ghosts: Ghosts,
+    pub(crate) invariants: Invariants,
     queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    acts: Vec<Option<Act>>,
+    actions: Vec<Option<Action>>,
     /// The time until which the database does not answer.
     pub(crate) db_away_until: u64,
     /// How far the database's clock is ahead of the simulated time.
@@ -80,13 +80,13 @@ pub(crate) struct Night {
     pub(crate) passes: u64,
     /// When the next instance may be restarted.
     pub(super) next_restart: u64,
-    pub(crate) story: Option<Vec<String>>,
+    pub(crate) event_log: Option<Vec<String>>,
     /// Whether random delays and lost answers are disabled.
     pub(crate) calm: bool,
 }
 
 impl Night {
-    pub(crate) fn new(mut rng: Rng, site: Site, own_hosts: bool, calm: bool, tell: bool) -> Self {
+    pub(crate) fn new(mut rng: Rng, site: Site, own_hosts: bool, calm: bool, verbose: bool) -> Self {
         // Boots take up to 280 s here, and a night lasts 1,000 s.
         let boot_time = rng.pick(&[300, 1_200]);
         let limits = Limits::configured(30, 5, boot_time).expect("valid limits");
@@ -99,7 +99,7 @@ impl Night {
             term: 0,
             wakes: 0,
             away_until: 0,
-            talks: BTreeMap::new(),
+            sessions: BTreeMap::new(),
             permit: None,
             barred: false,
         });
@@ -107,48 +107,48 @@ impl Night {
         let mut night = Self {
             now: 0,
             store: MemoryStore::new(&limits),
-            ghosts: Ghosts::default(),
+            invariants: Invariants::default(),
             limits,
             workers,
             queue: BinaryHeap::new(),
-            acts: Vec::new(),
+            actions: Vec::new(),
             db_away_until: 0,
             db_offset: 0,
             ids: 100,
             passes: 0,
             next_restart: 0,
-            story: tell.then(Vec::new),
+            event_log: verbose.then(Vec::new),
             calm,
             rng,
             site,
         };
-        night.at(10, Act::Lease(0));
-        night.at(20, Act::Lease(1));
+        night.schedule(10, Action::Lease(0));
+        night.schedule(20, Action::Lease(1));
         night
     }
 
-    pub(crate) fn tell(&mut self, what: impl FnOnce() -> String) {
-        if let Some(story) = &mut self.story {
-            story.push(format!("{:>9.3} s  {}", self.now as f64 / 1000.0, what()));
+    pub(crate) fn log(&mut self, message: impl FnOnce() -> String) {
+        if let Some(event_log) = &mut self.event_log {
+            event_log.push(format!("{:>9.3} s  {}", self.now as f64 / 1000.0, message()));
         }
     }
 
-    pub(crate) fn at(&mut self, time: u64, act: Act) {
+    pub(crate) fn schedule(&mut self, time: u64, action: Action) {
         let time = time.max(self.now);
-        self.acts.push(Some(act));
-        self.queue.push(Reverse((time, self.acts.len() as u64, self.acts.len() - 1)));
+        self.actions.push(Some(action));
+        self.queue.push(Reverse((time, self.actions.len() as u64, self.actions.len() - 1)));
     }
 
     /// Returns the next event that is due before `end`.
-    pub(crate) fn step(&mut self, end: u64) -> Option<Act> {
+    pub(crate) fn step(&mut self, end: u64) -> Option<Action> {
         let Reverse((time, _, index)) = *self.queue.peek()?;
         if time >= end {
             return None;
         }
         self.queue.pop();
         self.now = time;
-        self.site.settle(time);
-        self.acts[index].take()
+        self.site.advance_to(time);
+        self.actions[index].take()
     }
 
     pub(super) fn clocks(&self) -> (u64, u64) {
@@ -156,7 +156,7 @@ impl Night {
     }
 
     /// Returns `true` with probability 1/`n`. Always returns `false` if `calm` is set.
-    fn seldom(&mut self, n: u64) -> bool {
+    fn random_fault(&mut self, n: u64) -> bool {
         !self.calm && self.rng.once_in(n)
     }
 
@@ -172,28 +172,28 @@ impl Night {
         self.now >= self.db_away_until
     }
 
-    /// Postpones `act` if worker `w` is down or suspended. Otherwise returns `act` for immediate handling.
-    pub(crate) fn put_off(&mut self, w: usize, act: Act) -> Option<Act> {
+    /// Postpones `action` if worker `w` is down or suspended. Otherwise returns `action` for immediate handling.
+    pub(crate) fn defer_if_away(&mut self, w: usize, action: Action) -> Option<Action> {
         let until = self.workers[w].away_until;
         if self.now < until {
-            self.at(until, act);
+            self.schedule(until, action);
             return None;
         }
-        Some(act)
+        Some(action)
     }
 
     pub(crate) fn kill(&mut self, w: usize) {
-        self.ghosts.leadership_ends(w, &self.site, &self.store);
+        self.invariants.on_step_down(w, &self.site, &self.store);
         let worker = &mut self.workers[w];
         worker.supervisor = None;
-        worker.talks.clear();
+        worker.sessions.clear();
         worker.permit = None;
         worker.term += 1;
         // A new process has a new holder id.
         worker.holder = HolderId(Uuid::from_u128(worker.holder.0.as_u128() + 2));
     }
 
-    pub(crate) fn lease(&mut self, w: usize) {
+    pub(crate) fn renew_or_campaign(&mut self, w: usize) {
         let before = self.boot(w);
         let holder = self.workers[w].holder;
         let deadline = self.deadline(before);
@@ -207,18 +207,18 @@ impl Night {
             && !self.is_barred(w)
             && let Some(epoch) = self.store.campaign(self.db_now(), holder)
         {
-            self.tell(|| format!("worker {w} leads, epoch {}", epoch.0));
-            let me = Leadership { epoch, holder, deadline };
+            self.log(|| format!("worker {w} leads, epoch {}", epoch.0));
+            let leadership = Leadership { epoch, holder, deadline };
             let settings = Settings { own_host: self.workers[w].host.clone(), ..Settings::default() };
             let worker = &mut self.workers[w];
             worker.epoch = epoch;
             worker.term += 1;
-            worker.talks.clear();
-            worker.supervisor = Some(Supervisor::elected(before, me, self.limits.clone(), settings));
-            self.tell_worker(w, Event::Woke);
+            worker.sessions.clear();
+            worker.supervisor = Some(Supervisor::elected(before, leadership, self.limits.clone(), settings));
+            self.deliver(w, Event::Woke);
             pause = 10_000;
         }
-        self.at(self.now + pause, Act::Lease(w));
+        self.schedule(self.now + pause, Action::Lease(w));
     }
 
     fn deadline(&self, before: BootTime) -> BootTime {
@@ -231,8 +231,8 @@ impl Night {
         }
         let deadline = self.deadline(self.boot(w));
         match self.store.renew(self.db_now(), self.workers[w].epoch, self.workers[w].holder) {
-            Ok(()) => self.tell_worker(w, Event::Renewed(deadline)),
-            Err(_) => self.tell_worker(w, Event::Lost),
+            Ok(()) => self.deliver(w, Event::Renewed(deadline)),
+            Err(_) => self.deliver(w, Event::Lost),
         }
     }
 
@@ -244,106 +244,115 @@ impl Night {
         self.workers[w].barred
     }
 
-    pub(crate) fn tell_worker(&mut self, w: usize, event: Event) {
+    pub(crate) fn deliver(&mut self, w: usize, event: Event) {
         let now = self.boot(w);
         let Some(supervisor) = &mut self.workers[w].supervisor else { return };
         for effect in supervisor.on(now, event) {
-            self.carry_out(w, effect);
+            self.execute(w, effect);
         }
         self.recover(w);
     }
 
-    fn answer(&mut self, w: usize, after: u64, answer: Answer) {
+    fn schedule_answer(&mut self, w: usize, after: u64, answer: Answer) {
         let term = self.workers[w].term;
-        self.at(self.now + after, Act::Answer(w, term, answer));
+        self.schedule(self.now + after, Action::Answer(w, term, answer));
     }
 
-    fn carry_out(&mut self, w: usize, effect: Effect) {
+    fn execute(&mut self, w: usize, effect: Effect) {
         let boot = self.boot(w);
         match effect {
             Effect::StartPass(ticket) => {
-                let after =
-                    if self.seldom(40) { self.rng.range(2_000..9_000) } else { self.rng.range(20..800) };
-                self.answer(w, after, Answer::Pass(ticket, boot));
+                let after = if self.random_fault(40) {
+                    self.rng.range(2_000..9_000)
+                } else {
+                    self.rng.range(20..800)
+                };
+                self.schedule_answer(w, after, Answer::Pass(ticket, boot));
             }
             Effect::Commit(ticket, write) => {
                 let after = if self.db_is_up() { self.rng.range(5..200) } else { 3_000 };
-                self.answer(w, after, Answer::Commit(ticket, Box::new(write)));
+                self.schedule_answer(w, after, Answer::Commit(ticket, Box::new(write)));
             }
             Effect::Permit(ticket, request) => {
                 let after = if self.db_is_up() { self.rng.range(5..200) } else { 3_000 };
-                self.answer(w, after, Answer::Commit(ticket, Box::new(Write::Permit(request))));
+                self.schedule_answer(w, after, Answer::Commit(ticket, Box::new(Write::Permit(request))));
             }
             Effect::Open(ticket, target, _) => {
-                self.workers[w].talks.insert(ticket, target.member);
-                let after =
-                    if self.seldom(20) { self.rng.range(2_000..6_000) } else { self.rng.range(50..1_000) };
-                self.answer(w, after, Answer::Opened(ticket));
+                self.workers[w].sessions.insert(ticket, target.member);
+                let after = if self.random_fault(20) {
+                    self.rng.range(2_000..6_000)
+                } else {
+                    self.rng.range(50..1_000)
+                };
+                self.schedule_answer(w, after, Answer::Opened(ticket));
             }
             Effect::Read(ticket, _) => {
-                let after =
-                    if self.seldom(30) { self.rng.range(1_000..6_000) } else { self.rng.range(20..600) };
-                self.answer(w, after, Answer::Read(ticket, boot));
+                let after = if self.random_fault(30) {
+                    self.rng.range(1_000..6_000)
+                } else {
+                    self.rng.range(20..600)
+                };
+                self.schedule_answer(w, after, Answer::Read(ticket, boot));
             }
             Effect::SendOff(ticket, reading, _) => {
                 assert_eq!(reading.session(), ticket, "a send follows a reading of its own conversation");
-                let member = self.workers[w].talks[&ticket].clone();
+                let member = self.workers[w].sessions[&ticket].clone();
                 let allowed = self.workers[w].permit.as_ref().is_some_and(|p| p.allows(boot));
                 let now = self.now;
                 let answer = if allowed {
                     let n = self.site.index(&member);
                     let boot_time = self.limits.boot_time.as_millis() as u64;
-                    self.ghosts.sends(now, n, &self.site, &self.store, boot_time);
-                    let behind = self.site.behind(n);
-                    self.site.servers[behind].send_off(now)
+                    self.invariants.check_send(now, n, &self.site, &self.store, boot_time);
+                    let controlled = self.site.controlled_server(n);
+                    self.site.servers[controlled].send_off(now)
                 } else {
                     SendAnswer::NotSent(ReasonCode::PermitExpired)
                 };
-                self.tell(|| format!("worker {w} sends off to {member}: {answer:?}"));
+                self.log(|| format!("worker {w} sends off to {member}: {answer:?}"));
                 let after = if answer == SendAnswer::Unanswered { 8_000 } else { self.rng.range(20..1_500) };
                 let report =
                     SendReport { began: boot, ended: boot + ms(after), answer, detail: String::new() };
-                self.answer(w, after, Answer::Sent(ticket, report));
+                self.schedule_answer(w, after, Answer::Sent(ticket, report));
             }
             Effect::Close(ticket) => {
-                self.workers[w].talks.remove(&ticket);
+                self.workers[w].sessions.remove(&ticket);
             }
             Effect::Renew => {
                 let after = self.rng.range(5..200);
-                self.answer(w, after, Answer::Renew);
+                self.schedule_answer(w, after, Answer::Renew);
             }
             Effect::Wake(at) => {
                 let worker = &mut self.workers[w];
                 worker.wakes += 1;
                 let (term, number) = (worker.term, worker.wakes);
-                self.at(self.now + at.since(boot).as_millis() as u64, Act::Wake(w, term, number));
+                self.schedule(self.now + at.since(boot).as_millis() as u64, Action::Wake(w, term, number));
             }
-            Effect::StepDown(why) => {
-                self.tell(|| format!("worker {w} steps down: {why:?}"));
-                self.ghosts.leadership_ends(w, &self.site, &self.store);
+            Effect::StepDown(cause) => {
+                self.log(|| format!("worker {w} steps down: {cause:?}"));
+                self.invariants.on_step_down(w, &self.site, &self.store);
                 self.workers[w].supervisor = None;
                 self.workers[w].permit = None;
-                self.workers[w].barred = why == StepDownCause::OwnHostOffline;
-                self.ghosts.count("stepped down");
+                self.workers[w].barred = cause == StepDownCause::OwnHostOffline;
+                self.invariants.count("stepped down");
             }
         }
     }
 
-    pub(crate) fn woken(&mut self, w: usize, term: u64, number: u64) {
+    pub(crate) fn on_timer(&mut self, w: usize, term: u64, number: u64) {
         if self.workers[w].term == term && self.workers[w].wakes == number {
-            self.tell_worker(w, Event::Woke);
+            self.deliver(w, Event::Woke);
         }
     }
 
-    pub(crate) fn arrives(&mut self, w: usize, term: u64, answer: Answer) {
+    pub(crate) fn on_answer(&mut self, w: usize, term: u64, answer: Answer) {
         if self.workers[w].term != term || self.workers[w].supervisor.is_none() {
             return;
         }
         let boot = self.boot(w);
         match answer {
-            Answer::Pass(ticket, asked) => {
+            Answer::Pass(ticket, requested_at) => {
                 self.passes += 1;
-                let (view, second, healing) = self.site.views(asked, self.now, &mut self.rng);
+                let (view, second, healing) = self.site.views(requested_at, self.now, &mut self.rng);
                 self.ids += 1;
                 let pass = Pass {
                     ticket,
@@ -357,47 +366,47 @@ impl Night {
                     map: self.site.map.clone(),
                     fresh_id: RecordId(Uuid::from_u128(self.ids)),
                 };
-                self.ghosts.looked(w, self.now, &pass, boot.since(asked));
-                self.tell_worker(w, Event::Pass(Box::new(pass)));
+                self.invariants.on_pass(w, self.now, &pass, boot.since(requested_at));
+                self.deliver(w, Event::Pass(Box::new(pass)));
             }
             Answer::Commit(ticket, write) => self.commit(w, ticket, &write),
             Answer::Opened(ticket) => {
-                if let Some(member) = self.workers[w].talks.get(&ticket).cloned() {
-                    let behind = self.site.behind(self.site.index(&member));
-                    let result = self.site.servers[behind].open(self.now);
-                    self.tell_worker(w, Event::Done(ticket, EffectOutcome::Opened(result)));
+                if let Some(member) = self.workers[w].sessions.get(&ticket).cloned() {
+                    let controlled = self.site.controlled_server(self.site.index(&member));
+                    let result = self.site.servers[controlled].open(self.now);
+                    self.deliver(w, Event::Done(ticket, EffectOutcome::Opened(result)));
                 }
             }
             Answer::Read(ticket, began) => {
-                if let Some(member) = self.workers[w].talks.get(&ticket).cloned() {
+                if let Some(member) = self.workers[w].sessions.get(&ticket).cloned() {
                     let n = self.site.index(&member);
-                    let behind = self.site.behind(n);
-                    let said = self.site.servers[behind].read(self.now, &mut self.rng);
-                    self.ghosts.read(w, n, self.now, &said, &self.site);
-                    let done = ReadDone { began, ended: boot, result: said.result };
-                    self.tell_worker(w, Event::Done(ticket, EffectOutcome::Read(done)));
+                    let controlled = self.site.controlled_server(n);
+                    let reading = self.site.servers[controlled].read(self.now, &mut self.rng);
+                    self.invariants.read(w, n, self.now, &reading, &self.site);
+                    let done = ReadDone { began, ended: boot, result: reading.result };
+                    self.deliver(w, Event::Done(ticket, EffectOutcome::Read(done)));
                 }
             }
             Answer::Renew => self.renew(w),
             Answer::Sent(ticket, report) => {
-                self.tell_worker(w, Event::Done(ticket, EffectOutcome::Sent(report)));
+                self.deliver(w, Event::Done(ticket, EffectOutcome::Sent(report)));
             }
         }
     }
 
     fn commit(&mut self, w: usize, ticket: Ticket, write: &Write) {
         let (epoch, holder) = (self.workers[w].epoch, self.workers[w].holder);
-        let lost = self.seldom(60);
-        let made = self.db_is_up() && !(lost && self.rng.once_in(2));
+        let lost = self.random_fault(60);
+        let is_applied = self.db_is_up() && !(lost && self.rng.once_in(2));
         let mut result = Err(if lost { CommitError::Unknown } else { CommitError::Unavailable });
-        if made {
+        if is_applied {
             let (answer, rows) = self.store.commit(self.db_now(), (epoch, holder), write);
-            self.ghosts.committed(self.clocks(), write, &answer, &rows, &self.site, &self.store);
+            self.invariants.check_commit(self.clocks(), write, &answer, &rows, &self.site, &self.store);
             for row in &rows {
-                self.tell(|| format!("audit: {row:?}"));
+                self.log(|| format!("audit: {row:?}"));
             }
             if answer.is_err() || matches!(write, Write::Intent(_) | Write::Permit(_) | Write::Adopt(_)) {
-                self.tell(|| format!("worker {w} {write:?}: {answer:?}"));
+                self.log(|| format!("worker {w} {write:?}: {answer:?}"));
             }
             result = if lost { Err(CommitError::Unknown) } else { answer };
         }
@@ -409,14 +418,14 @@ impl Night {
         if matches!(write, Write::Final(_)) {
             self.workers[w].permit = None;
         }
-        self.tell_worker(w, Event::Done(ticket, EffectOutcome::Committed(result)));
+        self.deliver(w, Event::Done(ticket, EffectOutcome::Committed(result)));
     }
 
-    /// Whether a power-off record opened before `begun_before` is still open, although some worker is the
+    /// Whether a power-off record opened before `opened_before` is still open, although some worker is the
     /// leader.
-    pub(crate) fn forgot_a_record(&self, begun_before: u64) -> bool {
+    pub(crate) fn has_stale_record(&self, opened_before: u64) -> bool {
         let led = self.workers.iter().any(|w| w.supervisor.is_some());
         let mut open = self.store.records.iter().filter(|r| r.status.is_open());
-        led && open.any(|r| self.ghosts.is_begun_before(r.id, begun_before))
+        led && open.any(|r| self.invariants.was_opened_before(r.id, opened_before))
     }
 }

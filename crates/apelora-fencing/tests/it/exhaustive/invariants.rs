@@ -11,77 +11,84 @@ use apelora_fencing::{ReasonCode, RecordId};
 
 impl Exploration {
     /// Commits a write and checks its effect.
-    pub(super) fn make(&self, s: &mut State, w: usize, write: &Write) -> Result<Committed, CommitError> {
+    pub(super) fn commit_and_check(
+        &self,
+        s: &mut State,
+        w: usize,
+        write: &Write,
+    ) -> Result<Committed, CommitError> {
         let db = s.db();
         let open_before = s.store.records.iter().filter(|r| r.status.is_open()).count();
         let (answer, rows) = s.store.commit(db, (s.workers[w].epoch, holder(w)), write);
         if answer == Err(CommitError::Deposed) {
-            s.reached |= bit("deposed write refused");
+            s.reached |= goal_bit("deposed write refused");
         }
         if let (Write::Permit(_), Err(CommitError::Refused(ReasonCode::Held))) = (write, &answer) {
-            s.reached |= bit("locked under an intent");
+            s.reached |= goal_bit("locked under an intent");
         }
         if answer.is_err() {
-            s.must("a refused write writes nothing", rows.is_empty());
+            s.check("a refused write writes nothing", rows.is_empty());
             return answer;
         }
         let record_of = |s: &State, id: RecordId| s.store.records.iter().find(|r| r.id == id).cloned();
         match write {
             Write::Observed(seen) if seen.iter().any(|o| matches!(o.seen, ObservedMember::WasBack(_))) => {
-                s.reached |= bit("was back unseen");
+                s.reached |= goal_bit("was back unseen");
             }
             Write::Intent(intent) => {
                 let m = self.index(&intent.member);
                 s.servers[m].requested = false;
-                s.must("SEND-SINGLE", open_before == 0);
+                s.check("SEND-SINGLE", open_before == 0);
                 let row = &s.store.members[&intent.member];
                 let fenced = row.proof.is_some_and(|p| p.incarnation == row.incarnation);
-                s.must("no intent for a fenced member", !fenced);
+                s.check("no intent for a fenced member", !fenced);
             }
             Write::Permit(request) => {
                 let record = record_of(s, request.record()).expect("a permitted record");
                 let m = self.index(&record.member);
                 let row = s.store.members[&record.member].clone();
                 let fenced = row.proof.is_some_and(|p| p.incarnation == row.incarnation);
-                s.must("PROOF-PERSON-WINS", !fenced);
-                s.must("no send to a held member", !row.held);
-                s.must("SEND-LOOP", !s.servers[m].sent_lately);
+                s.check("PROOF-PERSON-WINS", !fenced);
+                s.check("no send to a held member", !row.held);
+                s.check("SEND-LOOP", !s.servers[m].sent_lately);
                 s.servers[m].sent_lately = true;
             }
-            Write::Adopt(_) => s.reached |= bit("adopted"),
+            Write::Adopt(_) => s.reached |= goal_bit("adopted"),
             Write::Final(last) => {
                 let record = record_of(s, last.record).expect("a final record");
                 let m = self.index(&record.member);
                 let finals = rows.iter().filter(|r| r.action == AuditAction::PowerOff).count();
-                s.must("AUDIT-EACH", finals == 1);
+                s.check("AUDIT-EACH", finals == 1);
                 if !last.sent {
                     s.servers[m].sent_lately = false;
                 }
                 s.reached |= match (record.status, last.reason) {
-                    (RecordStatus::Fenced, ReasonCode::AlreadyOff) => bit("fenced although already off"),
-                    (RecordStatus::Fenced, _) => bit("fenced by power-off"),
-                    (RecordStatus::Superseded, _) => bit("superseded by a person"),
-                    (RecordStatus::Failed, _) => bit("failed"),
-                    (_, ReasonCode::BackOnline) => bit("back online before the send"),
-                    (_, ReasonCode::MappingChanged) => bit("map changed under an intent"),
-                    (_, ReasonCode::PermitExpired) => bit("permit expired"),
+                    (RecordStatus::Fenced, ReasonCode::AlreadyOff) => goal_bit("fenced although already off"),
+                    (RecordStatus::Fenced, _) => goal_bit("fenced by power-off"),
+                    (RecordStatus::Superseded, _) => goal_bit("superseded by a person"),
+                    (RecordStatus::Failed, _) => goal_bit("failed"),
+                    (_, ReasonCode::BackOnline) => goal_bit("back online before the send"),
+                    (_, ReasonCode::MappingChanged) => goal_bit("map changed under an intent"),
+                    (_, ReasonCode::PermitExpired) => goal_bit("permit expired"),
                     _ => 0,
                 };
             }
-            Write::Proof(_) if answer == Ok(Committed::Proof(true)) => s.reached |= bit("fenced by watching"),
+            Write::Proof(_) if answer == Ok(Committed::Proof(true)) => {
+                s.reached |= goal_bit("fenced by watching");
+            }
             Write::Boots(signs) => {
                 for (_, sign) in signs {
                     s.reached |= match sign {
-                        BootSign::PowerCameBack => bit("switched on again"),
-                        BootSign::ClusterWasAway => bit("boot awaited"),
+                        BootSign::PowerCameBack => goal_bit("switched on again"),
+                        BootSign::ClusterWasAway => goal_bit("boot awaited"),
                         BootSign::ReadsOff => 0,
                     };
                 }
             }
             Write::Withdraw(Withdrawal { by: Contradiction::FellSilent(_), .. }) => {
-                s.reached |= bit("another fell silent");
+                s.reached |= goal_bit("another fell silent");
             }
-            Write::RecoveryStarted { .. } => s.reached |= bit("recovered"),
+            Write::RecoveryStarted { .. } => s.reached |= goal_bit("recovered"),
             _ => {}
         }
         for row in rows.iter().filter(|r| r.action == AuditAction::Fenced) {
@@ -92,48 +99,52 @@ impl Exploration {
                 // A false proof is tolerated only within the known limitations. Without a request, the two
                 // readings are too far apart for a false Off to span both. A member that answers is known to
                 // be running.
-                let Server { off_later, requested, deceived, alive, .. } = s.servers[m];
-                let is_limit = off_later == Some(Late::Off)
+                let Server { off_later, requested, read_false_off, alive, .. } = s.servers[m];
+                let is_limit = off_later == Some(PendingOffReading::Off)
                     || self.is_back_at_once(s, m)
-                    || (requested && deceived)
-                    || (self.behind(m) != m && (requested || !alive));
-                s.unless("PROOF-READBACK: proven off although it runs", limit, is_limit);
+                    || (requested && read_false_off)
+                    || (self.controlled_server(m) != m && (requested || !alive));
+                s.check_known_limit("PROOF-READBACK: proven off although it runs", limit, is_limit);
             }
         }
         let open = s.store.records.iter().filter(|r| r.status.is_open()).count();
-        s.must("SEND-SINGLE", open <= 1);
+        s.check("SEND-SINGLE", open <= 1);
         answer
     }
 
     /// Whether server `m` came back too quickly for anybody to notice.
     fn is_back_at_once(&self, s: &State, m: usize) -> bool {
-        self.boots == 0 && s.servers[m].is_new.is_some()
+        self.boots == 0 && s.servers[m].ticks_until_listed.is_some()
     }
 
     /// Starts an instance of member `m` elsewhere.
     pub(super) fn restart(&self, s: &mut State, m: usize) {
-        s.reached |= bit("restarted");
+        s.reached |= goal_bit("restarted");
         let server = s.servers[m];
         let proof = s.store.members[&self.names[m]].proof.map(|proof| proof.kind);
         if server.runs() && proof == Some(ProofKind::Person) && !server.was_off {
             // An On contradicts a person's confirmation only after an Off, because the BMC may be wrong.
-            s.reached |= bit("limit: switched on after a person's word and before its BMC was read");
+            s.reached |= goal_bit("limit: switched on after a person's word and before its BMC was read");
         } else if server.runs() {
             let limit = "limit: started twice, because the BMC does not tell the truth";
             // Swapped map entries are no excuse: the supervisor must notice that the wrong member fell
             // silent.
-            let is_limit =
-                self.behind(m) == m && (server.bmc_mute || server.deceived || self.is_back_at_once(s, m));
-            s.unless("TWICE: an instance starts elsewhere although its server runs", limit, is_limit);
+            let is_limit = self.controlled_server(m) == m
+                && (server.bmc_mute || server.read_false_off || self.is_back_at_once(s, m));
+            s.check_known_limit(
+                "TWICE: an instance starts elsewhere although its server runs",
+                limit,
+                is_limit,
+            );
         }
         s.servers[m].occupied = false;
     }
 
     /// Checks the invariants at the moment when the first byte of a power-off request is sent.
-    pub(super) fn sends(&self, s: &mut State, w: usize, m: usize) {
+    pub(super) fn check_send(&self, s: &mut State, w: usize, m: usize) {
         let worker = &s.workers[w];
-        let Looked { asked, offline, map } = worker.looked.expect("a send after a look");
-        let fresh = s.now.since(asked) <= self.limits.permit_valid;
+        let PassSnapshot { requested_at, offline, map } = worker.last_pass.expect("a send after a look");
+        let fresh = s.now.since(requested_at) <= self.limits.permit_valid;
         let minority = 2 * offline.count_ones() < self.members as u32;
         let was_offline = offline & (1 << m) != 0;
         let lease = s.store.lease;
@@ -143,33 +154,33 @@ impl Exploration {
         let own = record.is_some_and(|r| {
             r.status == RecordStatus::Sent && self.index(&r.member) == m && r.epoch == worker.epoch
         });
-        s.must("SEND-GUARDED: Offline in a fresh answer", fresh && was_offline);
-        s.must("SEND-GUARDED: fewer than half Offline", minority);
-        s.must("LEASE-COVERS-SEND", covered);
-        s.must("SEND-INTENT-FIRST", own);
-        s.must("SEND-MAPPED", mapped);
+        s.check("SEND-GUARDED: Offline in a fresh answer", fresh && was_offline);
+        s.check("SEND-GUARDED: fewer than half Offline", minority);
+        s.check("LEASE-COVERS-SEND", covered);
+        s.check("SEND-INTENT-FIRST", own);
+        s.check("SEND-MAPPED", mapped);
         s.servers[m].requested = true;
         let host = self.own_hosts.then_some(w);
-        s.must("SEND-NOT-SELF", host != Some(m));
-        let behind = self.behind(m);
-        if behind != m {
-            s.reached |= bit("limit: a neighbour was switched off by exchanged entries");
+        s.check("SEND-NOT-SELF", host != Some(m));
+        let controlled = self.controlled_server(m);
+        if controlled != m {
+            s.reached |= goal_bit("limit: a neighbour was switched off by exchanged entries");
             return;
         }
         let server = s.servers[m];
         if server.alive {
             // Known limitation: the member came back after the cluster's last answer. A false answer alone
             // never gets a healthy member switched off.
-            s.reached |= bit("limit: back in the moment of the power-off");
+            s.reached |= goal_bit("limit: back in the moment of the power-off");
         }
         // An Off that a leader read but could not store is lost with that leader.
         let knows = self.budget.epochs == 1 && self.budget.lost_answers == 0;
         if matches!(server.power, Power::Boots(1..)) {
             let limit = "limit: a restart during which nobody read Off";
-            s.unless(
+            s.check_known_limit(
                 "SEND-BOOTING: switched off while booting",
                 limit,
-                !(server.was_off && knows && !server.deceived),
+                !(server.was_off && knows && !server.read_false_off),
             );
         }
     }
