@@ -50,8 +50,8 @@ pub(crate) fn build_world(pass: &Pass, stored: &Persisted, inputs: &WorldInputs<
         facts.second_view_agrees = witness.is_some_and(|w| w.status(name) == facts.status.as_ref());
         let own_uuid = row.and_then(|row| row.hardware);
         let compared = compare_hardware(own_uuid.filter(|own_uuid| !shared.contains(own_uuid)), entry);
-        // A member that never reported its UUID may be mapped to a UUID that another member reported as its
-        // own.
+        // Even if this member's UUID is unknown, its map entry is wrong if another member reports the mapped
+        // UUID.
         let belongs_to_other = compared == HardwareMatch::Unverified
             && entry.and_then(|entry| entry.identity.uuid()).is_some_and(|mapped| {
                 let mut others =
@@ -148,8 +148,8 @@ impl MemberFacts {
         let uuid = entry.and_then(|e| e.identity.uuid());
         let sends =
             stored.sends.iter().filter(|s| s.member == self.name || (uuid.is_some() && s.uuid == uuid));
-        // Skip the open record, or its permit would block its own request. Other power-offs wait for that
-        // record to close anyway.
+        // Skip the power-off in progress. It counts as sent once its permit is committed, so the loop guard
+        // would otherwise cancel it.
         self.last_send = sends.filter(|s| !s.open).map(|s| s.age).min();
         let online = row.and_then(|r| r.last_online);
         let since = |age: Option<Duration>| age.zip(online).is_some_and(|(age, online)| online < age);

@@ -2,8 +2,8 @@
 //!
 //! If two states have the same hash, the supervisor behaves the same in both. Each timestamp is converted to
 //! an age, and the age is capped once it exceeds every limit it is compared with. The hash omits ticket
-//! numbers, record ids, evidence and display-only data. All structs are destructured completely, so a new
-//! field causes a compile error until it is handled here.
+//! numbers, record ids, evidence and display-only data. The supervisor's own structs are destructured
+//! completely, so a new field causes a compile error until it is handled here.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -199,7 +199,7 @@ impl Supervisor {
 }
 
 fn streak_key(streak: &OffStreak, now: RelativeClock, limits: &Limits) -> u64 {
-    // The time until a second reading of Off counts; zero if it would count now.
+    // Only the time until a second Off reading can complete the proof matters.
     now.optional_remaining(streak.second_reading_from(limits), limits.off_gap_watched)
 }
 

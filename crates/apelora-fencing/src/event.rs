@@ -47,7 +47,7 @@ pub struct Pass {
     pub healing: Healing,
     /// The id of the cluster that answered, if known.
     pub cluster: Option<ClusterId>,
-    /// What members report about themselves. Members that were not asked or did not answer are missing.
+    /// What members report about themselves. A member is missing if nothing is known about it.
     pub reports: BTreeMap<MemberName, MemberReport>,
     /// The lease readings of all lockspaces that could be read.
     pub leases: Vec<LeaseReading>,
@@ -122,12 +122,12 @@ pub struct Target {
 /// An action that the worker must carry out for the supervisor.
 ///
 /// The worker carries out effects in the order in which the supervisor returns them. An effect with a ticket
-/// is answered by [`Event::Done`], with two exceptions: `StartPass` is answered by [`Event::Pass`], and `Close`
-/// has no answer.
+/// is answered by [`Event::Done`], with two exceptions: `StartPass` is answered by [`Event::Pass`], and
+/// `Close` has no answer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Start a pass and answer with [`Event::Pass`] within `Limits::pass_deadline`. A newer `StartPass` replaces
-    /// an older one.
+    /// Start a pass and answer with [`Event::Pass`] within `Limits::pass_deadline`. A newer `StartPass`
+    /// replaces an older one.
     StartPass(Ticket),
     /// Commit this write.
     Commit(Ticket, Write),

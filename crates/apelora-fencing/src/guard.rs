@@ -33,7 +33,7 @@ pub enum Guard {
     Lease,
     /// The BMC map is valid and names the member.
     Mapping,
-    /// Refuses a BMC map entry that uses the lab-only Lima provider, unless the settings allow Lima.
+    /// The member's BMC map entry does not use the lab-only Lima provider, or the settings allow Lima.
     Lab,
     /// The worker does not run on the member.
     OwnHost,
@@ -54,7 +54,7 @@ pub enum Guard {
     Hardware,
     /// The member is not booting.
     Boot,
-    /// At least one member in the same failure domain is alive.
+    /// Not all members of the member's failure domain are Offline (only with `APELORA_FAILURE_DOMAIN_RULE`).
     FailureDomain,
     /// The member's BMC is not in the back-off period that follows an error.
     BmcPause,

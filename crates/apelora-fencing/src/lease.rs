@@ -1,7 +1,7 @@
 //! Uses storage leases to prove that a member is dead (tests/data/fencing/sanlock.md).
 //!
-//! One sanlock daemon, the observer, reports the leases of all hosts. The state `DEAD` counts only if the
-//! observer's data is recent and the operator has attested that the member has a watchdog.
+//! One sanlock daemon, the observer, reports the leases of all hosts. sanlock's state `DEAD` counts as proof
+//! only if the observer's data is recent and the operator has attested that the member has a watchdog.
 
 mod hosts_file;
 mod owner;
@@ -293,8 +293,8 @@ struct FirstDeadReading {
 }
 
 impl FirstDeadReading {
-    /// Whether the reading `reading` can serve as the second reading of a proof. It must be at least one renewal
-    /// interval later than the first, and the observer must have reread the storage lease in between.
+    /// Whether `reading` can serve as the second reading of a proof. It must be at least one renewal interval
+    /// later than the first, and the observer must have reread the storage lease in between.
     fn is_followed_by(&self, reading: &LeaseReading, row: &HostRow) -> bool {
         reading.read_at.since(self.read_at) >= Duration::from_secs(row.renewal_s())
             && row.last_check > self.row.last_check

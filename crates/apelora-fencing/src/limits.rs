@@ -40,8 +40,8 @@ pub struct Limits {
     pub open_deadline: Duration,
     /// Timeout of one reading of identity and power state.
     pub read_deadline: Duration,
-    /// The maximum number of power-off requests per permit. A request is repeated only if the BMC still reads
-    /// On.
+    /// The maximum number of power-off requests per permit. A request is repeated only if it got no answer
+    /// and the BMC still reads On.
     pub max_sends_per_permit: u8,
     /// Time between readings directly after a power-off request.
     pub readback_fast: Duration,
@@ -52,7 +52,7 @@ pub struct Limits {
     /// How long the leader keeps polling the BMC after a power-off request.
     ///
     /// If an earlier leader sent the request, the period starts when the current leader takes over the
-    /// power-off, or at the first Off reading.
+    /// power-off. The first Off reading then extends the period, to leave time for a second one.
     pub readback_deadline: Duration,
     /// Minimum time between the two Off readings of a proof, if this leader sent a power-off request.
     pub off_gap_sent: Duration,
@@ -70,7 +70,7 @@ pub struct Limits {
     pub drill_round: Duration,
     /// How often a BMC is read if its member has been proven off for longer than `loop_guard`.
     pub slow_recheck_interval: Duration,
-    /// Maximum number of silent members whose BMCs are watched (polled) at the same time.
+    /// Maximum number of BMC readings in progress. Watches and rechecks of proofs are counted separately.
     pub max_concurrent_reads: usize,
     /// Apelora distrusts a BMC that reads Off twice, at least this far apart, while its member stays Online.
     ///

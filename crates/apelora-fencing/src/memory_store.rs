@@ -1,8 +1,9 @@
-//! An in-memory store with the same rules as the SQL store.
+//! An in-memory store that defines what each write of the leader does.
 //!
-//! It checks the preconditions of every [`Write`] and applies its effects. The exhaustive tests and the
-//! simulation run on this store, and other tests compare the SQL store with it. Each method call corresponds
-//! to one transaction, and its `now` argument is the time on the database's clock.
+//! It checks the preconditions of every [`Write`] and applies its effects. The SQL store loads its locked
+//! rows into this store and saves the changes. The exhaustive tests and the simulation use this store
+//! directly. Each method call corresponds to one transaction, and its `now` argument is the time on the
+//! database's clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -131,7 +132,7 @@ impl MemoryStore {
 
     /// Stores a person's confirmation that `member` is off.
     ///
-    /// `incarnation` is the incarnation that was displayed to the person. The leader lease is not needed. The
+    /// `incarnation` is the value that was displayed to the person. The leader lease is not needed. The
     /// confirmation is withdrawn if the BMC later reads On, unless `although_it_reads_on` is set.
     ///
     /// # Errors
@@ -327,7 +328,7 @@ impl MemoryStore {
                         Some(last) => {
                             let age = last.ago + self.heartbeat_round;
                             row.last_online_at = last_online_at.max(Some(now.saturating_sub(age)));
-                            // The heartbeat ends only a boot that began before it.
+                            // If the boot began after the last heartbeat, the member is still booting.
                             if let Boot::Since(at) | Boot::Paused(at) = boot
                                 && at + last.ago > now
                             {

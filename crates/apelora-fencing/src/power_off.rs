@@ -86,8 +86,8 @@ pub(crate) enum Phase {
     CommittingPermit { plan: PowerOffPlan, session: Ticket, permit: Permit },
     /// Waits for the commit that takes over an earlier leader's power-off record.
     ///
-    /// The value is the member's BMC map entry, or `None` if the record is based on another version of the
-    /// BMC map.
+    /// The value is the member's BMC map entry, or `None` if the BMC map has changed since the record was
+    /// opened or has no usable entry.
     CommittingAdoption(Option<Arc<MapEntry>>),
     /// Talks to the BMC: reads the power state and sends the power-off request.
     InDialogue(Dialogue),
@@ -290,7 +290,7 @@ impl PowerOff {
 
     /// Called when the member answers a request sent directly to its address.
     ///
-    /// Resets the count of Off readings, unless this leader has sent a power-off request.
+    /// If the record was taken over from an earlier leader, this resets the count of Off readings.
     pub(crate) fn on_member_answer(&mut self) {
         if let Phase::InDialogue(Dialogue { request: RequestState::Adopted(after), .. }) = &mut self.phase {
             after.streak.interrupt();
@@ -369,7 +369,7 @@ impl PowerOff {
             }
             // The final state stays in memory until a pass can read the database.
             (Phase::CommittingFinal(_), Err(CommitError::Unavailable)) => {}
-            // The write is stored, or somebody else closed the record.
+            // Nothing is left to do: the record is closed, or this leader could not open it or take it over.
             (Phase::CommittingFinal(_) | Phase::CommittingIntent(_) | Phase::CommittingAdoption(_), _) => {
                 return true;
             }
@@ -483,8 +483,8 @@ impl PowerOff {
 
     /// Handles a reading in which the BMC reported an identity that does not match the BMC map.
     ///
-    /// Raises an alarm if the identity matched earlier, because the power-off request may have reached the
-    /// wrong server.
+    /// Closes the record. If the identity matched earlier, the reason is `UuidChanged`, because the power-off
+    /// request may have reached the wrong server.
     fn on_wrong_server(&mut self, cx: &mut EventContext<'_>, error: &IdentityError) {
         let matched_before = matches!(&self.phase, Phase::InDialogue(dialogue) if dialogue.has_answered());
         let reason = if matched_before { ReasonCode::UuidChanged } else { error.reason() };
@@ -506,8 +506,9 @@ impl PowerOff {
         }
     }
 
-    /// Handles a failure to connect to or read the BMC: closes the session and resets the count of Off
-    /// readings.
+    /// Handles a failure to connect to or read the BMC.
+    ///
+    /// Schedules another reading in a new session, or closes the record if no retry is allowed.
     fn on_read_failure(&mut self, cx: &mut EventContext<'_>, error: &BmcError) {
         let Phase::InDialogue(dialogue) = &mut self.phase else { return };
         if dialogue.on_failure(cx.now, error) {

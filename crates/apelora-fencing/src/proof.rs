@@ -318,8 +318,8 @@ impl PermitRequest {
 
 /// The right to send the power-off request for one power-off record.
 ///
-/// The type is not `Clone`. The worker keeps the permit with the BMC session, lends it to the BMC adapter and
-/// drops it when the record is closed.
+/// The type is not `Clone`, so that a permit cannot be duplicated. The worker keeps the permit with the BMC
+/// session, lends it to the BMC adapter and drops it when the record is closed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SendPermit {
     record: RecordId,

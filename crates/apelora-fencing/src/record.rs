@@ -131,7 +131,7 @@ pub enum Boot<T> {
     /// The whole cluster was down and the member is not back yet. The next On reading counts as the start of
     /// a boot.
     Awaited,
-    /// The power came back. The value says when, either as a timestamp or as an age.
+    /// The server's power came back. The value says when, either as a timestamp or as an age.
     Since(T),
     /// A boot started at the given time, but the BMC now reads Off again.
     ///
@@ -212,7 +212,8 @@ pub enum BootSign {
     ReadsOff,
     /// The power came back after an Off, or after the whole cluster was down.
     PowerCameBack,
-    /// The whole cluster was down at some point since the member's last heartbeat, or since its boot started.
+    /// The whole cluster was down after the member's last heartbeat or, if the member was booting, after its
+    /// boot began.
     ClusterWasAway,
 }
 

@@ -137,7 +137,7 @@ pub enum Permission {
 pub enum InstanceLocation {
     /// The instance does not exist any more.
     Gone,
-    /// The instance is on this member.
+    /// The instance exists.
     At {
         /// The member.
         member: MemberName,
@@ -450,7 +450,8 @@ impl Restart {
     }
 }
 
-/// How long to wait before asking for permission again after [`Permission::NotNow`].
+/// The pause after [`Permission::NotNow`] or a failed lookup of the instance, and the step of the retry
+/// back-off.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The delay before a retry. It grows with `attempts`, up to 30 s.

@@ -152,7 +152,7 @@ pub enum RestartPlan {
     Stay(StayReason),
 }
 
-/// Sorts instances by priority, then by name, as Incus does at boot.
+/// Sorts instances into start order: highest priority first, then by project and name.
 pub fn sort(instances: &mut [Instance]) {
     instances.sort_by(|a, b| (b.priority, &a.project, &a.name).cmp(&(a.priority, &b.project, &b.name)));
 }
@@ -183,7 +183,7 @@ pub fn plan(
                 *memory = memory.map(|free| free.saturating_sub(instance.memory.unwrap_or(0)));
                 *count += 1;
             }
-            // Incus uses the same rule at boot.
+            // Incus uses the same rule to decide which instances to start when a server boots.
             if instance.autostart.unwrap_or(instance.was_running) {
                 RestartPlan::Restart(target.clone())
             } else {

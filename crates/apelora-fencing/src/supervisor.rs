@@ -204,7 +204,7 @@ impl Supervisor {
     /// `Limits::loop_guard` are ignored.
     // RENAME should_probe_members
     pub fn asks_members(&self) -> bool {
-        // Waiting for answers would make the member list too old for the permit.
+        // A permit needs a fresh member list, and waiting for the probes would delay the pass too long.
         if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit) {
             return false;
         }
@@ -286,6 +286,7 @@ impl Supervisor {
         false
     }
 
+    /// Handles the result of a write. Returns whether the leadership has ended.
     fn on_committed(&mut self, now: BootTime, finished: FinishedWrite, effects: &mut Vec<Effect>) -> bool {
         let FinishedWrite { write, result } = finished;
         if result == Err(CommitError::Deposed) {
@@ -362,8 +363,9 @@ impl Supervisor {
         }
     }
 
-    /// Starts a power-off when its intent is sent to the database. From then on, nothing else uses the
-    /// member's BMC.
+    /// Starts a power-off at the moment when its intent is sent to the database.
+    ///
+    /// Stops all other readings of the member's BMC.
     fn start_power_off(&mut self, now: BootTime, intent: Intent, effects: &mut Vec<Effect>) {
         let Some(entry) = self.latest.as_ref().and_then(|l| l.map.entry(&intent.member)).cloned() else {
             return;

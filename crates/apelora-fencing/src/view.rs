@@ -157,8 +157,8 @@ pub enum ViewError {
 impl ClusterView {
     /// Creates a view from the member list that one member returned.
     ///
-    /// `requested_at` is the time just *before* the request was sent. `responder` is the name that the answering
-    /// member reported for itself. `leader` is the member with the role `database-leader`.
+    /// `requested_at` is the time just *before* the request was sent. `responder` is the name that the
+    /// answering member reported for itself. `leader` is the member with the role `database-leader`.
     ///
     /// # Errors
     /// Fails if `members` is empty or contains a member twice.
@@ -262,7 +262,10 @@ pub enum Healing {
     Unknown,
 }
 
-/// Returns the failure domains whose members all count as Offline. Domains with only one member are ignored.
+/// Returns the failure domains whose members all count as Offline.
+///
+/// Each item is a member's domain and whether the member counts as Offline. Domains with only one member are
+/// ignored.
 pub fn dead_domains<'a>(members: impl Iterator<Item = (&'a str, bool)>) -> BTreeSet<&'a str> {
     let mut domains: std::collections::BTreeMap<&str, (usize, bool)> = std::collections::BTreeMap::new();
     for (domain, offline) in members {

@@ -32,12 +32,15 @@ pub struct World {
     /// Whether to refuse power-offs in a failure domain whose members are all Offline
     /// (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// Whether to skip cross-checking the member list with a second member (`APELORA_INCUS_SINGLE_VIEW`).
+    /// Whether a single member list is enough: `APELORA_INCUS_SINGLE_VIEW` is set and there is no second
+    /// list.
     pub single_view: bool,
     /// Whether only members with verified hardware may be switched off.
     #[serde(default)]
     pub verified_only: bool,
-    /// All members that appear in the cluster's member list, the BMC map or the database, sorted by name.
+    /// All members in the cluster's member list or the BMC map, sorted by name.
+    ///
+    /// If the member list is unreadable, the members stored in the database take its place.
     pub members: Vec<MemberFacts>,
 }
 

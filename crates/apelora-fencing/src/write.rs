@@ -3,8 +3,8 @@
 //! Each write is one transaction. The transaction first updates the row of the leader lease, and is rolled
 //! back if the lease has another holder or epoch, or has expired by the database's clock
 //! (tests/data/fencing/lease.md section 2). Each variant of [`Write`] states its conditions and effects.
-//! [`crate::memory_store::MemoryStore`] implements them, and the SQL store must do the same in one
-//! transaction.
+//! [`crate::memory_store::MemoryStore`] implements them; the SQL store runs that implementation on the rows
+//! that it has locked.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -79,7 +79,7 @@ pub enum Write {
     ReadBack(RecordId),
     /// Stores a proof that needed no power-off: dead storage leases, or a BMC that already reads Off.
     ///
-    /// The conditions are those of `FinalRecord`, and the member must not have a valid proof yet.
+    /// The proof is stored under the same conditions as in [`Write::Final`].
     Proof(NewProof),
     /// Withdraws a contradicted proof, even if restarts already rely on that proof, and writes an audit row.
     ///
@@ -99,9 +99,9 @@ pub enum Write {
     /// Records that a member was seen alive although it is proven off. The store refuses the write if the
     /// proof is no longer valid.
     ///
-    /// The proof stays in the database, but no leader restarts instances until there is a newer proof. The
-    /// write is ignored if the proof has already been replaced by one of another kind, such as a person's
-    /// confirmation.
+    /// The proof stays in the database, but no leader restarts the member's instances until there is a newer
+    /// proof. The write is ignored if the proof has already been replaced by one of another kind, such as a
+    /// person's confirmation.
     SeenAlive {
         /// The member that is proven off.
         member: MemberName,
@@ -361,7 +361,7 @@ pub enum CheckFinding {
 pub enum Committed {
     /// The write was stored.
     Done,
-    /// The result of `FinalRecord` or `Proof`: whether a proof was accepted.
+    /// The result of [`Write::Final`] or [`Write::Proof`]: whether a proof was accepted.
     Proof(bool),
     /// The status of the power-off record, after `ReadBack` or `Adopt`.
     ///

@@ -16,7 +16,7 @@ use crate::write::{
     Write,
 };
 
-/// The pending writes, in the order in which they are committed.
+/// The writes that wait to be committed. `record` goes first; [`Self::pop`] defines the order of the rest.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingWrites {
     /// The next write of the power-off record: `Permit`, `Adopt`, `Final` or `ReadBack`.
@@ -79,7 +79,8 @@ impl WriteQueue {
 
     /// Puts a failed write back into the queue, unless the next pass would generate it again anyway.
     ///
-    /// Passes regenerate two kinds of writes: refusals, and observations that a member is not Online.
+    /// Passes regenerate refusals, intents, the bindings to nodes and to the cluster, and `Away`
+    /// observations. A power-off retries the writes of its own record.
     fn requeue(&mut self, write: &Write) {
         match write {
             Write::Observed(observations) => {

@@ -1,6 +1,7 @@
 //! Explains reason codes and obstacles as clauses of a sentence.
 //!
-//! The `match` expressions are exhaustive, so a new reason does not compile until it has a text.
+//! The `match` in [`persistent_reason_text`] is exhaustive, so every new reason code must be classified
+//! there.
 
 use crate::name::MemberName;
 use crate::reason::ReasonCode;

@@ -33,7 +33,7 @@ impl<'a> RestartSummary<'a> {
             self.cannot_move += 1;
             return;
         }
-        // Other instances are moved but stay stopped.
+        // An instance with the plan `move` is moved but stays stopped.
         let should_restart = instance.plan == "restart";
         self.to_restart += usize::from(should_restart);
         match instance.step.as_deref().and_then(RestartStep::from_word) {

@@ -32,7 +32,8 @@ impl LeaseConfig {
     }
 }
 
-/// Whether `host` could be the host name of `member`. `truncated` means that sanlock may have truncated `host`.
+/// Whether `host` could be the host name of `member`. `truncated` means that sanlock may have truncated
+/// `host`.
 ///
 /// Domains are not compared, because either name may lack one.
 fn matches_host_name(member: &str, host: &str, truncated: bool) -> bool {

@@ -118,9 +118,10 @@ impl DistrustReason {
 impl LeaseWatch {
     /// Returns a row for every host of every lockspace.
     ///
-    /// The configured lockspaces come first, followed by any other lockspaces that were read. `recorded` contains
-    /// the storage leases that each member held while it was Online. If `recorded` is `None`, no member can be
-    /// proven dead. `problems` contains an error message for each lockspace that could not be read.
+    /// The configured lockspaces come first, followed by any other lockspaces that were read. `recorded`
+    /// contains the storage leases that each member held while it was Online. If `recorded` is `None`, no
+    /// member can be proven dead. `problems` contains an error message for each lockspace that could not be
+    /// read.
     // RENAME report_rows
     pub fn rows(
         &self,

@@ -148,7 +148,7 @@ impl EntryChecker<'_> {
         }
     }
 
-    /// Validates a MAAS system id, which consists of six alphanumeric characters.
+    /// Validates a MAAS system id, which consists of six lowercase letters or digits.
     fn system_id(&self, value: Option<String>) -> Result<String, MapError> {
         let id = self.required("system", value)?;
         if id.len() == 6 && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit()) {
@@ -319,8 +319,7 @@ fn check_no_conflicts(members: &BTreeMap<MemberName, Arc<MapEntry>>) -> Result<(
     let conflict = |a: &MemberName, b: &MemberName, problem| {
         Err(MapError::Conflict { a: a.to_string(), b: b.to_string(), problem })
     };
-    // All byte strings that a BMC may send for a member. If two members share one, they may be the same
-    // server.
+    // Each member's UUID in every byte order. Two members that share a key may be the same server.
     let mut by_guid: BTreeMap<[u8; 16], &MemberName> = BTreeMap::new();
     let mut by_host: BTreeMap<String, Vec<(&MemberName, &MapEntry)>> = BTreeMap::new();
     let mut pinned: BTreeMap<[u8; 32], (&MemberName, &Address)> = BTreeMap::new();

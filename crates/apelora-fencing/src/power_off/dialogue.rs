@@ -75,7 +75,7 @@ pub(crate) enum RequestState {
 #[derive(Clone, Debug)]
 pub(crate) struct AfterRequest {
     pub(crate) streak: OffStreak,
-    /// Whether the BMC read Off.
+    /// Whether the BMC has read Off at least once since the request.
     pub(crate) read_off: bool,
     /// The latest time at which a reading may start.
     pub(crate) read_until: BootTime,
@@ -143,7 +143,8 @@ impl Dialogue {
         }
     }
 
-    /// Whether the BMC has answered with the expected server identity during this dialogue.
+    /// Whether the BMC reported the expected identity, either in the latest reading or before this leader's
+    /// request.
     pub(crate) const fn has_answered(&self) -> bool {
         matches!(self.request, RequestState::Sent { .. })
             || matches!(self.last_reading, LastReading::Power(_))

@@ -76,12 +76,13 @@ impl Supervisor {
         }
         match row.boot {
             Boot::No | Boot::WasOff => {
-                // If its last heartbeat is unknown, it may have been silent for the length of a boot.
+                // If the last heartbeat is unknown, assume that the member has been silent for one boot time.
                 let silent_for = listed.heartbeat.map_or(self.limits.boot_time, |heartbeat| heartbeat.ago);
                 let (started, total) = started_within(silent_for, view, &pass.reports);
                 started > 0 && 2 * started >= total
             }
-            // After one outage the members start at different times. Only another outage restarts them all.
+            // The member is booting already. Some members may start late after the same outage, so assume a
+            // new outage only if all running members started after this boot began.
             Boot::Since(age) | Boot::Paused(age) => {
                 let (started, total) = started_within(age, view, &pass.reports);
                 started > 0 && started == total
@@ -117,7 +118,7 @@ impl Supervisor {
         read_at: impl Fn(&TrackedMember) -> Option<BootTime>,
     ) -> bool {
         let Some(tracked) = self.tracker.members.get(&listed.name) else { return false };
-        // If its last heartbeat is unknown, this leader has seen it away since then.
+        // If the last heartbeat is unknown, use the time at which this leader first saw the member down.
         let heartbeat = listed.heartbeat.map(|heartbeat| view.asked().earlier(heartbeat.ago));
         let last = heartbeat.or(tracked.away_since);
         read_at(tracked).is_some_and(|read_at| last.is_some_and(|last| read_at > last))
@@ -134,7 +135,8 @@ impl Supervisor {
         let is_away = |latest: &LatestPass| latest.stored.members.get(member).is_some_and(|row| !row.online);
         let latest = self.latest.as_mut().filter(|latest| is_away(latest)).map(Arc::make_mut);
         let Some(row) = latest.and_then(|latest| latest.stored.members.get_mut(member)) else {
-            // The cluster or the database may not know yet that the member is away. A later pass does.
+            // The member is not stored as down yet. Remember that its power came back, so that a later pass
+            // can detect the boot.
             if read_off && power.is_running() {
                 tracked.power_back_at = Some(now);
             }
@@ -152,7 +154,7 @@ impl Supervisor {
         };
         let boot = row.boot.after(sign, Duration::ZERO);
         if sign == BootSign::PowerCameBack {
-            // A proof that could not be stored yet is older than this On.
+            // Drop any queued proof, because this On reading is newer and contradicts it.
             self.writes.pending.proofs.remove(member);
         }
         if let Some(proof) = contradicted {
@@ -163,7 +165,7 @@ impl Supervisor {
                 self.writes.pending.boots.insert(member.clone(), BootSign::ReadsOff);
             }
             self.writes.pending.withdrawals.push(withdrawal);
-            // The next pass may be seconds away. Until then nothing may restart because of this proof.
+            // Clear the cached proof now, so that no instance is restarted before the next pass.
             row.proof = None;
         } else if boot != row.boot {
             self.writes.pending.boots.insert(member.clone(), sign);
@@ -172,9 +174,9 @@ impl Supervisor {
     }
 }
 
-/// Counts the running members that booted no longer than `time` ago.
+/// Counts the running members that booted less than `time` ago.
 ///
-/// Returns that count, and the number of running members whose boot time is known.
+/// Returns that count, and the number of running members whose uptime is known.
 fn started_within(
     time: Duration,
     view: &ClusterView,

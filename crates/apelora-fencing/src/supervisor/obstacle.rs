@@ -149,9 +149,9 @@ impl Supervisor {
         if latest.healing != Healing::Off {
             return Some(Obstacle::Healing(latest.healing));
         }
-        // The BMC may have to be read again. The readings behind the proof may be stale, because the database
-        // was slow or another leader made them. Since then, the server may have been switched on without
-        // sending a heartbeat.
+        // Require a new BMC reading if the proof may be stale, for example because the database was slow or
+        // another leader stored it. The server may have been switched on since, and sends no heartbeat while
+        // it boots.
         let is_power = proof.kind == ProofKind::PowerOff;
         let is_confirmed = proof.kind == ProofKind::Person && row.boot.was_off();
         let is_rechecked = self.tracker.members.get(member).is_some_and(|tracked| {

@@ -40,7 +40,7 @@ impl Supervisor {
         if let Ok(view) = &pass.view {
             let gap = self.tracker.update(view, now, &self.limits);
             cluster_away = gap.cluster_away;
-            // Lease readings right after a gap prove nothing yet.
+            // After a gap in observation, discard all storage lease readings, including this pass's.
             if gap.series_broken {
                 self.lease_watch.reset();
             } else {
@@ -61,7 +61,8 @@ impl Supervisor {
             self.lease_watch.reset();
         }
         self.queue_returns(&pass);
-        // Our own write may have changed these rows since they were read. The status series continue anyway.
+        // Skip the decision if one of this leader's writes may have changed the rows after the pass read
+        // them.
         if ticket <= self.stale_passes || self.writes.is_busy() {
             return None;
         }
@@ -70,7 +71,7 @@ impl Supervisor {
                 self.writes.must_read_again = false;
                 self.evaluate_pass(now, pass, stored, cluster_away, effects);
             }
-            // Nothing new starts, and a power-off in preparation ends.
+            // The database is unreadable: start nothing, and cancel a power-off that is being prepared.
             None => {
                 let mut cx =
                     EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
@@ -84,7 +85,7 @@ impl Supervisor {
 
     /// Whether the database belongs to another cluster.
     ///
-    /// If the database is not bound to a cluster yet, this binds it to the cluster that answered in `pass`.
+    /// Otherwise, if the stored cluster id is missing or outdated, this queues a write of the id from `pass`.
     fn is_other_cluster(&mut self, pass: &Pass) -> bool {
         let (Some(cluster), Some(stored)) = (&pass.cluster, &pass.stored) else { return false };
         if stored.is_of_another_cluster(cluster, &pass.reports) {
@@ -95,7 +96,7 @@ impl Supervisor {
         false
     }
 
-    /// Queues a write that records each member's return, even if the member is already Offline again.
+    /// Queues a write for each member that has come back, even if it is already Offline again.
     fn queue_returns(&mut self, pass: &Pass) {
         let Ok(view) = &pass.view else { return };
         if let Some(power_off) = &mut self.power_off
@@ -130,7 +131,8 @@ impl Supervisor {
         match (row.heartbeat, heartbeat) {
             (Some(before), Some(after)) if before != after => Some(ObservedMember::WasBack(listed.heartbeat)),
             (Some(_), Some(_)) => None,
-            // No leader watched it all the time, and its heartbeat is unknown.
+            // The member may have been up unnoticed: its heartbeats cannot be compared, and this leader has
+            // not watched it continuously since the proof.
             _ if listed.status == ListedStatus::Offline
                 && !self.is_away_since_proof(read_at, &listed.name, row) =>
             {

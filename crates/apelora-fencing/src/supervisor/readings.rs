@@ -47,12 +47,13 @@ impl Supervisor {
                 }
                 continue;
             };
-            // Often while instances restart elsewhere, later as rarely as for watched members.
+            // Recheck a recent proof often, because instances are still being restarted.
             let is_recent = proof.age < self.limits.loop_guard;
             let pause =
                 if is_recent { self.limits.recheck_interval } else { self.limits.slow_recheck_interval };
             let tracked = self.tracker.member_mut(member);
-            // The first reading must end before restarts would have to wait for it.
+            // Start the first recheck one pass early. Otherwise the last Off reading would expire, and
+            // restarts would have to wait.
             let lead_time =
                 if tracked.rechecked_at.is_none() { self.limits.pass_interval } else { Duration::ZERO };
             let is_due = tracked
@@ -125,7 +126,7 @@ impl Supervisor {
         };
         let member_in_progress = self.power_off.as_ref().map(|e| &e.member);
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
-        // The longest wait goes first, so slow BMCs cannot block the others forever.
+        // The most overdue watch goes first, so slow BMCs cannot block the others forever.
         let mut due: Vec<_> = self.tracker.watches().filter(|(_, w)| now >= w.next_read_at).collect();
         due.sort_by_key(|(_, w)| w.next_read_at);
         for (member, watch) in due {

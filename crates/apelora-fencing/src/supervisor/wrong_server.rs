@@ -102,8 +102,8 @@ impl Supervisor {
     /// For each member that is proven off, remembers any other member whose BMC map entry may be swapped with
     /// its own.
     ///
-    /// Even if that other member comes back, the suspicion remains until the first member's BMC reads Off
-    /// again.
+    /// The suspicion remains even if the suspect comes back. Only a new Off reading for the proven member
+    /// clears it.
     pub(super) fn remember_possible_swaps(&mut self, latest: &LatestPass) {
         if latest.view.is_none() {
             return;

@@ -15,7 +15,7 @@ pub(crate) trait Model: Sync {
     fn apply(&self, state: &mut Self::State, action: Self::Action);
     /// A hash that is equal for states that behave the same.
     fn fingerprint(&self, state: &Self::State) -> u64;
-    /// The invariants that the last step broke.
+    /// The first invariant that was violated on the way to `state`, if any.
     fn violation(&self, state: &Self::State) -> Option<String>;
     /// A bit set of the notable situations reached so far, used to check coverage.
     fn reached(&self, state: &Self::State) -> u64;

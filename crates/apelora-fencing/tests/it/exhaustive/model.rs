@@ -250,7 +250,7 @@ pub(super) struct Task {
     pub(super) late: bool,
 }
 
-/// What a pass found, with one bit for each member.
+/// What a pass found. `offline` has one bit for each member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PassSnapshot {
     pub(super) requested_at: BootTime,

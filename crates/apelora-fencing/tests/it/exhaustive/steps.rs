@@ -147,7 +147,7 @@ impl Model for Exploration {
             }
             Action::Outage => {
                 s.budget.outages -= 1;
-                // All servers are switched on again.
+                // Allow each server to be switched on again.
                 s.budget.returns += self.members as u8;
                 (0..self.members).for_each(|m| power_off(s, m));
                 s.servers.iter_mut().for_each(|v| v.was_off = true);

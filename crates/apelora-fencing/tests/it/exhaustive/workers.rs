@@ -90,8 +90,8 @@ impl Exploration {
 
     /// Immediately carries out the operations that the search need not branch on.
     ///
-    /// There are two kinds: passes that run while nothing else is in progress, and writes that only add audit
-    /// rows.
+    /// These are BMC readings and passes outside a power-off, and writes whose outcome cannot vary or does
+    /// not matter. In a `quick` exploration, they are all operations except power-off requests.
     pub(super) fn run_instant_operations(&self, s: &mut State, w: usize) {
         let Some(supervisor) = &s.workers[w].supervisor else { return };
         let in_progress = supervisor.in_progress().map(|(member, _)| self.index(member));

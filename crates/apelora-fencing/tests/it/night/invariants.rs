@@ -156,13 +156,14 @@ impl Invariants {
             permit.answered = site.capabilities.probes_members && server.answers(now);
         }
         if controlled != n {
-            // If members do not report their hardware, nobody can notice this.
+            // Swapped map entries are excused only if the members do not report their hardware UUIDs.
             self.check("SEND-HARDWARE", !site.capabilities.reports_hardware, || format!("{member} at {now}"));
             self.count("limit: exchanged entries, and members that do not tell their hardware");
             return;
         }
         if let Some(since) = server.beats_since.filter(|_| !server.evacuated) {
-            // The member is listed again after one round of heartbeats, and the next pass sees it.
+            // A running member may be switched off only if it has just come back. Noticing a return takes one
+            // round of heartbeats and one pass.
             self.check("SEND-HEALTHY", now <= since + 25_000, || {
                 format!("{member} at {now}, up since {since}")
             });
@@ -201,7 +202,7 @@ impl Invariants {
         };
         match write {
             Write::Intent(intent) => drop(self.opened_at.insert(intent.record, now)),
-            // The invariants count this as the sending of the request.
+            // For the invariants, a power-off counts as sent once its permit is committed.
             Write::Permit(request) => {
                 let member = member_of(request.record());
                 let sent = Sent { at: now, db_at: db_now, answered: false };

@@ -34,7 +34,7 @@ const LONGEST_RECORD: u64 = 200_000;
 fn night(seed: u64, verbose: bool) -> (Night, bool) {
     let mut rng = Rng::new(seed);
     let clean = rng.once_in(5);
-    // Faults meet more often in small clusters, and these nights take less time.
+    // Prefer small clusters: faults overlap more often there, and the simulation is faster.
     let max_members = if rng.once_in(20) { 50 } else { 10 };
     let members = rng.range(if clean { 3..12 } else { 5..max_members }) as usize;
     let own_hosts = !clean && rng.once_in(4);

@@ -46,7 +46,7 @@ pub(super) enum Fault {
     WrongPerson(u64),
 }
 
-/// A scheduled follow-up to a fault, such as its repair.
+/// A scheduled fault, or a follow-up such as its repair.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ScriptEvent {
     Fault(Fault, usize),

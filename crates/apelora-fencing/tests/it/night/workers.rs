@@ -172,7 +172,8 @@ impl Night {
         self.now >= self.db_away_until
     }
 
-    /// Postpones `action` if worker `w` is down or suspended. Otherwise returns `action` for immediate handling.
+    /// Postpones `action` if worker `w` is down or suspended. Otherwise returns `action` for immediate
+    /// handling.
     pub(crate) fn defer_if_away(&mut self, w: usize, action: Action) -> Option<Action> {
         let until = self.workers[w].away_until;
         if self.now < until {

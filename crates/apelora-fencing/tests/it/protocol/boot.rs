@@ -13,7 +13,7 @@ const BOOT: u64 = Limits::PRODUCTION.boot_time.as_secs() * 1_000;
 /// Returns the current power state of `member`, considering both manual switching and the supervisor's
 /// power-offs.
 ///
-/// `with_switched_off_member` lists the manual changes as pairs of time and new power state.
+/// `switched` lists the manual changes as pairs of time and new power state.
 fn power_of(rig: &Rig, member: &str, switched: &[(u64, PowerState)]) -> PowerState {
     let by_hand = switched.iter().rfind(|(at, _)| *at <= rig.now);
     let sent = rig.calls.iter().rfind(|call| call.kind == "send" && call.member == member);
@@ -26,7 +26,7 @@ fn power_of(rig: &Rig, member: &str, switched: &[(u64, PowerState)]) -> PowerSta
 }
 
 /// Sets up three members. `m000` hangs and is switched off at 30 s. Its later power changes are listed in
-/// `with_switched_off_member`.
+/// `switched`.
 fn switched_on_again(switched: Vec<(u64, PowerState)>) -> Rig {
     let mut rig = Rig::new(3);
     rig.set_status(0, "Offline");

@@ -14,8 +14,8 @@ use crate::data::lab_map;
 
 /// Creates three members; `m000` has just failed.
 ///
-/// The `power_state` callback supplies the power state of `m000`. It receives the number of readings so far, and
-/// the number of readings since the power-off request, if one was sent.
+/// The `power_state` callback supplies the power state of `m000`. It receives the number of readings so far,
+/// and the number of readings since the power-off request, if one was sent.
 pub(super) fn with_failed_member(
     mut power_state: impl FnMut(usize, Option<usize>) -> PowerState + 'static,
 ) -> Rig {

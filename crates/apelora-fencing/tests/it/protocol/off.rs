@@ -10,7 +10,8 @@ use super::rig::{Rig, bmc_error, power};
 
 /// Creates three members, with `m000` Offline.
 ///
-/// `power_state` returns the power state of `m000`, given the current time and the time since the power-off request.
+/// `power_state` returns the power state of `m000`, given the current time and the time since the power-off
+/// request.
 fn with_failed_member(power_state: impl Fn(u64, Option<u64>) -> PowerState + 'static) -> Rig {
     let mut rig = Rig::new(3);
     rig.set_status(0, "Offline");
