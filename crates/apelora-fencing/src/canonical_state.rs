@@ -151,17 +151,8 @@ impl Supervisor {
             let rank = length(tracked).map(|l| past_grace.iter().filter(|other| **other > l).count());
             let offline_age = offline_since.map(|at| now.age(at, limits.fence_after));
             let pause = bmc_pause.map(|(_, until)| now.remaining(until, limits.pause_credential));
-            sink.add_for(
-                member,
-                (
-                    "track",
-                    offline,
-                    rank.filter(|_| past_grace.len() > 1),
-                    offline_age,
-                    pause,
-                    rechecked_at.is_some(),
-                ),
-            );
+            let rank = rank.filter(|_| past_grace.len() > 1);
+            sink.add_for(member, ("track", offline, rank, offline_age, pause, rechecked_at.is_some()));
             let read = rechecked_at.max(off_at).map(|at| now.age(at, limits.recheck_interval));
             // The time at which a member fell silent matters only relative to earlier power-offs.
             let silence = match reachability {
@@ -178,14 +169,8 @@ impl Supervisor {
             let off_since = (away_since.is_some(), off_at.is_some(), off_at > away_since);
             sink.add_for(member, (off_since, read, reachability));
             if let Some(Watch { streak, next_read_at, entry: _ }) = watch {
-                sink.add_for(
-                    member,
-                    (
-                        "watch",
-                        now.remaining(*next_read_at, limits.slow_recheck_interval),
-                        streak_key(streak, now, limits),
-                    ),
-                );
+                let next_read = now.remaining(*next_read_at, limits.slow_recheck_interval);
+                sink.add_for(member, ("watch", next_read, streak_key(streak, now, limits)));
             }
         }
     }

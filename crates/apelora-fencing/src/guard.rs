@@ -278,19 +278,15 @@ fn single(input: &GuardInput<'_>) -> GuardResult {
 fn loop_guard(input: &GuardInput<'_>) -> GuardResult {
     let limit = input.limits.loop_guard;
     let refuses = input.member.last_send.is_some_and(|sent| sent < limit && !input.member.online_since_send);
-    (
-        refuses.then_some(ReasonCode::PoweredOffRecently),
-        MeasuredValue::Time { value: input.member.last_send, limit },
-    )
+    let measured = MeasuredValue::Time { value: input.member.last_send, limit };
+    (refuses.then_some(ReasonCode::PoweredOffRecently), measured)
 }
 
 fn history(input: &GuardInput<'_>) -> GuardResult {
     let limit = input.limits.loop_guard;
     let refuses = input.world.history_gap.is_some_and(|gap| gap < limit && !input.member.online_since_gap);
-    (
-        refuses.then_some(ReasonCode::HistoryLost),
-        MeasuredValue::Time { value: input.world.history_gap, limit },
-    )
+    let measured = MeasuredValue::Time { value: input.world.history_gap, limit };
+    (refuses.then_some(ReasonCode::HistoryLost), measured)
 }
 
 fn lease(input: &GuardInput<'_>) -> GuardResult {

@@ -131,12 +131,8 @@ impl LeaseWatch {
     ) -> Vec<LeaseReportRow> {
         let report = ReportBuilder { watch: self, config, recorded, problems };
         let others = self.latest.keys().filter(|name| !config.lockspaces.contains(name));
-        config
-            .lockspaces
-            .iter()
-            .chain(others)
-            .flat_map(|lockspace| report.lockspace_rows(lockspace))
-            .collect()
+        let lockspaces = config.lockspaces.iter().chain(others);
+        lockspaces.flat_map(|lockspace| report.lockspace_rows(lockspace)).collect()
     }
 }
 
