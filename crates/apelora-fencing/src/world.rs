@@ -32,12 +32,15 @@ pub struct World {
     /// Whether to refuse power-offs in a failure domain whose members are all Offline
     /// (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// Whether to skip cross-checking the member list with a second member (`APELORA_INCUS_SINGLE_VIEW`).
+    /// Whether a single member list is enough: `APELORA_INCUS_SINGLE_VIEW` is set and there is no second
+    /// list.
     pub single_view: bool,
     /// Whether only members with verified hardware may be switched off.
     #[serde(default)]
     pub verified_only: bool,
-    /// All members that appear in the cluster's member list, the BMC map or the database, sorted by name.
+    /// All members in the cluster's member list or the BMC map, sorted by name.
+    ///
+    /// If the member list is unreadable, the members stored in the database take its place.
     pub members: Vec<MemberFacts>,
 }
 
@@ -92,6 +95,8 @@ pub struct MemberFacts {
     /// How the member was proven off; `None` if it has no valid proof.
     pub proof: Option<ProofKind>,
     /// Whether the member has a power lock.
+    #[serde(rename = "held")]
+    // RENAME power_locked
     pub held: bool,
     /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
@@ -172,14 +177,14 @@ impl MemberFacts {
 mod ms {
     use std::time::Duration;
 
-    use serde::{Deserialize, Deserializer, Serializer};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    fn number(d: &Duration) -> u64 {
+    fn to_millis(d: &Duration) -> u64 {
         u64::try_from(d.as_millis()).unwrap_or(u64::MAX)
     }
 
     pub(super) fn serialize<S: Serializer>(d: &Duration, s: S) -> Result<S::Ok, S::Error> {
-        s.serialize_u64(number(d))
+        s.serialize_u64(to_millis(d))
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Duration, D::Error> {
@@ -187,22 +192,14 @@ mod ms {
     }
 
     pub(super) mod option {
-        use super::{Deserialize, Deserializer, Duration, Serializer, number};
+        use super::{Deserialize, Deserializer, Duration, Serialize, Serializer, to_millis};
 
         #[allow(clippy::ref_option, reason = "serde calls it so")]
-        pub(in crate::world) fn serialize<S: Serializer>(
-            d: &Option<Duration>,
-            s: S,
-        ) -> Result<S::Ok, S::Error> {
-            match d {
-                Some(d) => s.serialize_some(&number(d)),
-                None => s.serialize_none(),
-            }
+        pub(crate) fn serialize<S: Serializer>(d: &Option<Duration>, s: S) -> Result<S::Ok, S::Error> {
+            d.as_ref().map(to_millis).serialize(s)
         }
 
-        pub(in crate::world) fn deserialize<'de, D: Deserializer<'de>>(
-            d: D,
-        ) -> Result<Option<Duration>, D::Error> {
+        pub(crate) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Duration>, D::Error> {
             Ok(Option::<u64>::deserialize(d)?.map(Duration::from_millis))
         }
     }

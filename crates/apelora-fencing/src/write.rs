@@ -3,8 +3,8 @@
 //! Each write is one transaction. The transaction first updates the row of the leader lease, and is rolled
 //! back if the lease has another holder or epoch, or has expired by the database's clock
 //! (tests/data/fencing/lease.md section 2). Each variant of [`Write`] states its conditions and effects.
-//! [`crate::memory_store::MemoryStore`] implements them, and the SQL store must do the same in one
-//! transaction.
+//! [`crate::memory_store::MemoryStore`] implements them; the SQL store runs that implementation on the rows
+//! that it has locked.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -79,7 +79,7 @@ pub enum Write {
     ReadBack(RecordId),
     /// Stores a proof that needed no power-off: dead storage leases, or a BMC that already reads Off.
     ///
-    /// The conditions are those of `FinalRecord`, and the member must not have a valid proof yet.
+    /// The proof is stored under the same conditions as in [`Write::Final`].
     Proof(NewProof),
     /// Withdraws a contradicted proof, even if restarts already rely on that proof, and writes an audit row.
     ///
@@ -99,9 +99,9 @@ pub enum Write {
     /// Records that a member was seen alive although it is proven off. The store refuses the write if the
     /// proof is no longer valid.
     ///
-    /// The proof stays in the database, but no leader restarts instances until there is a newer proof. The
-    /// write is ignored if the proof has already been replaced by one of another kind, such as a person's
-    /// confirmation.
+    /// The proof stays in the database, but no leader restarts the member's instances until there is a newer
+    /// proof. The write is ignored if the proof has already been replaced by one of another kind, such as a
+    /// person's confirmation.
     SeenAlive {
         /// The member that is proven off.
         member: MemberName,
@@ -130,6 +130,7 @@ pub struct Observation {
     /// The member.
     pub member: MemberName,
     /// The state.
+    // RENAME state
     pub seen: ObservedMember,
 }
 
@@ -150,6 +151,7 @@ pub enum ObservedMember {
 impl ObservedMember {
     /// Whether this observation invalidates the member's proof, because the member is or may have been up
     /// again.
+    // RENAME invalidates_proof
     pub const fn ends_proof(&self) -> bool {
         matches!(self, Self::Online(_) | Self::WasBack(_))
     }
@@ -172,6 +174,7 @@ pub struct AuditedRefusal {
     /// All reasons.
     pub reasons: BTreeSet<ReasonCode>,
     /// The values that the guards checked.
+    // RENAME guard_values
     pub numbers: GuardValues,
 }
 
@@ -206,6 +209,7 @@ pub struct Intent {
     /// The version of the BMC map.
     pub map: MapSha,
     /// The values that the guards checked.
+    // RENAME guard_values
     pub numbers: GuardValues,
     /// The members that returned the first and the second member list.
     pub witnesses: (MemberName, Option<MemberName>),
@@ -257,6 +261,7 @@ pub struct Evidence {
     /// The time since this leader opened or adopted the record, on the boot-time clock.
     pub offset: Duration,
     /// What happened.
+    // RENAME kind
     pub what: EvidenceKind,
     /// Details from the adapter, limited in length and without secrets.
     pub detail: String,
@@ -283,6 +288,7 @@ pub struct NewProof {
     /// The member's incarnation.
     pub incarnation: Incarnation,
     /// What the proof is based on.
+    // RENAME source
     pub ground: ProofSource,
 }
 
@@ -313,6 +319,7 @@ pub struct Withdrawal {
     /// The incarnation that the proof was for.
     pub incarnation: Incarnation,
     /// What contradicts the proof.
+    // RENAME contradiction
     pub by: Contradiction,
 }
 
@@ -333,6 +340,7 @@ pub struct Check {
     /// The member.
     pub member: MemberName,
     /// The finding.
+    // RENAME finding
     pub found: CheckFinding,
 }
 
@@ -353,7 +361,7 @@ pub enum CheckFinding {
 pub enum Committed {
     /// The write was stored.
     Done,
-    /// The result of `FinalRecord` or `Proof`: whether a proof was accepted.
+    /// The result of [`Write::Final`] or [`Write::Proof`]: whether a proof was accepted.
     Proof(bool),
     /// The status of the power-off record, after `ReadBack` or `Adopt`.
     ///

@@ -34,8 +34,8 @@ impl Supervisor {
             let Some(row) = stored.members.get_mut(&member) else { continue };
             row.proof = None;
             row.distrusted = true;
-            let by = Contradiction::FellSilent(other);
-            let withdrawal = Withdrawal { member, incarnation: row.incarnation, by };
+            let contradiction = Contradiction::FellSilent(other);
+            let withdrawal = Withdrawal { member, incarnation: row.incarnation, by: contradiction };
             if !self.writes.pending.withdrawals.contains(&withdrawal) {
                 self.writes.pending.withdrawals.push(withdrawal);
             }
@@ -84,7 +84,7 @@ impl Supervisor {
         latest: &'a LatestPass,
     ) -> Option<&'a MemberName> {
         let unverified =
-            || latest.judged.0.members.iter().filter(|facts| facts.hardware != HardwareMatch::Verified);
+            || latest.world.members.iter().filter(|facts| facts.hardware != HardwareMatch::Verified);
         if !unverified().any(|facts| facts.name == *member) {
             return None;
         }
@@ -102,8 +102,8 @@ impl Supervisor {
     /// For each member that is proven off, remembers any other member whose BMC map entry may be swapped with
     /// its own.
     ///
-    /// Even if that other member comes back, the suspicion remains until the first member's BMC reads Off
-    /// again.
+    /// The suspicion remains even if the suspect comes back. Only a new Off reading for the proven member
+    /// clears it.
     pub(super) fn remember_possible_swaps(&mut self, latest: &LatestPass) {
         if latest.view.is_none() {
             return;
