@@ -1,8 +1,8 @@
 //! The HTTP client. No other crate opens HTTP connections as a client.
 //!
 //! [`Peer::connect`] returns **one connection that the caller owns**, over TLS, a Unix socket, or plain TCP
-//! if explicitly requested. [`ConnectionPool`] reuses such connections. [`Answer::connection`] identifies the
-//! connection that a request used. [`Forwarder`] streams bodies for a reverse proxy.
+//! if explicitly requested. [`ConnectionPool`] shares such connections between tasks.
+//! [`PersistentConnection`] keeps a single one open. [`Forwarder`] streams bodies for a reverse proxy.
 //!
 //! By design, the client supports no outbound proxies, redirects, cookies, compression, `Expect` or HTTP/2.
 //!
@@ -28,6 +28,8 @@ mod forward;
 mod identity;
 mod message;
 mod meter;
+mod peer_text;
+mod persistent;
 mod pin;
 mod pool;
 mod tls_refusal;
@@ -42,6 +44,8 @@ pub use forward::Forwarder;
 pub use hyper::{Uri, header};
 pub use identity::{ClientIdentity, ClientIdentityError, IdentityProblem};
 pub use message::{Answer, Method, Request};
+pub use peer_text::{in_brackets, one_line};
+pub use persistent::{CertificateCheck, PersistentConnection, Traffic};
 pub use pool::ConnectionPool;
 pub use tls_refusal::TlsRefusal;
 pub use trust::{PinFileError, Trust};

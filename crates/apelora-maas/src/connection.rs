@@ -1,7 +1,7 @@
 //! The connection to a MAAS, with a new OAuth header for each request.
 
 use apelora_http::header::{self, HeaderValue};
-use apelora_http::{Answer, Cause, Connection, HttpError, Method, Peer, Request};
+use apelora_http::{Answer, Connection, Method, Peer, PersistentConnection, Request, one_line};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::time::Instant;
@@ -12,15 +12,18 @@ use crate::api_key::ApiKey;
 /// Maximum length of text quoted from MAAS, in characters.
 const MAX_QUOTE_LEN: usize = 160;
 
-/// Opens and reopens the connection, and authorises the requests.
+/// A connection to a MAAS that authorises its requests with the API key.
 pub(crate) struct MaasConnection {
-    peer: Peer,
-    key: ApiKey,
-    connection: Option<Connection>,
+    pub(crate) http: PersistentConnection,
+    pub(crate) signer: RequestSigner,
     /// Connections on which a power-off request got no answer. They are kept open, because MAAS may abort a
     /// request when the client disconnects.
     unanswered: Vec<Connection>,
-    certificate: Option<Vec<u8>>,
+}
+
+/// Builds requests with an OAuth header.
+pub(crate) struct RequestSigner {
+    key: ApiKey,
     /// The time that MAAS reported, in seconds since 1970, and the local instant when it was received.
     ///
     /// MAAS rejects OAuth timestamps that are five minutes old. The client therefore derives its timestamps
@@ -28,16 +31,7 @@ pub(crate) struct MaasConnection {
     clock: Option<(i64, Instant)>,
 }
 
-impl MaasConnection {
-    pub(crate) fn new(peer: Peer, key: ApiKey) -> Self {
-        Self { peer, key, connection: None, unanswered: Vec::new(), certificate: None, clock: None }
-    }
-
-    /// The certificate of the latest connection, in DER form.
-    pub(crate) fn certificate(&self) -> Option<&[u8]> {
-        self.certificate.as_deref()
-    }
-
+impl RequestSigner {
     /// Reads MAAS's current time from `answer`, for use in OAuth timestamps. Requests carry the OAuth header
     /// only after this call.
     pub(crate) fn set_clock(&mut self, answer: &Answer) -> Result<(), MaasError> {
@@ -46,20 +40,6 @@ impl MaasConnection {
             date.and_then(|date| OffsetDateTime::parse(date, &Rfc2822).ok()).ok_or(MaasError::NotMaas)?;
         self.clock = Some((date.unix_timestamp(), Instant::now()));
         Ok(())
-    }
-
-    /// Connects if necessary. Returns true if the existing connection is reused.
-    pub(crate) async fn ready(&mut self, by: Instant) -> Result<bool, HttpError> {
-        if let Some(connection) = &mut self.connection
-            && connection.ready(by).await
-        {
-            return Ok(true);
-        }
-        self.connection = None;
-        let fresh = self.peer.connect(by).await?;
-        self.certificate = fresh.leaf().map(<[u8]>::to_vec);
-        self.connection = Some(fresh);
-        Ok(false)
     }
 
     /// Creates a request. Every request gets a new nonce, even a retry.
@@ -73,31 +53,20 @@ impl MaasConnection {
         let now = seconds.saturating_add(i64::try_from(read_at.elapsed().as_secs()).unwrap_or(i64::MAX));
         Ok(request.header(header::AUTHORIZATION, self.key.header(u128::from_be_bytes(nonce), now)?))
     }
+}
 
-    /// Sends a request on the connection prepared by [`ready`](Self::ready). Writing starts as soon as the
-    /// future is polled.
-    pub(crate) async fn send(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
-        match &mut self.connection {
-            Some(connection) => connection.send_now(request, by).await,
-            None => Err(HttpError::NotSent(Cause::Closed)),
-        }
+impl MaasConnection {
+    pub(crate) fn new(peer: Peer, key: ApiKey) -> Self {
+        let signer = RequestSigner { key, clock: None };
+        Self { http: PersistentConnection::new(peer), signer, unanswered: Vec::new() }
     }
 
     /// Reads a resource. Any status other than 200 is an error.
     ///
     /// Retries once on a new connection if the peer closed the idle one.
     pub(crate) async fn get(&mut self, path: &str, at_most: usize, by: Instant) -> Result<Answer, MaasError> {
-        let kept = self.ready(by).await?;
-        let request = self.request(Method::Get, path)?.answer_at_most(at_most);
-        let answer = match self.send(request.clone(), by).await {
-            Err(why) if kept && why.allows_repeat(&request) => {
-                self.connection = None;
-                self.ready(by).await?;
-                let request = self.request(Method::Get, path)?.answer_at_most(at_most);
-                self.send(request, by).await?
-            }
-            answer => answer?,
-        };
+        let build = || self.signer.request(Method::Get, path).map(|request| request.answer_at_most(at_most));
+        let answer = self.http.send(build, by).await?;
         match answer.status {
             200 => Ok(answer),
             // Ignore the body: MAAS may reveal the correct token secret in it.
@@ -119,27 +88,15 @@ impl MaasConnection {
 
     /// Makes a text from MAAS safe to store: one line of limited length, without the API key.
     pub(crate) fn quote(&self, text: &str) -> String {
-        if self.key.is_repeated_in(text) {
+        if self.signer.key.is_repeated_in(text) {
             return "(left out: it repeats the API key)".to_owned();
         }
-        let shown = |c: char| if c.is_control() { ' ' } else { c };
-        let text = text.trim();
-        match text.char_indices().nth(MAX_QUOTE_LEN) {
-            None => text.chars().map(shown).collect(),
-            Some(_) => text.chars().take(MAX_QUOTE_LEN - 1).map(shown).chain(['…']).collect(),
-        }
+        one_line(text, MAX_QUOTE_LEN)
     }
 
     /// Stops using the current connection, but keeps it open so that MAAS can finish an unanswered power-off.
     /// The next request opens a new connection.
     pub(crate) fn set_aside(&mut self) {
-        self.unanswered.extend(self.connection.take());
-    }
-
-    /// Closes the connection cleanly before the deadline `by`.
-    pub(crate) async fn close(mut self, by: Instant) {
-        if let Some(connection) = self.connection.take() {
-            connection.close(by).await;
-        }
+        self.unanswered.extend(self.http.detach());
     }
 }

@@ -93,7 +93,7 @@ impl Conversation {
                 _ => MaasError::NotMaas,
             })?;
         let Version { version } = json(&answer.body, "its version").map_err(|_| MaasError::NotMaas)?;
-        link.set_clock(&answer)?;
+        link.signer.set_clock(&answer)?;
         let answer = link.get(&format!("{API}/users/?op=whoami"), SMALL_BODY_LIMIT, by).await?;
         let user = json(&answer.body, "the user of the API key")?;
         let version = link.quote(&version);
@@ -110,7 +110,7 @@ impl Conversation {
     /// The certificate of MAAS in DER form.
     #[must_use]
     pub fn certificate(&self) -> Option<&[u8]> {
-        self.link.certificate()
+        self.link.http.certificate()
     }
 
     /// Reads the machine's hardware UUID, and checks that this API key could switch the machine off through
@@ -158,23 +158,24 @@ impl Conversation {
         // is certain that the first attempt sent nothing.
         let mut kept = true;
         loop {
-            match self.link.ready(by).await {
+            match self.link.http.ready(by).await {
                 Ok(was_kept) => kept &= was_kept,
                 Err(why) => return SendReport::NotSent(MaasError::Http(why).into()),
             }
-            let request = match self.link.request(Method::Post, &format!("{}?op=power_off", self.machine)) {
-                Ok(request) => request
-                    .header(
-                        header::CONTENT_TYPE,
-                        HeaderValue::from_static("application/x-www-form-urlencoded"),
-                    )
-                    .body(format!("stop_mode=hard&comment=Apelora+{record}")),
-                Err(why) => return SendReport::NotSent(why.into()),
-            };
+            let request =
+                match self.link.signer.request(Method::Post, &format!("{}?op=power_off", self.machine)) {
+                    Ok(request) => request
+                        .header(
+                            header::CONTENT_TYPE,
+                            HeaderValue::from_static("application/x-www-form-urlencoded"),
+                        )
+                        .body(format!("stop_mode=hard&comment=Apelora+{record}")),
+                    Err(why) => return SendReport::NotSent(why.into()),
+                };
             if !may_start() {
                 return SendReport::NotSent(NotSent::Withdrawn);
             }
-            match self.link.send(request, by).await {
+            match self.link.http.send_now(request, by).await {
                 Ok(answer) => return SendReport::MaybeSent(PowerOffAnswer::of(&answer, &self.link)),
                 Err(why) if why.may_have_been_sent() => {
                     self.link.set_aside();
@@ -188,7 +189,7 @@ impl Conversation {
 
     /// Ends the conversation and closes the connection cleanly before the deadline `by`.
     pub async fn close(self, by: Instant) {
-        self.link.close(by).await;
+        self.link.http.close(by).await;
     }
 }
 

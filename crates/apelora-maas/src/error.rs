@@ -1,6 +1,6 @@
 //! Errors from connecting to MAAS or reading a machine, with advice for the operator.
 
-use apelora_http::HttpError;
+use apelora_http::{HttpError, in_brackets};
 
 use crate::Unusable;
 
@@ -90,11 +90,6 @@ fn hint(why: &HttpError) -> &'static str {
         }
         HttpError::TooLarge { .. } | HttpError::Tls(_) => "",
     }
-}
-
-/// Formats the error message from MAAS in brackets.
-pub(crate) fn in_brackets(message: &Option<String>) -> String {
-    message.as_ref().map_or_else(String::new, |message| format!(" ({message})"))
 }
 
 fn status_remedy(status: u16) -> &'static str {

@@ -2,10 +2,9 @@
 
 use std::fmt;
 
-use apelora_http::{Answer, HttpError};
+use apelora_http::{Answer, HttpError, in_brackets};
 
 use crate::connection::MaasConnection;
-use crate::error::in_brackets;
 
 /// The outcome of a call of [`power_off`](crate::Conversation::power_off).
 #[derive(Debug)]

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_http::header::{self, HeaderValue};
-use apelora_http::{Answer, ConnectionLimits, Dial, HttpError, Method, Network, Peer};
+use apelora_http::{Answer, ConnectionLimits, Dial, HttpError, Method, Network, Peer, Traffic};
 use secrecy::SecretString;
 use tokio::time::Instant;
 
-use crate::connection::{BmcConnection, Traffic};
+use crate::connection::BmcConnection;
 use crate::resource::{ReadingId, computer_system};
 use crate::{
     NotSent, PowerState, RedfishError, Reported, ResetAnswer, SendReport, SystemChoice, SystemPath, Target,
@@ -70,7 +70,7 @@ impl Conversation {
         let (endpoint, trust) = (target.endpoint.clone(), target.trust.clone());
         let mut link =
             BmcConnection::new(Peer { dial, endpoint, trust, identity: None, limits: LIMITS }, authorization);
-        link.ready(by).await?;
+        link.http.ready(by).await?;
         let system = match &target.system {
             SystemChoice::Path(path) => path.clone(),
             SystemChoice::Carrying(uuid) => discovery::find(&mut link, *uuid, by).await?,
@@ -88,7 +88,7 @@ impl Conversation {
     /// The BMC's certificate in DER form. It is the same for the whole conversation.
     #[must_use]
     pub fn certificate(&self) -> Option<&[u8]> {
-        self.link.leaf()
+        self.link.http.certificate()
     }
 
     /// The system's vendor, if the first reading named a known one. It is only informational.
@@ -109,7 +109,7 @@ impl Conversation {
     /// The traffic so far.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
-        self.link.traffic()
+        self.link.http.traffic()
     }
 
     /// Reads identity and power state with one request.
@@ -153,7 +153,7 @@ impl Conversation {
         // is certain that the first attempt sent nothing.
         let mut kept = true;
         loop {
-            match self.link.ready(by).await {
+            match self.link.http.ready(by).await {
                 Ok(was_kept) => kept &= was_kept,
                 Err(why) => return SendReport::NotSent(NotSent::Http(why)),
             }
@@ -168,7 +168,7 @@ impl Conversation {
                 .answer_at_most(RESET_ANSWER);
             let before = self.may_have_sent;
             self.may_have_sent = true;
-            match self.link.send(request, by).await {
+            match self.link.http.send_now(request, by).await {
                 Ok(answer) => return SendReport::MaybeSent(self.classify(&answer)),
                 Err(why) if why.may_have_been_sent() => return SendReport::MaybeSent(without_body(why)),
                 Err(why) => {
@@ -199,7 +199,7 @@ impl Conversation {
 
     /// Ends the conversation and closes the connection cleanly before the deadline `by`.
     pub async fn close(self, by: Instant) {
-        self.link.close(by).await;
+        self.link.http.close(by).await;
     }
 }
 

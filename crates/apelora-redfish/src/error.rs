@@ -1,6 +1,6 @@
 //! Errors from connecting to or reading a BMC, with advice for the operator.
 
-use apelora_http::{Cause, HttpError, TlsRefusal};
+use apelora_http::{Cause, HttpError, TlsRefusal, in_brackets};
 use uuid::Uuid;
 
 use crate::SystemPath;
@@ -164,11 +164,6 @@ fn tls_reason(refusal: &TlsRefusal) -> &'static str {
         TlsRefusal::TrustFile { .. } | TlsRefusal::NoSystemRoots => "tls_ca_file",
         _ => "tls_failed",
     }
-}
-
-/// Formats the BMC's message in brackets.
-pub(crate) fn in_brackets(said: &Option<String>) -> String {
-    said.as_ref().map_or_else(String::new, |said| format!(" ({said})"))
 }
 
 fn status_remedy(status: u16) -> &'static str {

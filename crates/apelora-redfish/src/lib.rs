@@ -33,9 +33,8 @@ mod system_path;
 mod target;
 mod vendor;
 
-pub use apelora_http::{Dial, Dialed, Dialing, Endpoint, EndpointError, Network, Trust};
+pub use apelora_http::{Dial, Dialed, Dialing, Endpoint, EndpointError, Network, Traffic, Trust};
 pub use certificate::{shown_certificate, shown_through};
-pub use connection::Traffic;
 pub use conversation::Conversation;
 pub use error::{RedfishError, http_reason};
 pub use power_off::{NotSent, ResetAnswer, SendReport};

@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use apelora_http::HttpError;
+use apelora_http::{HttpError, in_brackets, one_line};
 
 use crate::NoReset;
-use crate::error::{http_reason, in_brackets};
-use crate::sanitise::one_line;
+use crate::error::http_reason;
 
 /// Maximum length of a formatted [`SendReport`], in characters.
 const MAX_CHARS: usize = 200;

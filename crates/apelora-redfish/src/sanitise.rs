@@ -1,6 +1,7 @@
 //! Sanitises text from a BMC: truncates it to one line and keeps credentials out.
 
 use apelora_http::header::HeaderValue;
+use apelora_http::one_line;
 use serde::Deserialize;
 
 use crate::credentials;
@@ -18,16 +19,6 @@ pub(crate) fn quote(said: &str, authorization: &HeaderValue) -> String {
         "(left out: it repeats the credential)".to_owned()
     } else {
         one_line(&beginning, MAX_CHARS)
-    }
-}
-
-/// Puts a text on one line, without control characters and with at most `longest` characters.
-pub(crate) fn one_line(text: &str, longest: usize) -> String {
-    let shown = |c: char| if c.is_control() { ' ' } else { c };
-    let text = text.trim();
-    match text.char_indices().nth(longest) {
-        None => text.chars().map(shown).collect(),
-        Some(_) => text.chars().take(longest - 1).map(shown).chain(['…']).collect(),
     }
 }
 

@@ -1,0 +1,145 @@
+//! A single connection that is reopened when the peer closes it.
+
+use tokio::time::Instant;
+
+use crate::{Answer, Cause, Connection, HttpError, Peer, Request, TlsRefusal};
+
+/// An additional check of the peer's certificate (in DER form) after the TLS handshake.
+pub type CertificateCheck = fn(Option<&[u8]>) -> Result<(), HttpError>;
+
+/// The traffic counters of a [`PersistentConnection`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// The number of connections. Each has one TLS handshake.
+    pub connections: u32,
+    /// The number of requests, including those that were not sent completely.
+    pub requests: u32,
+    /// The number of plaintext bytes received.
+    pub received: u64,
+}
+
+/// One connection to a peer, opened on demand and reopened when it breaks.
+///
+/// Unlike [`ConnectionPool`](crate::ConnectionPool), it can connect and send in separate steps. A power-off
+/// needs this to check its permit between the two.
+pub struct PersistentConnection {
+    peer: Peer,
+    /// The check of the first certificate. It is set exactly if the connection is [`sticky`](Self::sticky).
+    sticky_check: Option<CertificateCheck>,
+    current: Option<Connection>,
+    certificate: Option<Vec<u8>>,
+    /// The counters, without the bytes received on the current connection.
+    traffic: Traffic,
+}
+
+impl PersistentConnection {
+    /// Creates the connection without opening it.
+    #[must_use]
+    pub fn new(peer: Peer) -> Self {
+        Self { peer, sticky_check: None, current: None, certificate: None, traffic: Traffic::default() }
+    }
+
+    /// Like [`new`](Self::new), but reconnects only to the device that answered first.
+    ///
+    /// The first certificate must pass `check`. Later connections use the same IP address and must present
+    /// the same certificate.
+    #[must_use]
+    pub fn sticky(peer: Peer, check: CertificateCheck) -> Self {
+        Self { sticky_check: Some(check), ..Self::new(peer) }
+    }
+
+    /// The peer.
+    #[must_use]
+    pub fn peer(&self) -> &Peer {
+        &self.peer
+    }
+
+    /// The peer's certificate on the latest accepted connection, in DER form.
+    #[must_use]
+    pub fn certificate(&self) -> Option<&[u8]> {
+        self.certificate.as_deref()
+    }
+
+    /// The traffic so far.
+    #[must_use]
+    pub fn traffic(&self) -> Traffic {
+        let current = self.current.as_ref().map_or(0, Connection::received);
+        Traffic { received: self.traffic.received + current, ..self.traffic }
+    }
+
+    /// Connects if there is no usable connection. Returns true if the existing one is reused.
+    ///
+    /// # Errors
+    /// Fails like [`Peer::connect`], or if a [`sticky`](Self::sticky) connection refuses the certificate.
+    pub async fn ready(&mut self, by: Instant) -> Result<bool, HttpError> {
+        if let Some(connection) = &mut self.current
+            && connection.ready(by).await
+        {
+            return Ok(true);
+        }
+        drop(self.detach());
+        let connection = self.peer.connect(by).await?;
+        self.traffic.connections += 1;
+        match (self.sticky_check, self.certificate()) {
+            (None, _) => {}
+            (Some(check), None) => {
+                check(connection.leaf())?;
+                if let Some(address) = connection.peer() {
+                    self.peer.endpoint = self.peer.endpoint.only_at(address);
+                }
+            }
+            (Some(_), Some(first)) if connection.leaf() == Some(first) => {}
+            (Some(_), Some(_)) => return Err(HttpError::Tls(TlsRefusal::Changed)),
+        }
+        self.certificate = connection.leaf().map(<[u8]>::to_vec);
+        self.current = Some(connection);
+        Ok(false)
+    }
+
+    /// Connects if necessary, and sends the request that `build` returns.
+    ///
+    /// If a reused connection fails and [`HttpError::allows_repeat`] permits it, the request is built again
+    /// and retried once on a new connection.
+    ///
+    /// # Errors
+    /// Fails if `build` fails or no complete answer arrives.
+    pub async fn send<E: From<HttpError>>(
+        &mut self,
+        build: impl Fn() -> Result<Request, E>,
+        by: Instant,
+    ) -> Result<Answer, E> {
+        let reused = self.ready(by).await?;
+        let request = build()?;
+        match self.send_now(request.clone(), by).await {
+            Err(error) if reused && error.allows_repeat(&request) => {
+                drop(self.detach());
+                self.ready(by).await?;
+                Ok(self.send_now(build()?, by).await?)
+            }
+            answer => Ok(answer?),
+        }
+    }
+
+    /// Sends a request on the connection prepared by [`ready`](Self::ready), without a retry.
+    ///
+    /// Writing starts as soon as the future is polled.
+    ///
+    /// # Errors
+    /// Fails like [`Connection::send_now`], or if there is no connection.
+    pub async fn send_now(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
+        self.traffic.requests += 1;
+        self.current.as_mut().ok_or(HttpError::NotSent(Cause::Closed))?.send_now(request, by).await
+    }
+
+    /// Hands the current connection over to the caller. The next request opens a new one.
+    pub fn detach(&mut self) -> Option<Connection> {
+        self.current.take().inspect(|connection| self.traffic.received += connection.received())
+    }
+
+    /// Closes the connection gracefully, waiting for the peer until `by` at the latest.
+    pub async fn close(self, by: Instant) {
+        if let Some(connection) = self.current {
+            connection.close(by).await;
+        }
+    }
+}
