@@ -90,12 +90,6 @@ pub struct PinMismatch {
     pub pinned: Vec<[u8; 32]>,
 }
 
-impl PinMismatch {
-    pub(crate) fn new(presented: &CertificateDer<'_>, pinned: &[[u8; 32]]) -> Self {
-        Self { presented: CertificateSummary::of(presented), pinned: pinned.to_vec() }
-    }
-}
-
 fn pins(pinned: &[[u8; 32]]) -> String {
     if pinned.is_empty() {
         return "any other, because none is pinned".to_owned();

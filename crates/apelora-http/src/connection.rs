@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -61,8 +61,7 @@ impl ConnectionId {
 pub struct Connection {
     id: ConnectionId,
     sender: http1::SendRequest<Full<Bytes>>,
-    driver: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
-    ended: bool,
+    driver: Driver,
     /// The TLS alert with which the peer ended the connection between two requests.
     closing_alert: Option<TlsRefusal>,
     abandoned: bool,
@@ -104,8 +103,7 @@ impl Peer {
     /// reached, and [`HttpError::Deadline`] on timeout.
     pub async fn connect(&self, by: Instant) -> Result<Connection, HttpError> {
         let by = by.min(Instant::now() + self.limits.connect);
-        let OpenStream { io, peer, leaf } = self.open(by).await?;
-        Connection::over(io, &self.endpoint, &self.limits, peer, leaf).await
+        Connection::over(self.open(by).await?, &self.endpoint, &self.limits).await
     }
 
     /// Opens a stream by the deadline `by`, including the TLS handshake for an HTTPS endpoint.
@@ -126,7 +124,7 @@ impl Peer {
             .map_err(|why| HttpError::Tls(TlsRefusal::Unusable(why.to_string())))?
             .map_err(HttpError::Tls)?;
         let Some(name) = https.server_name() else {
-            return Err(HttpError::NotSent(Cause::Request(format!("{to} names no server"))));
+            return Err(HttpError::invalid_request(format!("{to} names no server")));
         };
         let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(TimeoutPhase::Connecting))?;
         let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
@@ -160,27 +158,20 @@ fn handshake_error(why: &std::io::Error) -> HttpError {
 }
 
 impl Connection {
-    async fn over(
-        io: BoxIo,
-        to: &Endpoint,
-        limits: &ConnectionLimits,
-        peer: Option<SocketAddr>,
-        leaf: Option<Vec<u8>>,
-    ) -> Result<Self, HttpError> {
+    async fn over(stream: OpenStream, to: &Endpoint, limits: &ConnectionLimits) -> Result<Self, HttpError> {
+        let OpenStream { io, peer, leaf } = stream;
         let limits = ConnectionLimits { head: limits.head.max(MIN_HEAD_LIMIT), ..*limits };
-        let unusable = |why: String| HttpError::NotSent(Cause::Request(why));
-        let host = HeaderValue::from_str(&to.host_header()).map_err(|why| unusable(why.to_string()))?;
+        let host = HeaderValue::from_str(&to.host_header()).map_err(HttpError::invalid_request)?;
         let meter = Arc::new(Meter::default());
         let (sender, driver) = http1::Builder::new()
             .max_buf_size(limits.head)
-            .handshake::<_, Full<Bytes>>(TokioIo::new(Metered::new(io, Arc::clone(&meter))))
+            .handshake::<_, Full<Bytes>>(TokioIo::new(Metered { inner: io, meter: Arc::clone(&meter) }))
             .await
-            .map_err(|why| unusable(why.to_string()))?;
+            .map_err(HttpError::invalid_request)?;
         Ok(Self {
             id: ConnectionId::next(),
             sender,
-            driver: Box::pin(driver),
-            ended: false,
+            driver: Driver { future: Box::pin(driver), ended: false },
             closing_alert: None,
             abandoned: false,
             host,
@@ -225,17 +216,16 @@ impl Connection {
         }
         // Lets the runtime process pending socket events.
         tokio::task::yield_now().await;
-        let Self { sender, driver, ended, closing_alert, .. } = self;
+        let Self { sender, driver, closing_alert, .. } = self;
         let ready = poll_fn(|cx| {
-            if !*ended && let Poll::Ready(end) = driver.as_mut().poll(cx) {
-                *ended = true;
-                if let Some(Cause::Tls(refused)) = end.err().map(|why| cause(&why)) {
-                    *closing_alert = Some(refused);
-                }
+            if let Some(Err(why)) = driver.poll_end(cx)
+                && let Cause::Tls(refused) = cause(&why)
+            {
+                *closing_alert = Some(refused);
             }
             match sender.poll_ready(cx) {
-                Poll::Ready(ready) => Poll::Ready(ready.is_ok() && !*ended),
-                Poll::Pending if *ended => Poll::Ready(false),
+                Poll::Ready(ready) => Poll::Ready(ready.is_ok() && !driver.ended),
+                Poll::Pending if driver.ended => Poll::Ready(false),
                 Poll::Pending => Poll::Pending,
             }
         });
@@ -291,12 +281,12 @@ impl Connection {
 
     /// Closes the connection gracefully, waiting for the peer until `by` at the latest.
     pub async fn close(self, by: Instant) {
-        let Self { sender, driver, ended, abandoned, .. } = self;
+        let Self { sender, driver, abandoned, .. } = self;
         // Dropping the sender makes hyper shut the connection down: first TLS, then the socket.
         drop(sender);
-        if !ended && !abandoned {
+        if !driver.ended && !abandoned {
             // If this fails, dropping the connection still closes the socket.
-            drop(timeout_at(by, driver).await);
+            drop(timeout_at(by, driver.future).await);
         }
     }
 
@@ -306,9 +296,9 @@ impl Connection {
             .method(hyper::Method::from(request.method))
             .uri(&request.path)
             .body(Full::new(request.body))
-            .map_err(|why| HttpError::NotSent(Cause::Request(why.to_string())))?;
+            .map_err(HttpError::invalid_request)?;
         if !request.path.starts_with('/') {
-            return Err(HttpError::NotSent(Cause::Request("the path must begin with /".to_owned())));
+            return Err(HttpError::invalid_request("the path must begin with /"));
         }
         *wire.headers_mut() = request.headers;
         wire.headers_mut().insert(HOST, self.host.clone());
@@ -325,10 +315,10 @@ impl Connection {
         by: Instant,
     ) -> Result<Answer, HttpError> {
         let limits = self.limits;
+        let late = |during, status| HttpError::Deadline { during, sent: true, status };
         let answering = self.sender.try_send_request(request);
-        let answer = timeout_at(by, drive(&mut self.driver, &mut self.ended, answering))
-            .await
-            .map_err(|_| HttpError::Deadline { during: TimeoutPhase::Head, sent: true, status: None })?;
+        let answer =
+            timeout_at(by, self.driver.run(answering)).await.map_err(|_| late(TimeoutPhase::Head, None))?;
         let answer = match answer {
             Ok(answer) => answer,
             // hyper returns the request only if it has not started to write it.
@@ -338,13 +328,9 @@ impl Connection {
 
         let (head, body) = answer.into_parts();
         let status = head.status.as_u16();
-        let collected = timeout_at(by, drive(&mut self.driver, &mut self.ended, collect(body, body_limit)))
+        let collected = timeout_at(by, self.driver.run(collect(body, body_limit)))
             .await
-            .map_err(|_| HttpError::Deadline {
-                during: TimeoutPhase::Body,
-                sent: true,
-                status: Some(status),
-            })?;
+            .map_err(|_| late(TimeoutPhase::Body, Some(status)))?;
         match collected {
             Ok(body) => Ok(Answer { status, headers: head.headers, body, connection: self.id }),
             Err(Some(why)) => Err(self.lost(&why, Part::Body, body_limit, Some(status))),
@@ -370,24 +356,33 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// Awaits `work` and polls the connection at the same time. Without that polling, `work` would stall.
-async fn drive<T>(
-    driver: &mut Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
-    ended: &mut bool,
-    work: impl Future<Output = T>,
-) -> T {
-    let mut work = pin!(work);
-    poll_fn(|cx| {
-        if let Poll::Ready(done) = work.as_mut().poll(cx) {
-            return Poll::Ready(done);
+/// The future in which hyper reads and writes the socket.
+struct Driver {
+    future: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
+    ended: bool,
+}
+
+impl Driver {
+    /// Polls the future unless it has ended. Returns its result once, when it ends.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Option<hyper::Result<()>> {
+        if !self.ended
+            && let Poll::Ready(result) = self.future.as_mut().poll(cx)
+        {
+            self.ended = true;
+            return Some(result);
         }
-        if !*ended && driver.as_mut().poll(cx).is_ready() {
-            *ended = true;
-            return work.as_mut().poll(cx);
-        }
-        Poll::Pending
-    })
-    .await
+        None
+    }
+
+    /// Awaits `work` and polls the connection at the same time. Without that polling, `work` would stall.
+    async fn run<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Pending if self.poll_end(cx).is_some() => work.as_mut().poll(cx),
+            poll => poll,
+        })
+        .await
+    }
 }
 
 /// Reads a body of at most `limit` bytes. Returns `Err(None)` if it is larger.

@@ -61,21 +61,22 @@ impl Dial for Network {
 
 async fn tcp(to: &HostPort, by: Instant) -> Result<Dialed, Cause> {
     let resolve = |why| Cause::Resolve { host: to.host().to_owned(), why };
-    let addresses: Vec<SocketAddr> = match to.resolved() {
+    let addresses: Vec<SocketAddr> = match to.resolved {
         Some(only) => vec![only],
         None => lookup_host((to.host(), to.port())).await.map_err(resolve)?.collect(),
     };
     let mut last = resolve(io::Error::new(io::ErrorKind::NotFound, "it has no address"));
     for (tried, &address) in addresses.iter().enumerate() {
+        let failed = |why| Cause::Connect { to: address.to_string(), why };
         match timeout_at(share(by, addresses.len() - tried), TcpStream::connect(address)).await {
             Ok(Ok(stream)) => {
                 // Requests are small and each waits for its answer, so Nagle's algorithm would only delay
                 // them.
-                stream.set_nodelay(true).map_err(|why| Cause::connect(address, why))?;
+                stream.set_nodelay(true).map_err(failed)?;
                 return Ok(Dialed { io: Box::new(stream), peer: Some(address) });
             }
-            Ok(Err(why)) => last = Cause::connect(address, why),
-            Err(_) => last = Cause::connect(address, io::ErrorKind::TimedOut.into()),
+            Ok(Err(why)) => last = failed(why),
+            Err(_) => last = failed(io::ErrorKind::TimedOut.into()),
         }
     }
     Err(last)

@@ -1,6 +1,6 @@
 //! The endpoint of a connection.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use rustls::pki_types::ServerName;
@@ -30,7 +30,8 @@ pub struct HostPort {
     host: String,
     port: u16,
     default_port: u16,
-    resolved: Option<SocketAddr>,
+    /// The IP address and port to connect to instead of resolving the host name, if set.
+    pub(crate) resolved: Option<SocketAddr>,
 }
 
 /// Why an address is invalid.
@@ -122,10 +123,7 @@ impl HostPort {
         } else if address.parse::<Ipv6Addr>().is_ok() {
             (address, None)
         } else {
-            match address.split_once(':') {
-                Some((host, port)) => (host, Some(port)),
-                None => (address, None),
-            }
+            address.split_once(':').map_or((address, None), |(host, port)| (host, Some(port)))
         };
         let port = match port {
             None => default_port,
@@ -151,18 +149,13 @@ impl HostPort {
         self.port
     }
 
-    /// The IP address and port to connect to instead of resolving the host name, if set.
-    pub(crate) fn resolved(&self) -> Option<SocketAddr> {
-        self.resolved
-    }
-
     /// The name that the certificate must contain. `read()` has already checked that it is valid.
     pub(crate) fn server_name(&self) -> Option<ServerName<'static>> {
         ServerName::try_from(self.host.clone()).ok()
     }
 
     fn authority(&self) -> String {
-        let host = if self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6()) {
+        let host = if self.host.parse::<Ipv6Addr>().is_ok() {
             format!("[{}]", self.host)
         } else {
             self.host.clone()

@@ -1,7 +1,6 @@
 //! Errors of connections and requests. They say whether the request may have reached the peer.
 
 use std::io;
-use std::net::SocketAddr;
 
 use crate::{Request, TlsRefusal};
 
@@ -48,6 +47,10 @@ pub enum HttpError {
 }
 
 impl HttpError {
+    pub(crate) fn invalid_request(reason: impl std::fmt::Display) -> Self {
+        Self::NotSent(Cause::Request(reason.to_string()))
+    }
+
     /// Whether a byte of the request may have reached the peer.
     #[must_use]
     pub fn may_have_been_sent(&self) -> bool {
@@ -120,12 +123,6 @@ pub enum Cause {
     /// An earlier request on this connection was aborted before its answer was complete.
     #[error("an earlier request on this connection was cancelled")]
     Abandoned,
-}
-
-impl Cause {
-    pub(crate) fn connect(to: SocketAddr, why: io::Error) -> Self {
-        Self::Connect { to: to.to_string(), why }
-    }
 }
 
 /// A part of an answer.

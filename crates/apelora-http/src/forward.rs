@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::cause;
-use crate::{Cause, HttpError, Peer, TimeoutPhase};
+use crate::{HttpError, Peer, TimeoutPhase};
 
 /// Maximum number of connections that are kept for later requests.
 const MAX_IDLE: usize = 64;
@@ -89,8 +89,7 @@ where
                 }
             };
             // hyper returns the request only if it has not started to write it.
-            let unsent = failure.take_message();
-            match unsent {
+            match failure.take_message() {
                 Some(unsent) if is_kept => request = unsent,
                 Some(_) => return Err(HttpError::NotSent(cause(failure.error()))),
                 None => return Err(HttpError::MaybeSent { cause: cause(failure.error()), status: None }),
@@ -105,7 +104,7 @@ where
             .preserve_header_case(true)
             .handshake(TokioIo::new(opened.io))
             .await
-            .map_err(|why| HttpError::NotSent(Cause::Request(why.to_string())))?;
+            .map_err(HttpError::invalid_request)?;
         // The task ends when the connection closes. Its errors are also reported to the affected request.
         tokio::spawn(driver);
         Ok(sender)

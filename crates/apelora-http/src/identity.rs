@@ -178,13 +178,11 @@ fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, IdentityProblem> {
 
 /// Converts a PEM error without keeping its message, which might quote a line of the key.
 fn of_pem(why: &pem::Error) -> IdentityProblem {
-    IdentityProblem::Pem(
-        match why {
-            pem::Error::MissingSectionEnd { .. } => "a section has no end",
-            pem::Error::IllegalSectionStart { .. } => "a section has no proper beginning",
-            pem::Error::Base64Decode(_) => "a section is not base64",
-            _ => "it cannot be decoded",
-        }
-        .to_owned(),
-    )
+    let reason = match why {
+        pem::Error::MissingSectionEnd { .. } => "a section has no end",
+        pem::Error::IllegalSectionStart { .. } => "a section has no proper beginning",
+        pem::Error::Base64Decode(_) => "a section is not base64",
+        _ => "it cannot be decoded",
+    };
+    IdentityProblem::Pem(reason.to_owned())
 }

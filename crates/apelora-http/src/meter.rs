@@ -43,14 +43,8 @@ impl Meter {
 
 /// A stream that counts its received bytes. Reading more than allowed is an error.
 pub(crate) struct Metered<T> {
-    inner: T,
-    meter: Arc<Meter>,
-}
-
-impl<T> Metered<T> {
-    pub(crate) fn new(inner: T, meter: Arc<Meter>) -> Self {
-        Self { inner, meter }
-    }
+    pub(crate) inner: T,
+    pub(crate) meter: Arc<Meter>,
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for Metered<T> {

@@ -10,7 +10,7 @@ use rustls::crypto::{
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme};
 
-use crate::PinMismatch;
+use crate::{CertificateSummary, PinMismatch};
 
 /// Accepts a peer with a pinned leaf certificate.
 ///
@@ -39,7 +39,8 @@ impl ServerCertVerifier for PinnedLeafVerifier {
         if self.pins.contains(&sha256(end_entity)) {
             Ok(ServerCertVerified::assertion())
         } else {
-            let mismatch = OtherError(Arc::new(PinMismatch::new(end_entity, &self.pins)));
+            let presented = CertificateSummary::of(end_entity);
+            let mismatch = OtherError(Arc::new(PinMismatch { presented, pinned: self.pins.clone() }));
             Err(Error::InvalidCertificate(CertificateError::Other(mismatch)))
         }
     }

@@ -72,10 +72,7 @@ impl Credentials {
             1..=SECRET_LIMIT => {}
             long => return Err(CredentialsError::PasswordTooLong(long)),
         }
-        let bmc_key = match bmc_key {
-            None => None,
-            Some(text) => Some(bmc_key_bytes(text.expose_secret())?),
-        };
+        let bmc_key = bmc_key.map(|text| bmc_key_bytes(text.expose_secret())).transpose()?;
         Ok(Self::from_bytes(user.as_bytes(), password, bmc_key.as_ref().map(|key| key.as_slice())))
     }
 
@@ -130,8 +127,7 @@ fn bmc_key_bytes(text: &str) -> Result<Zeroizing<Vec<u8>>, CredentialsError> {
 fn from_hex(digits: &str) -> Option<Zeroizing<Vec<u8>>> {
     let nibble = |digit: u8| char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok());
     let mut bytes = Zeroizing::new(Vec::with_capacity(digits.len() / 2));
-    for pair in digits.as_bytes().chunks_exact(2) {
-        let [high, low] = pair else { return None };
+    for [high, low] in digits.as_bytes().as_chunks().0 {
         bytes.push((nibble(*high)? << 4) | nibble(*low)?);
     }
     Some(bytes)

@@ -63,13 +63,11 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
             level_lost: false,
             closed: false,
         };
-        match dialogue.become_operator(by).await {
-            Ok(()) => Ok(dialogue),
-            Err(error) => {
-                dialogue.close(by).await;
-                Err(error)
-            }
+        if let Err(error) = dialogue.become_operator(by).await {
+            dialogue.close(by).await;
+            return Err(error);
         }
+        Ok(dialogue)
     }
 
     async fn become_operator(&mut self, by: Instant) -> Result<(), IpmiError> {
@@ -160,7 +158,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
             Ok(Ok(())) => self.log.traffic.sent = self.log.traffic.sent.saturating_add(1),
         }
         self.after_power_off = true;
-        match self.await_reply(by.min(Instant::now() + self.timers.step)).await {
+        match self.await_reply(by).await {
             None => SendReport::MaybeSent(Unanswered::Silence),
             Some(Reply::PowerDownAccepted) => SendReport::Answered(Completion::SUCCESS),
             Some(Reply::Failed(completion)) => {
@@ -199,7 +197,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
         let mut packet = self.session.ask(request, iv).map_err(|_spent| IpmiError::SessionSpent)?;
         for attempt in 1..=self.timers.tries {
             self.log.send(&self.link, &packet, by).await;
-            if let Some(reply) = self.await_reply(by.min(Instant::now() + self.timers.step)).await {
+            if let Some(reply) = self.await_reply(by).await {
                 return Ok(reply);
             }
             if Instant::now() >= by {
@@ -217,7 +215,9 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
         Err(IpmiError::Silent { awaited, tries: self.timers.tries, noticed })
     }
 
-    async fn await_reply(&mut self, until: Instant) -> Option<Reply> {
+    /// Waits for the answer to the pending request, for at most [`Timers::step`].
+    async fn await_reply(&mut self, by: Instant) -> Option<Reply> {
+        let until = by.min(Instant::now() + self.timers.step);
         let mut buffer = [0; MAX_DATAGRAM + 1];
         while let Some(datagram) = self.log.receive(&self.link, &mut buffer, until).await {
             match self.session.receive(datagram) {

@@ -6,8 +6,8 @@
 use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
 use crate::frame::{self, Reject, Setup};
-use crate::handshake_messages::{self, Refusal, SetupMessage};
-use crate::keys::{Exchange, Length, SessionKeys};
+use crate::handshake_messages::{self, AnswerError, Refusal, SetupMessage};
+use crate::keys::{Exchange, SessionKeys};
 use crate::session::Session;
 
 /// The random values of a handshake, freshly generated for each attempt.
@@ -79,31 +79,31 @@ impl Handshake {
     /// Processes a datagram.
     pub(crate) fn receive(&mut self, datagram: &[u8]) -> HandshakeStep {
         match self.advance(datagram) {
-            Ok(Ok(step)) => step,
-            Ok(Err(refusal)) => HandshakeStep::Refused(refusal),
-            Err(reject) => HandshakeStep::Ignored(reject),
+            Ok(step) => step,
+            Err(AnswerError::Refused(refusal)) => HandshakeStep::Refused(refusal),
+            Err(AnswerError::Ignored(reject)) => HandshakeStep::Ignored(reject),
         }
     }
 
-    fn advance(&mut self, datagram: &[u8]) -> Result<Result<HandshakeStep, Refusal>, Reject> {
+    fn advance(&mut self, datagram: &[u8]) -> Result<HandshakeStep, AnswerError> {
         let framed = frame::parse(datagram)?;
         let expected = match self.state {
             HandshakeState::Opening => Setup::OpenResponse,
             HandshakeState::Rakp1Sent { .. } => Setup::Rakp2,
             HandshakeState::Rakp3Sent { .. } => Setup::Rakp4,
-            HandshakeState::Finished => return Err(Reject::NothingAsked),
+            HandshakeState::Finished => return Err(Reject::NothingAsked.into()),
         } as u8;
         let kind = framed.payload_type;
         if kind != expected {
             let earlier = (Setup::OpenResponse as u8..expected).contains(&kind);
-            return Err(if earlier { Reject::EarlierStep } else { Reject::OtherMessage });
+            return Err(if earlier { Reject::EarlierStep } else { Reject::OtherMessage }.into());
         }
         let payload = frame::parse_setup(&framed)?;
         match self.state {
             HandshakeState::Opening => self.opened(payload),
             HandshakeState::Rakp1Sent { sidc } => self.rakp2(payload, sidc),
             HandshakeState::Rakp3Sent { sidc, rc, guid } => self.rakp4(payload, sidc, rc, guid),
-            HandshakeState::Finished => Err(Reject::NothingAsked),
+            HandshakeState::Finished => Err(Reject::NothingAsked.into()),
         }
     }
 
@@ -112,53 +112,31 @@ impl Handshake {
     }
 
     fn exchange(&self, sidc: [u8; 4], rc: [u8; 16], guid: [u8; 16]) -> Exchange<'_> {
-        let Nonces { sidm, rm, .. } = self.nonces;
-        Exchange {
-            suite: self.suite,
-            credentials: &self.credentials,
-            sidm,
-            sidc,
-            rm,
-            rc,
-            guid,
-            role: self.role,
-        }
+        let Self { suite, role, nonces: Nonces { sidm, rm, .. }, ref credentials, .. } = *self;
+        Exchange { suite, credentials, sidm, sidc, rm, rc, guid, role }
     }
 
-    fn opened(&mut self, payload: &[u8]) -> Result<Result<HandshakeStep, Refusal>, Reject> {
-        let sidc =
-            match handshake_messages::open_response(payload, self.tag(0), self.nonces.sidm, self.suite)? {
-                Ok(sidc) => sidc,
-                Err(refusal) => return Ok(Err(refusal)),
-            };
+    fn opened(&mut self, payload: &[u8]) -> Result<HandshakeStep, AnswerError> {
+        let sidc = handshake_messages::open_response(payload, self.tag(0), self.nonces.sidm, self.suite)?;
         self.state = HandshakeState::Rakp1Sent { sidc };
         let user = self.credentials.user();
-        Ok(Ok(HandshakeStep::Send(handshake_messages::rakp1(
-            self.tag(1),
-            sidc,
-            self.nonces.rm,
-            self.role,
-            user,
-        ))))
+        Ok(HandshakeStep::Send(handshake_messages::rakp1(self.tag(1), sidc, self.nonces.rm, self.role, user)))
     }
 
-    fn rakp2(&mut self, payload: &[u8], sidc: [u8; 4]) -> Result<Result<HandshakeStep, Refusal>, Reject> {
-        let answer = match handshake_messages::rakp2(payload, self.tag(1), self.nonces.sidm)? {
-            Ok(answer) => answer,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        if answer.code.len() != Length::Whole.of(self.suite) {
-            return Ok(Err(Refusal::Length(SetupMessage::Rakp2)));
+    fn rakp2(&mut self, payload: &[u8], sidc: [u8; 4]) -> Result<HandshakeStep, AnswerError> {
+        let answer = handshake_messages::rakp2(payload, self.tag(1), self.nonces.sidm)?;
+        if answer.code.len() != self.suite.hash_len() {
+            return Err(AnswerError::Refused(Refusal::Length(SetupMessage::Rakp2)));
         }
         let exchange = self.exchange(sidc, answer.rc, answer.guid);
         // RAKP 3 enables offline password guessing, so send it only after the BMC has proved that it knows
         // the password.
         if !exchange.rakp2_is(answer.code) {
-            return Ok(Err(Refusal::Password));
+            return Err(AnswerError::Refused(Refusal::Password));
         }
         let rakp3 = handshake_messages::rakp3(self.tag(2), sidc, exchange.rakp3().as_bytes());
         self.state = HandshakeState::Rakp3Sent { sidc, rc: answer.rc, guid: answer.guid };
-        Ok(Ok(HandshakeStep::Send(rakp3)))
+        Ok(HandshakeStep::Send(rakp3))
     }
 
     fn rakp4(
@@ -167,22 +145,19 @@ impl Handshake {
         sidc: [u8; 4],
         rc: [u8; 16],
         guid: [u8; 16],
-    ) -> Result<Result<HandshakeStep, Refusal>, Reject> {
-        let code = match handshake_messages::rakp4(payload, self.tag(2), self.nonces.sidm)? {
-            Ok(code) => code,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        if code.len() != Length::Truncated.of(self.suite) {
-            return Ok(Err(Refusal::Length(SetupMessage::Rakp4)));
+    ) -> Result<HandshakeStep, AnswerError> {
+        let code = handshake_messages::rakp4(payload, self.tag(2), self.nonces.sidm)?;
+        if code.len() != self.suite.code_len() {
+            return Err(AnswerError::Refused(Refusal::Length(SetupMessage::Rakp4)));
         }
         let exchange = self.exchange(sidc, rc, guid);
         let sik = exchange.sik();
         if !exchange.rakp4_is(&sik, code) {
-            return Ok(Err(Refusal::BmcKey));
+            return Err(AnswerError::Refused(Refusal::BmcKey));
         }
         let session = Session::new(self.suite, SessionKeys::derive(self.suite, &sik), self.nonces.sidm, sidc);
         self.state = HandshakeState::Finished;
-        Ok(Ok(HandshakeStep::Established(Box::new(session))))
+        Ok(HandshakeStep::Established(Box::new(session)))
     }
 
     /// Serialises the internal state, so that tests can check that a rejected packet left it unchanged.

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use self::AnswerError::{Ignored, Refused};
 use crate::cipher_suite::{Algorithms, CipherSuite};
 use crate::frame::{Reject, Setup, build_setup, take};
 
@@ -95,6 +96,21 @@ impl fmt::Display for SetupStatus {
     }
 }
 
+/// Why a datagram does not advance the handshake.
+#[derive(Debug)]
+pub(crate) enum AnswerError {
+    /// The datagram does not answer our message.
+    Ignored(Reject),
+    /// The datagram answers our message, but the handshake cannot continue with it.
+    Refused(Refusal),
+}
+
+impl From<Reject> for AnswerError {
+    fn from(reject: Reject) -> Self {
+        Self::Ignored(reject)
+    }
+}
+
 /// Why an answer to our message ends the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
@@ -141,9 +157,7 @@ impl Refusal {
 
 pub(crate) fn open_request(tag: u8, sidm: [u8; 4], suite: CipherSuite) -> Vec<u8> {
     let algorithms = suite.algorithms();
-    let mut payload = Vec::with_capacity(32);
-    payload.extend([tag, OPERATOR, 0, 0]);
-    payload.extend(sidm);
+    let mut payload = [[tag, OPERATOR, 0, 0], sidm].concat();
     let numbers = [algorithms.authentication, algorithms.integrity, algorithms.confidentiality];
     for (kind, number) in (0..).zip(numbers) {
         payload.extend([kind, 0, 0, 8, number, 0, 0, 0]);
@@ -152,37 +166,34 @@ pub(crate) fn open_request(tag: u8, sidm: [u8; 4], suite: CipherSuite) -> Vec<u8
 }
 
 /// Parses the answer to [`open_request`]. Returns the BMC's session id.
-///
-/// `Err(_)` means that the datagram does not answer our request. `Ok(Err(_))` means that the handshake cannot
-/// continue.
 pub(crate) fn open_response(
     payload: &[u8],
     tag: u8,
     sidm: [u8; 4],
     suite: CipherSuite,
-) -> Result<Result<[u8; 4], Refusal>, Reject> {
+) -> Result<[u8; 4], AnswerError> {
     let message = SetupMessage::OpenSession;
     if let Some(status) = status_of(payload, tag)? {
         // A refusal is 2, 8 or 36 bytes long. Compare the session id only if the refusal includes one.
         return match payload.get(4..8) {
-            Some(id) if id != sidm => Err(Reject::SessionId),
-            _ => Ok(Err(Refusal::Status(message, status))),
+            Some(id) if id != sidm => Err(Ignored(Reject::SessionId)),
+            _ => Err(Refused(Refusal::Status(message, status))),
         };
     }
     let mut rest = payload;
     let [_tag, _status, privilege, _reserved] = take(&mut rest)?;
     if take(&mut rest)? != sidm {
-        return Err(Reject::SessionId);
+        return Err(Ignored(Reject::SessionId));
     }
     if payload.len() != 36 {
-        return Err(Reject::Lengths);
+        return Err(Ignored(Reject::Lengths));
     }
     let sidc = take(&mut rest)?;
     let mut numbers = [0; 3];
     for (kind, number) in (0..).zip(numbers.iter_mut()) {
         let [got_kind, _, _, length, algorithm, _, _, _] = take(&mut rest)?;
         if got_kind != kind || length != 8 {
-            return Ok(Err(Refusal::Blocks));
+            return Err(Refused(Refusal::Blocks));
         }
         *number = algorithm;
     }
@@ -191,28 +202,27 @@ pub(crate) fn open_response(
     if answered != suite.algorithms() {
         let counter_offer =
             suite == CipherSuite::Seventeen && answered == CipherSuite::Three.algorithms() && sidc != [0; 4];
-        return Ok(Err(if counter_offer { Refusal::CounterOffer } else { Refusal::Algorithms(answered) }));
+        return Err(Refused(if counter_offer {
+            Refusal::CounterOffer
+        } else {
+            Refusal::Algorithms(answered)
+        }));
     }
     if sidc == [0; 4] {
-        return Ok(Err(Refusal::SessionIdZero));
+        return Err(Refused(Refusal::SessionIdZero));
     }
     // The privilege level here is unauthenticated and unreliable: some BMCs echo the requested level, others
     // always send 0 or 4. A level that is too low is rejected early only to give a clear error message.
     match privilege & 0x0f {
-        0 | 3..=5 => Ok(Ok(sidc)),
-        low => Ok(Err(Refusal::Privilege(low))),
+        0 | 3..=5 => Ok(sidc),
+        low => Err(Refused(Refusal::Privilege(low))),
     }
 }
 
 pub(crate) fn rakp1(tag: u8, sidc: [u8; 4], rm: [u8; 16], role: u8, user: &[u8]) -> Vec<u8> {
-    let mut payload = Vec::with_capacity(28 + user.len());
-    payload.extend([tag, 0, 0, 0]);
-    payload.extend(sidc);
-    payload.extend(rm);
     // User names have at most 16 bytes.
-    payload.extend([role, 0, 0, u8::try_from(user.len()).unwrap_or(u8::MAX)]);
-    payload.extend(user);
-    build_setup(Setup::Rakp1, &payload)
+    let user_len = u8::try_from(user.len()).unwrap_or(u8::MAX);
+    build_setup(Setup::Rakp1, &[&[tag, 0, 0, 0][..], &sidc, &rm, &[role, 0, 0, user_len], user].concat())
 }
 
 /// A parsed RAKP 2 whose authentication code has not been verified yet.
@@ -222,8 +232,8 @@ pub(crate) struct Rakp2<'a> {
     pub(crate) code: &'a [u8],
 }
 
-/// Parses the answer to [`rakp1`]. The errors are as in [`open_response`].
-pub(crate) fn rakp2(payload: &[u8], tag: u8, sidm: [u8; 4]) -> Result<Result<Rakp2<'_>, Refusal>, Reject> {
+/// Parses the answer to [`rakp1`].
+pub(crate) fn rakp2(payload: &[u8], tag: u8, sidm: [u8; 4]) -> Result<Rakp2<'_>, AnswerError> {
     let message = SetupMessage::Rakp2;
     // OpenBMC sends refusals with tag 0 and session id 0, so accept an error with tag 0 regardless of its id.
     // At worst, that ends this one attempt.
@@ -231,40 +241,31 @@ pub(crate) fn rakp2(payload: &[u8], tag: u8, sidm: [u8; 4]) -> Result<Result<Rak
         && status != 0
         && (got_tag == tag || got_tag == 0)
     {
-        return Ok(Err(Refusal::Status(message, SetupStatus(status))));
+        return Err(Refused(Refusal::Status(message, SetupStatus(status))));
     }
     status_of(payload, tag)?;
-    let mut rest = payload;
-    let _tag_status_reserved: [u8; 4] = take(&mut rest)?;
-    if take(&mut rest)? != sidm {
-        return Err(Reject::SessionId);
-    }
+    let mut rest = rakp_body(payload, sidm)?;
     let rc = take(&mut rest)?;
     let guid = take(&mut rest)?;
-    Ok(Ok(Rakp2 { rc, guid, code: rest }))
+    Ok(Rakp2 { rc, guid, code: rest })
 }
 
 pub(crate) fn rakp3(tag: u8, sidc: [u8; 4], code: &[u8]) -> Vec<u8> {
-    let mut payload = Vec::with_capacity(8 + code.len());
-    payload.extend([tag, 0, 0, 0]);
-    payload.extend(sidc);
-    payload.extend(code);
-    build_setup(Setup::Rakp3, &payload)
+    build_setup(Setup::Rakp3, &[&[tag, 0, 0, 0], &sidc, code].concat())
 }
 
 /// Parses the answer to [`rakp3`]. Returns the integrity check value, which is not verified yet.
-///
-/// The errors are as in [`open_response`].
-pub(crate) fn rakp4(payload: &[u8], tag: u8, sidm: [u8; 4]) -> Result<Result<&[u8], Refusal>, Reject> {
+pub(crate) fn rakp4(payload: &[u8], tag: u8, sidm: [u8; 4]) -> Result<&[u8], AnswerError> {
     if let Some(status) = status_of(payload, tag)? {
-        return Ok(Err(Refusal::Status(SetupMessage::Rakp4, status)));
+        return Err(Refused(Refusal::Status(SetupMessage::Rakp4, status)));
     }
-    let mut rest = payload;
-    let _tag_status_reserved: [u8; 4] = take(&mut rest)?;
-    if take(&mut rest)? != sidm {
-        return Err(Reject::SessionId);
-    }
-    Ok(Ok(rest))
+    Ok(rakp_body(payload, sidm)?)
+}
+
+/// Checks the session id of RAKP 2 or RAKP 4, and returns the bytes after it.
+fn rakp_body(mut payload: &[u8], sidm: [u8; 4]) -> Result<&[u8], Reject> {
+    let _tag_status_reserved: [u8; 4] = take(&mut payload)?;
+    if take(&mut payload)? == sidm { Ok(payload) } else { Err(Reject::SessionId) }
 }
 
 /// Checks the tag and returns the status if it is not 0.

@@ -41,24 +41,6 @@ impl HashValue {
     }
 }
 
-/// Whether an authentication code is sent in full or truncated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Length {
-    /// Full length, as in RAKP 2 and RAKP 3.
-    Whole,
-    /// Truncated, as in RAKP 4 and in session packets.
-    Truncated,
-}
-
-impl Length {
-    pub(crate) const fn of(self, suite: CipherSuite) -> usize {
-        match self {
-            Self::Whole => suite.hash_len(),
-            Self::Truncated => suite.code_len(),
-        }
-    }
-}
-
 /// Computes an HMAC of the concatenated `parts`.
 ///
 /// Keys have at most 32 bytes here, so they always fit into the hash's block.
@@ -86,10 +68,9 @@ pub(crate) fn hmac(suite: CipherSuite, key: &[u8], parts: &[&[u8]]) -> HashValue
     }
 }
 
-/// Whether `code` equals the HMAC of `parts`, full or truncated as `length` specifies. The comparison takes
-/// constant time.
-pub(crate) fn hmac_is(suite: CipherSuite, key: &[u8], parts: &[&[u8]], length: Length, code: &[u8]) -> bool {
-    if code.len() != length.of(suite) {
+/// Whether `code` equals the first `len` bytes of the HMAC of `parts`. The comparison takes constant time.
+pub(crate) fn hmac_is(suite: CipherSuite, key: &[u8], parts: &[&[u8]], len: usize, code: &[u8]) -> bool {
+    if code.len() != len {
         return false;
     }
     match suite {
@@ -124,7 +105,7 @@ impl Exchange<'_> {
         let user = self.credentials.user();
         let parts: [&[u8]; 8] =
             [&self.sidm, &self.sidc, &self.rm, &self.rc, &self.guid, &[self.role], &self.name_len(), user];
-        hmac_is(self.suite, self.credentials.password(), &parts, Length::Whole, code)
+        hmac_is(self.suite, self.credentials.password(), &parts, self.suite.hash_len(), code)
     }
 
     /// Our proof for RAKP 3 that we know the password.
@@ -142,7 +123,7 @@ impl Exchange<'_> {
 
     /// Whether the BMC proved in RAKP 4 that it has the same session integrity key.
     pub(crate) fn rakp4_is(&self, sik: &HashValue, code: &[u8]) -> bool {
-        hmac_is(self.suite, sik.as_bytes(), &[&self.rm, &self.sidc, &self.guid], Length::Truncated, code)
+        hmac_is(self.suite, sik.as_bytes(), &[&self.rm, &self.sidc, &self.guid], self.suite.code_len(), code)
     }
 }
 
@@ -165,10 +146,6 @@ impl SessionKeys {
         Self { suite, k1: hmac(suite, sik.as_bytes(), &[&[1; 20]]), aes }
     }
 
-    pub(crate) const fn code_len(&self) -> usize {
-        self.suite.code_len()
-    }
-
     /// Computes the truncated authentication code of a packet.
     pub(crate) fn sign(&self, covered: &[u8]) -> HashValue {
         let mut code = hmac(self.suite, self.k1.as_bytes(), &[covered]);
@@ -177,7 +154,7 @@ impl SessionKeys {
     }
 
     pub(crate) fn signed(&self, covered: &[u8], code: &[u8]) -> bool {
-        hmac_is(self.suite, self.k1.as_bytes(), &[covered], Length::Truncated, code)
+        hmac_is(self.suite, self.k1.as_bytes(), &[covered], self.suite.code_len(), code)
     }
 
     /// Encrypts whole blocks in place. An incomplete last block stays unchanged.

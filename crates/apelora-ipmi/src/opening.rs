@@ -135,8 +135,7 @@ async fn attempt<N: LinkFactory>(
     let mut refusal: Option<Refusal> = None;
     let mut repeated = false;
     let mut buffer = [0; MAX_DATAGRAM + 1];
-    loop {
-        let Some(datagram) = log.receive(&link, &mut buffer, until).await else { break };
+    while let Some(datagram) = log.receive(&link, &mut buffer, until).await {
         match handshake.receive(datagram) {
             HandshakeStep::Ignored(reject) => {
                 repeated |= reject == Reject::EarlierStep;

@@ -109,8 +109,7 @@ impl Session {
         self.seal_message(pending.request.encode(pending.rq_seq), iv)
     }
 
-    fn seal_message(&mut self, message: Vec<u8>, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
-        let mut plain = message;
+    fn seal_message(&mut self, mut plain: Vec<u8>, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
         // Fill the last block with the pad bytes 1, 2, 3 …, followed by the pad length.
         let pad = (BLOCK - (plain.len() + 1) % BLOCK) % BLOCK;
         plain.extend((1..).take(pad));
@@ -149,20 +148,14 @@ impl Session {
             return Err(Reject::Lengths);
         }
         let expected_trailer = trailer(len);
-        let (Some((payload, rest)), code_at) =
-            (framed.rest.split_at_checked(len), datagram.len().saturating_sub(self.keys.code_len()))
-        else {
-            return Err(Reject::Lengths);
-        };
-        if rest.len() != expected_trailer.len() + self.keys.code_len() {
+        let (payload, rest) = framed.rest.split_at_checked(len).ok_or(Reject::Lengths)?;
+        if rest.len() != expected_trailer.len() + self.suite.code_len() {
             return Err(Reject::Lengths);
         }
-        let (Some((covered, code)), Some((iv, encrypted))) = (
-            datagram.get(RMCP_LEN..code_at).zip(datagram.get(code_at..)),
-            payload.split_first_chunk::<BLOCK>(),
-        ) else {
-            return Err(Reject::Lengths);
-        };
+        let code_at = datagram.len().saturating_sub(self.suite.code_len());
+        let covered = datagram.get(RMCP_LEN..code_at).ok_or(Reject::Lengths)?;
+        let code = datagram.get(code_at..).ok_or(Reject::Lengths)?;
+        let (iv, encrypted) = payload.split_first_chunk::<BLOCK>().ok_or(Reject::Lengths)?;
         if !self.keys.signed(covered, code) {
             return Err(Reject::Code);
         }
@@ -239,7 +232,7 @@ mod probe {
 
         /// Edits a packet and recomputes its authentication code.
         pub(crate) fn resigned(&self, packet: &[u8], edit: impl Fn(&mut Vec<u8>)) -> Vec<u8> {
-            let mut packet = packet[..packet.len() - self.keys.code_len()].to_vec();
+            let mut packet = packet[..packet.len() - self.suite.code_len()].to_vec();
             edit(&mut packet);
             let code = self.keys.sign(&packet[super::RMCP_LEN..]);
             packet.extend(code.as_bytes());

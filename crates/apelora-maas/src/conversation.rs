@@ -27,6 +27,9 @@ const SMALL_BODY_LIMIT: usize = 64 << 10;
 /// The base path of the API, unchanged since MAAS 2.0. All request paths end with a slash.
 const API: &str = "/MAAS/api/2.0";
 
+/// The content type of a power-off request.
+const FORM: &str = "application/x-www-form-urlencoded";
+
 /// A machine in a MAAS.
 #[derive(Debug, Clone)]
 pub struct Target {
@@ -88,8 +91,7 @@ impl Conversation {
         // The version endpoint needs no credentials.
         let answer =
             link.get(&format!("{API}/version/"), SMALL_BODY_LIMIT, by).await.map_err(|why| match why {
-                MaasError::Http(_) | MaasError::Redirect(_) => why,
-                MaasError::Status { status: 500.., .. } => why,
+                MaasError::Http(_) | MaasError::Redirect(_) | MaasError::Status { status: 500.., .. } => why,
                 _ => MaasError::NotMaas,
             })?;
         let Version { version } = json(&answer.body, "its version").map_err(|_| MaasError::NotMaas)?;
@@ -165,10 +167,7 @@ impl Conversation {
             let request =
                 match self.link.signer.request(Method::Post, &format!("{}?op=power_off", self.machine)) {
                     Ok(request) => request
-                        .header(
-                            header::CONTENT_TYPE,
-                            HeaderValue::from_static("application/x-www-form-urlencoded"),
-                        )
+                        .header(header::CONTENT_TYPE, HeaderValue::from_static(FORM))
                         .body(format!("stop_mode=hard&comment=Apelora+{record}")),
                     Err(why) => return SendReport::NotSent(why.into()),
                 };

@@ -73,22 +73,21 @@ impl Machine {
         if self.system_id != asked {
             return Err(MaasError::OtherMachine);
         }
-        let power_type = self.power_type.unwrap_or_default();
-        let unusable = if self.node_type != MACHINE || self.is_dpu {
-            Some(Unusable::NotAMachine)
-        } else if power_type != POWER_TYPE {
-            Some(Unusable::PowerType(power_type))
-        } else if self.locked {
-            Some(Unusable::Locked)
-        } else {
-            // Any user may switch off a machine that has no owner.
-            let owner = self.owner.filter(|owner| !user.is_superuser && *owner != user.username);
-            owner.map(|owner| Unusable::Owner { owner, user: user.username.clone() })
-        };
-        match unusable {
-            Some(why) => Err(MaasError::Unusable(why)),
-            None => Ok(self.hardware_uuid.map(with_hyphens).filter(|uuid| !uuid.is_empty())),
+        if self.node_type != MACHINE || self.is_dpu {
+            return Err(Unusable::NotAMachine.into());
         }
+        let power_type = self.power_type.unwrap_or_default();
+        if power_type != POWER_TYPE {
+            return Err(Unusable::PowerType(power_type).into());
+        }
+        if self.locked {
+            return Err(Unusable::Locked.into());
+        }
+        // Any user may switch off a machine that has no owner.
+        if let Some(owner) = self.owner.filter(|owner| !user.is_superuser && *owner != user.username) {
+            return Err(Unusable::Owner { owner, user: user.username.clone() }.into());
+        }
+        Ok(self.hardware_uuid.map(with_hyphens).filter(|uuid| !uuid.is_empty()))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_http::header::{self, HeaderValue};
-use apelora_http::{Answer, ConnectionLimits, Dial, HttpError, Method, Network, Peer, Traffic};
+use apelora_http::{ConnectionLimits, Dial, HttpError, Method, Network, Peer, Traffic};
 use secrecy::SecretString;
 use tokio::time::Instant;
 
@@ -34,10 +34,10 @@ const FORCE_OFF: &str = r#"{"ResetType":"ForceOff"}"#;
 pub struct Conversation {
     link: BmcConnection,
     system: SystemPath,
-    number: u64,
-    readings: u64,
-    /// The latest reading. A power-off requires a reading and consumes it, leaving `None`.
-    fresh: Option<ReadingId>,
+    /// The id of the latest successful reading. Its `count` is 0 before the first one.
+    last_reading: ReadingId,
+    /// Whether `last_reading` still allows a power-off. A power-off or a failed read clears this flag.
+    fresh: bool,
     may_have_sent: bool,
     vendor: Option<&'static str>,
 }
@@ -75,8 +75,8 @@ impl Conversation {
             SystemChoice::Path(path) => path.clone(),
             SystemChoice::Carrying(uuid) => discovery::find(&mut link, *uuid, by).await?,
         };
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        Ok(Self { link, system, number, readings: 0, fresh: None, may_have_sent: false, vendor: None })
+        let last_reading = ReadingId { conversation: NUMBER.fetch_add(1, Ordering::Relaxed), count: 0 };
+        Ok(Self { link, system, last_reading, fresh: false, may_have_sent: false, vendor: None })
     }
 
     /// The path of the system.
@@ -118,16 +118,19 @@ impl Conversation {
     /// Fails if the BMC cannot be reached, refuses the request or sends an invalid answer.
     /// [`is_transient`](RedfishError::is_transient) says whether a retry makes sense.
     pub async fn read(&mut self, by: Instant) -> Result<Reported, RedfishError> {
-        self.fresh = None;
+        self.fresh = false;
         let body = self.link.read(self.system.as_str(), by).await?;
         let system = computer_system(&body, &self.system)?;
-        self.readings += 1;
-        if self.readings == 1 {
+        self.last_reading.count += 1;
+        if self.last_reading.count == 1 {
             self.vendor = vendor::of(&body);
         }
-        let reading = ReadingId { conversation: self.number, count: self.readings };
-        self.fresh = Some(reading);
-        Ok(Reported { reading, power_state: self.link.quote(&system.power_state), ..system })
+        self.fresh = true;
+        Ok(Reported {
+            reading: self.last_reading,
+            power_state: self.link.quote(&system.power_state),
+            ..system
+        })
     }
 
     /// Asks the BMC to switch the system off immediately. Sends at most one POST.
@@ -169,7 +172,10 @@ impl Conversation {
             let before = self.may_have_sent;
             self.may_have_sent = true;
             match self.link.http.send_now(request, by).await {
-                Ok(answer) => return SendReport::MaybeSent(self.classify(&answer)),
+                Ok(answer) => {
+                    let message = self.link.message(&answer.body);
+                    return SendReport::MaybeSent(of_status(answer.status, message));
+                }
                 Err(why) if why.may_have_been_sent() => return SendReport::MaybeSent(without_body(why)),
                 Err(why) => {
                     self.may_have_sent = before;
@@ -184,17 +190,13 @@ impl Conversation {
 
     /// Consumes the reading, and returns the URI of the reset action if a power-off is allowed.
     fn usable(&mut self, latest: &Reported) -> Result<String, NotSent> {
-        if self.fresh.take() != Some(latest.reading) {
+        if !std::mem::take(&mut self.fresh) || latest.reading != self.last_reading {
             return Err(NotSent::NotFresh);
         }
         if latest.power == PowerState::Unknown {
             return Err(NotSent::UnknownPower(latest.power_state.clone()));
         }
         latest.reset.clone().map_err(NotSent::NoReset)
-    }
-
-    fn classify(&self, answer: &Answer) -> ResetAnswer {
-        of_status(answer.status, self.link.message(&answer.body))
     }
 
     /// Ends the conversation and closes the connection cleanly before the deadline `by`.

@@ -28,10 +28,8 @@ pub(crate) async fn find(
         seen.push((path, system.uuid.text().map(str::to_owned)));
     }
     let text = wanted.hyphenated().to_string();
-    let carries = |(_, uuid): &&(SystemPath, Option<String>)| {
-        uuid.as_ref().is_some_and(|uuid| uuid.eq_ignore_ascii_case(&text))
-    };
-    let mut carrying = seen.iter().filter(carries);
+    let mut carrying =
+        seen.iter().filter(|(_, uuid)| uuid.as_ref().is_some_and(|uuid| uuid.eq_ignore_ascii_case(&text)));
     match (carrying.next(), carrying.next()) {
         (Some((path, _)), None) => Ok(path.clone()),
         (Some(_), Some(_)) => Err(RedfishError::Ambiguous(wanted)),

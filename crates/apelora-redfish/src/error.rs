@@ -176,10 +176,8 @@ fn status_remedy(status: u16) -> &'static str {
 }
 
 fn list(seen: &[(SystemPath, Option<String>)]) -> String {
-    let one = |(path, uuid): &(SystemPath, Option<String>)| {
-        format!("{} at {path}", uuid.as_deref().unwrap_or("none"))
-    };
-    seen.iter().map(one).collect::<Vec<_>>().join(", ")
+    let systems = seen.iter().map(|(path, uuid)| format!("{} at {path}", uuid.as_deref().unwrap_or("none")));
+    systems.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

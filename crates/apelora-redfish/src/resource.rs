@@ -3,11 +3,10 @@
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use crate::{RedfishError, SystemPath};
-
-/// The length of a UUID in bytes: 8-4-4-4-12 hexadecimal digits with hyphens.
-const UUID_LENGTH: usize = 36;
 
 /// A reading of a system: its identity and power state from one answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +61,9 @@ impl ReportedUuid {
         match text {
             None => Self::Missing,
             Some(text) if text.is_empty() => Self::Missing,
-            Some(text) if is_uuid(&text) => Self::Text(text),
+            Some(text) if text.len() == Hyphenated::LENGTH && Uuid::try_parse(&text).is_ok() => {
+                Self::Text(text)
+            }
             Some(_) => Self::Malformed,
         }
     }
@@ -75,14 +76,6 @@ impl ReportedUuid {
             Self::Missing | Self::Malformed => None,
         }
     }
-}
-
-fn is_uuid(text: &str) -> bool {
-    text.len() == UUID_LENGTH
-        && text.bytes().enumerate().all(|(at, byte)| match at {
-            8 | 13 | 18 | 23 => byte == b'-',
-            _ => byte.is_ascii_hexdigit(),
-        })
 }
 
 /// The `PowerState` property (ComputerSystem schema, `Resource.PowerState`).

@@ -230,22 +230,22 @@ fn lockspace(record: &StateRecord<'_>) -> Result<Lockspace, DecodeError> {
 /// them.
 pub(crate) fn joined(
     seen: &BTreeMap<u64, HostEntry>,
-    rows: BTreeMap<u64, LockspaceHost>,
+    mut rows: BTreeMap<u64, LockspaceHost>,
 ) -> Option<Vec<LockspaceHost>> {
     let with_lease: BTreeSet<_> = rows.values().filter(|h| h.timestamp != 0).map(|h| h.host_id).collect();
     if !with_lease.iter().eq(seen.keys()) {
         return None;
     }
-    let rows = rows.into_values().map(|mut row| {
-        if let Some(seen) = seen.get(&row.host_id) {
-            let same = (seen.generation, seen.timestamp, seen.io_timeout)
-                == (row.generation, row.timestamp, row.io_timeout);
-            row.state = same.then_some(seen.state);
-            return same.then_some(row);
+    for row in rows.values_mut() {
+        let Some(entry) = seen.get(&row.host_id) else { continue };
+        if (entry.generation, entry.timestamp, entry.io_timeout)
+            != (row.generation, row.timestamp, row.io_timeout)
+        {
+            return None;
         }
-        Some(row)
-    });
-    rows.collect()
+        row.state = Some(entry.state);
+    }
+    Some(rows.into_values().collect())
 }
 
 #[cfg(test)]

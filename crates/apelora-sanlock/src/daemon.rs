@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::answer::{self, LockspaceEntry};
 use crate::command::{Command, LockspaceName};
+use crate::decode_error::DecodeError;
 use crate::error::SanlockError;
 use crate::reading::{DaemonSnapshot, Lockspace, LockspaceHost, Membership, Unreadable};
 use crate::text::readable;
@@ -43,18 +44,15 @@ struct Answer {
     pid: Option<i32>,
 }
 
-/// Checks that all answers come from the same daemon.
-#[derive(Default)]
-struct SameDaemon(Option<Option<i32>>);
+/// The hosts of one lockspace, or the reason why that lockspace is unreadable.
+type HostsResult = Result<Vec<LockspaceHost>, SanlockError>;
 
-impl SameDaemon {
-    fn check(&mut self, answer: Answer) -> Result<Answer, SanlockError> {
-        if *self.0.get_or_insert(answer.pid) == answer.pid {
-            Ok(answer)
-        } else {
-            Err(SanlockError::OtherDaemon)
-        }
-    }
+/// Runs the commands of one snapshot, and checks that the same process answers them all.
+struct SnapshotReader<'a> {
+    socket: &'a Path,
+    by: Instant,
+    /// The process id from the first answer. `Some(None)` means that the system did not report one.
+    pid: Option<Option<i32>>,
 }
 
 impl Daemon {
@@ -72,41 +70,35 @@ impl Daemon {
     /// Fails if the daemon does not answer or its own state cannot be read. An error that affects only one
     /// lockspace is instead reported in [`DaemonSnapshot::unreadable`].
     pub async fn read(&self, by: Instant) -> Result<DaemonSnapshot, SanlockError> {
-        let mut same = SameDaemon::default();
-        let list = same.check(self.ask(&Command::Lockspaces, by).await?)?;
-        let list = answer::lockspaces(&list.header, &list.bytes).map_err(garbage(&Command::Lockspaces))?;
+        let mut reader = SnapshotReader { socket: &self.socket, by, pid: None };
+        let list = reader.ask(Command::Lockspaces, answer::lockspaces).await?;
 
-        let mut read: BTreeMap<String, Result<Vec<LockspaceHost>, SanlockError>> = BTreeMap::new();
+        let mut read = BTreeMap::new();
         for listed in &list {
             let name = readable(&listed.name);
             let twice = list.iter().filter(|l| l.name == listed.name).count() > 1;
             let hosts = if twice {
                 Err(SanlockError::Ambiguous { name: name.clone() })
             } else {
-                self.hosts(listed, &name, &mut same, by).await?
+                reader.hosts(listed, name.clone()).await?
             };
             read.insert(name, hosts);
         }
 
-        let status = same.check(self.ask(&Command::Status, by).await?)?;
+        let pid = reader.pid.flatten();
         let (daemon, now) =
-            answer::status(&status.header, &status.bytes, status.pid).map_err(garbage(&Command::Status))?;
+            reader.ask(Command::Status, |header, bytes| answer::status(header, bytes, pid)).await?;
         let (lockspaces, unreadable) = assemble(&list, read, now);
         Ok(DaemonSnapshot { daemon, lockspaces, unreadable })
     }
+}
 
+impl SnapshotReader<'_> {
     /// Reads the hosts of a lockspace.
     ///
     /// `Err(_)` means that the daemon could not be queried. `Ok(Err(_))` means that only this lockspace is
     /// unreadable.
-    async fn hosts(
-        &self,
-        listed: &LockspaceEntry,
-        readable_name: &str,
-        same: &mut SameDaemon,
-        by: Instant,
-    ) -> Result<Result<Vec<LockspaceHost>, SanlockError>, SanlockError> {
-        let name = readable_name.to_owned();
+    async fn hosts(&mut self, listed: &LockspaceEntry, name: String) -> Result<HostsResult, SanlockError> {
         if listed.membership != Membership::Joined {
             return Ok(Err(SanlockError::NotJoined { name, membership: listed.membership }));
         }
@@ -116,7 +108,7 @@ impl Daemon {
             return Ok(Err(SanlockError::NoLockspace { name }));
         };
         for _ in 0..HOST_TRIES {
-            match self.hosts_once(&asked, same, by).await {
+            match self.hosts_once(&asked).await {
                 Ok(Some(hosts)) => return Ok(Ok(hosts)),
                 Ok(None) => {}
                 Err(
@@ -133,31 +125,29 @@ impl Daemon {
 
     /// Runs `get_hosts` and `host_status` once. Returns `None` if the storage leases changed between the two
     /// answers.
-    async fn hosts_once(
-        &self,
-        name: &LockspaceName,
-        same: &mut SameDaemon,
-        by: Instant,
-    ) -> Result<Option<Vec<LockspaceHost>>, SanlockError> {
-        let command = Command::Hosts(name.clone());
-        let states = same.check(self.ask(&command, by).await?)?;
-        let states = answer::hosts(&states.header, &states.bytes).map_err(garbage(&command))?;
-        let command = Command::HostStatus(name.clone());
-        let rows = same.check(self.ask(&command, by).await?)?;
-        let rows = answer::host_status(&rows.header, &rows.bytes).map_err(garbage(&command))?;
+    async fn hosts_once(&mut self, name: &LockspaceName) -> Result<Option<Vec<LockspaceHost>>, SanlockError> {
+        let states = self.ask(Command::Hosts(name.clone()), answer::hosts).await?;
+        let rows = self.ask(Command::HostStatus(name.clone()), answer::host_status).await?;
         Ok(answer::joined(&states, rows))
     }
 
-    /// Sends a command on a new connection.
-    async fn ask(&self, command: &Command, by: Instant) -> Result<Answer, SanlockError> {
-        let by = by.min(Instant::now() + CALL_LIMIT);
-        timeout_at(by, self.converse(command))
-            .await
-            .unwrap_or_else(|_| Err(SanlockError::Deadline { command: command.clone() }))
+    /// Sends a command on a new connection and decodes the answer.
+    async fn ask<T>(
+        &mut self,
+        command: Command,
+        decode: impl FnOnce(&Header, &[u8]) -> Result<T, DecodeError>,
+    ) -> Result<T, SanlockError> {
+        let by = self.by.min(Instant::now() + CALL_LIMIT);
+        let answer = timeout_at(by, self.converse(&command)).await;
+        let answer = answer.map_err(|_| SanlockError::Deadline { command: command.clone() })??;
+        if *self.pid.get_or_insert(answer.pid) != answer.pid {
+            return Err(SanlockError::OtherDaemon);
+        }
+        decode(&answer.header, &answer.bytes).map_err(|problem| SanlockError::Garbage { command, problem })
     }
 
     async fn converse(&self, command: &Command) -> Result<Answer, SanlockError> {
-        let mut stream = UnixStream::connect(&self.socket).await.map_err(|e| self.unconnected(e.kind()))?;
+        let mut stream = UnixStream::connect(self.socket).await.map_err(|e| self.unconnected(e.kind()))?;
         let pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
         let broken = |e: io::Error| SanlockError::Io { command: command.clone(), kind: e.kind() };
         stream.write_all(&command.request()).await.map_err(broken)?;
@@ -180,7 +170,7 @@ impl Daemon {
     }
 
     fn unconnected(&self, kind: io::ErrorKind) -> SanlockError {
-        let socket = self.socket.clone();
+        let socket = self.socket.to_owned();
         match kind {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => SanlockError::NoSocket { socket },
             io::ErrorKind::ConnectionRefused => SanlockError::NoListener { socket },
@@ -191,18 +181,13 @@ impl Daemon {
     }
 }
 
-fn garbage(command: &Command) -> impl FnOnce(crate::decode_error::DecodeError) -> SanlockError {
-    let command = command.clone();
-    move |problem| SanlockError::Garbage { command, problem }
-}
-
 /// Attaches the host lists that were read earlier to the lockspaces in the daemon's final status.
 ///
 /// A lockspace that was added, removed or changed during the reading is reported as unreadable, because the
 /// answers about it disagree.
 fn assemble(
     list: &[LockspaceEntry],
-    mut read: BTreeMap<String, Result<Vec<LockspaceHost>, SanlockError>>,
+    mut read: BTreeMap<String, HostsResult>,
     now: Vec<Lockspace>,
 ) -> (Vec<Lockspace>, Vec<Unreadable>) {
     let mut unreadable = Vec::new();
@@ -222,25 +207,19 @@ fn assemble(
     let mut whole = Vec::new();
     for (name, hosts) in read {
         let before = list.iter().find(|l| l.name == name.as_bytes());
-        let after = lockspaces.remove(&name);
-        match (hosts, after) {
-            (Err(error), _) => unreadable.push(Unreadable { name, error }),
-            (Ok(_), None) => {
-                let error = SanlockError::NoLockspace { name: name.clone() };
-                unreadable.push(Unreadable { name, error });
+        let error = match (hosts, lockspaces.remove(&name)) {
+            (Err(error), _) => error,
+            (Ok(_), None) => SanlockError::NoLockspace { name: name.clone() },
+            (Ok(_), Some(after)) if after.membership != Membership::Joined => {
+                SanlockError::NotJoined { name: name.clone(), membership: after.membership }
             }
-            (Ok(hosts), Some(after)) => {
-                if after.membership != Membership::Joined {
-                    let error = SanlockError::NotJoined { name: name.clone(), membership: after.membership };
-                    unreadable.push(Unreadable { name, error });
-                } else if before.is_none_or(|b| b.host_id != after.host_id) {
-                    let error = SanlockError::Unsteady { name: name.clone() };
-                    unreadable.push(Unreadable { name, error });
-                } else {
-                    whole.push(Lockspace { hosts, ..after });
-                }
+            (Ok(hosts), Some(after)) if before.is_some_and(|entry| entry.host_id == after.host_id) => {
+                whole.push(Lockspace { hosts, ..after });
+                continue;
             }
-        }
+            (Ok(_), Some(_)) => SanlockError::Unsteady { name: name.clone() },
+        };
+        unreadable.push(Unreadable { name, error });
     }
     // These lockspaces were joined after the list was read. The next reading contains them.
     for name in lockspaces.into_keys() {

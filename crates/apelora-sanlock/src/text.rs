@@ -50,8 +50,7 @@ impl<'a> Pairs<'a> {
     /// seem fresh.
     pub(crate) fn io_timeout(&self) -> Result<u64, DecodeError> {
         const KEY: &str = "io_timeout";
-        self.unsigned(KEY)
-            .and_then(|n| if n <= u64::from(u16::MAX) { Ok(n) } else { Err(DecodeError::Value(KEY)) })
+        u16::try_from(self.unsigned(KEY)?).map(u64::from).map_err(|_| DecodeError::Value(KEY))
     }
 
     /// Parses a number that may be negative.

@@ -123,20 +123,21 @@ impl<'a> StateRecord<'a> {
     /// Reads one state record. A lockspace record is followed by a lockspace description, which is read and
     /// checked too.
     pub(crate) fn take(cursor: &mut Cursor<'a>) -> Result<Self, DecodeError> {
-        let mut head = Cursor::new(cursor.take(STATE_BYTES, "a state record")?);
-        let kind = match head.u32("a state record")? {
+        const WHAT: &str = "a state record";
+        let mut head = Cursor::new(cursor.take(STATE_BYTES, WHAT)?);
+        let kind = match head.u32(WHAT)? {
             1 => StateKind::Daemon,
             2 => StateKind::Client,
             3 => StateKind::Lockspace,
             5 => StateKind::Host,
             other => return Err(DecodeError::Kind(other)),
         };
-        let _flags = head.u32("a state record")?;
-        let data32 = head.u32("a state record")?;
-        let _padding = head.u32("a state record")?;
-        let data64 = head.u64("a state record")?;
-        let name = until_nul(head.take(NAME_BYTES, "a state record")?);
-        let length = usize::try_from(head.u32("a state record")?).unwrap_or(usize::MAX);
+        let _flags = head.u32(WHAT)?;
+        let data32 = head.u32(WHAT)?;
+        let _padding = head.u32(WHAT)?;
+        let data64 = head.u64(WHAT)?;
+        let name = until_nul(head.take(NAME_BYTES, WHAT)?);
+        let length = usize::try_from(head.u32(WHAT)?).unwrap_or(usize::MAX);
         if length == 0 || length > MAX_TEXT_BYTES {
             return Err(DecodeError::TextLength(length));
         }

@@ -8,7 +8,7 @@ use super::data::{Hex, folder, read};
 use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
 use crate::frame::{self, Setup};
-use crate::handshake_messages::{self, Refusal, SetupMessage, SetupStatus};
+use crate::handshake_messages::{self, AnswerError, Refusal, SetupMessage, SetupStatus};
 use crate::keys::{Exchange, SessionKeys};
 use crate::lan::{Reply, Request};
 use crate::report::Completion;
@@ -146,9 +146,9 @@ impl<'a> Replay<'a> {
         if is(Setup::OpenRequest) {
             self.open_request(packet, payload, &at);
         } else if is(Setup::OpenResponse) {
-            match handshake_messages::open_response(payload, tag, self.sidm, self.suite).unwrap() {
+            match handshake_messages::open_response(payload, tag, self.sidm, self.suite) {
                 Ok(sidc) => self.sidc = sidc,
-                Err(refusal) => self.refused(packet, SetupMessage::OpenSession, refusal, &at),
+                Err(error) => self.refused(packet, SetupMessage::OpenSession, &error, &at),
             }
         } else if is(Setup::Rakp1) {
             self.rm = payload[8..24].try_into().unwrap();
@@ -190,7 +190,8 @@ impl<'a> Replay<'a> {
         assert_eq!(own, theirs, "{at}");
     }
 
-    fn refused(&mut self, packet: &Packet, message: SetupMessage, refusal: Refusal, at: &str) {
+    fn refused(&mut self, packet: &Packet, message: SetupMessage, error: &AnswerError, at: &str) {
+        let AnswerError::Refused(refusal) = *error else { panic!("{at}: {error:?}") };
         let status = SetupStatus(packet.status.unwrap());
         assert_eq!(refusal, Refusal::Status(message, status), "{at}");
         self.refused.push(refusal);
@@ -202,9 +203,9 @@ impl<'a> Replay<'a> {
     }
 
     fn rakp2(&mut self, packet: &Packet, payload: &[u8], tag: u8, at: &str) {
-        let answer = match handshake_messages::rakp2(payload, tag, self.sidm).unwrap() {
+        let answer = match handshake_messages::rakp2(payload, tag, self.sidm) {
             Ok(answer) => answer,
-            Err(refusal) => return self.refused(packet, SetupMessage::Rakp2, refusal, at),
+            Err(error) => return self.refused(packet, SetupMessage::Rakp2, &error, at),
         };
         let right_password = self.capture.password == self.capture.correct_password;
         assert_eq!(self.exchange(answer.rc, answer.guid).rakp2_is(answer.code), right_password, "{at}");
@@ -218,7 +219,7 @@ impl<'a> Replay<'a> {
     }
 
     fn rakp4(&mut self, payload: &[u8], tag: u8, at: &str) {
-        let code = handshake_messages::rakp4(payload, tag, self.sidm).unwrap().unwrap();
+        let code = handshake_messages::rakp4(payload, tag, self.sidm).unwrap();
         let (rc, guid) = self.rakp2.unwrap();
         let exchange = self.exchange(rc, guid);
         let sik = exchange.sik();
