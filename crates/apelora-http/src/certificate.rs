@@ -32,21 +32,22 @@ pub struct CertificateSummary {
 impl CertificateSummary {
     /// Describes a certificate in DER form.
     #[must_use]
+    // RENAME from_der
     pub fn of(der: &[u8]) -> Self {
         // webpki also verifies the handshake, so it can parse every certificate that was accepted there.
         let key = webpki::EndEntityCert::try_from(&CertificateDer::from(der))
             .ok()
             .map(|certificate| sha256(&certificate.subject_public_key_info()));
-        let details = X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate);
-        let details = details.as_ref();
+        let parsed = X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate);
+        let parsed = parsed.as_ref();
         let unreadable = || "unreadable".to_owned();
         Self {
             sha256: sha256(der),
             key_sha256: key,
-            subject: details.map_or_else(unreadable, |of| name(&of.subject().to_string())),
-            issuer: details.map_or_else(unreadable, |of| name(&of.issuer().to_string())),
-            not_before: details.map(|of| of.validity().not_before.to_datetime()),
-            not_after: details.map(|of| of.validity().not_after.to_datetime()),
+            subject: parsed.map_or_else(unreadable, |cert| printable_name(&cert.subject().to_string())),
+            issuer: parsed.map_or_else(unreadable, |cert| printable_name(&cert.issuer().to_string())),
+            not_before: parsed.map(|cert| cert.validity().not_before.to_datetime()),
+            not_after: parsed.map(|cert| cert.validity().not_after.to_datetime()),
         }
     }
 
@@ -73,7 +74,7 @@ impl std::fmt::Display for CertificateSummary {
 }
 
 /// Sanitises a subject or issuer name from an untrusted certificate for printing.
-fn name(text: &str) -> String {
+fn printable_name(text: &str) -> String {
     if text.is_empty() {
         return "empty".to_owned();
     }
@@ -82,7 +83,7 @@ fn name(text: &str) -> String {
 
 /// The peer's certificate matches none of the pinned fingerprints.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("it is {presented}, and not {}", pins(.pinned))]
+#[error("it is {presented}, and not {}", format_pins(.pinned))]
 pub struct PinMismatch {
     /// The certificate of the peer.
     pub presented: CertificateSummary,
@@ -90,7 +91,7 @@ pub struct PinMismatch {
     pub pinned: Vec<[u8; 32]>,
 }
 
-fn pins(pinned: &[[u8; 32]]) -> String {
+fn format_pins(pinned: &[[u8; 32]]) -> String {
     if pinned.is_empty() {
         return "any other, because none is pinned".to_owned();
     }

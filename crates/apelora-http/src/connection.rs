@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
-use crate::meter::{Meter, Metered};
+use crate::byte_meter::{Meter, Metered};
 use crate::trust::client_config;
 use crate::{
     Answer, BoxIo, Cause, ClientIdentity, Dial, Dialed, Endpoint, HttpError, Part, Request, TimeoutPhase,
@@ -90,7 +90,7 @@ pub struct Peer {
 impl Peer {
     /// Opens a connection without sending a request.
     ///
-    /// It reads the trusted certificates, connects, and completes the TLS handshake, all by the deadline `by`
+    /// It reads the trusted certificates, connects, and completes the TLS handshake, all by `deadline`
     /// and within
     /// `limits.connect`. Unix sockets and plain HTTP have no TLS and ignore `trust`.
     ///
@@ -101,37 +101,41 @@ impl Peer {
     /// # Errors
     /// Returns [`HttpError::Tls`] if TLS verification fails, [`HttpError::NotSent`] if the peer cannot be
     /// reached, and [`HttpError::Deadline`] on timeout.
-    pub async fn connect(&self, by: Instant) -> Result<Connection, HttpError> {
-        let by = by.min(Instant::now() + self.limits.connect);
-        Connection::over(self.open(by).await?, &self.endpoint, &self.limits).await
+    pub async fn connect(&self, deadline: Instant) -> Result<Connection, HttpError> {
+        let deadline = deadline.min(Instant::now() + self.limits.connect);
+        Connection::handshake(self.open(deadline).await?, &self.endpoint, &self.limits).await
     }
 
-    /// Opens a stream by the deadline `by`, including the TLS handshake for an HTTPS endpoint.
-    pub(crate) async fn open(&self, by: Instant) -> Result<OpenStream, HttpError> {
-        let Self { dial, endpoint: to, trust, identity, .. } = self;
-        let late = |during| move |_| HttpError::Deadline { during, sent: false, status: None };
-        let Endpoint::Https(https) = to else {
-            let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(TimeoutPhase::Connecting))?;
+    /// Opens a stream by `deadline`, including the TLS handshake for an HTTPS endpoint.
+    pub(crate) async fn open(&self, deadline: Instant) -> Result<OpenStream, HttpError> {
+        let Self { dial, endpoint, trust, identity, .. } = self;
+        let timed_out = |during| move |_| HttpError::Deadline { during, sent: false, status: None };
+        let Endpoint::Https(https) = endpoint else {
+            let dialed = timeout_at(deadline, dial.dial(endpoint, deadline))
+                .await
+                .map_err(timed_out(TimeoutPhase::Connecting))?;
             let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
             return Ok(OpenStream { io, peer, leaf: None });
         };
 
         let (trust, identity) = (trust.clone(), identity.clone());
-        let reading = tokio::task::spawn_blocking(move || client_config(&trust, identity.as_deref()));
-        let config = timeout_at(by, reading)
+        let load_config = tokio::task::spawn_blocking(move || client_config(&trust, identity.as_deref()));
+        let config = timeout_at(deadline, load_config)
             .await
-            .map_err(late(TimeoutPhase::Trust))?
-            .map_err(|why| HttpError::Tls(TlsRefusal::Unusable(why.to_string())))?
+            .map_err(timed_out(TimeoutPhase::Trust))?
+            .map_err(|error| HttpError::Tls(TlsRefusal::Unusable(error.to_string())))?
             .map_err(HttpError::Tls)?;
         let Some(name) = https.server_name() else {
-            return Err(HttpError::invalid_request(format!("{to} names no server")));
+            return Err(HttpError::invalid_request(format!("{endpoint} names no server")));
         };
-        let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(TimeoutPhase::Connecting))?;
-        let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
-        let tls = timeout_at(by, TlsConnector::from(config).connect(name, io))
+        let dialed = timeout_at(deadline, dial.dial(endpoint, deadline))
             .await
-            .map_err(late(TimeoutPhase::Handshake))?
-            .map_err(|why| handshake_error(&why))?;
+            .map_err(timed_out(TimeoutPhase::Connecting))?;
+        let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
+        let tls = timeout_at(deadline, TlsConnector::from(config).connect(name, io))
+            .await
+            .map_err(timed_out(TimeoutPhase::Handshake))?
+            .map_err(|error| handshake_error(&error))?;
         let leaf =
             tls.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(|leaf| leaf.to_vec());
         Ok(OpenStream { io: Box::new(tls), peer, leaf })
@@ -146,22 +150,26 @@ pub(crate) struct OpenStream {
     leaf: Option<Vec<u8>>,
 }
 
-fn too_late() -> HttpError {
+fn not_ready_in_time() -> HttpError {
     HttpError::Deadline { during: TimeoutPhase::Ready, sent: false, status: None }
 }
 
-fn handshake_error(why: &std::io::Error) -> HttpError {
-    match why.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(refused) => HttpError::Tls(TlsRefusal::of(refused)),
-        None => HttpError::NotSent(Cause::Io(why.kind())),
+fn handshake_error(error: &std::io::Error) -> HttpError {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(refusal) => HttpError::Tls(TlsRefusal::from_rustls(refusal)),
+        None => HttpError::NotSent(Cause::Io(error.kind())),
     }
 }
 
 impl Connection {
-    async fn over(stream: OpenStream, to: &Endpoint, limits: &ConnectionLimits) -> Result<Self, HttpError> {
+    async fn handshake(
+        stream: OpenStream,
+        endpoint: &Endpoint,
+        limits: &ConnectionLimits,
+    ) -> Result<Self, HttpError> {
         let OpenStream { io, peer, leaf } = stream;
         let limits = ConnectionLimits { head: limits.head.max(MIN_HEAD_LIMIT), ..*limits };
-        let host = HeaderValue::from_str(&to.host_header()).map_err(HttpError::invalid_request)?;
+        let host = HeaderValue::from_str(&endpoint.host_header()).map_err(HttpError::invalid_request)?;
         let meter = Arc::new(Meter::default());
         let (sender, driver) = http1::Builder::new()
             .max_buf_size(limits.head)
@@ -190,13 +198,13 @@ impl Connection {
 
     /// The peer's address.
     #[must_use]
-    pub fn peer(&self) -> Option<SocketAddr> {
+    pub fn peer_addr(&self) -> Option<SocketAddr> {
         self.peer
     }
 
     /// The peer's own certificate in DER form.
     #[must_use]
-    pub fn leaf(&self) -> Option<&[u8]> {
+    pub fn certificate(&self) -> Option<&[u8]> {
         self.leaf.as_deref()
     }
 
@@ -206,11 +214,11 @@ impl Connection {
         self.meter.received()
     }
 
-    /// Waits until a request can be sent. Returns `false` if the connection is unusable or the deadline `by`
+    /// Waits until a request can be sent. Returns `false` if the connection is unusable or `deadline`
     /// expires.
     ///
     /// Pending socket events are processed first, to detect a peer that has already closed the connection.
-    pub async fn ready(&mut self, by: Instant) -> bool {
+    pub async fn ready(&mut self, deadline: Instant) -> bool {
         if self.abandoned {
             return false;
         }
@@ -218,10 +226,10 @@ impl Connection {
         tokio::task::yield_now().await;
         let Self { sender, driver, closing_alert, .. } = self;
         let ready = poll_fn(|cx| {
-            if let Some(Err(why)) = driver.poll_end(cx)
-                && let Cause::Tls(refused) = cause(&why)
+            if let Some(Err(error)) = driver.poll_end(cx)
+                && let Cause::Tls(refusal) = classify_error(&error)
             {
-                *closing_alert = Some(refused);
+                *closing_alert = Some(refusal);
             }
             match sender.poll_ready(cx) {
                 Poll::Ready(ready) => Poll::Ready(ready.is_ok() && !driver.ended),
@@ -229,7 +237,7 @@ impl Connection {
                 Poll::Pending => Poll::Pending,
             }
         });
-        timeout_at(by, ready).await.unwrap_or(false)
+        timeout_at(deadline, ready).await.unwrap_or(false)
     }
 
     /// Sends a request when the connection is ready, and reads the whole answer.
@@ -240,18 +248,18 @@ impl Connection {
     /// # Errors
     /// Fails if it cannot send the request or read the answer. [`HttpError::may_have_been_sent`] says whether
     /// the peer may have received the request.
-    pub async fn send(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
+    pub async fn send(&mut self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
         if self.abandoned {
             return Err(HttpError::NotSent(Cause::Abandoned));
         }
-        if !self.ready(by).await {
+        if !self.ready(deadline).await {
             return Err(match self.closing_alert.clone() {
-                Some(refused) => HttpError::NotSent(Cause::Tls(refused)),
-                None if Instant::now() >= by => too_late(),
+                Some(refusal) => HttpError::NotSent(Cause::Tls(refusal)),
+                None if Instant::now() >= deadline => not_ready_in_time(),
                 None => HttpError::NotSent(Cause::Closed),
             });
         }
-        self.send_now(request, by).await
+        self.send_now(request, deadline).await
     }
 
     /// Like [`send`](Self::send), but starts writing as soon as the future is polled, without waiting for the
@@ -263,30 +271,30 @@ impl Connection {
     /// # Errors
     /// Fails in the same cases as [`send`](Self::send). Also returns [`HttpError::NotSent`] if the connection
     /// is not ready.
-    pub async fn send_now(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
+    pub async fn send_now(&mut self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
         if self.abandoned {
             return Err(HttpError::NotSent(Cause::Abandoned));
         }
-        if Instant::now() >= by {
-            return Err(too_late());
+        if Instant::now() >= deadline {
+            return Err(not_ready_in_time());
         }
-        let body_limit = request.body_limit.map_or(self.limits.body, |own| own.min(self.limits.body));
+        let body_limit = request.body_limit.map_or(self.limits.body, |limit| limit.min(self.limits.body));
         let request = self.to_hyper_request(request)?;
-        self.meter.allow(self.limits.head.saturating_add(body_limit));
+        self.meter.set_budget(self.limits.head.saturating_add(body_limit));
         self.abandoned = true;
-        let answer = self.exchange(request, body_limit, by).await;
+        let answer = self.exchange(request, body_limit, deadline).await;
         self.abandoned = !matches!(answer, Ok(_) | Err(HttpError::NotSent(_)));
         answer
     }
 
-    /// Closes the connection gracefully, waiting for the peer until `by` at the latest.
-    pub async fn close(self, by: Instant) {
+    /// Closes the connection gracefully, waiting for the peer until `deadline` at the latest.
+    pub async fn close(self, deadline: Instant) {
         let Self { sender, driver, abandoned, .. } = self;
         // Dropping the sender makes hyper shut the connection down: first TLS, then the socket.
         drop(sender);
         if !driver.ended && !abandoned {
             // If this fails, dropping the connection still closes the socket.
-            drop(timeout_at(by, driver.future).await);
+            drop(timeout_at(deadline, driver.future).await);
         }
     }
 
@@ -312,40 +320,43 @@ impl Connection {
         &mut self,
         request: hyper::Request<Full<Bytes>>,
         body_limit: usize,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Answer, HttpError> {
         let limits = self.limits;
-        let late = |during, status| HttpError::Deadline { during, sent: true, status };
-        let answering = self.sender.try_send_request(request);
-        let answer =
-            timeout_at(by, self.driver.run(answering)).await.map_err(|_| late(TimeoutPhase::Head, None))?;
+        let timed_out = |during, status| HttpError::Deadline { during, sent: true, status };
+        let response = self.sender.try_send_request(request);
+        let answer = timeout_at(deadline, self.driver.run(response))
+            .await
+            .map_err(|_| timed_out(TimeoutPhase::Head, None))?;
         let answer = match answer {
             Ok(answer) => answer,
             // hyper returns the request only if it has not started to write it.
-            Err(why) if why.message().is_some() => return Err(HttpError::NotSent(cause(why.error()))),
-            Err(why) => return Err(self.lost(why.error(), Part::Head, limits.head, None)),
+            Err(error) if error.message().is_some() => {
+                return Err(HttpError::NotSent(classify_error(error.error())));
+            }
+            Err(error) => return Err(self.read_error(error.error(), Part::Head, limits.head, None)),
         };
 
         let (head, body) = answer.into_parts();
         let status = head.status.as_u16();
-        let collected = timeout_at(by, self.driver.run(collect(body, body_limit)))
+        let collected = timeout_at(deadline, self.driver.run(read_body(body, body_limit)))
             .await
-            .map_err(|_| late(TimeoutPhase::Body, Some(status)))?;
+            .map_err(|_| timed_out(TimeoutPhase::Body, Some(status)))?;
         match collected {
             Ok(body) => Ok(Answer { status, headers: head.headers, body, connection: self.id }),
-            Err(Some(why)) => Err(self.lost(&why, Part::Body, body_limit, Some(status))),
+            Err(Some(error)) => Err(self.read_error(&error, Part::Body, body_limit, Some(status))),
             Err(None) => {
                 Err(HttpError::TooLarge { part: Part::Body, limit: body_limit, status: Some(status) })
             }
         }
     }
 
-    fn lost(&self, why: &hyper::Error, part: Part, limit: usize, status: Option<u16>) -> HttpError {
-        let head_is_full = part == Part::Head && why.is_parse() && self.meter.since_allowed() >= limit as u64;
+    fn read_error(&self, error: &hyper::Error, part: Part, limit: usize, status: Option<u16>) -> HttpError {
+        let head_is_full = part == Part::Head && error.is_parse() && self.meter.budget_used() >= limit as u64;
         if self.meter.exceeded() || head_is_full {
             HttpError::TooLarge { part, limit, status }
         } else {
-            HttpError::MaybeSent { cause: cause(why), status }
+            HttpError::MaybeSent { cause: classify_error(error), status }
         }
     }
 }
@@ -386,7 +397,7 @@ impl Driver {
 }
 
 /// Reads a body of at most `limit` bytes. Returns `Err(None)` if it is larger.
-async fn collect(mut body: Incoming, limit: usize) -> Result<Bytes, Option<hyper::Error>> {
+async fn read_body(mut body: Incoming, limit: usize) -> Result<Bytes, Option<hyper::Error>> {
     use hyper::body::Body as _;
     if body.size_hint().lower() > limit as u64 {
         return Err(None);
@@ -403,21 +414,23 @@ async fn collect(mut body: Incoming, limit: usize) -> Result<Bytes, Option<hyper
     Ok(collected.freeze())
 }
 
-pub(crate) fn cause(why: &hyper::Error) -> Cause {
-    let io = std::iter::successors(std::error::Error::source(why), |inner| inner.source())
+pub(crate) fn classify_error(error: &hyper::Error) -> Cause {
+    let io = std::iter::successors(std::error::Error::source(error), |inner| inner.source())
         .find_map(|inner| inner.downcast_ref::<std::io::Error>());
     if let Some(io) = io {
         match (io.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()), io.kind()) {
-            (Some(refused), kind) => TlsRefusal::of_client(refused).map_or(Cause::Io(kind), Cause::Tls),
+            (Some(refusal), kind) => {
+                TlsRefusal::from_client_alert(refusal).map_or(Cause::Io(kind), Cause::Tls)
+            }
             // The HTTP parser uses these error kinds for invalid body framing.
-            (None, ErrorKind::InvalidData | ErrorKind::InvalidInput) => Cause::Protocol(why.to_string()),
+            (None, ErrorKind::InvalidData | ErrorKind::InvalidInput) => Cause::Protocol(error.to_string()),
             (None, kind) => Cause::Io(kind),
         }
-    } else if why.is_incomplete_message() || why.is_closed() || why.is_canceled() {
+    } else if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
         Cause::Closed
-    } else if why.is_user() {
-        Cause::Request(why.to_string())
+    } else if error.is_user() {
+        Cause::Request(error.to_string())
     } else {
-        Cause::Protocol(why.to_string())
+        Cause::Protocol(error.to_string())
     }
 }

@@ -35,8 +35,8 @@ pub type Dialing<'a> = Pin<Box<dyn Future<Output = Result<Dialed, Cause>> + Send
 /// TLS, certificate checks, limits and deadlines are layered on top of the stream, so a simulation can supply
 /// in-memory streams instead of sockets.
 pub trait Dial: Send + Sync {
-    /// Opens a stream by the deadline `by`.
-    fn dial<'a>(&'a self, to: &'a Endpoint, by: Instant) -> Dialing<'a>;
+    /// Opens a stream by `deadline`.
+    fn dial<'a>(&'a self, endpoint: &'a Endpoint, deadline: Instant) -> Dialing<'a>;
 }
 
 /// The real network: the system's resolver, TCP and Unix sockets.
@@ -44,14 +44,14 @@ pub trait Dial: Send + Sync {
 pub struct Network;
 
 impl Dial for Network {
-    fn dial<'a>(&'a self, to: &'a Endpoint, by: Instant) -> Dialing<'a> {
+    fn dial<'a>(&'a self, endpoint: &'a Endpoint, deadline: Instant) -> Dialing<'a> {
         Box::pin(async move {
-            match to {
-                Endpoint::Https(to) | Endpoint::Http(to) => tcp(to, by).await,
+            match endpoint {
+                Endpoint::Https(endpoint) | Endpoint::Http(endpoint) => connect_tcp(endpoint, deadline).await,
                 Endpoint::Unix(path) => {
                     let stream = UnixStream::connect(path)
                         .await
-                        .map_err(|why| Cause::Connect { to: path.display().to_string(), why })?;
+                        .map_err(|error| Cause::Connect { to: path.display().to_string(), why: error })?;
                     Ok(Dialed { io: Box::new(stream), peer: None })
                 }
             }
@@ -59,36 +59,38 @@ impl Dial for Network {
     }
 }
 
-async fn tcp(to: &HostPort, by: Instant) -> Result<Dialed, Cause> {
-    let resolve = |why| Cause::Resolve { host: to.host().to_owned(), why };
-    let addresses: Vec<SocketAddr> = match to.resolved {
-        Some(only) => vec![only],
-        None => lookup_host((to.host(), to.port())).await.map_err(resolve)?.collect(),
+async fn connect_tcp(endpoint: &HostPort, deadline: Instant) -> Result<Dialed, Cause> {
+    let resolve_error = |error| Cause::Resolve { host: endpoint.host().to_owned(), error };
+    let addresses: Vec<SocketAddr> = match endpoint.resolved {
+        Some(address) => vec![address],
+        None => lookup_host((endpoint.host(), endpoint.port())).await.map_err(resolve_error)?.collect(),
     };
-    let mut last = resolve(io::Error::new(io::ErrorKind::NotFound, "it has no address"));
+    let mut last_error = resolve_error(io::Error::new(io::ErrorKind::NotFound, "it has no address"));
     for (tried, &address) in addresses.iter().enumerate() {
-        let failed = |why| Cause::Connect { to: address.to_string(), why };
-        match timeout_at(share(by, addresses.len() - tried), TcpStream::connect(address)).await {
+        let failed = |error| Cause::Connect { to: address.to_string(), why: error };
+        match timeout_at(attempt_deadline(deadline, addresses.len() - tried), TcpStream::connect(address))
+            .await
+        {
             Ok(Ok(stream)) => {
                 // Requests are small and each waits for its answer, so Nagle's algorithm would only delay
                 // them.
                 stream.set_nodelay(true).map_err(failed)?;
                 return Ok(Dialed { io: Box::new(stream), peer: Some(address) });
             }
-            Ok(Err(why)) => last = failed(why),
-            Err(_) => last = failed(io::ErrorKind::TimedOut.into()),
+            Ok(Err(error)) => last_error = failed(error),
+            Err(_) => last_error = failed(io::ErrorKind::TimedOut.into()),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Returns the deadline for connecting to one of a host's addresses.
 ///
 /// Each address gets an equal share of the remaining time, so that the next one is also tried.
-fn share(by: Instant, addresses_left: usize) -> Instant {
+fn attempt_deadline(deadline: Instant, addresses_left: usize) -> Instant {
     let now = Instant::now();
-    let left = by.saturating_duration_since(now);
-    now + left / u32::try_from(addresses_left.max(1)).unwrap_or(u32::MAX)
+    let remaining = deadline.saturating_duration_since(now);
+    now + remaining / u32::try_from(addresses_left.max(1)).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
@@ -100,8 +102,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn time_is_shared_among_the_addresses_that_are_left() {
         let now = Instant::now();
-        assert_eq!(share(now + Duration::from_secs(4), 4), now + Duration::from_secs(1));
-        assert_eq!(share(now + Duration::from_secs(4), 1), now + Duration::from_secs(4));
-        assert_eq!(share(now, 3), now);
+        assert_eq!(attempt_deadline(now + Duration::from_secs(4), 4), now + Duration::from_secs(1));
+        assert_eq!(attempt_deadline(now + Duration::from_secs(4), 1), now + Duration::from_secs(4));
+        assert_eq!(attempt_deadline(now, 3), now);
     }
 }

@@ -54,7 +54,7 @@ impl Endpoint {
     /// # Errors
     /// Fails if `address` contains a scheme, a path or a user name, or if its host or port is invalid.
     pub fn https(address: &str) -> Result<Self, EndpointError> {
-        HostPort::read(address, HTTPS_PORT).map(Self::Https)
+        HostPort::parse(address, HTTPS_PORT).map(Self::Https)
     }
 
     /// Parses the same forms as [`https`](Self::https), for a peer **without TLS**.
@@ -64,7 +64,7 @@ impl Endpoint {
     /// # Errors
     /// Fails in the same cases as [`https`](Self::https).
     pub fn plain_http(address: &str) -> Result<Self, EndpointError> {
-        HostPort::read(address, HTTP_PORT).map(Self::Http)
+        HostPort::parse(address, HTTP_PORT).map(Self::Http)
     }
 
     /// The endpoint of a Unix socket.
@@ -77,10 +77,10 @@ impl Endpoint {
     ///
     /// The certificate is still checked against the name. A Unix socket is returned unchanged.
     #[must_use]
-    pub fn only_at(&self, address: SocketAddr) -> Self {
+    pub fn with_address(&self, address: SocketAddr) -> Self {
         match self {
-            Self::Https(to) => Self::Https(HostPort { resolved: Some(address), ..to.clone() }),
-            Self::Http(to) => Self::Http(HostPort { resolved: Some(address), ..to.clone() }),
+            Self::Https(host_port) => Self::Https(HostPort { resolved: Some(address), ..host_port.clone() }),
+            Self::Http(host_port) => Self::Http(HostPort { resolved: Some(address), ..host_port.clone() }),
             Self::Unix(path) => Self::Unix(path.clone()),
         }
     }
@@ -88,7 +88,7 @@ impl Endpoint {
     /// The value of the `Host` header.
     pub(crate) fn host_header(&self) -> String {
         match self {
-            Self::Https(to) | Self::Http(to) => to.authority(),
+            Self::Https(host_port) | Self::Http(host_port) => host_port.authority(),
             Self::Unix(_) => "localhost".to_owned(),
         }
     }
@@ -107,18 +107,18 @@ impl Endpoint {
 }
 
 impl HostPort {
-    fn read(address: &str, default_port: u16) -> Result<Self, EndpointError> {
-        let shown = || address.chars().take(80).collect::<String>();
+    fn parse(address: &str, default_port: u16) -> Result<Self, EndpointError> {
+        let excerpt = || address.chars().take(80).collect::<String>();
         if address.contains(['/', '@', '?', '#', '\\', '%']) || address.chars().any(char::is_whitespace) {
-            return Err(EndpointError::NotBare(shown()));
+            return Err(EndpointError::NotBare(excerpt()));
         }
         let (host, port) = if let Some(rest) = address.strip_prefix('[') {
-            let (host, after) = rest.split_once(']').ok_or_else(|| EndpointError::Host(shown()))?;
-            host.parse::<Ipv6Addr>().map_err(|_| EndpointError::Host(shown()))?;
+            let (host, after) = rest.split_once(']').ok_or_else(|| EndpointError::Host(excerpt()))?;
+            host.parse::<Ipv6Addr>().map_err(|_| EndpointError::Host(excerpt()))?;
             match after.strip_prefix(':') {
                 Some(port) => (host, Some(port)),
                 None if after.is_empty() => (host, None),
-                None => return Err(EndpointError::Host(shown())),
+                None => return Err(EndpointError::Host(excerpt())),
             }
         } else if address.parse::<Ipv6Addr>().is_ok() {
             (address, None)
@@ -128,12 +128,12 @@ impl HostPort {
         let port = match port {
             None => default_port,
             Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) => {
-                digits.parse().ok().filter(|&n| n != 0).ok_or_else(|| EndpointError::Port(shown()))?
+                digits.parse().ok().filter(|&n| n != 0).ok_or_else(|| EndpointError::Port(excerpt()))?
             }
-            Some(_) => return Err(EndpointError::Port(shown())),
+            Some(_) => return Err(EndpointError::Port(excerpt())),
         };
         let host = host.to_ascii_lowercase();
-        ServerName::try_from(host.as_str()).map_err(|_| EndpointError::Host(shown()))?;
+        ServerName::try_from(host.as_str()).map_err(|_| EndpointError::Host(excerpt()))?;
         Ok(Self { host, port, default_port, resolved: None })
     }
 
@@ -149,7 +149,7 @@ impl HostPort {
         self.port
     }
 
-    /// The name that the certificate must contain. `read()` has already checked that it is valid.
+    /// The name that the certificate must contain. `parse()` has already checked that it is valid.
     pub(crate) fn server_name(&self) -> Option<ServerName<'static>> {
         ServerName::try_from(self.host.clone()).ok()
     }
@@ -167,8 +167,8 @@ impl HostPort {
 impl std::fmt::Display for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Https(to) => write!(f, "https://{}", to.authority()),
-            Self::Http(to) => write!(f, "http://{}", to.authority()),
+            Self::Https(host_port) => write!(f, "https://{}", host_port.authority()),
+            Self::Http(host_port) => write!(f, "http://{}", host_port.authority()),
             Self::Unix(path) => write!(f, "unix:{}", path.display()),
         }
     }
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn bare_addresses_are_read() {
-        for (text, shown) in [
+        for (text, expected) in [
             ("10.0.0.11", "https://10.0.0.11"),
             ("10.0.0.11:8443", "https://10.0.0.11:8443"),
             ("BMC1.example.org", "https://bmc1.example.org"),
@@ -189,21 +189,21 @@ mod tests {
             ("[2001:db8::1]", "https://[2001:db8::1]"),
             ("[2001:db8::1]:8443", "https://[2001:db8::1]:8443"),
         ] {
-            assert_eq!(Endpoint::https(text).unwrap().to_string(), shown, "{text}");
+            assert_eq!(Endpoint::https(text).unwrap().to_string(), expected, "{text}");
         }
     }
 
     #[test]
     fn plain_http_is_asked_for_by_name() {
-        for (text, shown) in [
+        for (text, expected) in [
             ("127.0.0.1:5000", "http://127.0.0.1:5000"),
             ("[::1]:80", "http://[::1]"),
             ("keystone", "http://keystone"),
         ] {
             let plain = Endpoint::plain_http(text).unwrap();
-            assert_eq!(plain.to_string(), shown, "{text}");
+            assert_eq!(plain.to_string(), expected, "{text}");
             assert!(
-                !plain.is_origin_of(&format!("{shown}/").parse().unwrap()),
+                !plain.is_origin_of(&format!("{expected}/").parse().unwrap()),
                 "only HTTPS has an origin to stay at"
             );
         }

@@ -66,7 +66,7 @@ impl HttpError {
     /// The peer may have closed the idle connection. A retry is safe if no byte was sent, or if the request
     /// is repeatable and no part of an answer arrived.
     #[must_use]
-    pub fn allows_repeat(&self, request: &Request) -> bool {
+    pub fn allows_retry(&self, request: &Request) -> bool {
         match self {
             Self::NotSent(_) => true,
             Self::MaybeSent { status: None, .. } => request.repeatable,
@@ -90,12 +90,12 @@ impl HttpError {
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
     /// The name cannot be resolved.
-    #[error("`{host}` cannot be resolved: {why}; check the name and the resolver of this host")]
+    #[error("`{host}` cannot be resolved: {error}; check the name and the resolver of this host")]
     Resolve {
         /// The name.
         host: String,
         /// The resolver's error.
-        why: io::Error,
+        error: io::Error,
     },
     /// The connection attempt failed.
     #[error("{to} cannot be connected: {why}; check address, port, routes and packet filters")]
@@ -103,6 +103,7 @@ pub enum Cause {
         /// The address or the socket's path.
         to: String,
         /// The system's error.
+        // RENAME error
         why: io::Error,
     },
     /// The peer closed the connection.

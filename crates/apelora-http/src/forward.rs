@@ -11,7 +11,7 @@ use hyper::header::{HOST, HeaderValue};
 use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
 
-use crate::connection::cause;
+use crate::connection::classify_error;
 use crate::{HttpError, Peer, TimeoutPhase};
 
 /// Maximum number of connections that are kept for later requests.
@@ -26,7 +26,7 @@ pub struct Forwarder<B> {
     max_idle_time: Duration,
     /// The keep-alive connections, each with the time at which its latest answer began to arrive. A
     /// connection may still be receiving the body of that answer.
-    kept: Mutex<Vec<(SendRequest<B>, Instant)>>,
+    pool: Mutex<Vec<(SendRequest<B>, Instant)>>,
 }
 
 impl<B> Forwarder<B>
@@ -39,7 +39,7 @@ where
     /// `max_idle_time` must be shorter than the time after which the peer closes idle connections.
     #[must_use]
     pub fn new(peer: Peer, max_idle_time: Duration) -> Self {
-        Self { peer, max_idle_time, kept: Mutex::new(Vec::new()) }
+        Self { peer, max_idle_time, pool: Mutex::new(Vec::new()) }
     }
 
     /// The peer.
@@ -48,7 +48,7 @@ where
         &self.peer
     }
 
-    /// Sends a request and returns as soon as the response head arrives. `by` is the deadline for the head.
+    /// Sends a request and returns as soon as the response head arrives. `deadline` is the deadline for the head.
     ///
     /// The URI must be a path. If the peer closed an idle connection before the request was written, another
     /// connection
@@ -60,7 +60,7 @@ where
     pub async fn send(
         &self,
         mut request: hyper::Request<B>,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<hyper::Response<Incoming>, HttpError> {
         if !request.headers().contains_key(HOST)
             && let Ok(host) = HeaderValue::try_from(self.peer.endpoint.host_header())
@@ -68,18 +68,18 @@ where
             request.headers_mut().insert(HOST, host);
         }
         loop {
-            let kept = self.take_ready();
-            let is_kept = kept.is_some();
-            let mut sender = match kept {
+            let idle = self.take_ready();
+            let reused = idle.is_some();
+            let mut sender = match idle {
                 Some(sender) => sender,
-                None => self.connect(by).await?,
+                None => self.connect(deadline).await?,
             };
-            let answer = timeout_at(by, sender.try_send_request(request)).await;
+            let answer = timeout_at(deadline, sender.try_send_request(request)).await;
             let mut failure = match answer {
                 Ok(Ok(answer)) => {
                     // Some servers close the connection after an error status without announcing it.
                     if answer.status().as_u16() < 400 {
-                        self.keep(sender);
+                        self.return_to_pool(sender);
                     }
                     return Ok(answer);
                 }
@@ -90,19 +90,24 @@ where
             };
             // hyper returns the request only if it has not started to write it.
             match failure.take_message() {
-                Some(unsent) if is_kept => request = unsent,
-                Some(_) => return Err(HttpError::NotSent(cause(failure.error()))),
-                None => return Err(HttpError::MaybeSent { cause: cause(failure.error()), status: None }),
+                Some(unsent) if reused => request = unsent,
+                Some(_) => return Err(HttpError::NotSent(classify_error(failure.error()))),
+                None => {
+                    return Err(HttpError::MaybeSent {
+                        cause: classify_error(failure.error()),
+                        status: None,
+                    });
+                }
             }
         }
     }
 
-    async fn connect(&self, by: Instant) -> Result<SendRequest<B>, HttpError> {
-        let opened = self.peer.open(by.min(Instant::now() + self.peer.limits.connect)).await?;
+    async fn connect(&self, deadline: Instant) -> Result<SendRequest<B>, HttpError> {
+        let stream = self.peer.open(deadline.min(Instant::now() + self.peer.limits.connect)).await?;
         let (sender, driver) = http1::Builder::new()
             // Header names reach the proxy's client in the peer's original letter case.
             .preserve_header_case(true)
-            .handshake(TokioIo::new(opened.io))
+            .handshake(TokioIo::new(stream.io))
             .await
             .map_err(HttpError::invalid_request)?;
         // The task ends when the connection closes. Its errors are also reported to the affected request.
@@ -111,22 +116,22 @@ where
     }
 
     fn take_ready(&self) -> Option<SendRequest<B>> {
-        let mut kept = self.kept();
+        let mut pool = self.pool();
         // Dropping a sender does not interrupt a body that its connection is still receiving.
-        kept.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < self.max_idle_time);
-        let ready = kept.iter().rposition(|(sender, _)| sender.is_ready())?;
-        Some(kept.swap_remove(ready).0)
+        pool.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < self.max_idle_time);
+        let ready = pool.iter().rposition(|(sender, _)| sender.is_ready())?;
+        Some(pool.swap_remove(ready).0)
     }
 
-    fn keep(&self, sender: SendRequest<B>) {
-        let mut kept = self.kept();
-        if kept.len() < MAX_IDLE {
-            kept.push((sender, Instant::now()));
+    fn return_to_pool(&self, sender: SendRequest<B>) {
+        let mut pool = self.pool();
+        if pool.len() < MAX_IDLE {
+            pool.push((sender, Instant::now()));
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, Vec<(SendRequest<B>, Instant)>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pool(&self) -> MutexGuard<'_, Vec<(SendRequest<B>, Instant)>> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,37 +15,37 @@
 //! * **Size limits** ([`ConnectionLimits`]): the head and the body of an answer each have a limit. The total number of
 //!   bytes received, framing included, may not exceed the sum of the two.
 //! * **Retries**: a request is retried only if a reused connection turns out to be closed and the retry is
-//!   safe ([`HttpError::allows_repeat`]).
+//!   safe ([`HttpError::allows_retry`]).
 //! * **Errors** ([`HttpError`]) say what may have happened: [`HttpError::may_have_been_sent`] is `false` only
 //!   if no byte of the request can have been sent.
 
+mod byte_meter;
 mod certificate;
+mod client_identity;
 mod connection;
 mod dial;
 mod endpoint;
 mod error;
 mod forward;
-mod identity;
 mod message;
-mod meter;
 mod peer_text;
-mod persistent;
+mod persistent_connection;
 mod pin;
 mod pool;
 mod tls_refusal;
 mod trust;
 
 pub use certificate::{CertificateSummary, PinMismatch};
+pub use client_identity::{ClientIdentity, ClientIdentityError, IdentityProblem};
 pub use connection::{Connection, ConnectionId, ConnectionLimits, Peer};
 pub use dial::{BoxIo, Dial, Dialed, Dialing, Io, Network};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{Cause, HttpError, Part, TimeoutPhase};
 pub use forward::Forwarder;
 pub use hyper::{Uri, header};
-pub use identity::{ClientIdentity, ClientIdentityError, IdentityProblem};
 pub use message::{Answer, Method, Request};
 pub use peer_text::{in_brackets, one_line};
-pub use persistent::{CertificateCheck, PersistentConnection, Traffic};
+pub use persistent_connection::{CertificateCheck, PersistentConnection, Traffic};
 pub use pool::ConnectionPool;
 pub use tls_refusal::TlsRefusal;
 pub use trust::{PinFileError, Trust};

@@ -32,41 +32,41 @@ impl ConnectionPool {
         &self.peer
     }
 
-    /// Sends a request and reads the whole answer by the deadline `by`.
+    /// Sends a request and reads the whole answer by `deadline`.
     ///
     /// The peer may close an idle connection just as it is reused. The request is then retried once on a new
-    /// connection, if [`HttpError::allows_repeat`] permits it. There are no other retries.
+    /// connection, if [`HttpError::allows_retry`] permits it. There are no other retries.
     ///
     /// # Errors
     /// Returns an [`HttpError`] if no complete answer arrives.
-    pub async fn send(&self, request: Request, by: Instant) -> Result<Answer, HttpError> {
-        if let Some(mut kept) = self.take_ready(by).await {
-            match kept.send_now(request.clone(), by).await {
-                Ok(answer) => return Ok(self.keep(kept, answer)),
-                Err(why) => {
+    pub async fn send(&self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
+        if let Some(mut reused) = self.take_ready(deadline).await {
+            match reused.send_now(request.clone(), deadline).await {
+                Ok(answer) => return Ok(self.return_to_pool(reused, answer)),
+                Err(error) => {
                     // The other idle connections are probably broken too.
                     self.idle().clear();
-                    if !why.allows_repeat(&request) {
-                        return Err(why);
+                    if !error.allows_retry(&request) {
+                        return Err(error);
                     }
                 }
             }
         }
-        let mut fresh = self.peer.connect(by).await?;
-        let answer = fresh.send(request, by).await?;
-        Ok(self.keep(fresh, answer))
+        let mut fresh = self.peer.connect(deadline).await?;
+        let answer = fresh.send(request, deadline).await?;
+        Ok(self.return_to_pool(fresh, answer))
     }
 
-    async fn take_ready(&self, by: Instant) -> Option<Connection> {
+    async fn take_ready(&self, deadline: Instant) -> Option<Connection> {
         loop {
             let (mut connection, since) = self.idle().pop()?;
-            if since.elapsed() < MAX_IDLE_TIME && connection.ready(by).await {
+            if since.elapsed() < MAX_IDLE_TIME && connection.ready(deadline).await {
                 return Some(connection);
             }
         }
     }
 
-    fn keep(&self, connection: Connection, answer: Answer) -> Answer {
+    fn return_to_pool(&self, connection: Connection, answer: Answer) -> Answer {
         let mut idle = self.idle();
         if idle.len() < self.max_idle {
             idle.push((connection, Instant::now()));

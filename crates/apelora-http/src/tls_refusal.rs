@@ -9,23 +9,23 @@ use time::{Date, OffsetDateTime};
 use crate::PinMismatch;
 
 /// Maximum number of subject alternative names listed in an error message.
-const NAMES_SHOWN: usize = 4;
+const MAX_LISTED_NAMES: usize = 4;
 
 /// Why the client refused a peer. The client sent neither the request nor its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsRefusal {
     /// The certificate has expired.
-    #[error("the certificate expired on {}: {}", date(*.0), self.remedy())]
+    #[error("the certificate expired on {}: {}", format_date(*.0), self.remedy())]
     Expired(Option<Date>),
     /// The certificate is not valid yet.
-    #[error("the certificate is not valid before {}: {}", date(*.0), self.remedy())]
+    #[error("the certificate is not valid before {}: {}", format_date(*.0), self.remedy())]
     NotYetValid(Option<Date>),
     /// The certificate is for other hosts.
-    #[error("the certificate is not for {wanted} but for {}: {}", .presented.join(", "), self.remedy())]
+    #[error("the certificate is not for {expected} but for {}: {}", .presented.join(", "), self.remedy())]
     WrongName {
         /// The name or address in the endpoint.
-        wanted: String,
+        expected: String,
         /// The first few subject alternative names in the certificate.
         presented: Vec<String>,
     },
@@ -37,10 +37,10 @@ pub enum TlsRefusal {
     /// The certificate lists the IP address as a DNS name, and DNS names never match an IP address.
     ///
     /// Source: RFC 9525 section 6.5.
-    #[error("the certificate has {wanted} as a DNS name, not as an IP address: {}", self.remedy())]
+    #[error("the certificate has {expected} as a DNS name, not as an IP address: {}", self.remedy())]
     AddressAsDnsName {
         /// The address in the endpoint.
-        wanted: String,
+        expected: String,
     },
     /// No trusted authority issued the certificate.
     ///
@@ -54,7 +54,7 @@ pub enum TlsRefusal {
     #[error("the certificate is not made for a TLS server: {}", self.remedy())]
     WrongPurpose,
     /// The certificate's signature, key or format is too weak or unknown.
-    #[error("the certificate's signature, key or form is not accepted ({why}): {remedy}", why = .0, remedy = self.remedy())]
+    #[error("the certificate's signature, key or form is not accepted ({reason}): {remedy}", reason = .0, remedy = self.remedy())]
     Weak(String),
     /// The signature of the certificate or of the handshake is wrong.
     #[error("the certificate's signature is wrong: {}", self.remedy())]
@@ -69,27 +69,27 @@ pub enum TlsRefusal {
     #[error("the server presents a different certificate than before: {}", self.remedy())]
     Changed,
     /// The peer requires a client certificate, or rejects ours. The variant holds the name of the TLS alert.
-    #[error("the server does not accept this client's certificate ({why}): {remedy}", why = .0, remedy = self.remedy())]
+    #[error("the server does not accept this client's certificate ({reason}): {remedy}", reason = .0, remedy = self.remedy())]
     ClientCertificate(String),
     /// There is no common protocol version, cipher suite or signature scheme.
-    #[error("no common TLS protocol ({why}): {remedy}", why = .0, remedy = self.remedy())]
+    #[error("no common TLS protocol ({reason}): {remedy}", reason = .0, remedy = self.remedy())]
     TooOld(String),
     /// The peer does not speak TLS.
     #[error("the peer does not speak TLS: {}", self.remedy())]
     NotTls,
     /// The file of trusted certificates cannot be used.
-    #[error("the file of trusted certificates {} cannot be used: {why}; {}", .path.display(), self.remedy())]
+    #[error("the file of trusted certificates {} cannot be used: {reason}; {}", .path.display(), self.remedy())]
     TrustFile {
         /// The file.
         path: PathBuf,
         /// The reason.
-        why: String,
+        reason: String,
     },
     /// This system has no trusted roots.
     #[error("this system has no trusted certificates: {}", self.remedy())]
     NoSystemRoots,
     /// Any other TLS error.
-    #[error("TLS was refused ({why}): {remedy}", why = .0, remedy = self.remedy())]
+    #[error("TLS was refused ({reason}): {remedy}", reason = .0, remedy = self.remedy())]
     Unusable(String),
 }
 
@@ -149,7 +149,7 @@ impl TlsRefusal {
     /// Returns a refusal if `error` is a TLS alert from the peer about the client certificate.
     ///
     /// Source: RFC 8446 section 6.2.
-    pub(crate) fn of_client(error: &Error) -> Option<Self> {
+    pub(crate) fn from_client_alert(error: &Error) -> Option<Self> {
         use rustls::AlertDescription as Alert;
         match error {
             Error::AlertReceived(
@@ -168,13 +168,13 @@ impl TlsRefusal {
     }
 
     /// Converts an error of rustls.
-    pub(crate) fn of(error: &Error) -> Self {
-        if let Some(refused) = Self::of_client(error) {
-            return refused;
+    pub(crate) fn from_rustls(error: &Error) -> Self {
+        if let Some(refusal) = Self::from_client_alert(error) {
+            return refusal;
         }
         match error {
-            Error::InvalidCertificate(why) => Self::of_certificate(why),
-            Error::PeerIncompatible(why) => Self::TooOld(format!("{why:?}")),
+            Error::InvalidCertificate(error) => Self::from_certificate_error(error),
+            Error::PeerIncompatible(error) => Self::TooOld(format!("{error:?}")),
             Error::AlertReceived(alert) => Self::TooOld(format!("the server's alert: {alert:?}")),
             Error::InvalidMessage(InvalidMessage::InvalidContentType) => Self::NotTls,
             Error::NoCertificatesPresented => Self::Unusable("the server shows no certificate".to_owned()),
@@ -182,14 +182,16 @@ impl TlsRefusal {
         }
     }
 
-    fn of_certificate(why: &CertificateError) -> Self {
-        match why {
+    fn from_certificate_error(error: &CertificateError) -> Self {
+        match error {
             CertificateError::Expired => Self::Expired(None),
-            CertificateError::ExpiredContext { not_after, .. } => Self::Expired(day(*not_after)),
+            CertificateError::ExpiredContext { not_after, .. } => Self::Expired(to_date(*not_after)),
             CertificateError::NotValidYet => Self::NotYetValid(None),
-            CertificateError::NotValidYetContext { not_before, .. } => Self::NotYetValid(day(*not_before)),
+            CertificateError::NotValidYetContext { not_before, .. } => {
+                Self::NotYetValid(to_date(*not_before))
+            }
             CertificateError::NotValidForNameContext { expected, presented } => {
-                Self::of_name(expected, presented)
+                Self::from_name_mismatch(expected, presented)
             }
             CertificateError::UnknownIssuer => Self::UnknownIssuer,
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
@@ -200,7 +202,7 @@ impl TlsRefusal {
             | CertificateError::UnhandledCriticalExtension
             | CertificateError::UnsupportedSignatureAlgorithmContext { .. }
             | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-                Self::Weak(why.to_string())
+                Self::Weak(error.to_string())
             }
             CertificateError::Other(other) => {
                 if let Some(mismatch) = other.0.downcast_ref::<PinMismatch>() {
@@ -211,39 +213,40 @@ impl TlsRefusal {
                     Some(webpki::Error::UnsupportedCertVersion) => {
                         Self::Weak("not X.509 version 3".to_owned())
                     }
-                    _ => Self::Unusable(why.to_string()),
+                    _ => Self::Unusable(error.to_string()),
                 }
             }
-            _ => Self::Unusable(why.to_string()),
+            _ => Self::Unusable(error.to_string()),
         }
     }
 
-    fn of_name(expected: &ServerName<'_>, presented: &[String]) -> Self {
-        let wanted = expected.to_str().into_owned();
+    fn from_name_mismatch(server_name: &ServerName<'_>, presented: &[String]) -> Self {
+        let expected = server_name.to_str().into_owned();
         if presented.is_empty() {
             return Self::NoAlternativeName;
         }
-        let names: Vec<String> = presented.iter().take(NAMES_SHOWN).map(|name| shown(name)).collect();
+        let names: Vec<String> =
+            presented.iter().take(MAX_LISTED_NAMES).map(|name| printable_name(name)).collect();
         // The certificate lists the address, yet it did not match: the entry must be a dNSName.
-        if matches!(expected, ServerName::IpAddress(_)) && names.contains(&wanted) {
-            return Self::AddressAsDnsName { wanted };
+        if matches!(server_name, ServerName::IpAddress(_)) && names.contains(&expected) {
+            return Self::AddressAsDnsName { expected };
         }
-        Self::WrongName { wanted, presented: names }
+        Self::WrongName { expected, presented: names }
     }
 }
 
 /// Extracts a certificate's name from `DnsName("bmc")` or `IpAddress(10.0.0.1)`. The result is safe to print.
-fn shown(name: &str) -> String {
+fn printable_name(name: &str) -> String {
     let inside = |kind: &str, end: &str| name.strip_prefix(kind).and_then(|rest| rest.strip_suffix(end));
     let bare = inside("DnsName(\"", "\")").or_else(|| inside("IpAddress(", ")")).unwrap_or(name);
     bare.chars().filter(char::is_ascii_graphic).take(64).collect()
 }
 
-fn day(at: UnixTime) -> Option<Date> {
+fn to_date(at: UnixTime) -> Option<Date> {
     let seconds = i64::try_from(at.as_secs()).ok()?;
     OffsetDateTime::from_unix_timestamp(seconds).ok().map(OffsetDateTime::date)
 }
 
-fn date(day: Option<Date>) -> String {
+fn format_date(day: Option<Date>) -> String {
     day.map_or_else(|| "an unknown day".to_owned(), |day| day.to_string())
 }

@@ -29,6 +29,7 @@ pub enum Trust {
     ///
     /// The file is read for each connection, so renewing the CA needs no restart. If the file is missing or
     /// empty, every peer is refused.
+    // RENAME CaFile
     OnlyFile(PathBuf),
     /// Only the pinned leaf certificates, each given as the SHA-256 digest of its DER form.
     ///
@@ -45,31 +46,31 @@ impl Trust {
     /// # Errors
     /// Fails if the file cannot be read, contains no certificate, or contains an invalid one.
     pub fn pinned_leaf_file(path: &Path) -> Result<Self, PinFileError> {
-        let refused = |why: String| PinFileError { path: path.to_owned(), why };
-        let pem = read_limited(path).map_err(|why| refused(why.to_string()))?;
-        pins_of_pem(&pem).map(Self::PinnedLeaf).map_err(refused)
+        let invalid = |reason: String| PinFileError { path: path.to_owned(), reason };
+        let pem = read_limited(path).map_err(|error| invalid(error.to_string()))?;
+        pins_from_pem(&pem).map(Self::PinnedLeaf).map_err(invalid)
     }
 }
 
 /// The file of pinned server certificates cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the file of pinned server certificates {} cannot be used: {why}; put the server's own certificate into it, in PEM \
+#[error("the file of pinned server certificates {} cannot be used: {reason}; put the server's own certificate into it, in PEM \
          form, and add the new one before a renewal", .path.display())]
 pub struct PinFileError {
     /// The file.
     pub path: PathBuf,
     /// The reason.
-    pub why: String,
+    pub reason: String,
 }
 
 /// Returns the SHA-256 digests of all certificates in a PEM text, in order.
-fn pins_of_pem(pem: &[u8]) -> Result<Vec<[u8; 32]>, String> {
+fn pins_from_pem(pem: &[u8]) -> Result<Vec<[u8; 32]>, String> {
     let mut pins = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem) {
-        let certificate = certificate.map_err(|why| format!("not valid PEM: {why}"))?;
+        let certificate = certificate.map_err(|error| format!("not valid PEM: {error}"))?;
         // The pin of a malformed certificate could never match, so report the mistake right away.
         webpki::EndEntityCert::try_from(&certificate)
-            .map_err(|why| format!("certificate number {} in it is invalid: {why}", pins.len() + 1))?;
+            .map_err(|error| format!("certificate number {} in it is invalid: {error}", pins.len() + 1))?;
         pins.push(sha256(&certificate));
     }
     if pins.is_empty() { Err("it holds no certificate".to_owned()) } else { Ok(pins) }
@@ -83,7 +84,7 @@ pub(crate) fn client_config(
     let provider = Arc::new(default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
-        .map_err(|why| TlsRefusal::Unusable(why.to_string()))?;
+        .map_err(|error| TlsRefusal::Unusable(error.to_string()))?;
     let builder = match trust {
         Trust::SystemRoots => builder.with_root_certificates(system_roots()?),
         Trust::OnlyFile(path) => builder.with_root_certificates(file_roots(path)?),
@@ -107,14 +108,14 @@ fn system_roots() -> Result<RootCertStore, TlsRefusal> {
 }
 
 fn file_roots(path: &Path) -> Result<RootCertStore, TlsRefusal> {
-    let unreadable = |why: String| TlsRefusal::TrustFile { path: path.to_owned(), why };
-    let pem = read_limited(path).map_err(|why| unreadable(why.to_string()))?;
+    let unreadable = |reason: String| TlsRefusal::TrustFile { path: path.to_owned(), reason };
+    let pem = read_limited(path).map_err(|error| unreadable(error.to_string()))?;
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(&pem) {
-        let certificate = certificate.map_err(|why| unreadable(format!("not valid PEM: {why}")))?;
+        let certificate = certificate.map_err(|error| unreadable(format!("not valid PEM: {error}")))?;
         roots
             .add(certificate)
-            .map_err(|why| unreadable(format!("a certificate in it cannot be used: {why}")))?;
+            .map_err(|error| unreadable(format!("a certificate in it cannot be used: {error}")))?;
     }
     if roots.is_empty() { Err(unreadable("it holds no certificate".to_owned())) } else { Ok(roots) }
 }
@@ -126,7 +127,7 @@ pub(crate) fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
     }
     let file = File::open(path)?;
     // Allocate the full size up front. Reallocation would leave copies of a key in freed memory.
-    let size = file.metadata().map_or(0, |about| about.len()).min(FILE_LIMIT) + 64;
+    let size = file.metadata().map_or(0, |metadata| metadata.len()).min(FILE_LIMIT) + 64;
     let mut pem = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
     file.take(FILE_LIMIT + 1).read_to_end(&mut pem)?;
     if pem.len() as u64 > FILE_LIMIT {

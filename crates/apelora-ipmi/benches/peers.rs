@@ -48,13 +48,13 @@ enum Run {
     Program { off: bool },
 }
 
-struct Measured {
+struct Measurement {
     total: Duration,
     bmc: Duration,
     datagrams: usize,
 }
 
-type Passed = Arc<Mutex<Vec<(Direction, Instant)>>>;
+type DatagramLog = Arc<Mutex<Vec<(Direction, Instant)>>>;
 
 fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -64,7 +64,7 @@ fn main() {
         [action, address, suite] => {
             let suites = Suites::from_ids(&[suite.parse().unwrap()]).unwrap();
             let target = peers::target(address.parse().unwrap(), OPERATOR, suites);
-            runtime.block_on(converse(&target, action == "off"));
+            runtime.block_on(run_session(&target, action == "off"));
         }
         _ => panic!("no arguments are needed"),
     }
@@ -72,7 +72,7 @@ fn main() {
 
 /// Reads identity and power state. If `off` is set, also powers off and polls until the state is Off.
 #[expect(clippy::disallowed_methods, reason = "a bench: it measures the client against simulated servers")]
-async fn converse(target: &Target, off: bool) -> Instant {
+async fn run_session(target: &Target, off: bool) -> Instant {
     let mut conversation = Conversation::open(target, Timers::DEFAULT, soon()).await.unwrap();
     let mut power = conversation.read(is_mapped, soon()).await.unwrap().power;
     if off {
@@ -186,12 +186,12 @@ async fn compare() {
     ] {
         let bmc = Bmc::start(kind).await;
         for off in [false, true] {
-            let what = if off { "decision to Off" } else { "status" };
-            println!("\n{name}: {what}, median of {RUNS}\n");
+            let operation = if off { "decision to Off" } else { "status" };
+            println!("\n{name}: {operation}, median of {RUNS}\n");
             println!("| | total ms | BMC ms | own ms | datagrams | Off read back | server identified |");
             println!("|---|---|---|---|---|---|---|");
             let contenders = contenders(off, suite);
-            let mut runs: Vec<Vec<Measured>> = contenders.iter().map(|_| Vec::new()).collect();
+            let mut runs: Vec<Vec<Measurement>> = contenders.iter().map(|_| Vec::new()).collect();
             // Interleave the clients, so that a load spike on the host does not penalise just one of them.
             for _ in 0..RUNS {
                 for (contender, runs) in contenders.iter().zip(&mut runs) {
@@ -205,20 +205,20 @@ async fn compare() {
     }
 }
 
-async fn measure(bmc: &Bmc, contender: &Contender, suite: &str) -> Measured {
+async fn measure(bmc: &Bmc, contender: &Contender, suite: &str) -> Measurement {
     bmc.switch_on();
-    let passed = Passed::default();
+    let passed = DatagramLog::default();
     let log = Arc::clone(&passed);
     let relay = Relay::start(bmc.address(), move |passing| {
         log.lock().unwrap().push((passing.direction, Instant::now()));
-        vec![Delivery::of(passing.bytes)]
+        vec![Delivery::new(passing.bytes)]
     })
     .await;
     let suites = Suites::from_ids(&[suite.parse().unwrap()]).unwrap();
     let target = Target { address: relay.address(), suites, ..bmc.target() };
     let started = Instant::now();
     let ended = match (contender.run)(&target) {
-        Run::Here { off } => converse(&target, off).await,
+        Run::Here { off } => run_session(&target, off).await,
         Run::Program { off } => {
             let own = std::env::current_exe().unwrap().display().to_string();
             let action = if off { "off" } else { "status" };
@@ -233,7 +233,7 @@ async fn measure(bmc: &Bmc, contender: &Contender, suite: &str) -> Measured {
         }
     };
     let passed = passed.lock().unwrap();
-    Measured { total: ended - started, bmc: bmc_time(&passed), datagrams: passed.len() }
+    Measurement { total: ended - started, bmc: bmc_time(&passed), datagrams: passed.len() }
 }
 
 /// The BMC's total processing time: the sum of the delays between each request and its answer.
@@ -256,16 +256,16 @@ async fn run(line: Vec<String>) {
     assert!(status.success(), "{}: {status}", line.join(" "));
 }
 
-fn report(contender: &Contender, off: bool, runs: &mut [Measured]) {
-    let mut median = |of: fn(&Measured) -> f64| {
-        runs.sort_by(|a, b| of(a).total_cmp(&of(b)));
-        of(&runs[runs.len() / 2])
+fn report(contender: &Contender, off: bool, runs: &mut [Measurement]) {
+    let mut median = |metric: fn(&Measurement) -> f64| {
+        runs.sort_by(|a, b| metric(a).total_cmp(&metric(b)));
+        metric(&runs[runs.len() / 2])
     };
     let total = median(|run| run.total.as_secs_f64() * 1e3);
     let bmc = median(|run| run.bmc.as_secs_f64() * 1e3);
     let own = median(|run| run.total.saturating_sub(run.bmc).as_secs_f64() * 1e3);
     let datagrams = median(|run| f64::from(u32::try_from(run.datagrams).unwrap()));
-    let yes = |said: bool| if said { "yes" } else { "no" };
+    let yes = |flag: bool| if flag { "yes" } else { "no" };
     let verified = if off { yes(contender.verified) } else { "-" };
     println!(
         "| {} | {total:.1} | {bmc:.1} | {own:.1} | {datagrams:.0} | {verified} | {} |",

@@ -68,12 +68,12 @@ pub enum Suites {
 /// The list contains suites that are not supported.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "cipher_suites {given:?} cannot be used: write [17], [3] or [17, 3] (suites without authentication, integrity or \
+    "cipher_suites {configured:?} cannot be used: write [17], [3] or [17, 3] (suites without authentication, integrity or \
      AES encryption are not supported)"
 )]
 pub struct SuitesError {
     /// The configured list.
-    pub given: Vec<u8>,
+    pub configured: Vec<u8>,
 }
 
 impl Suites {
@@ -86,7 +86,7 @@ impl Suites {
             [17] => Ok(Self::Only17),
             [3] => Ok(Self::Only3),
             [17, 3] => Ok(Self::Prefer17),
-            _ => Err(SuitesError { given: ids.to_vec() }),
+            _ => Err(SuitesError { configured: ids.to_vec() }),
         }
     }
 
@@ -97,7 +97,7 @@ impl Suites {
     pub const fn after_negotiating(self, suite: CipherSuite) -> Self {
         match (self, suite) {
             (Self::Prefer17, CipherSuite::Seventeen) => Self::Only17,
-            (kept, _) => kept,
+            (unchanged, _) => unchanged,
         }
     }
 
@@ -108,7 +108,7 @@ impl Suites {
         }
     }
 
-    pub(crate) const fn after_refusal_of(self, suite: CipherSuite) -> Option<CipherSuite> {
+    pub(crate) const fn fallback_for(self, suite: CipherSuite) -> Option<CipherSuite> {
         match (self, suite) {
             (Self::Prefer17, CipherSuite::Seventeen) => Some(CipherSuite::Three),
             _ => None,
@@ -207,7 +207,7 @@ mod tests {
     fn a_member_that_spoke_17_never_falls_back_again() {
         let narrowed = Suites::Prefer17.after_negotiating(CipherSuite::Seventeen);
         assert_eq!(narrowed, Suites::Only17);
-        assert_eq!(narrowed.after_refusal_of(CipherSuite::Seventeen), None);
+        assert_eq!(narrowed.fallback_for(CipherSuite::Seventeen), None);
         assert_eq!(Suites::Prefer17.after_negotiating(CipherSuite::Three), Suites::Prefer17);
         assert_eq!(Suites::Only3.after_negotiating(CipherSuite::Seventeen), Suites::Only3);
     }
@@ -215,10 +215,10 @@ mod tests {
     #[test]
     fn a_fall_back_leads_from_17_to_3_and_nowhere_else() {
         for suites in [Suites::Only17, Suites::Only3, Suites::Prefer17] {
-            assert_eq!(suites.after_refusal_of(CipherSuite::Three), None);
+            assert_eq!(suites.fallback_for(CipherSuite::Three), None);
         }
-        assert_eq!(Suites::Prefer17.after_refusal_of(CipherSuite::Seventeen), Some(CipherSuite::Three));
-        assert_eq!(Suites::Only17.after_refusal_of(CipherSuite::Seventeen), None);
+        assert_eq!(Suites::Prefer17.fallback_for(CipherSuite::Seventeen), Some(CipherSuite::Three));
+        assert_eq!(Suites::Only17.fallback_for(CipherSuite::Seventeen), None);
     }
 
     #[test]

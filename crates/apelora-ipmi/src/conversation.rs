@@ -5,18 +5,18 @@ use std::fmt;
 use tokio::time::Instant;
 
 use crate::cipher_suite::CipherSuite;
-use crate::dialogue::SessionDriver;
 use crate::error::IpmiError;
 use crate::link::{OsEntropy, Udp, UdpLink};
 use crate::report::{Reported, SendReport, SystemGuid, Traffic};
+use crate::session_driver::SessionDriver;
 use crate::target::{Target, Timers};
 
 /// An open IPMI 2.0 session at operator level, for reading the power state and powering off.
 ///
-/// Every `by` is an absolute deadline for the call; only a send already in progress may outlast it. Dropping
+/// Every `deadline` is an absolute deadline for the call; only a send already in progress may outlast it. Dropping
 /// a conversation sends Close Session without waiting for the answer. Prefer [`Self::close`].
 pub struct Conversation {
-    dialogue: SessionDriver<UdpLink, OsEntropy>,
+    driver: SessionDriver<UdpLink, OsEntropy>,
 }
 
 impl Conversation {
@@ -26,15 +26,15 @@ impl Conversation {
     /// Opens a session with 8 datagrams.
     ///
     /// The exchanges are RMCP+ Open Session, RAKP 1 to 4, and Set Session Privilege Level to operator. If a
-    /// datagram is lost, the handshake restarts with new ids on a new port, until the deadline `by` or the
+    /// datagram is lost, the handshake restarts with new ids on a new port, until `deadline` or the
     /// attempt limit in `timers` is reached. If the BMC refuses cipher suite 17 and the target allows suite
     /// 3, a new handshake proposes suite 3. Nothing about the server is read or changed.
     ///
     /// # Errors
     /// Fails if the BMC does not answer, refuses the session, or cannot prove that it knows the password.
     /// Also fails if it offers a suite other than 17 or 3.
-    pub async fn open(target: &Target, timers: Timers, by: Instant) -> Result<Self, IpmiError> {
-        SessionDriver::open(&Udp, OsEntropy, target, timers, by).await.map(|dialogue| Self { dialogue })
+    pub async fn open(target: &Target, timers: Timers, deadline: Instant) -> Result<Self, IpmiError> {
+        SessionDriver::open(&Udp, OsEntropy, target, timers, deadline).await.map(|driver| Self { driver })
     }
 
     /// Reads the system GUID, checks it with `is_mapped`, then reads the power state (4 datagrams).
@@ -49,9 +49,9 @@ impl Conversation {
     pub async fn read(
         &mut self,
         is_mapped: impl Fn(SystemGuid) -> bool + Send,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Reported, IpmiError> {
-        self.dialogue.read(is_mapped, by).await
+        self.driver.read(is_mapped, deadline).await
     }
 
     /// Sends one power-off request (2 datagrams). Call it right after [`Self::read`] has returned On or Off.
@@ -63,26 +63,26 @@ impl Conversation {
     /// The datagram is sent before the first await point, unless `not_after` has passed. The function waits
     /// at most [`Timers::step`] for the answer. The return value never proves that the server is off, so read
     /// the power state again.
-    pub async fn force_off(&mut self, not_after: Instant, by: Instant) -> SendReport {
-        self.dialogue.force_off(not_after, by).await
+    pub async fn force_off(&mut self, not_after: Instant, deadline: Instant) -> SendReport {
+        self.driver.force_off(not_after, deadline).await
     }
 
     /// Closes the session (2 datagrams). The result says whether the BMC confirmed it.
-    pub async fn close(mut self, by: Instant) -> Closed {
-        let confirmed = self.dialogue.close(by).await;
-        Closed { confirmed, traffic: self.dialogue.traffic() }
+    pub async fn close(mut self, deadline: Instant) -> Closed {
+        let confirmed = self.driver.close(deadline).await;
+        Closed { confirmed, traffic: self.driver.traffic() }
     }
 
     /// The cipher suite of this session, for evidence and the audit record.
     #[must_use]
     pub const fn suite(&self) -> CipherSuite {
-        self.dialogue.suite()
+        self.driver.suite()
     }
 
     /// The numbers of datagrams sent, received and dropped so far.
     #[must_use]
     pub const fn traffic(&self) -> Traffic {
-        self.dialogue.traffic()
+        self.driver.traffic()
     }
 }
 

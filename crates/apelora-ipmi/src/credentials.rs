@@ -64,13 +64,13 @@ impl Credentials {
         match user.len() {
             0 => return Err(CredentialsError::NoUser),
             1..=USER_LIMIT => {}
-            long => return Err(CredentialsError::UserTooLong(long)),
+            len => return Err(CredentialsError::UserTooLong(len)),
         }
         let password = password.expose_secret().as_bytes();
         match password.len() {
             0 => return Err(CredentialsError::NoPassword),
             1..=SECRET_LIMIT => {}
-            long => return Err(CredentialsError::PasswordTooLong(long)),
+            len => return Err(CredentialsError::PasswordTooLong(len)),
         }
         let bmc_key = bmc_key.map(|text| bmc_key_bytes(text.expose_secret())).transpose()?;
         Ok(Self::from_bytes(user.as_bytes(), password, bmc_key.as_ref().map(|key| key.as_slice())))
@@ -116,11 +116,11 @@ fn bmc_key_bytes(text: &str) -> Result<Zeroizing<Vec<u8>>, CredentialsError> {
     match text.len() {
         0 => Err(CredentialsError::NoBmcKey),
         1..=SECRET_LIMIT => Ok(Zeroizing::new(text.as_bytes().to_vec())),
-        long => text
+        len => text
             .strip_prefix("0x")
             .filter(|digits| digits.len() == 2 * SECRET_LIMIT)
             .and_then(from_hex)
-            .ok_or(CredentialsError::BmcKeyTooLong(long)),
+            .ok_or(CredentialsError::BmcKeyTooLong(len)),
     }
 }
 
@@ -161,9 +161,9 @@ mod tests {
     #[test]
     fn a_bmc_key_is_text_or_forty_hex_digits() {
         let key = |text: &str| {
-            let made = Credentials::new("op", &secret("p"), Some(&secret(text))).unwrap();
-            assert!(made.has_bmc_key());
-            made.session_key().to_vec()
+            let credentials = Credentials::new("op", &secret("p"), Some(&secret(text))).unwrap();
+            assert!(credentials.has_bmc_key());
+            credentials.session_key().to_vec()
         };
         assert_eq!(key("0x00"), b"0x00");
         assert_eq!(key(&format!("0x{}", "0aF1".repeat(10))), [0x0a, 0xf1].repeat(10));
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn nothing_is_printed() {
-        let made = Credentials::new("operator", &secret("s3cret"), Some(&secret("k3y"))).unwrap();
-        assert_eq!(format!("{made:?}"), "Credentials(..)");
+        let credentials = Credentials::new("operator", &secret("s3cret"), Some(&secret("k3y"))).unwrap();
+        assert_eq!(format!("{credentials:?}"), "Credentials(..)");
     }
 }

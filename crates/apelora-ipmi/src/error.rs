@@ -4,14 +4,14 @@ use std::fmt;
 use std::io;
 
 use crate::cipher_suite::{Algorithms, CipherSuite};
-use crate::frame::Reject;
+use crate::frame::DropReason;
 use crate::handshake_messages::{SetupMessage, SetupStatus};
 use crate::report::{Completion, SystemGuid};
 
 /// The last dropped datagram and the last socket error while waiting for an answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Diagnostics {
-    pub(crate) dropped: Option<Reject>,
+    pub(crate) dropped: Option<DropReason>,
     pub(crate) socket: Option<io::ErrorKind>,
 }
 
@@ -40,22 +40,22 @@ pub enum IpmiError {
     #[error("the operating system gave no random bytes, so nothing was sent")]
     NoEntropy,
     /// The deadline passed.
-    #[error("no {awaited} before the deadline{noticed}")]
+    #[error("no {awaited} before the deadline{diagnostics}")]
     Deadline {
         /// The message that the client was waiting for.
         awaited: &'static str,
         /// What was received instead.
-        noticed: Diagnostics,
+        diagnostics: Diagnostics,
     },
     /// No attempt was answered.
-    #[error("no usable {awaited} in {tries} tries{noticed}; {}", silence_remedy(.awaited))]
+    #[error("no usable {awaited} in {tries} tries{diagnostics}; {}", silence_remedy(.awaited))]
     Silent {
         /// The message that the client was waiting for.
         awaited: &'static str,
         /// The number of attempts.
         tries: u32,
         /// What was received instead.
-        noticed: Diagnostics,
+        diagnostics: Diagnostics,
     },
     /// The BMC refused the proposed cipher suite, and the BMC map allows no other suite to fall back to.
     #[error(
@@ -99,12 +99,12 @@ pub enum IpmiError {
         status: SetupStatus,
     },
     /// The answer is malformed.
-    #[error("the BMC's {message} is malformed ({what}): not continued; use Redfish, or pin cipher_suites")]
+    #[error("the BMC's {message} is malformed ({detail}): not continued; use Redfish, or pin cipher_suites")]
     Malformed {
         /// The message.
         message: SetupMessage,
         /// What is wrong.
-        what: &'static str,
+        detail: &'static str,
     },
     /// The BMC offers a lower privilege level than operator.
     #[error(
@@ -155,6 +155,7 @@ pub enum IpmiError {
     },
     /// The session has no sequence numbers left, or too many requests were not answered.
     #[error("the session is no longer usable: open a new one")]
+    // RENAME SessionExhausted
     SessionSpent,
 }
 

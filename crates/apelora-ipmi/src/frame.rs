@@ -19,7 +19,7 @@ pub(crate) const SECURED_IPMI: u8 = 0xc0;
 /// Payload types of the session setup (IPMI 2.0, table 13-16). They have no flag bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Setup {
+pub(crate) enum SetupPayload {
     OpenRequest = 0x10,
     OpenResponse = 0x11,
     Rakp1 = 0x12,
@@ -33,7 +33,7 @@ pub(crate) enum Setup {
 /// The client neither answers a dropped datagram nor changes its own state. The reason is used in the log and
 /// in timeout errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Reject {
+pub(crate) enum DropReason {
     #[error("it came from another address or port")]
     Sender,
     #[error("it is larger than 1024 bytes")]
@@ -67,7 +67,7 @@ pub(crate) enum Reject {
     #[error("it does not answer the outstanding request")]
     OtherRequest,
     #[error("nothing was asked")]
-    NothingAsked,
+    Unsolicited,
 }
 
 /// The header fields of a packet, and the bytes after the header.
@@ -81,8 +81,8 @@ pub(crate) struct Framed<'a> {
 }
 
 /// Takes `N` bytes from the front. If there are fewer, returns `TooShort` and takes none.
-pub(crate) fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], Reject> {
-    let (head, tail) = bytes.split_first_chunk::<N>().ok_or(Reject::TooShort)?;
+pub(crate) fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], DropReason> {
+    let (head, tail) = bytes.split_first_chunk::<N>().ok_or(DropReason::TooShort)?;
     *bytes = tail;
     Ok(*head)
 }
@@ -90,15 +90,15 @@ pub(crate) fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], Reject>
 /// Parses both headers.
 ///
 /// The reserved and sequence bytes of the RMCP header are ignored: they are unused and unauthenticated.
-pub(crate) fn parse(datagram: &[u8]) -> Result<Framed<'_>, Reject> {
+pub(crate) fn parse(datagram: &[u8]) -> Result<Framed<'_>, DropReason> {
     if datagram.len() > MAX_DATAGRAM {
-        return Err(Reject::TooLong);
+        return Err(DropReason::TooLong);
     }
     let mut rest = datagram;
     let [version, _reserved, _sequence, class] = take(&mut rest)?;
     let [format, payload_type] = take(&mut rest)?;
     if version != RMCP_VERSION || class != RMCP_CLASS_IPMI || format != FORMAT_RMCP_PLUS {
-        return Err(Reject::NotRmcpPlus);
+        return Err(DropReason::NotRmcpPlus);
     }
     let session_id = take(&mut rest)?;
     let sequence = u32::from_le_bytes(take(&mut rest)?);
@@ -109,12 +109,12 @@ pub(crate) fn parse(datagram: &[u8]) -> Result<Framed<'_>, Reject> {
 /// Returns the payload of a setup message.
 ///
 /// The session id and the sequence number must be 0, and no bytes may follow the payload.
-pub(crate) fn parse_setup<'a>(framed: &Framed<'a>) -> Result<&'a [u8], Reject> {
+pub(crate) fn parse_setup<'a>(framed: &Framed<'a>) -> Result<&'a [u8], DropReason> {
     if framed.session_id != [0; 4] || framed.sequence != 0 {
-        return Err(Reject::SessionId);
+        return Err(DropReason::SessionId);
     }
     if framed.payload_len != framed.rest.len() {
-        return Err(Reject::Lengths);
+        return Err(DropReason::Lengths);
     }
     Ok(framed.rest)
 }
@@ -132,6 +132,6 @@ pub(crate) fn build(payload_type: u8, session_id: [u8; 4], sequence: u32, payloa
 }
 
 /// Builds a setup message.
-pub(crate) fn build_setup(message: Setup, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn build_setup(message: SetupPayload, payload: &[u8]) -> Vec<u8> {
     build(message as u8, [0; 4], 0, payload)
 }

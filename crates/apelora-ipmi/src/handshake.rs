@@ -5,8 +5,8 @@
 
 use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
-use crate::frame::{self, Reject, Setup};
-use crate::handshake_messages::{self, AnswerError, Refusal, SetupMessage};
+use crate::frame::{self, DropReason, SetupPayload};
+use crate::handshake_messages::{self, AnswerError, HandshakeRefusal, SetupMessage};
 use crate::keys::{Exchange, SessionKeys};
 use crate::session::Session;
 
@@ -28,9 +28,9 @@ pub(crate) enum HandshakeStep {
     /// The answer refuses the handshake or is invalid. The state is unchanged.
     ///
     /// A refusal is unauthenticated and may be forged, so the client still accepts a valid answer afterwards.
-    Refused(Refusal),
+    Refused(HandshakeRefusal),
     /// The datagram is not an answer to our message. The state is unchanged.
-    Ignored(Reject),
+    Ignored(DropReason),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,10 +54,10 @@ pub(crate) struct Handshake {
 impl Handshake {
     /// Starts an attempt that proposes only `suite`. Also returns the Open Session Request.
     pub(crate) fn start(suite: CipherSuite, nonces: Nonces, credentials: Credentials) -> (Self, Vec<u8>) {
-        Self::start_as(handshake_messages::ROLE, suite, nonces, credentials)
+        Self::start_with_role(handshake_messages::ROLE, suite, nonces, credentials)
     }
 
-    pub(crate) fn start_as(
+    pub(crate) fn start_with_role(
         role: u8,
         suite: CipherSuite,
         nonces: Nonces,
@@ -68,7 +68,7 @@ impl Handshake {
     }
 
     /// The message that the handshake expects next from the BMC.
-    pub(crate) const fn awaits(&self) -> SetupMessage {
+    pub(crate) const fn expected_message(&self) -> SetupMessage {
         match self.state {
             HandshakeState::Opening => SetupMessage::OpenSession,
             HandshakeState::Rakp1Sent { .. } => SetupMessage::Rakp2,
@@ -88,22 +88,22 @@ impl Handshake {
     fn advance(&mut self, datagram: &[u8]) -> Result<HandshakeStep, AnswerError> {
         let framed = frame::parse(datagram)?;
         let expected = match self.state {
-            HandshakeState::Opening => Setup::OpenResponse,
-            HandshakeState::Rakp1Sent { .. } => Setup::Rakp2,
-            HandshakeState::Rakp3Sent { .. } => Setup::Rakp4,
-            HandshakeState::Finished => return Err(Reject::NothingAsked.into()),
+            HandshakeState::Opening => SetupPayload::OpenResponse,
+            HandshakeState::Rakp1Sent { .. } => SetupPayload::Rakp2,
+            HandshakeState::Rakp3Sent { .. } => SetupPayload::Rakp4,
+            HandshakeState::Finished => return Err(DropReason::Unsolicited.into()),
         } as u8;
         let kind = framed.payload_type;
         if kind != expected {
-            let earlier = (Setup::OpenResponse as u8..expected).contains(&kind);
-            return Err(if earlier { Reject::EarlierStep } else { Reject::OtherMessage }.into());
+            let earlier = (SetupPayload::OpenResponse as u8..expected).contains(&kind);
+            return Err(if earlier { DropReason::EarlierStep } else { DropReason::OtherMessage }.into());
         }
         let payload = frame::parse_setup(&framed)?;
         match self.state {
-            HandshakeState::Opening => self.opened(payload),
-            HandshakeState::Rakp1Sent { sidc } => self.rakp2(payload, sidc),
-            HandshakeState::Rakp3Sent { sidc, rc, guid } => self.rakp4(payload, sidc, rc, guid),
-            HandshakeState::Finished => Err(Reject::NothingAsked.into()),
+            HandshakeState::Opening => self.on_open_response(payload),
+            HandshakeState::Rakp1Sent { sidc } => self.on_rakp2(payload, sidc),
+            HandshakeState::Rakp3Sent { sidc, rc, guid } => self.on_rakp4(payload, sidc, rc, guid),
+            HandshakeState::Finished => Err(DropReason::Unsolicited.into()),
         }
     }
 
@@ -116,30 +116,30 @@ impl Handshake {
         Exchange { suite, credentials, sidm, sidc, rm, rc, guid, role }
     }
 
-    fn opened(&mut self, payload: &[u8]) -> Result<HandshakeStep, AnswerError> {
+    fn on_open_response(&mut self, payload: &[u8]) -> Result<HandshakeStep, AnswerError> {
         let sidc = handshake_messages::open_response(payload, self.tag(0), self.nonces.sidm, self.suite)?;
         self.state = HandshakeState::Rakp1Sent { sidc };
         let user = self.credentials.user();
         Ok(HandshakeStep::Send(handshake_messages::rakp1(self.tag(1), sidc, self.nonces.rm, self.role, user)))
     }
 
-    fn rakp2(&mut self, payload: &[u8], sidc: [u8; 4]) -> Result<HandshakeStep, AnswerError> {
+    fn on_rakp2(&mut self, payload: &[u8], sidc: [u8; 4]) -> Result<HandshakeStep, AnswerError> {
         let answer = handshake_messages::rakp2(payload, self.tag(1), self.nonces.sidm)?;
         if answer.code.len() != self.suite.hash_len() {
-            return Err(AnswerError::Refused(Refusal::Length(SetupMessage::Rakp2)));
+            return Err(AnswerError::Refused(HandshakeRefusal::Length(SetupMessage::Rakp2)));
         }
         let exchange = self.exchange(sidc, answer.rc, answer.guid);
         // RAKP 3 enables offline password guessing, so send it only after the BMC has proved that it knows
         // the password.
-        if !exchange.rakp2_is(answer.code) {
-            return Err(AnswerError::Refused(Refusal::Password));
+        if !exchange.verify_rakp2(answer.code) {
+            return Err(AnswerError::Refused(HandshakeRefusal::Password));
         }
         let rakp3 = handshake_messages::rakp3(self.tag(2), sidc, exchange.rakp3().as_bytes());
         self.state = HandshakeState::Rakp3Sent { sidc, rc: answer.rc, guid: answer.guid };
         Ok(HandshakeStep::Send(rakp3))
     }
 
-    fn rakp4(
+    fn on_rakp4(
         &mut self,
         payload: &[u8],
         sidc: [u8; 4],
@@ -148,12 +148,12 @@ impl Handshake {
     ) -> Result<HandshakeStep, AnswerError> {
         let code = handshake_messages::rakp4(payload, self.tag(2), self.nonces.sidm)?;
         if code.len() != self.suite.code_len() {
-            return Err(AnswerError::Refused(Refusal::Length(SetupMessage::Rakp4)));
+            return Err(AnswerError::Refused(HandshakeRefusal::Length(SetupMessage::Rakp4)));
         }
         let exchange = self.exchange(sidc, rc, guid);
         let sik = exchange.sik();
-        if !exchange.rakp4_is(&sik, code) {
-            return Err(AnswerError::Refused(Refusal::BmcKey));
+        if !exchange.verify_rakp4(&sik, code) {
+            return Err(AnswerError::Refused(HandshakeRefusal::BmcKey));
         }
         let session = Session::new(self.suite, SessionKeys::derive(self.suite, &sik), self.nonces.sidm, sidc);
         self.state = HandshakeState::Finished;

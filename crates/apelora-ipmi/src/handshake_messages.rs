@@ -6,7 +6,7 @@ use std::fmt;
 
 use self::AnswerError::{Ignored, Refused};
 use crate::cipher_suite::{Algorithms, CipherSuite};
-use crate::frame::{Reject, Setup, build_setup, take};
+use crate::frame::{DropReason, SetupPayload, build_setup, take};
 
 /// Privilege level "operator" (IPMI 2.0, section 6.8).
 ///
@@ -54,7 +54,7 @@ impl SetupStatus {
     ///
     /// The client falls back from suite 17 to 3 only after such a status, or if the BMC itself offers suite
     /// 3.
-    pub(crate) const fn refuses_the_suite(self) -> bool {
+    pub(crate) const fn refuses_suite(self) -> bool {
         matches!(self.0, 0x04 | 0x05 | 0x06 | 0x07 | 0x10 | 0x11)
     }
 
@@ -100,20 +100,20 @@ impl fmt::Display for SetupStatus {
 #[derive(Debug)]
 pub(crate) enum AnswerError {
     /// The datagram does not answer our message.
-    Ignored(Reject),
+    Ignored(DropReason),
     /// The datagram answers our message, but the handshake cannot continue with it.
-    Refused(Refusal),
+    Refused(HandshakeRefusal),
 }
 
-impl From<Reject> for AnswerError {
-    fn from(reject: Reject) -> Self {
+impl From<DropReason> for AnswerError {
+    fn from(reject: DropReason) -> Self {
         Self::Ignored(reject)
     }
 }
 
 /// Why an answer to our message ends the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum HandshakeRefusal {
     Status(SetupMessage, SetupStatus),
     /// The BMC answered a proposal of suite 17 with suite 3. The client never continues such a handshake.
     CounterOffer,
@@ -132,12 +132,12 @@ pub(crate) enum Refusal {
     BmcKey,
 }
 
-impl Refusal {
+impl HandshakeRefusal {
     /// Whether this refusal of `suite` lets the client fall back to the next allowed cipher suite.
-    pub(crate) fn allows_fall_back(self, suite: CipherSuite) -> bool {
+    pub(crate) fn allows_fallback(self, suite: CipherSuite) -> bool {
         suite == CipherSuite::Seventeen
             && match self {
-                Self::Status(SetupMessage::OpenSession, status) => status.refuses_the_suite(),
+                Self::Status(SetupMessage::OpenSession, status) => status.refuses_suite(),
                 Self::CounterOffer => true,
                 _ => false,
             }
@@ -146,7 +146,7 @@ impl Refusal {
     /// Whether this refusal could have been caused by the network duplicating a datagram.
     ///
     /// A duplicate request can make the BMC start a second handshake and mix up the two.
-    pub(crate) const fn explained_by_repetition(self) -> bool {
+    pub(crate) const fn explained_by_duplicate(self) -> bool {
         match self {
             Self::Password | Self::BmcKey => true,
             Self::Status(SetupMessage::Rakp2 | SetupMessage::Rakp4, status) => status.is_unknown_session(),
@@ -162,7 +162,7 @@ pub(crate) fn open_request(tag: u8, sidm: [u8; 4], suite: CipherSuite) -> Vec<u8
     for (kind, number) in (0..).zip(numbers) {
         payload.extend([kind, 0, 0, 8, number, 0, 0, 0]);
     }
-    build_setup(Setup::OpenRequest, &payload)
+    build_setup(SetupPayload::OpenRequest, &payload)
 }
 
 /// Parses the answer to [`open_request`]. Returns the BMC's session id.
@@ -173,27 +173,27 @@ pub(crate) fn open_response(
     suite: CipherSuite,
 ) -> Result<[u8; 4], AnswerError> {
     let message = SetupMessage::OpenSession;
-    if let Some(status) = status_of(payload, tag)? {
+    if let Some(status) = error_status(payload, tag)? {
         // A refusal is 2, 8 or 36 bytes long. Compare the session id only if the refusal includes one.
         return match payload.get(4..8) {
-            Some(id) if id != sidm => Err(Ignored(Reject::SessionId)),
-            _ => Err(Refused(Refusal::Status(message, status))),
+            Some(id) if id != sidm => Err(Ignored(DropReason::SessionId)),
+            _ => Err(Refused(HandshakeRefusal::Status(message, status))),
         };
     }
     let mut rest = payload;
     let [_tag, _status, privilege, _reserved] = take(&mut rest)?;
     if take(&mut rest)? != sidm {
-        return Err(Ignored(Reject::SessionId));
+        return Err(Ignored(DropReason::SessionId));
     }
     if payload.len() != 36 {
-        return Err(Ignored(Reject::Lengths));
+        return Err(Ignored(DropReason::Lengths));
     }
     let sidc = take(&mut rest)?;
     let mut numbers = [0; 3];
     for (kind, number) in (0..).zip(numbers.iter_mut()) {
         let [got_kind, _, _, length, algorithm, _, _, _] = take(&mut rest)?;
         if got_kind != kind || length != 8 {
-            return Err(Refused(Refusal::Blocks));
+            return Err(Refused(HandshakeRefusal::Blocks));
         }
         *number = algorithm;
     }
@@ -203,26 +203,29 @@ pub(crate) fn open_response(
         let counter_offer =
             suite == CipherSuite::Seventeen && answered == CipherSuite::Three.algorithms() && sidc != [0; 4];
         return Err(Refused(if counter_offer {
-            Refusal::CounterOffer
+            HandshakeRefusal::CounterOffer
         } else {
-            Refusal::Algorithms(answered)
+            HandshakeRefusal::Algorithms(answered)
         }));
     }
     if sidc == [0; 4] {
-        return Err(Refused(Refusal::SessionIdZero));
+        return Err(Refused(HandshakeRefusal::SessionIdZero));
     }
     // The privilege level here is unauthenticated and unreliable: some BMCs echo the requested level, others
     // always send 0 or 4. A level that is too low is rejected early only to give a clear error message.
     match privilege & 0x0f {
         0 | 3..=5 => Ok(sidc),
-        low => Err(Refused(Refusal::Privilege(low))),
+        low => Err(Refused(HandshakeRefusal::Privilege(low))),
     }
 }
 
 pub(crate) fn rakp1(tag: u8, sidc: [u8; 4], rm: [u8; 16], role: u8, user: &[u8]) -> Vec<u8> {
     // User names have at most 16 bytes.
     let user_len = u8::try_from(user.len()).unwrap_or(u8::MAX);
-    build_setup(Setup::Rakp1, &[&[tag, 0, 0, 0][..], &sidc, &rm, &[role, 0, 0, user_len], user].concat())
+    build_setup(
+        SetupPayload::Rakp1,
+        &[&[tag, 0, 0, 0][..], &sidc, &rm, &[role, 0, 0, user_len], user].concat(),
+    )
 }
 
 /// A parsed RAKP 2 whose authentication code has not been verified yet.
@@ -241,9 +244,9 @@ pub(crate) fn rakp2(payload: &[u8], tag: u8, sidm: [u8; 4]) -> Result<Rakp2<'_>,
         && status != 0
         && (got_tag == tag || got_tag == 0)
     {
-        return Err(Refused(Refusal::Status(message, SetupStatus(status))));
+        return Err(Refused(HandshakeRefusal::Status(message, SetupStatus(status))));
     }
-    status_of(payload, tag)?;
+    error_status(payload, tag)?;
     let mut rest = rakp_body(payload, sidm)?;
     let rc = take(&mut rest)?;
     let guid = take(&mut rest)?;
@@ -251,28 +254,28 @@ pub(crate) fn rakp2(payload: &[u8], tag: u8, sidm: [u8; 4]) -> Result<Rakp2<'_>,
 }
 
 pub(crate) fn rakp3(tag: u8, sidc: [u8; 4], code: &[u8]) -> Vec<u8> {
-    build_setup(Setup::Rakp3, &[&[tag, 0, 0, 0], &sidc, code].concat())
+    build_setup(SetupPayload::Rakp3, &[&[tag, 0, 0, 0], &sidc, code].concat())
 }
 
 /// Parses the answer to [`rakp3`]. Returns the integrity check value, which is not verified yet.
 pub(crate) fn rakp4(payload: &[u8], tag: u8, sidm: [u8; 4]) -> Result<&[u8], AnswerError> {
-    if let Some(status) = status_of(payload, tag)? {
-        return Err(Refused(Refusal::Status(SetupMessage::Rakp4, status)));
+    if let Some(status) = error_status(payload, tag)? {
+        return Err(Refused(HandshakeRefusal::Status(SetupMessage::Rakp4, status)));
     }
     Ok(rakp_body(payload, sidm)?)
 }
 
 /// Checks the session id of RAKP 2 or RAKP 4, and returns the bytes after it.
-fn rakp_body(mut payload: &[u8], sidm: [u8; 4]) -> Result<&[u8], Reject> {
+fn rakp_body(mut payload: &[u8], sidm: [u8; 4]) -> Result<&[u8], DropReason> {
     let _tag_status_reserved: [u8; 4] = take(&mut payload)?;
-    if take(&mut payload)? == sidm { Ok(payload) } else { Err(Reject::SessionId) }
+    if take(&mut payload)? == sidm { Ok(payload) } else { Err(DropReason::SessionId) }
 }
 
 /// Checks the tag and returns the status if it is not 0.
-fn status_of(payload: &[u8], tag: u8) -> Result<Option<SetupStatus>, Reject> {
-    let [got_tag, status, ..] = *payload else { return Err(Reject::TooShort) };
+fn error_status(payload: &[u8], tag: u8) -> Result<Option<SetupStatus>, DropReason> {
+    let [got_tag, status, ..] = *payload else { return Err(DropReason::TooShort) };
     if got_tag != tag {
-        return Err(Reject::Tag);
+        return Err(DropReason::Tag);
     }
     Ok((status != 0).then_some(SetupStatus(status)))
 }

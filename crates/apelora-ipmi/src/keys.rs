@@ -32,7 +32,7 @@ impl HashValue {
         self.bytes.get(..self.len).unwrap_or(&[])
     }
 
-    fn copied_from(digest: &[u8]) -> Self {
+    fn from_digest(digest: &[u8]) -> Self {
         let mut value = Self { bytes: [0; 32], len: digest.len().min(32) };
         for (to, from) in value.bytes.iter_mut().zip(digest) {
             *to = *from;
@@ -63,13 +63,13 @@ fn sha256_mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
 /// Computes the suite's HMAC without truncating it.
 pub(crate) fn hmac(suite: CipherSuite, key: &[u8], parts: &[&[u8]]) -> HashValue {
     match suite {
-        CipherSuite::Three => HashValue::copied_from(sha1_mac(key, parts).finalize().as_bytes()),
-        CipherSuite::Seventeen => HashValue::copied_from(sha256_mac(key, parts).finalize().as_bytes()),
+        CipherSuite::Three => HashValue::from_digest(sha1_mac(key, parts).finalize().as_bytes()),
+        CipherSuite::Seventeen => HashValue::from_digest(sha256_mac(key, parts).finalize().as_bytes()),
     }
 }
 
 /// Whether `code` equals the first `len` bytes of the HMAC of `parts`. The comparison takes constant time.
-pub(crate) fn hmac_is(suite: CipherSuite, key: &[u8], parts: &[&[u8]], len: usize, code: &[u8]) -> bool {
+pub(crate) fn verify_hmac(suite: CipherSuite, key: &[u8], parts: &[&[u8]], len: usize, code: &[u8]) -> bool {
     if code.len() != len {
         return false;
     }
@@ -101,11 +101,11 @@ impl Exchange<'_> {
     }
 
     /// Whether the BMC proved in RAKP 2 that it knows the password.
-    pub(crate) fn rakp2_is(&self, code: &[u8]) -> bool {
+    pub(crate) fn verify_rakp2(&self, code: &[u8]) -> bool {
         let user = self.credentials.user();
         let parts: [&[u8]; 8] =
             [&self.sidm, &self.sidc, &self.rm, &self.rc, &self.guid, &[self.role], &self.name_len(), user];
-        hmac_is(self.suite, self.credentials.password(), &parts, self.suite.hash_len(), code)
+        verify_hmac(self.suite, self.credentials.password(), &parts, self.suite.hash_len(), code)
     }
 
     /// Our proof for RAKP 3 that we know the password.
@@ -122,8 +122,14 @@ impl Exchange<'_> {
     }
 
     /// Whether the BMC proved in RAKP 4 that it has the same session integrity key.
-    pub(crate) fn rakp4_is(&self, sik: &HashValue, code: &[u8]) -> bool {
-        hmac_is(self.suite, sik.as_bytes(), &[&self.rm, &self.sidc, &self.guid], self.suite.code_len(), code)
+    pub(crate) fn verify_rakp4(&self, sik: &HashValue, code: &[u8]) -> bool {
+        verify_hmac(
+            self.suite,
+            sik.as_bytes(),
+            &[&self.rm, &self.sidc, &self.guid],
+            self.suite.code_len(),
+            code,
+        )
     }
 }
 
@@ -153,8 +159,8 @@ impl SessionKeys {
         code
     }
 
-    pub(crate) fn signed(&self, covered: &[u8], code: &[u8]) -> bool {
-        hmac_is(self.suite, self.k1.as_bytes(), &[covered], self.suite.code_len(), code)
+    pub(crate) fn verify(&self, covered: &[u8], code: &[u8]) -> bool {
+        verify_hmac(self.suite, self.k1.as_bytes(), &[covered], self.suite.code_len(), code)
     }
 
     /// Encrypts whole blocks in place. An incomplete last block stays unchanged.

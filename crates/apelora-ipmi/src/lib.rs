@@ -3,10 +3,10 @@
 //! The client reads a server's identity and power state from its BMC, and can force the server off. Sessions
 //! are always authenticated, integrity-protected and encrypted.
 //!
-//! [`Conversation`] is the public interface. `frame`, `handshake_messages`, `lan` and `keys` encode and
+//! [`Conversation`] is the public interface. `frame`, `handshake_messages`, `lan_messages` and `keys` encode and
 //! decode messages. `handshake` and `session` are state machines without I/O, which decide which messages are
-//! valid. `opening` and `dialogue` handle sending, timeouts and retries. `link` wraps the sockets. The client
-//! can send only the five requests of `lan::Request`.
+//! valid. `handshake_driver` and `session_driver` handle sending, timeouts and retries. `link` wraps the sockets. The client
+//! can send only the five requests of `lan_messages::Request`.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -23,15 +23,15 @@
 //!     credentials: Credentials::new("apelora", &password, None)?,
 //!     suites: Suites::from_ids(&[17])?,
 //! };
-//! let by = Instant::now() + Duration::from_secs(20);
-//! let mut bmc = Conversation::open(&target, Timers::DEFAULT, by).await?;
-//! let before = bmc.read(is_mapped, by).await?;
+//! let deadline = Instant::now() + Duration::from_secs(20);
+//! let mut bmc = Conversation::open(&target, Timers::DEFAULT, deadline).await?;
+//! let before = bmc.read(is_mapped, deadline).await?;
 //! if before.power != Power::OffWithControlFault {
-//!     let report = bmc.force_off(by, by).await;
-//!     let after = bmc.read(is_mapped, by).await?;
+//!     let report = bmc.force_off(deadline, deadline).await;
+//!     let after = bmc.read(is_mapped, deadline).await?;
 //!     println!("{report:?}, and then {:?}: {after}", after.power);
 //! }
-//! bmc.close(by).await;
+//! bmc.close(deadline).await;
 //! # Ok(())
 //! # }
 //! ```
@@ -43,17 +43,17 @@
 mod cipher_suite;
 mod conversation;
 mod credentials;
-mod dialogue;
 mod error;
 mod frame;
 mod handshake;
+mod handshake_driver;
 mod handshake_messages;
 mod keys;
-mod lan;
+mod lan_messages;
 mod link;
-mod opening;
 mod report;
 mod session;
+mod session_driver;
 mod target;
 #[cfg(test)]
 mod tests;

@@ -10,13 +10,13 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::error::Diagnostics;
-use crate::frame::{MAX_DATAGRAM, Reject};
+use crate::frame::{DropReason, MAX_DATAGRAM};
 use crate::report::Traffic;
 
 /// Creates links. Each link is a new socket with a new port.
 pub(crate) trait LinkFactory: Send + Sync {
     type Link: DatagramLink;
-    fn connect(&self, to: SocketAddr) -> impl Future<Output = io::Result<Self::Link>> + Send;
+    fn connect(&self, peer: SocketAddr) -> impl Future<Output = io::Result<Self::Link>> + Send;
 }
 
 /// A datagram socket for one address and port.
@@ -38,7 +38,7 @@ pub(crate) trait Entropy: Send {
 pub(crate) struct NoEntropy;
 
 /// Returns an array of random bytes.
-pub(crate) fn draw<const N: usize>(entropy: &mut impl Entropy) -> Result<[u8; N], NoEntropy> {
+pub(crate) fn random_bytes<const N: usize>(entropy: &mut impl Entropy) -> Result<[u8; N], NoEntropy> {
     let mut bytes = [0; N];
     entropy.fill(&mut bytes)?;
     Ok(bytes)
@@ -68,14 +68,14 @@ pub(crate) struct UdpLink {
 impl LinkFactory for Udp {
     type Link = UdpLink;
 
-    async fn connect(&self, to: SocketAddr) -> io::Result<UdpLink> {
-        let any = match to {
+    async fn connect(&self, peer: SocketAddr) -> io::Result<UdpLink> {
+        let any = match peer {
             SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
         };
         let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
-        socket.connect(to).await?;
-        Ok(UdpLink { socket, peer: to })
+        socket.connect(peer).await?;
+        Ok(UdpLink { socket, peer })
     }
 }
 
@@ -98,62 +98,62 @@ impl DatagramLink for UdpLink {
 #[derive(Debug, Default)]
 pub(crate) struct LinkStats {
     pub(crate) traffic: Traffic,
-    pub(crate) noticed: Diagnostics,
+    pub(crate) diagnostics: Diagnostics,
 }
 
 impl LinkStats {
-    pub(crate) fn dropped(&mut self, reject: Reject) {
+    pub(crate) fn record_drop(&mut self, reject: DropReason) {
         tracing::debug!(%reject, "datagram dropped");
         self.traffic.dropped = self.traffic.dropped.saturating_add(1);
-        self.noticed.dropped = Some(reject);
+        self.diagnostics.dropped = Some(reject);
     }
 
-    pub(crate) fn failed(&mut self, error: &io::Error) {
+    pub(crate) fn record_error(&mut self, error: &io::Error) {
         tracing::debug!(kind = ?error.kind(), "socket error");
-        self.noticed.socket = Some(error.kind());
+        self.diagnostics.socket = Some(error.kind());
     }
 
     /// Sends a datagram on a best-effort basis, retrying once after a socket error.
     ///
     /// The kernel may report an error of an earlier datagram instead of sending this one. Such an error comes
     /// from an ICMP message, which can be forged, so it is not treated as an answer.
-    pub(crate) async fn send(&mut self, link: &impl DatagramLink, datagram: &[u8], by: Instant) {
+    pub(crate) async fn send(&mut self, link: &impl DatagramLink, datagram: &[u8], deadline: Instant) {
         for _ in 0..2 {
-            match timeout_at(by, link.send(datagram)).await {
+            match timeout_at(deadline, link.send(datagram)).await {
                 Ok(Ok(())) => {
                     self.traffic.sent = self.traffic.sent.saturating_add(1);
                     return;
                 }
-                Ok(Err(error)) => self.failed(&error),
-                Err(_late) => return,
+                Ok(Err(error)) => self.record_error(&error),
+                Err(_elapsed) => return,
             }
         }
     }
 
-    /// Waits for a datagram until `until`. Invalid datagrams and socket errors do not extend that time.
+    /// Waits for a datagram until `deadline`. Invalid datagrams and socket errors do not extend that time.
     pub(crate) async fn receive<'b>(
         &mut self,
         link: &impl DatagramLink,
         buffer: &'b mut [u8; MAX_DATAGRAM + 1],
-        until: Instant,
+        deadline: Instant,
     ) -> Option<&'b [u8]> {
-        const AFTER_ERROR: Duration = Duration::from_millis(10);
+        const ERROR_BACKOFF: Duration = Duration::from_millis(10);
         let len = loop {
-            if Instant::now() >= until {
+            if Instant::now() >= deadline {
                 return None;
             }
-            match timeout_at(until, link.receive(buffer)).await {
-                Err(_late) => return None,
+            match timeout_at(deadline, link.receive(buffer)).await {
+                Err(_elapsed) => return None,
                 Ok(Ok(received)) => {
                     self.traffic.received = self.traffic.received.saturating_add(1);
                     match received {
                         Some(len) => break len,
-                        None => self.dropped(Reject::Sender),
+                        None => self.record_drop(DropReason::Sender),
                     }
                 }
                 Ok(Err(error)) => {
-                    self.failed(&error);
-                    sleep_until(until.min(Instant::now() + AFTER_ERROR)).await;
+                    self.record_error(&error);
+                    sleep_until(deadline.min(Instant::now() + ERROR_BACKOFF)).await;
                 }
             }
         };

@@ -140,7 +140,7 @@ impl fmt::Display for Completion {
     }
 }
 
-/// When the system GUID of a [`Reported`] was read.
+/// When the system GUID of a [`ChassisReading`] was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuidReadTime {
     /// In the same read, before the power state.
@@ -153,11 +153,12 @@ pub enum GuidReadTime {
 
 /// A reading of the system GUID and the power state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME ChassisReading
 pub struct Reported {
     /// The system GUID as sent by the BMC.
     pub guid: SystemGuid,
     /// When the system GUID was read.
-    pub identity_seen: GuidReadTime,
+    pub guid_read_time: GuidReadTime,
     /// The power state in the chassis status.
     pub power: Power,
     /// The chassis status as sent by the BMC.
@@ -172,14 +173,14 @@ impl fmt::Display for Reported {
     /// The text gives the cipher suite, the GUID and when it was read, and the chassis status with any
     /// faults.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { guid, identity_seen, chassis, suite, .. } = self;
-        let seen = match identity_seen {
+        let Self { guid, guid_read_time, chassis, suite, .. } = self;
+        let guid_note = match guid_read_time {
             GuidReadTime::InThisRead => "",
             GuidReadTime::BeforeThePowerOff => " (read before the power-off)",
         };
-        write!(f, "{suite}, system GUID {guid}{seen}, chassis status {chassis}")?;
-        for (nth, fault) in chassis.faults().enumerate() {
-            write!(f, "{}{fault}", if nth == 0 { ": " } else { " and " })?;
+        write!(f, "{suite}, system GUID {guid}{guid_note}, chassis status {chassis}")?;
+        for (index, fault) in chassis.faults().enumerate() {
+            write!(f, "{}{fault}", if index == 0 { ": " } else { " and " })?;
         }
         Ok(())
     }
@@ -200,6 +201,7 @@ pub enum NotSent {
     NoEntropy,
     /// The session has no sequence numbers left, or too many requests were not answered.
     #[error("the session is no longer usable: open a new one")]
+    // RENAME SessionExhausted
     SessionSpent,
     /// The operating system refused to send the datagram.
     #[error("the operating system did not send it: {0}")]
@@ -249,8 +251,8 @@ impl fmt::Display for SendReport {
     /// Formats one line without secrets: the completion code and its meaning, or why there is none.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotSent(why) => why.fmt(f),
-            Self::MaybeSent(why) => why.fmt(f),
+            Self::NotSent(error) => error.fmt(f),
+            Self::MaybeSent(error) => error.fmt(f),
             Self::Answered(completion) => completion.fmt(f),
         }
     }
@@ -301,7 +303,7 @@ mod tests {
     fn a_reading_says_what_it_rests_on() {
         let reported = Reported {
             guid: SystemGuid([0xab; 16]),
-            identity_seen: GuidReadTime::BeforeThePowerOff,
+            guid_read_time: GuidReadTime::BeforeThePowerOff,
             power: Power::Off,
             chassis: ChassisStatus::from_bytes(&[0x20, 0x10, 0x40]).unwrap(),
             suite: CipherSuite::Seventeen,

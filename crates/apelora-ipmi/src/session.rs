@@ -6,9 +6,9 @@
 use zeroize::Zeroizing;
 
 use crate::cipher_suite::CipherSuite;
-use crate::frame::{self, RMCP_LEN, Reject, SECURED_IPMI};
+use crate::frame::{self, DropReason, RMCP_LEN, SECURED_IPMI};
 use crate::keys::{BLOCK, SessionKeys};
-use crate::lan::{Reply, Request};
+use crate::lan_messages::{Reply, Request};
 
 /// How far a sequence number may be ahead of the last accepted one.
 ///
@@ -46,8 +46,8 @@ pub(crate) struct Session {
     sidm: [u8; 4],
     /// The BMC's session id, in every packet from us.
     sidc: [u8; 4],
-    sent: u32,
-    seen: u32,
+    sent_seq: u32,
+    received_seq: u32,
     rq_seq: u8,
     unanswered: u8,
     pending: Option<Pending>,
@@ -55,7 +55,17 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) const fn new(suite: CipherSuite, keys: SessionKeys, sidm: [u8; 4], sidc: [u8; 4]) -> Self {
-        Self { suite, keys, sidm, sidc, sent: 0, seen: 0, rq_seq: 0, unanswered: 0, pending: None }
+        Self {
+            suite,
+            keys,
+            sidm,
+            sidc,
+            sent_seq: 0,
+            received_seq: 0,
+            rq_seq: 0,
+            unanswered: 0,
+            pending: None,
+        }
     }
 
     pub(crate) const fn suite(&self) -> CipherSuite {
@@ -63,12 +73,12 @@ impl Session {
     }
 
     /// The request that closes this session.
-    pub(crate) const fn close(&self) -> Request {
+    pub(crate) const fn close_request(&self) -> Request {
         Request::CloseSession { sidc: self.sidc }
     }
 
     /// Creates the packet for a request. An earlier request without an answer is abandoned.
-    pub(crate) fn ask(&mut self, request: Request, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
+    pub(crate) fn start_request(&mut self, request: Request, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
         if self.unanswered >= MAX_UNANSWERED && !matches!(request, Request::CloseSession { .. }) {
             return Err(Exhausted);
         }
@@ -84,7 +94,7 @@ impl Session {
     ///
     /// The packet has a new sequence number and initialisation vector, but the same request number. A
     /// power-off is never retransmitted, because BMCs do not detect duplicates.
-    pub(crate) fn repeat(&mut self, iv: [u8; BLOCK]) -> Result<Option<Vec<u8>>, Exhausted> {
+    pub(crate) fn retransmit(&mut self, iv: [u8; BLOCK]) -> Result<Option<Vec<u8>>, Exhausted> {
         match self.pending {
             None | Some(Pending { request: Request::PowerDown, .. }) => Ok(None),
             Some(pending) => self.seal(pending, iv).map(Some),
@@ -95,11 +105,11 @@ impl Session {
     /// datagram.
     ///
     /// A rejected datagram changes nothing.
-    pub(crate) fn receive(&mut self, datagram: &[u8]) -> Result<Reply, Reject> {
+    pub(crate) fn receive(&mut self, datagram: &[u8]) -> Result<Reply, DropReason> {
         let (sequence, message) = self.unseal(datagram)?;
-        let Pending { request, rq_seq } = self.pending.ok_or(Reject::NothingAsked)?;
+        let Pending { request, rq_seq } = self.pending.ok_or(DropReason::Unsolicited)?;
         let reply = request.decode(rq_seq, &message)?;
-        self.seen = sequence;
+        self.received_seq = sequence;
         self.pending = None;
         self.unanswered = 0;
         Ok(reply)
@@ -119,13 +129,13 @@ impl Session {
 
     /// Encrypts whole blocks and builds the packet.
     fn seal_padded(&mut self, mut plain: Vec<u8>, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
-        if self.sent >= LAST_SEQUENCE {
+        if self.sent_seq >= LAST_SEQUENCE {
             return Err(Exhausted);
         }
-        self.sent += 1;
+        self.sent_seq += 1;
         self.keys.encrypt(&iv, &mut plain);
         let payload = [&iv[..], &plain].concat();
-        let mut packet = frame::build(SECURED_IPMI, self.sidc, self.sent, &payload);
+        let mut packet = frame::build(SECURED_IPMI, self.sidc, self.sent_seq, &payload);
         packet.extend(trailer(payload.len()));
         let code = self.keys.sign(packet.get(RMCP_LEN..).unwrap_or(&[]));
         packet.extend(code.as_bytes());
@@ -135,40 +145,40 @@ impl Session {
     /// Verifies and decrypts a packet. Returns its sequence number and message.
     ///
     /// The authentication code is verified before decryption, so there is no padding oracle.
-    fn unseal(&self, datagram: &[u8]) -> Result<(u32, Zeroizing<Vec<u8>>), Reject> {
+    fn unseal(&self, datagram: &[u8]) -> Result<(u32, Zeroizing<Vec<u8>>), DropReason> {
         let framed = frame::parse(datagram)?;
         if framed.payload_type != SECURED_IPMI {
-            return Err(Reject::NotSecured);
+            return Err(DropReason::NotSecured);
         }
         if framed.session_id != self.sidm {
-            return Err(Reject::SessionId);
+            return Err(DropReason::SessionId);
         }
         let len = framed.payload_len;
         if len < 2 * BLOCK || len % BLOCK != 0 {
-            return Err(Reject::Lengths);
+            return Err(DropReason::Lengths);
         }
         let expected_trailer = trailer(len);
-        let (payload, rest) = framed.rest.split_at_checked(len).ok_or(Reject::Lengths)?;
+        let (payload, rest) = framed.rest.split_at_checked(len).ok_or(DropReason::Lengths)?;
         if rest.len() != expected_trailer.len() + self.suite.code_len() {
-            return Err(Reject::Lengths);
+            return Err(DropReason::Lengths);
         }
         let code_at = datagram.len().saturating_sub(self.suite.code_len());
-        let covered = datagram.get(RMCP_LEN..code_at).ok_or(Reject::Lengths)?;
-        let code = datagram.get(code_at..).ok_or(Reject::Lengths)?;
-        let (iv, encrypted) = payload.split_first_chunk::<BLOCK>().ok_or(Reject::Lengths)?;
-        if !self.keys.signed(covered, code) {
-            return Err(Reject::Code);
+        let covered = datagram.get(RMCP_LEN..code_at).ok_or(DropReason::Lengths)?;
+        let code = datagram.get(code_at..).ok_or(DropReason::Lengths)?;
+        let (iv, encrypted) = payload.split_first_chunk::<BLOCK>().ok_or(DropReason::Lengths)?;
+        if !self.keys.verify(covered, code) {
+            return Err(DropReason::Code);
         }
         if !rest.starts_with(&expected_trailer) {
-            return Err(Reject::Trailer);
+            return Err(DropReason::Trailer);
         }
-        let ahead = framed.sequence.checked_sub(self.seen);
+        let ahead = framed.sequence.checked_sub(self.received_seq);
         if !ahead.is_some_and(|ahead| (1..=WINDOW).contains(&ahead)) {
-            return Err(Reject::Sequence);
+            return Err(DropReason::Sequence);
         }
         let mut plain = Zeroizing::new(encrypted.to_vec());
         self.keys.decrypt(iv, &mut plain);
-        let message = unpadded_len(&plain).ok_or(Reject::Padding)?;
+        let message = unpadded_len(&plain).ok_or(DropReason::Padding)?;
         plain.truncate(message);
         Ok((framed.sequence, plain))
     }
@@ -200,25 +210,25 @@ fn unpadded_len(plain: &[u8]) -> Option<usize> {
 /// Helpers that let tests act as the BMC and compare session states.
 #[cfg(test)]
 mod probe {
-    use super::{BLOCK, Pending, Reject, Request, Session, Zeroizing};
+    use super::{BLOCK, DropReason, Pending, Request, Session, Zeroizing};
 
     impl Session {
         pub(crate) fn unseal_after(
             &self,
-            seen: u32,
+            received_seq: u32,
             datagram: &[u8],
-        ) -> Result<(u32, Zeroizing<Vec<u8>>), Reject> {
-            Self { seen, ..self.clone() }.unseal(datagram)
+        ) -> Result<(u32, Zeroizing<Vec<u8>>), DropReason> {
+            Self { received_seq, ..self.clone() }.unseal(datagram)
         }
 
         pub(crate) fn seal_as(
             &mut self,
             request: Request,
             rq_seq: u8,
-            sent: u32,
+            sent_seq: u32,
             iv: [u8; BLOCK],
         ) -> Vec<u8> {
-            self.sent = sent;
+            self.sent_seq = sent_seq;
             self.seal(Pending { request, rq_seq }, iv).unwrap()
         }
 
@@ -246,8 +256,9 @@ mod probe {
 
         /// Serialises the internal state, so that tests can check that a rejected packet left it unchanged.
         pub(crate) fn fingerprint(&self) -> String {
-            let Self { suite, sidm, sidc, sent, seen, rq_seq, unanswered, pending, keys: _ } = self;
-            format!("{suite} {sidm:?} {sidc:?} {sent} {seen} {rq_seq} {unanswered} {pending:?}")
+            let Self { suite, sidm, sidc, sent_seq, received_seq, rq_seq, unanswered, pending, keys: _ } =
+                self;
+            format!("{suite} {sidm:?} {sidc:?} {sent_seq} {received_seq} {rq_seq} {unanswered} {pending:?}")
         }
     }
 }

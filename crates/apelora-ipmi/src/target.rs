@@ -45,8 +45,8 @@ impl Default for Timers {
     }
 }
 
-/// Returns the `nth` delay, or the last one if `nth` is out of range.
-pub(crate) fn pause(pauses: &[Duration; 3], nth: usize) -> Duration {
-    let [.., last] = *pauses;
-    pauses.get(nth).copied().unwrap_or(last)
+/// Returns the `retry` delay, or the last one if `retry` is out of range.
+pub(crate) fn backoff_delay(delays: &[Duration; 3], retry: usize) -> Duration {
+    let [.., last] = *delays;
+    delays.get(retry).copied().unwrap_or(last)
 }

@@ -10,7 +10,7 @@ use crate::MaasError;
 /// Maximum length of each of the three parts of an API key. MAAS generates parts of 18, 18 and 32 characters.
 const MAX_PART_LEN: usize = 128;
 
-/// Minimum length of a key part that `is_repeated_in` searches for.
+/// Minimum length of a key part that `appears_in` searches for.
 const MIN_MATCH_LEN: usize = 8;
 
 /// An API key of MAAS: consumer key, token key and token secret, separated by colons.
@@ -31,7 +31,7 @@ impl ApiKey {
     }
 
     /// Whether `text` contains one of the key's parts.
-    pub(crate) fn is_repeated_in(&self, text: &str) -> bool {
+    pub(crate) fn appears_in(&self, text: &str) -> bool {
         self.parts().any(|part| part.len() >= MIN_MATCH_LEN && text.contains(part))
     }
 
@@ -97,8 +97,8 @@ mod tests {
     #[test]
     fn a_repeated_part_is_recognised() {
         let key = ApiKey::new(&"consumerkey:a:tokensecret".into()).unwrap();
-        assert!(key.is_repeated_in("Expected signature: &tokensecret"));
-        assert!(key.is_repeated_in("consumerkey"));
-        assert!(!key.is_repeated_in("a text"));
+        assert!(key.appears_in("Expected signature: &tokensecret"));
+        assert!(key.appears_in("consumerkey"));
+        assert!(!key.appears_in("a text"));
     }
 }

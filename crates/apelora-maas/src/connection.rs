@@ -64,9 +64,15 @@ impl MaasConnection {
     /// Reads a resource. Any status other than 200 is an error.
     ///
     /// Retries once on a new connection if the peer closed the idle one.
-    pub(crate) async fn get(&mut self, path: &str, at_most: usize, by: Instant) -> Result<Answer, MaasError> {
-        let build = || self.signer.request(Method::Get, path).map(|request| request.answer_at_most(at_most));
-        let answer = self.http.send(build, by).await?;
+    pub(crate) async fn get(
+        &mut self,
+        path: &str,
+        body_limit: usize,
+        deadline: Instant,
+    ) -> Result<Answer, MaasError> {
+        let build =
+            || self.signer.request(Method::Get, path).map(|request| request.answer_at_most(body_limit));
+        let answer = self.http.send(build, deadline).await?;
         match answer.status {
             200 => Ok(answer),
             // Ignore the body: MAAS may reveal the correct token secret in it.
@@ -88,7 +94,7 @@ impl MaasConnection {
 
     /// Makes a text from MAAS safe to store: one line of limited length, without the API key.
     pub(crate) fn quote(&self, text: &str) -> String {
-        if self.signer.key.is_repeated_in(text) {
+        if self.signer.key.appears_in(text) {
             return "(left out: it repeats the API key)".to_owned();
         }
         one_line(text, MAX_QUOTE_LEN)
@@ -96,7 +102,7 @@ impl MaasConnection {
 
     /// Stops using the current connection, but keeps it open so that MAAS can finish an unanswered power-off.
     /// The next request opens a new connection.
-    pub(crate) fn set_aside(&mut self) {
+    pub(crate) fn park_unanswered(&mut self) {
         self.unanswered.extend(self.http.detach());
     }
 }

@@ -54,7 +54,7 @@ pub enum Power {
 
 /// The answer to `GET version/`.
 #[derive(Deserialize)]
-struct Version {
+struct VersionBody {
     version: String,
 }
 
@@ -66,10 +66,10 @@ struct PowerStateBody {
 
 /// A conversation with a MAAS about one machine.
 ///
-/// All deadlines (`by`) are absolute. They cover the whole call, including a new connection.
+/// All deadlines are absolute. They cover the whole call, including a new connection.
 pub struct Conversation {
-    link: MaasConnection,
-    machine: String,
+    connection: MaasConnection,
+    machine_path: String,
     version: String,
     user: User,
     /// Whether the machine's identity was read since the last power-off. Each power-off requires a new read.
@@ -82,25 +82,29 @@ impl Conversation {
     /// # Errors
     /// Fails if MAAS cannot be reached or the API key is not valid; see [`MaasError`] for all cases. This
     /// function never changes the power state.
-    pub async fn open(target: &Target, key: &SecretString, by: Instant) -> Result<Self, MaasError> {
+    pub async fn open(target: &Target, key: &SecretString, deadline: Instant) -> Result<Self, MaasError> {
         let key = ApiKey::new(key)?;
         let trust = target.ca_file.clone().map_or(Trust::SystemRoots, Trust::OnlyFile);
         let endpoint = target.endpoint.clone();
         let peer = Peer { dial: Arc::new(Network), endpoint, trust, identity: None, limits: LIMITS };
-        let mut link = MaasConnection::new(peer, key);
+        let mut connection = MaasConnection::new(peer, key);
         // The version endpoint needs no credentials.
-        let answer =
-            link.get(&format!("{API}/version/"), SMALL_BODY_LIMIT, by).await.map_err(|why| match why {
-                MaasError::Http(_) | MaasError::Redirect(_) | MaasError::Status { status: 500.., .. } => why,
+        let answer = connection.get(&format!("{API}/version/"), SMALL_BODY_LIMIT, deadline).await.map_err(
+            |error| match error {
+                MaasError::Http(_) | MaasError::Redirect(_) | MaasError::Status { status: 500.., .. } => {
+                    error
+                }
                 _ => MaasError::NotMaas,
-            })?;
-        let Version { version } = json(&answer.body, "its version").map_err(|_| MaasError::NotMaas)?;
-        link.signer.set_clock(&answer)?;
-        let answer = link.get(&format!("{API}/users/?op=whoami"), SMALL_BODY_LIMIT, by).await?;
-        let user = json(&answer.body, "the user of the API key")?;
-        let version = link.quote(&version);
-        let machine = format!("{API}/machines/{}/", target.system);
-        Ok(Self { link, machine, version, user, identified: false })
+            },
+        )?;
+        let VersionBody { version } =
+            parse_json(&answer.body, "its version").map_err(|_| MaasError::NotMaas)?;
+        connection.signer.set_clock(&answer)?;
+        let answer = connection.get(&format!("{API}/users/?op=whoami"), SMALL_BODY_LIMIT, deadline).await?;
+        let user = parse_json(&answer.body, "the user of the API key")?;
+        let version = connection.quote(&version);
+        let machine_path = format!("{API}/machines/{}/", target.system);
+        Ok(Self { connection, machine_path, version, user, identified: false })
     }
 
     /// The version of MAAS.
@@ -112,33 +116,35 @@ impl Conversation {
     /// The certificate of MAAS in DER form.
     #[must_use]
     pub fn certificate(&self) -> Option<&[u8]> {
-        self.link.http.certificate()
+        self.connection.http.certificate()
     }
 
     /// Reads the machine's hardware UUID, and checks that this API key could switch the machine off through
     /// MAAS.
     ///
     /// The UUID comes from the machine's last commissioning, not from its BMC.
-    pub async fn identity(&mut self, by: Instant) -> Result<Option<String>, MaasError> {
+    pub async fn identity(&mut self, deadline: Instant) -> Result<Option<String>, MaasError> {
         self.identified = false;
-        let answer = self.link.get(&self.machine, LIMITS.body, by).await?;
-        let asked = self.machine.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-        let uuid = json::<Machine>(&answer.body, "the machine")?.check(asked, &self.user)?;
+        let answer = self.connection.get(&self.machine_path, LIMITS.body, deadline).await?;
+        let system_id = self.machine_path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        let uuid = parse_json::<Machine>(&answer.body, "the machine")?.check(system_id, &self.user)?;
         self.identified = true;
-        Ok(uuid.map(|uuid| self.link.quote(&uuid)))
+        Ok(uuid.map(|uuid| self.connection.quote(&uuid)))
     }
 
     /// Makes MAAS query the BMC. Returns the power state, and the raw string that MAAS reported.
-    pub async fn power(&mut self, by: Instant) -> Result<(Power, String), MaasError> {
-        let answer =
-            self.link.get(&format!("{}?op=query_power_state", self.machine), SMALL_BODY_LIMIT, by).await?;
-        let PowerStateBody { state } = json(&answer.body, "the power state")?;
+    pub async fn power(&mut self, deadline: Instant) -> Result<(Power, String), MaasError> {
+        let answer = self
+            .connection
+            .get(&format!("{}?op=query_power_state", self.machine_path), SMALL_BODY_LIMIT, deadline)
+            .await?;
+        let PowerStateBody { state } = parse_json(&answer.body, "the power state")?;
         let power = match state.as_str() {
             "on" => Power::On,
             "off" => Power::Off,
             _ => Power::Unknown,
         };
-        Ok((power, self.link.quote(&state)))
+        Ok((power, self.connection.quote(&state)))
     }
 
     /// Asks MAAS to switch the machine off immediately. Sends at most one POST.
@@ -151,55 +157,60 @@ impl Conversation {
         &mut self,
         record: Uuid,
         may_start: &mut (dyn FnMut() -> bool + Send),
-        by: Instant,
+        deadline: Instant,
     ) -> SendReport {
         if !std::mem::take(&mut self.identified) {
             return SendReport::NotSent(NotSent::NotRead);
         }
         // The peer may close an idle connection just as it is reused. Retry only in that case, and only if it
         // is certain that the first attempt sent nothing.
-        let mut kept = true;
+        let mut may_retry = true;
         loop {
-            match self.link.http.ready(by).await {
-                Ok(was_kept) => kept &= was_kept,
-                Err(why) => return SendReport::NotSent(MaasError::Http(why).into()),
+            match self.connection.http.ready(deadline).await {
+                Ok(reused) => may_retry &= reused,
+                Err(error) => return SendReport::NotSent(MaasError::Http(error).into()),
             }
-            let request =
-                match self.link.signer.request(Method::Post, &format!("{}?op=power_off", self.machine)) {
-                    Ok(request) => request
-                        .header(header::CONTENT_TYPE, HeaderValue::from_static(FORM))
-                        .body(format!("stop_mode=hard&comment=Apelora+{record}")),
-                    Err(why) => return SendReport::NotSent(why.into()),
-                };
+            let request = match self
+                .connection
+                .signer
+                .request(Method::Post, &format!("{}?op=power_off", self.machine_path))
+            {
+                Ok(request) => request
+                    .header(header::CONTENT_TYPE, HeaderValue::from_static(FORM))
+                    .body(format!("stop_mode=hard&comment=Apelora+{record}")),
+                Err(error) => return SendReport::NotSent(error.into()),
+            };
             if !may_start() {
                 return SendReport::NotSent(NotSent::Withdrawn);
             }
-            match self.link.http.send_now(request, by).await {
-                Ok(answer) => return SendReport::MaybeSent(PowerOffAnswer::of(&answer, &self.link)),
-                Err(why) if why.may_have_been_sent() => {
-                    self.link.set_aside();
-                    return SendReport::MaybeSent(PowerOffAnswer::incomplete(why));
+            match self.connection.http.send_now(request, deadline).await {
+                Ok(answer) => {
+                    return SendReport::MaybeSent(PowerOffAnswer::from_answer(&answer, &self.connection));
                 }
-                Err(why) if !kept => return SendReport::NotSent(MaasError::Http(why).into()),
-                Err(_) => kept = false,
+                Err(error) if error.may_have_been_sent() => {
+                    self.connection.park_unanswered();
+                    return SendReport::MaybeSent(PowerOffAnswer::incomplete(error));
+                }
+                Err(error) if !may_retry => return SendReport::NotSent(MaasError::Http(error).into()),
+                Err(_) => may_retry = false,
             }
         }
     }
 
-    /// Ends the conversation and closes the connection cleanly before the deadline `by`.
-    pub async fn close(self, by: Instant) {
-        self.link.http.close(by).await;
+    /// Ends the conversation and closes the connection cleanly before `deadline`.
+    pub async fn close(self, deadline: Instant) {
+        self.connection.http.close(deadline).await;
     }
 }
 
 impl std::fmt::Debug for Conversation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Conversation").field("machine", &self.machine).finish_non_exhaustive()
+        f.debug_struct("Conversation").field("machine", &self.machine_path).finish_non_exhaustive()
     }
 }
 
-fn json<T: DeserializeOwned>(body: &[u8], what: &'static str) -> Result<T, MaasError> {
+fn parse_json<T: DeserializeOwned>(body: &[u8], subject: &'static str) -> Result<T, MaasError> {
     // A derived `Deserialize` would also accept an array of field values.
     let is_list = body.trim_ascii_start().starts_with(b"[");
-    serde_json::from_slice(body).ok().filter(|_| !is_list).ok_or(MaasError::BadJson(what))
+    serde_json::from_slice(body).ok().filter(|_| !is_list).ok_or(MaasError::BadJson(subject))
 }

@@ -8,7 +8,7 @@ use crate::Unusable;
 #[derive(Debug, thiserror::Error)]
 pub enum MaasError {
     /// There is no complete answer: MAAS was unreachable, the TLS handshake failed, or a limit was exceeded.
-    #[error("MAAS: {why}{}", hint(.0), why = .0)]
+    #[error("MAAS: {error}{}", hint(.0), error = .0)]
     Http(#[from] HttpError),
     /// The API key is malformed.
     #[error(
@@ -80,8 +80,8 @@ impl MaasError {
 }
 
 /// Returns a troubleshooting hint for a request that got no answer.
-fn hint(why: &HttpError) -> &'static str {
-    match why {
+fn hint(error: &HttpError) -> &'static str {
+    match error {
         HttpError::Deadline { sent: true, .. } => {
             "; MAAS, its rack controller or the BMC is too slow for switching the server off through MAAS"
         }

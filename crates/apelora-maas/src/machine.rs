@@ -67,10 +67,10 @@ pub enum Unusable {
 }
 
 impl Machine {
-    /// Checks that the machine has the id `asked` and that `user` may switch it off. Returns its hardware
+    /// Checks that the machine has the id `system_id` and that `user` may switch it off. Returns its hardware
     /// UUID.
-    pub(crate) fn check(self, asked: &str, user: &User) -> Result<Option<String>, MaasError> {
-        if self.system_id != asked {
+    pub(crate) fn check(self, system_id: &str, user: &User) -> Result<Option<String>, MaasError> {
+        if self.system_id != system_id {
             return Err(MaasError::OtherMachine);
         }
         if self.node_type != MACHINE || self.is_dpu {
@@ -127,7 +127,7 @@ mod tests {
             let machine: Machine = serde_json::from_value(recorded["body"].clone()).unwrap();
             match (machine.check(id, &user), expected) {
                 (Ok(uuid), Ok(expected)) => assert_eq!(uuid.as_deref(), Some(expected)),
-                (Err(why), Err(part)) => assert!(why.to_string().contains(part), "{why}"),
+                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
                 other => panic!("{id}: {other:?}"),
             }
         }

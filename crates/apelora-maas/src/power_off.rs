@@ -55,23 +55,23 @@ pub enum PowerOffAnswer {
 }
 
 impl PowerOffAnswer {
-    pub(crate) fn of(answer: &Answer, link: &MaasConnection) -> Self {
+    pub(crate) fn from_answer(answer: &Answer, connection: &MaasConnection) -> Self {
         match answer.status {
             200 if answer.body.trim_ascii() == b"null" => Self::Nothing,
             200 => Self::Accepted,
-            status => Self::of_status(status, link.message(&answer.body)),
+            status => Self::from_status(status, connection.message(&answer.body)),
         }
     }
 
     /// Classifies an answer whose body is not complete. Its status may still have arrived.
-    pub(crate) fn incomplete(why: HttpError) -> Self {
-        match why.status() {
-            None | Some(200) => Self::None(why),
-            Some(status) => Self::of_status(status, None),
+    pub(crate) fn incomplete(error: HttpError) -> Self {
+        match error.status() {
+            None | Some(200) => Self::None(error),
+            Some(status) => Self::from_status(status, None),
         }
     }
 
-    fn of_status(status: u16, message: Option<String>) -> Self {
+    fn from_status(status: u16, message: Option<String>) -> Self {
         match status {
             // The text of a 401 may contain the token secret.
             401 | 403 => Self::Denied(status),
@@ -84,7 +84,7 @@ impl PowerOffAnswer {
 impl fmt::Display for SendReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotSent(why) => why.fmt(f),
+            Self::NotSent(error) => error.fmt(f),
             Self::MaybeSent(answer) => match answer {
                 PowerOffAnswer::Accepted => f.write_str("MAAS took the order"),
                 PowerOffAnswer::Nothing => f.write_str("MAAS answered that it did nothing"),
@@ -97,7 +97,7 @@ impl fmt::Display for SendReport {
                 PowerOffAnswer::Failed { status, message } => {
                     write!(f, "MAAS answers with HTTP {status}{}", in_brackets(message))
                 }
-                PowerOffAnswer::None(why) => write!(f, "MAAS did not answer: {why}"),
+                PowerOffAnswer::None(error) => write!(f, "MAAS did not answer: {error}"),
             },
         }
     }

@@ -39,19 +39,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
         system: SystemChoice::Path(SystemPath::parse(system)?),
     };
 
-    let by = began + Duration::from_secs(60);
-    let mut conversation = Conversation::open(&target, &password, by).await?;
+    let deadline = began + Duration::from_secs(60);
+    let mut conversation = Conversation::open(&target, &password, deadline).await?;
     let opened = began.elapsed();
-    let mut seen = read(&mut conversation, uuid, by).await?;
+    let mut reading = read(&mut conversation, uuid, deadline).await?;
     let first_read = began.elapsed();
     let mut first_off = None;
     if action != "status" {
-        if !conversation.force_off(&seen, &mut || true, by).await.may_have_been_sent() {
+        if !conversation.force_off(&reading, &mut || true, deadline).await.may_have_been_sent() {
             return Err("nothing was sent".into());
         }
         loop {
-            seen = read(&mut conversation, uuid, by).await?;
-            if seen.power == PowerState::Off {
+            reading = read(&mut conversation, uuid, deadline).await?;
+            if reading.power == PowerState::Off {
                 break;
             }
             sleep(Duration::from_millis(250)).await;
@@ -61,8 +61,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut confirmed = None;
     if action == "off-confirmed" {
         sleep(Duration::from_secs(1)).await;
-        seen = read(&mut conversation, uuid, by).await?;
-        confirmed = (seen.power == PowerState::Off).then(|| began.elapsed());
+        reading = read(&mut conversation, uuid, deadline).await?;
+        confirmed = (reading.power == PowerState::Off).then(|| began.elapsed());
     }
     let traffic = conversation.traffic();
     let millis = |time: Option<Duration>| {
@@ -70,7 +70,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     println!(
         r#"{{"power":"{}","opened_ms":{},"first_read_ms":{},"first_off_ms":{},"confirmed_ms":{},"requests":{},"connections":{},"peak_kib":{}}}"#,
-        seen.power_state,
+        reading.power_state,
         millis(Some(opened)),
         millis(Some(first_read)),
         millis(first_off),
@@ -82,8 +82,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn read(conversation: &mut Conversation, uuid: &str, by: Instant) -> Result<Reported, Box<dyn Error>> {
-    let reported = conversation.read(by).await?;
+async fn read(
+    conversation: &mut Conversation,
+    uuid: &str,
+    deadline: Instant,
+) -> Result<Reported, Box<dyn Error>> {
+    let reported = conversation.read(deadline).await?;
     match reported.uuid.text() {
         Some(text) if text.eq_ignore_ascii_case(uuid) => Ok(reported),
         _ => Err("another server".into()),

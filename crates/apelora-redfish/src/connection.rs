@@ -17,24 +17,28 @@ pub(crate) struct BmcConnection {
     pub(crate) http: PersistentConnection,
     authorization: HeaderValue,
     /// Whether this BMC uses paths with a trailing slash, as learnt from a redirect.
-    slash: bool,
+    trailing_slash: bool,
 }
 
 impl BmcConnection {
     pub(crate) fn new(peer: Peer, authorization: HeaderValue) -> Self {
         // The connection must be sticky. Otherwise, after a DNS or address change, a command could reach a
         // BMC whose identity was never checked.
-        Self { http: PersistentConnection::sticky(peer, has_own_key), authorization, slash: false }
+        Self {
+            http: PersistentConnection::sticky(peer, reject_factory_key),
+            authorization,
+            trailing_slash: false,
+        }
     }
 
     /// Reads a resource and returns the body of a 200 answer.
     ///
     /// One redirect is followed if it only adds or removes the trailing slash.
-    pub(crate) async fn read(&mut self, path: &str, by: Instant) -> Result<Bytes, RedfishError> {
-        let mut answer = self.get(path, by).await?;
+    pub(crate) async fn read(&mut self, path: &str, deadline: Instant) -> Result<Bytes, RedfishError> {
+        let mut answer = self.get(path, deadline).await?;
         if is_redirect(answer.status) && self.toggles_slash(path, &answer) {
-            self.slash = !self.slash;
-            answer = self.get(path, by).await?;
+            self.trailing_slash = !self.trailing_slash;
+            answer = self.get(path, deadline).await?;
         }
         match answer.status {
             200 => Ok(answer.body),
@@ -54,24 +58,24 @@ impl BmcConnection {
     }
 
     /// Sanitises text from the BMC for logging and storage.
-    pub(crate) fn quote(&self, said: &str) -> String {
-        sanitise::quote(said, &self.authorization)
+    pub(crate) fn quote(&self, text: &str) -> String {
+        sanitise::quote(text, &self.authorization)
     }
 
     /// Whether a redirect only adds or removes the trailing slash, with the same origin and path.
     fn toggles_slash(&self, path: &str, answer: &Answer) -> bool {
         let location = answer.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
-        let Some(to) = location.and_then(|text| text.parse::<Uri>().ok()) else { return false };
-        let same_origin = to.authority().is_none() || self.http.peer().endpoint.is_origin_of(&to);
-        same_origin && to.query().is_none() && to.path() == with_slash(path, !self.slash)
+        let Some(uri) = location.and_then(|text| text.parse::<Uri>().ok()) else { return false };
+        let same_origin = uri.authority().is_none() || self.http.peer().endpoint.is_origin_of(&uri);
+        same_origin && uri.query().is_none() && uri.path() == with_slash(path, !self.trailing_slash)
     }
 
     /// Sends a GET. Retries once on a new connection if the peer closed the idle one.
     ///
     /// BMCs close idle connections without notice.
-    async fn get(&mut self, path: &str, by: Instant) -> Result<Answer, HttpError> {
-        let request = self.request(Method::Get, &with_slash(path, self.slash));
-        self.http.send(|| Ok(request.clone()), by).await
+    async fn get(&mut self, path: &str, deadline: Instant) -> Result<Answer, HttpError> {
+        let request = self.request(Method::Get, &with_slash(path, self.trailing_slash));
+        self.http.send(|| Ok(request.clone()), deadline).await
     }
 
     /// Creates a request with all Redfish headers.
@@ -86,17 +90,17 @@ impl BmcConnection {
 }
 
 /// Checks that the certificate's key is not a factory key that many devices share.
-pub(crate) fn has_own_key(leaf: Option<&[u8]>) -> Result<(), HttpError> {
+pub(crate) fn reject_factory_key(leaf: Option<&[u8]>) -> Result<(), HttpError> {
     let key = leaf.and_then(|leaf| CertificateSummary::of(leaf).key_sha256);
     let Some(key) = key else {
         return Err(HttpError::Tls(TlsRefusal::Unusable("the certificate has no readable key".to_owned())));
     };
-    factory_key::owner(&key)
-        .map_or(Ok(()), |owner| Err(HttpError::Tls(TlsRefusal::SharedKey(owner.to_owned()))))
+    factory_key::origin(&key)
+        .map_or(Ok(()), |origin| Err(HttpError::Tls(TlsRefusal::SharedKey(origin.to_owned()))))
 }
 
-fn with_slash(path: &str, slash: bool) -> String {
-    if slash { format!("{path}/") } else { path.to_owned() }
+fn with_slash(path: &str, trailing_slash: bool) -> String {
+    if trailing_slash { format!("{path}/") } else { path.to_owned() }
 }
 
 fn is_redirect(status: u16) -> bool {

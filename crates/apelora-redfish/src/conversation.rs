@@ -10,7 +10,7 @@ use secrecy::SecretString;
 use tokio::time::Instant;
 
 use crate::connection::BmcConnection;
-use crate::resource::{ReadingId, computer_system};
+use crate::resource::{ReadingId, parse_system};
 use crate::{
     NotSent, PowerState, RedfishError, Reported, ResetAnswer, SendReport, SystemChoice, SystemPath, Target,
     credentials, discovery, vendor,
@@ -21,7 +21,7 @@ pub(crate) const LIMITS: ConnectionLimits =
     ConnectionLimits { connect: Duration::from_secs(5), head: 64 << 10, body: 1 << 20 };
 
 /// Maximum size of the answer to a reset, in bytes. That answer is empty or contains one error object.
-const RESET_ANSWER: usize = 64 << 10;
+const RESET_ANSWER_LIMIT: usize = 64 << 10;
 
 /// The body of the only command that is ever sent.
 ///
@@ -30,14 +30,14 @@ const FORCE_OFF: &str = r#"{"ResetType":"ForceOff"}"#;
 
 /// A conversation with a BMC about one system.
 ///
-/// All deadlines (`by`) are absolute. They cover the whole call, including a new connection.
+/// All deadlines are absolute. They cover the whole call, including a new connection.
 pub struct Conversation {
-    link: BmcConnection,
+    connection: BmcConnection,
     system: SystemPath,
     /// The id of the latest successful reading. Its `count` is 0 before the first one.
     last_reading: ReadingId,
     /// Whether `last_reading` still allows a power-off. A power-off or a failed read clears this flag.
-    fresh: bool,
+    has_fresh_reading: bool,
     may_have_sent: bool,
     vendor: Option<&'static str>,
 }
@@ -51,32 +51,43 @@ impl Conversation {
     /// # Errors
     /// Returns a [`RedfishError`] if any of those steps fails. This function never sends a command that
     /// changes the power state.
-    pub async fn open(target: &Target, password: &SecretString, by: Instant) -> Result<Self, RedfishError> {
-        Self::open_through(Arc::new(Network), target, password, by).await
+    pub async fn open(
+        target: &Target,
+        password: &SecretString,
+        deadline: Instant,
+    ) -> Result<Self, RedfishError> {
+        Self::open_with(Arc::new(Network), target, password, deadline).await
     }
 
     /// Like [`open`](Self::open), but opens its streams through `dial`. TLS verification still applies.
     ///
     /// # Errors
     /// Fails in the same cases as [`open`](Self::open).
-    pub async fn open_through(
+    pub async fn open_with(
         dial: Arc<dyn Dial>,
         target: &Target,
         password: &SecretString,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Self, RedfishError> {
-        static NUMBER: AtomicU64 = AtomicU64::new(1);
+        static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         let authorization = credentials::basic(&target.user, password)?;
         let (endpoint, trust) = (target.endpoint.clone(), target.trust.clone());
-        let mut link =
+        let mut connection =
             BmcConnection::new(Peer { dial, endpoint, trust, identity: None, limits: LIMITS }, authorization);
-        link.http.ready(by).await?;
+        connection.http.ready(deadline).await?;
         let system = match &target.system {
             SystemChoice::Path(path) => path.clone(),
-            SystemChoice::Carrying(uuid) => discovery::find(&mut link, *uuid, by).await?,
+            SystemChoice::Carrying(uuid) => discovery::find(&mut connection, *uuid, deadline).await?,
         };
-        let last_reading = ReadingId { conversation: NUMBER.fetch_add(1, Ordering::Relaxed), count: 0 };
-        Ok(Self { link, system, last_reading, fresh: false, may_have_sent: false, vendor: None })
+        let last_reading = ReadingId { conversation: NEXT_ID.fetch_add(1, Ordering::Relaxed), count: 0 };
+        Ok(Self {
+            connection,
+            system,
+            last_reading,
+            has_fresh_reading: false,
+            may_have_sent: false,
+            vendor: None,
+        })
     }
 
     /// The path of the system.
@@ -88,7 +99,7 @@ impl Conversation {
     /// The BMC's certificate in DER form. It is the same for the whole conversation.
     #[must_use]
     pub fn certificate(&self) -> Option<&[u8]> {
-        self.link.http.certificate()
+        self.connection.http.certificate()
     }
 
     /// The system's vendor, if the first reading named a known one. It is only informational.
@@ -109,7 +120,7 @@ impl Conversation {
     /// The traffic so far.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
-        self.link.http.traffic()
+        self.connection.http.traffic()
     }
 
     /// Reads identity and power state with one request.
@@ -117,18 +128,18 @@ impl Conversation {
     /// # Errors
     /// Fails if the BMC cannot be reached, refuses the request or sends an invalid answer.
     /// [`is_transient`](RedfishError::is_transient) says whether a retry makes sense.
-    pub async fn read(&mut self, by: Instant) -> Result<Reported, RedfishError> {
-        self.fresh = false;
-        let body = self.link.read(self.system.as_str(), by).await?;
-        let system = computer_system(&body, &self.system)?;
+    pub async fn read(&mut self, deadline: Instant) -> Result<Reported, RedfishError> {
+        self.has_fresh_reading = false;
+        let body = self.connection.read(self.system.as_str(), deadline).await?;
+        let system = parse_system(&body, &self.system)?;
         self.last_reading.count += 1;
         if self.last_reading.count == 1 {
-            self.vendor = vendor::of(&body);
+            self.vendor = vendor::detect(&body);
         }
-        self.fresh = true;
+        self.has_fresh_reading = true;
         Ok(Reported {
             reading: self.last_reading,
-            power_state: self.link.quote(&system.power_state),
+            power_state: self.connection.quote(&system.power_state),
             ..system
         })
     }
@@ -146,51 +157,53 @@ impl Conversation {
         &mut self,
         latest: &Reported,
         may_start: &mut (dyn FnMut() -> bool + Send),
-        by: Instant,
+        deadline: Instant,
     ) -> SendReport {
-        let target = match self.usable(latest) {
+        let target = match self.consume_reading(latest) {
             Ok(target) => target,
-            Err(why) => return SendReport::NotSent(why),
+            Err(error) => return SendReport::NotSent(error),
         };
         // The peer may close an idle connection just as it is reused. Retry only in that case, and only if it
         // is certain that the first attempt sent nothing.
-        let mut kept = true;
+        let mut may_retry = true;
         loop {
-            match self.link.http.ready(by).await {
-                Ok(was_kept) => kept &= was_kept,
-                Err(why) => return SendReport::NotSent(NotSent::Http(why)),
+            match self.connection.http.ready(deadline).await {
+                Ok(reused) => may_retry &= reused,
+                Err(error) => return SendReport::NotSent(NotSent::Http(error)),
             }
             if !may_start() {
                 return SendReport::NotSent(NotSent::Withdrawn);
             }
             let request = self
-                .link
+                .connection
                 .request(Method::Post, &target)
                 .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
                 .body(FORCE_OFF)
-                .answer_at_most(RESET_ANSWER);
-            let before = self.may_have_sent;
+                .answer_at_most(RESET_ANSWER_LIMIT);
+            let sent_before = self.may_have_sent;
             self.may_have_sent = true;
-            match self.link.http.send_now(request, by).await {
+            match self.connection.http.send_now(request, deadline).await {
                 Ok(answer) => {
-                    let message = self.link.message(&answer.body);
-                    return SendReport::MaybeSent(of_status(answer.status, message));
+                    let message = self.connection.message(&answer.body);
+                    return SendReport::MaybeSent(classify_status(answer.status, message));
                 }
-                Err(why) if why.may_have_been_sent() => return SendReport::MaybeSent(without_body(why)),
-                Err(why) => {
-                    self.may_have_sent = before;
-                    if !kept {
-                        return SendReport::NotSent(NotSent::Http(why));
+                Err(error) if error.may_have_been_sent() => {
+                    return SendReport::MaybeSent(classify_incomplete(error));
+                }
+                Err(error) => {
+                    self.may_have_sent = sent_before;
+                    if !may_retry {
+                        return SendReport::NotSent(NotSent::Http(error));
                     }
-                    kept = false;
+                    may_retry = false;
                 }
             }
         }
     }
 
     /// Consumes the reading, and returns the URI of the reset action if a power-off is allowed.
-    fn usable(&mut self, latest: &Reported) -> Result<String, NotSent> {
-        if !std::mem::take(&mut self.fresh) || latest.reading != self.last_reading {
+    fn consume_reading(&mut self, latest: &Reported) -> Result<String, NotSent> {
+        if !std::mem::take(&mut self.has_fresh_reading) || latest.reading != self.last_reading {
             return Err(NotSent::NotFresh);
         }
         if latest.power == PowerState::Unknown {
@@ -199,9 +212,9 @@ impl Conversation {
         latest.reset.clone().map_err(NotSent::NoReset)
     }
 
-    /// Ends the conversation and closes the connection cleanly before the deadline `by`.
-    pub async fn close(self, by: Instant) {
-        self.link.http.close(by).await;
+    /// Ends the conversation and closes the connection cleanly before `deadline`.
+    pub async fn close(self, deadline: Instant) {
+        self.connection.http.close(deadline).await;
     }
 }
 
@@ -213,14 +226,14 @@ impl std::fmt::Debug for Conversation {
 }
 
 /// Classifies an answer whose body could not be read. Its status may still have arrived.
-fn without_body(why: HttpError) -> ResetAnswer {
-    match why.status() {
-        Some(status) => of_status(status, None),
-        None => ResetAnswer::None(why),
+fn classify_incomplete(error: HttpError) -> ResetAnswer {
+    match error.status() {
+        Some(status) => classify_status(status, None),
+        None => ResetAnswer::None(error),
     }
 }
 
-fn of_status(status: u16, message: Option<String>) -> ResetAnswer {
+fn classify_status(status: u16, message: Option<String>) -> ResetAnswer {
     match status {
         200..=299 => ResetAnswer::Accepted { status },
         300..=399 => ResetAnswer::Redirected { status },

@@ -29,8 +29,8 @@ pub(crate) fn basic(user: &str, password: &SecretString) -> Result<HeaderValue, 
     pair.push(b':');
     pair.extend_from_slice(password.as_bytes());
 
-    let room = base64::encoded_len(pair.len(), true).ok_or(RedfishError::Password)?;
-    let mut value = Zeroizing::new(vec![0; SCHEME.len() + room]);
+    let encoded_len = base64::encoded_len(pair.len(), true).ok_or(RedfishError::Password)?;
+    let mut value = Zeroizing::new(vec![0; SCHEME.len() + encoded_len]);
     let (scheme, encoded) = value.split_at_mut(SCHEME.len());
     scheme.copy_from_slice(SCHEME.as_bytes());
     STANDARD.encode_slice(pair.as_slice(), encoded).map_err(|_| RedfishError::Password)?;
@@ -48,32 +48,32 @@ const MIN_MATCH_LEN: usize = 8;
 ///
 /// It finds them as plain text, in base64 and in hexadecimal digits. Only letters and digits are compared,
 /// case-insensitively, so escapes and line breaks make no difference.
-pub(crate) fn is_repeated_in(text: &str, authorization: &HeaderValue) -> bool {
+pub(crate) fn appear_in(text: &str, authorization: &HeaderValue) -> bool {
     let encoded = authorization.as_bytes().get(SCHEME.len()..).unwrap_or_default();
     let pair = Zeroizing::new(STANDARD.decode(encoded).unwrap_or_default());
     // Search only for the password, because any answer may legitimately contain the user name.
     let password = pair.splitn(2, |byte| *byte == b':').nth(1).unwrap_or_default();
-    let alone = Zeroizing::new(STANDARD.encode(password));
-    let digits = Zeroizing::new(
-        password.iter().flat_map(|byte| [byte >> 4, byte & 0xf]).map(digit).collect::<Vec<_>>(),
+    let password_base64 = Zeroizing::new(STANDARD.encode(password));
+    let password_hex = Zeroizing::new(
+        password.iter().flat_map(|byte| [byte >> 4, byte & 0xf]).map(hex_digit).collect::<Vec<_>>(),
     );
 
-    let text = comparable(text.as_bytes());
-    [password, encoded, alone.as_bytes(), &digits].into_iter().any(|form| {
-        let form = comparable(form);
+    let text = normalise(text.as_bytes());
+    [password, encoded, password_base64.as_bytes(), &password_hex].into_iter().any(|form| {
+        let form = normalise(form);
         let length = form.len().min(MIN_MATCH_LEN);
         // A password without letters or digits cannot be searched for, so assume that every text contains it.
         length == 0 || form.windows(length).any(|part| text.windows(length).any(|found| found == part))
     })
 }
 
-fn comparable(text: &[u8]) -> Zeroizing<Vec<u8>> {
-    let kept = text.iter().filter(|byte| byte.is_ascii_alphanumeric() || !byte.is_ascii());
-    Zeroizing::new(kept.map(u8::to_ascii_lowercase).collect())
+fn normalise(text: &[u8]) -> Zeroizing<Vec<u8>> {
+    let significant = text.iter().filter(|byte| byte.is_ascii_alphanumeric() || !byte.is_ascii());
+    Zeroizing::new(significant.map(u8::to_ascii_lowercase).collect())
 }
 
 /// Converts a number to a hexadecimal digit.
-fn digit(value: u8) -> u8 {
+fn hex_digit(value: u8) -> u8 {
     if value < 10 { b'0' + value } else { b'a' + value - 10 }
 }
 

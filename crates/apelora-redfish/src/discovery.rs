@@ -4,35 +4,35 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::connection::BmcConnection;
-use crate::resource::{computer_system, systems};
+use crate::resource::{parse_system, parse_system_paths};
 use crate::system_path::SYSTEMS;
 use crate::{RedfishError, SystemPath};
 
 /// Maximum number of systems that are searched.
 const MAX_SYSTEMS: usize = 16;
 
-/// Reads all systems of the BMC and returns the path of the system whose UUID is `wanted`.
+/// Reads all systems of the BMC and returns the path of the system whose UUID is `expected`.
 ///
 /// Every system must be readable, and exactly one must have the UUID. Otherwise the result would not be
 /// certain.
 pub(crate) async fn find(
-    link: &mut BmcConnection,
-    wanted: Uuid,
-    by: Instant,
+    connection: &mut BmcConnection,
+    expected: Uuid,
+    deadline: Instant,
 ) -> Result<SystemPath, RedfishError> {
-    let collection = link.read(SYSTEMS, by).await?;
-    let mut seen = Vec::new();
-    for path in systems(&collection, SYSTEMS, MAX_SYSTEMS)? {
-        let body = link.read(path.as_str(), by).await?;
-        let system = computer_system(&body, &path)?;
-        seen.push((path, system.uuid.text().map(str::to_owned)));
+    let collection = connection.read(SYSTEMS, deadline).await?;
+    let mut found = Vec::new();
+    for path in parse_system_paths(&collection, SYSTEMS, MAX_SYSTEMS)? {
+        let body = connection.read(path.as_str(), deadline).await?;
+        let system = parse_system(&body, &path)?;
+        found.push((path, system.uuid.text().map(str::to_owned)));
     }
-    let text = wanted.hyphenated().to_string();
-    let mut carrying =
-        seen.iter().filter(|(_, uuid)| uuid.as_ref().is_some_and(|uuid| uuid.eq_ignore_ascii_case(&text)));
-    match (carrying.next(), carrying.next()) {
+    let text = expected.hyphenated().to_string();
+    let mut matching =
+        found.iter().filter(|(_, uuid)| uuid.as_ref().is_some_and(|uuid| uuid.eq_ignore_ascii_case(&text)));
+    match (matching.next(), matching.next()) {
         (Some((path, _)), None) => Ok(path.clone()),
-        (Some(_), Some(_)) => Err(RedfishError::Ambiguous(wanted)),
-        (None, _) => Err(RedfishError::NoneCarries { wanted, seen }),
+        (Some(_), Some(_)) => Err(RedfishError::Ambiguous(expected)),
+        (None, _) => Err(RedfishError::NoneCarries { wanted: expected, seen: found }),
     }
 }

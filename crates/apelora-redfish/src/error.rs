@@ -65,6 +65,7 @@ pub enum RedfishError {
     #[error("the answer for {asked} is about another resource: configure the path which the BMC itself uses")]
     SystemPath {
         /// The requested path.
+        // RENAME requested
         asked: SystemPath,
     },
     /// The BMC lists no system.
@@ -77,11 +78,14 @@ pub enum RedfishError {
     #[error("the BMC lists a system which is not at /redfish/v1/Systems: configure the path of the system")]
     ForeignMember,
     /// None of the BMC's systems has the expected UUID.
-    #[error("none of the BMC's systems has the UUID {wanted}, it has {}: check address and UUID of the mapping", list(.seen))]
+    #[error("none of the BMC's systems has the UUID {wanted}, it has {}: check address and UUID of the mapping", format_systems(.seen))]
+    // RENAME UuidNotFound
     NoneCarries {
         /// The expected UUID.
+        // RENAME expected
         wanted: Uuid,
         /// The path and UUID of each system.
+        // RENAME found
         seen: Vec<(SystemPath, Option<String>)>,
     },
     /// Several of the BMC's systems have the expected UUID.
@@ -102,7 +106,7 @@ impl RedfishError {
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::Http(why) => http_reason(why),
+            Self::Http(error) => http_reason(error),
             Self::Auth { .. } => "http_auth",
             Self::Status { .. } => "http_status",
             Self::Redirect { .. } => "redirect",
@@ -125,7 +129,7 @@ impl RedfishError {
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Http(why) if http_reason(why) == "bmc_protocol" => false,
+            Self::Http(error) if http_reason(error) == "bmc_protocol" => false,
             Self::Http(HttpError::NotSent(_) | HttpError::MaybeSent { .. } | HttpError::Deadline { .. }) => {
                 true
             }
@@ -139,8 +143,8 @@ impl RedfishError {
 
 /// Returns the stable reason code for an HTTP error. Certificate details are only in the error message.
 #[must_use]
-pub fn http_reason(why: &HttpError) -> &'static str {
-    match why {
+pub fn http_reason(error: &HttpError) -> &'static str {
+    match error {
         HttpError::Tls(refusal) => tls_reason(refusal),
         HttpError::Deadline { .. } => "deadline",
         HttpError::TooLarge { .. } => "body_too_large",
@@ -175,8 +179,8 @@ fn status_remedy(status: u16) -> &'static str {
     }
 }
 
-fn list(seen: &[(SystemPath, Option<String>)]) -> String {
-    let systems = seen.iter().map(|(path, uuid)| format!("{} at {path}", uuid.as_deref().unwrap_or("none")));
+fn format_systems(found: &[(SystemPath, Option<String>)]) -> String {
+    let systems = found.iter().map(|(path, uuid)| format!("{} at {path}", uuid.as_deref().unwrap_or("none")));
     systems.collect::<Vec<_>>().join(", ")
 }
 
@@ -189,17 +193,17 @@ mod tests {
         for (status, passing) in
             [(404, false), (405, false), (429, true), (499, false), (500, true), (503, true), (599, true)]
         {
-            let why = RedfishError::Status { status, path: String::new(), message: None };
-            assert_eq!(why.is_transient(), passing, "{status}");
+            let error = RedfishError::Status { status, path: String::new(), message: None };
+            assert_eq!(error.is_transient(), passing, "{status}");
         }
         let closed = || HttpError::NotSent(Cause::Closed);
         let garbled = HttpError::MaybeSent { cause: Cause::Protocol(String::new()), status: None };
         assert!(RedfishError::Http(closed()).is_transient());
         assert!(!RedfishError::Http(garbled).is_transient());
         assert!(!RedfishError::Http(HttpError::Tls(TlsRefusal::NotTls)).is_transient());
-        let empty = crate::resource::systems(b"", "/redfish/v1/Systems", 1).unwrap_err();
+        let empty = crate::resource::parse_system_paths(b"", "/redfish/v1/Systems", 1).unwrap_err();
         assert!(empty.is_transient(), "{empty:?}");
-        let portal = crate::resource::systems(b"<html>", "/redfish/v1/Systems", 1).unwrap_err();
+        let portal = crate::resource::parse_system_paths(b"<html>", "/redfish/v1/Systems", 1).unwrap_err();
         assert!(!portal.is_transient(), "{portal:?}");
         assert!(!RedfishError::Auth { status: 401, message: None }.is_transient());
     }

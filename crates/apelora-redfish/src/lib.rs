@@ -1,6 +1,6 @@
 //! A Redfish client that reads a system's identity and power state, and sends `ForceOff`.
 //!
-//! It does nothing else. It reports what it read ([`Reported`]) and what happened to a request
+//! It does nothing else. It reports what it read ([`SystemReading`]) and what happened to a request
 //! ([`SendReport`]). The caller decides whether the identity is correct, whether the power may be switched,
 //! and what proves that a server is off. This crate enforces the rules of the protocol:
 //!
@@ -34,7 +34,7 @@ mod target;
 mod vendor;
 
 pub use apelora_http::{Dial, Dialed, Dialing, Endpoint, EndpointError, Network, Traffic, Trust};
-pub use certificate::{shown_certificate, shown_through};
+pub use certificate::{fetch_certificate_with, shown_certificate};
 pub use conversation::Conversation;
 pub use error::{RedfishError, http_reason};
 pub use power_off::{NotSent, ResetAnswer, SendReport};

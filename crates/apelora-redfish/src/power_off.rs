@@ -33,8 +33,8 @@ impl fmt::Display for SendReport {
     /// The line gives the BMC's HTTP status and message, or explains why there was no answer.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
-            Self::NotSent(why) => why.to_string(),
-            Self::MaybeSent(ResetAnswer::None(why)) => why.to_string(),
+            Self::NotSent(error) => error.to_string(),
+            Self::MaybeSent(ResetAnswer::None(error)) => error.to_string(),
             Self::MaybeSent(ResetAnswer::Accepted { status } | ResetAnswer::Redirected { status }) => {
                 format!("HTTP {status}")
             }
@@ -77,7 +77,7 @@ impl NotSent {
             Self::NoReset(NoReset::NotOffered | NoReset::NotAllowed) => "reset_not_offered",
             // A stale or consumed reading is reported like an expired permit: neither allows a power-off.
             Self::Withdrawn | Self::NotFresh => "permit_expired",
-            Self::Http(why) => http_reason(why),
+            Self::Http(error) => http_reason(error),
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::{RedfishError, SystemPath};
 
 /// A reading of a system: its identity and power state from one answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME SystemReading
 pub struct Reported {
     /// The path of the system.
     pub system: SystemPath,
@@ -41,7 +42,7 @@ impl Reported {
     /// # Errors
     /// Fails if the reset action is missing, does not allow `ForceOff`, or targets another resource.
     pub fn reset_offered(&self) -> Result<(), NoReset> {
-        self.reset.as_ref().map(|_| ()).map_err(|&why| why)
+        self.reset.as_ref().map(|_| ()).map_err(|&error| error)
     }
 }
 
@@ -57,7 +58,7 @@ pub enum ReportedUuid {
 }
 
 impl ReportedUuid {
-    fn of(text: Option<String>) -> Self {
+    fn parse(text: Option<String>) -> Self {
         match text {
             None => Self::Missing,
             Some(text) if text.is_empty() => Self::Missing,
@@ -98,12 +99,13 @@ pub enum PowerState {
 impl PowerState {
     const KNOWN: [Self; 5] = [Self::On, Self::Off, Self::PoweringOn, Self::PoweringOff, Self::Paused];
 
-    fn of(word: Option<&str>) -> Self {
-        Self::KNOWN.into_iter().find(|known| word.is_some() && known.word() == word).unwrap_or(Self::Unknown)
+    fn parse(text: Option<&str>) -> Self {
+        Self::KNOWN.into_iter().find(|known| text.is_some() && known.word() == text).unwrap_or(Self::Unknown)
     }
 
     /// The `PowerState` string as Redfish spells it. Returns `None` for [`Self::Unknown`].
     #[must_use]
+    // RENAME as_str
     pub fn word(self) -> Option<&'static str> {
         match self {
             Self::On => Some("On"),
@@ -142,7 +144,7 @@ struct ComputerSystem {
     #[serde(rename = "UUID")]
     uuid: Option<String>,
     /// The `PowerState` property: `None` if it is missing, `Some(None)` if it is null.
-    #[serde(rename = "PowerState", default, deserialize_with = "present")]
+    #[serde(rename = "PowerState", default, deserialize_with = "deserialize_present")]
     power: Option<Option<String>>,
     #[serde(rename = "Actions")]
     actions: Option<Actions>,
@@ -162,26 +164,28 @@ struct Reset {
 }
 
 /// Distinguishes a null from a missing value.
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<String>>, D::Error> {
-    Option::deserialize(from).map(Some)
+fn deserialize_present<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(deserializer).map(Some)
 }
 
 /// Parses the answer to a GET of `system`.
 ///
 /// The result has no reading id yet, and its `power_state` is the BMC's raw text.
-pub(crate) fn computer_system(body: &[u8], system: &SystemPath) -> Result<Reported, RedfishError> {
-    let found: ComputerSystem = strict(body, system.as_str())?;
-    if !found.id.as_deref().is_some_and(|id| system.is(id)) {
+pub(crate) fn parse_system(body: &[u8], system: &SystemPath) -> Result<Reported, RedfishError> {
+    let found: ComputerSystem = parse_strict(body, system.as_str())?;
+    if !found.id.as_deref().is_some_and(|id| system.matches_link(id)) {
         return Err(RedfishError::SystemPath { asked: system.clone() });
     }
-    let power = PowerState::of(found.power.as_ref().and_then(Option::as_deref));
+    let power = PowerState::parse(found.power.as_ref().and_then(Option::as_deref));
     let power_state = match found.power {
         None => "missing".to_owned(),
-        Some(word) => word.unwrap_or_else(|| "null".to_owned()),
+        Some(text) => text.unwrap_or_else(|| "null".to_owned()),
     };
     Ok(Reported {
         system: system.clone(),
-        uuid: ReportedUuid::of(found.uuid),
+        uuid: ReportedUuid::parse(found.uuid),
         power,
         power_state,
         reset: reset_target(found.actions, system, power),
@@ -196,8 +200,8 @@ fn reset_target(actions: Option<Actions>, system: &SystemPath, power: PowerState
     // allows `ForceOff`. Others list only the values that suit the current power state (Fujitsu omits `On`
     // while on). The list is therefore ignored if the state is Off, because `ForceOff` must still be sent
     // then.
-    let lacks_it = |values: Vec<String>| !values.iter().any(|value| value == "ForceOff");
-    if power != PowerState::Off && reset.allowable.is_some_and(lacks_it) {
+    let lacks_force_off = |values: Vec<String>| !values.iter().any(|value| value == "ForceOff");
+    if power != PowerState::Off && reset.allowable.is_some_and(lacks_force_off) {
         return Err(NoReset::NotAllowed);
     }
     if system.owns_reset(&target) { Ok(target) } else { Err(NoReset::Foreign) }
@@ -217,11 +221,15 @@ struct ResourceRef {
     id: String,
 }
 
-/// Parses the Systems collection. Fails if it is incomplete, empty, or has more than `most` members.
-pub(crate) fn systems(body: &[u8], path: &str, most: usize) -> Result<Vec<SystemPath>, RedfishError> {
-    let collection: Collection = strict(body, path)?;
+/// Parses the Systems collection. Fails if it is incomplete, empty, or has more than `limit` members.
+pub(crate) fn parse_system_paths(
+    body: &[u8],
+    path: &str,
+    limit: usize,
+) -> Result<Vec<SystemPath>, RedfishError> {
+    let collection: Collection = parse_strict(body, path)?;
     let members = collection.members.unwrap_or_default();
-    if members.len() > most || collection.next.is_some() {
+    if members.len() > limit || collection.next.is_some() {
         return Err(RedfishError::TooManySystems(members.len()));
     }
     if members.is_empty() {
@@ -231,13 +239,13 @@ pub(crate) fn systems(body: &[u8], path: &str, most: usize) -> Result<Vec<System
 }
 
 /// Parses a JSON body. On failure, the parser's error message is discarded, because it can quote the body.
-fn strict<T: DeserializeOwned>(body: &[u8], path: &str) -> Result<T, RedfishError> {
+fn parse_strict<T: DeserializeOwned>(body: &[u8], path: &str) -> Result<T, RedfishError> {
     let wrong = |line, column| RedfishError::BadJson { path: path.to_owned(), line, column };
     // A derived `Deserialize` would also accept an array of field values.
     if body.trim_ascii_start().starts_with(b"[") {
         return Err(wrong(1, 1));
     }
-    serde_json::from_slice(body).map_err(|why| wrong(why.line(), why.column()))
+    serde_json::from_slice(body).map_err(|error| wrong(error.line(), error.column()))
 }
 
 #[cfg(test)]
@@ -245,7 +253,7 @@ mod tests {
     use super::*;
 
     fn reported(body: &str) -> Result<Reported, RedfishError> {
-        computer_system(body.as_bytes(), &SystemPath::parse("/redfish/v1/Systems/1").unwrap())
+        parse_system(body.as_bytes(), &SystemPath::parse("/redfish/v1/Systems/1").unwrap())
     }
 
     #[test]
@@ -288,10 +296,10 @@ mod tests {
         assert_eq!((&bare.uuid, bare.power), (&ReportedUuid::Missing, PowerState::Unknown));
         assert_eq!(bare.reset_offered(), Err(NoReset::NotOffered));
         assert_eq!(bare.power_state, "missing");
-        for word in ["off", "OFF", "Off ", " Off", "Of", "", "Reset", "Poweroff", "Error", "Unknown"] {
-            let body = format!(r#"{{"@odata.id":"/redfish/v1/Systems/1","PowerState":"{word}"}}"#);
+        for text in ["off", "OFF", "Off ", " Off", "Of", "", "Reset", "Poweroff", "Error", "Unknown"] {
+            let body = format!(r#"{{"@odata.id":"/redfish/v1/Systems/1","PowerState":"{text}"}}"#);
             let system = reported(&body).unwrap();
-            assert_eq!((system.power, system.power_state.as_str()), (PowerState::Unknown, word));
+            assert_eq!((system.power, system.power_state.as_str()), (PowerState::Unknown, text));
         }
         let null = reported(r#"{"@odata.id":"/redfish/v1/Systems/1","PowerState":null}"#).unwrap();
         assert_eq!((null.power, null.power_state.as_str()), (PowerState::Unknown, "null"));
@@ -327,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_collection_is_complete_or_refused() {
-        let found = |body: &str| systems(body.as_bytes(), "/redfish/v1/Systems", 2);
+        let found = |body: &str| parse_system_paths(body.as_bytes(), "/redfish/v1/Systems", 2);
         let one = r#"{"@odata.id":"/redfish/v1/Systems/1"}"#;
         assert_eq!(found(&format!(r#"{{"Members":[{one}]}}"#)).unwrap().len(), 1);
         assert_eq!(found(&format!(r#"{{"Members":[{one},{one}]}}"#)).unwrap().len(), 2);

@@ -12,10 +12,10 @@ const MAX_CHARS: usize = 160;
 /// Sanitises text from the BMC for logging and storage.
 ///
 /// A BMC may quote the request that it refuses. A text that contains the credentials is dropped.
-pub(crate) fn quote(said: &str, authorization: &HeaderValue) -> String {
+pub(crate) fn quote(text: &str, authorization: &HeaderValue) -> String {
     // Scan past the truncation point, to catch credentials that straddle it.
-    let beginning: String = said.trim_start().chars().take(2 * MAX_CHARS).collect();
-    if credentials::is_repeated_in(&beginning, authorization) {
+    let beginning: String = text.trim_start().chars().take(2 * MAX_CHARS).collect();
+    if credentials::appear_in(&beginning, authorization) {
         "(left out: it repeats the credential)".to_owned()
     } else {
         one_line(&beginning, MAX_CHARS)
@@ -50,19 +50,19 @@ struct Message {
 pub(crate) fn message(body: &[u8], authorization: &HeaderValue) -> Option<String> {
     let ErrorObject { message, info } = serde_json::from_slice::<ErrorBody>(body).ok()?.error;
     let first = info.into_iter().find(|message| message.id.is_some() || message.text.is_some());
-    let said = match first {
+    let text = match first {
         Some(Message { id: Some(id), text: Some(text) }) => format!("{id}: {text}"),
         Some(Message { id, text }) => id.or(text)?,
         None => message?,
     };
-    Some(quote(&said, authorization))
+    Some(quote(&text, authorization))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn said(body: &str) -> Option<String> {
+    fn message_of(body: &str) -> Option<String> {
         let authorization = credentials::basic("apelora", &"S3cr3t-\"marker\"".into()).unwrap();
         message(body.as_bytes(), &authorization)
     }
@@ -82,20 +82,20 @@ mod tests {
             (String::new(), "general"),
         ] {
             let body = format!(r#"{{"error":{{"message":"general","@Message.ExtendedInfo":[{info}]}}}}"#);
-            assert_eq!(said(&body).as_deref(), Some(expected), "{body}");
+            assert_eq!(message_of(&body).as_deref(), Some(expected), "{body}");
         }
-        assert_eq!(said(r#"{"error":{"message":"general"}}"#).as_deref(), Some("general"));
+        assert_eq!(message_of(r#"{"error":{"message":"general"}}"#).as_deref(), Some("general"));
         for none in ["", "busy", "[]", "{}", r#"{"error":{}}"#, r#"{"error":"no"}"#] {
-            assert_eq!(said(none), None, "{none}");
+            assert_eq!(message_of(none), None, "{none}");
         }
     }
 
     #[test]
     fn a_text_is_one_bounded_line() {
         let long = "é\u{1b}\r\n".repeat(1000);
-        let kept = said(&serde_json::json!({"error": {"message": long}}).to_string()).unwrap();
-        assert_eq!(kept.chars().count(), MAX_CHARS);
-        assert!(kept.ends_with('…') && !kept.chars().any(char::is_control), "{kept}");
+        let quoted = message_of(&serde_json::json!({"error": {"message": long}}).to_string()).unwrap();
+        assert_eq!(quoted.chars().count(), MAX_CHARS);
+        assert!(quoted.ends_with('…') && !quoted.chars().any(char::is_control), "{quoted}");
         assert_eq!(one_line(" 123 ", 3), "123");
         assert_eq!(one_line("1234", 3), "12…");
     }
@@ -110,14 +110,15 @@ mod tests {
             "YXBlbG9yY\nTpTM2NyM3QtIm1hcmtlciI",
             "533363723374",
         ] {
-            let kept = said(&serde_json::json!({"error": {"message": repeated}}).to_string()).unwrap();
-            assert_eq!(kept, "(left out: it repeats the credential)", "{repeated}");
+            let quoted =
+                message_of(&serde_json::json!({"error": {"message": repeated}}).to_string()).unwrap();
+            assert_eq!(quoted, "(left out: it repeats the credential)", "{repeated}");
         }
         // The password straddles the truncation point, and the part before it is too short to be detected.
-        let through = format!("{}S3cr3t-marker", "x".repeat(MAX_CHARS - 5));
-        let kept = said(&serde_json::json!({"error": {"message": through}}).to_string()).unwrap();
-        assert!(kept.starts_with("(left out"), "{kept}");
-        let kept = said(r#"{"error":{"message":"The account apelora is locked."}}"#).unwrap();
-        assert_eq!(kept, "The account apelora is locked.");
+        let straddling = format!("{}S3cr3t-marker", "x".repeat(MAX_CHARS - 5));
+        let quoted = message_of(&serde_json::json!({"error": {"message": straddling}}).to_string()).unwrap();
+        assert!(quoted.starts_with("(left out"), "{quoted}");
+        let quoted = message_of(r#"{"error":{"message":"The account apelora is locked."}}"#).unwrap();
+        assert_eq!(quoted, "The account apelora is locked.");
     }
 }

@@ -26,8 +26,8 @@ impl SystemPath {
         let id = path.strip_prefix(SYSTEMS).and_then(|rest| rest.strip_prefix('/')).ok_or(SystemPathError)?;
         // Allow only `pchar` of RFC 3986, without percent escapes. The id must be short enough to quote in
         // errors.
-        let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(&b);
-        if id.is_empty() || id.len() > 128 || id == "." || id == ".." || !id.bytes().all(plain) {
+        let is_pchar = |b: u8| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(&b);
+        if id.is_empty() || id.len() > 128 || id == "." || id == ".." || !id.bytes().all(is_pchar) {
             return Err(SystemPathError);
         }
         Ok(Self(path.to_owned()))
@@ -40,7 +40,7 @@ impl SystemPath {
     }
 
     /// Whether a link refers to this system. A trailing slash makes no difference.
-    pub(crate) fn is(&self, link: &str) -> bool {
+    pub(crate) fn matches_link(&self, link: &str) -> bool {
         link.strip_suffix('/').unwrap_or(link) == self.0
     }
 
@@ -99,9 +99,9 @@ mod tests {
 
     #[test]
     fn only_its_own_reset() {
-        let one = SystemPath::parse("/redfish/v1/Systems/1").unwrap();
-        assert!(one.owns_reset("/redfish/v1/Systems/1/Actions/ComputerSystem.Reset"));
-        assert!(one.owns_reset("/redfish/v1/Systems/1/Actions/ComputerSystem.Reset/"));
+        let system = SystemPath::parse("/redfish/v1/Systems/1").unwrap();
+        assert!(system.owns_reset("/redfish/v1/Systems/1/Actions/ComputerSystem.Reset"));
+        assert!(system.owns_reset("/redfish/v1/Systems/1/Actions/ComputerSystem.Reset/"));
         for foreign in [
             "",
             "/",
@@ -116,7 +116,7 @@ mod tests {
             "/redfish/v1/Systems/1//Actions/ComputerSystem.Reset",
             "/redfish/v1/Chassis/1/Actions/Chassis.Reset",
         ] {
-            assert!(!one.owns_reset(foreign), "{foreign}");
+            assert!(!system.owns_reset(foreign), "{foreign}");
         }
     }
 }

@@ -25,5 +25,6 @@ pub enum SystemChoice {
     Path(SystemPath),
     /// Searches for the system by its UUID, compared case-insensitively. The search fails if the BMC has more
     /// than 16 systems.
+    // RENAME ByUuid
     Carrying(Uuid),
 }

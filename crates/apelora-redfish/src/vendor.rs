@@ -35,14 +35,15 @@ const KNOWN: [(&str, &str); 24] = [
 #[derive(Deserialize)]
 struct VendorFields {
     #[serde(rename = "Manufacturer")]
-    by: Option<String>,
+    manufacturer: Option<String>,
 }
 
 /// Returns the vendor named in a ComputerSystem resource. Returns `None` if the vendor is unknown or `body`
 /// is invalid.
-pub(crate) fn of(body: &[u8]) -> Option<&'static str> {
-    let by = serde_json::from_slice::<VendorFields>(body).ok()?.by?.trim_start().to_ascii_lowercase();
-    KNOWN.into_iter().find(|(begin, _)| by.starts_with(begin)).map(|(_, name)| name)
+pub(crate) fn detect(body: &[u8]) -> Option<&'static str> {
+    let manufacturer =
+        serde_json::from_slice::<VendorFields>(body).ok()?.manufacturer?.trim_start().to_ascii_lowercase();
+    KNOWN.into_iter().find(|(prefix, _)| manufacturer.starts_with(prefix)).map(|(_, name)| name)
 }
 
 #[cfg(test)]
@@ -63,7 +64,7 @@ mod tests {
             ("{}", None),
             ("[", None),
         ] {
-            assert_eq!(of(body.as_bytes()), expected, "{body}");
+            assert_eq!(detect(body.as_bytes()), expected, "{body}");
         }
     }
 }

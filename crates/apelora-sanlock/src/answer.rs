@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::command::Command;
 use crate::decode_error::DecodeError;
 use crate::error::SanlockError;
-use crate::reading::{DaemonStatus, HostState, Lockspace, LockspaceHost, Membership};
-use crate::text::{Pairs, readable};
+use crate::snapshot::{DaemonStatus, HostState, Lockspace, LockspaceHost, Membership};
+use crate::text::{Pairs, escape_name};
 use crate::wire::{
     Cursor, HEADER_BYTES, HOST_BYTES, Header, LOCKSPACE_BYTES, MAX_HOSTS, NAME_BYTES, StateKind, StateRecord,
     until_nul,
@@ -40,13 +40,13 @@ pub(crate) struct HostEntry {
 
 /// Checks the header of an answer to `command`. Call it as soon as the header has arrived.
 pub(crate) fn header(command: &Command, bytes: &[u8]) -> Result<Header, SanlockError> {
-    let garbage = |problem| SanlockError::Garbage { command: command.clone(), problem };
-    let header = Header::take(&mut Cursor::new(bytes)).map_err(garbage)?;
+    let malformed = |problem| SanlockError::Malformed { command: command.clone(), problem };
+    let header = Header::take(&mut Cursor::new(bytes)).map_err(malformed)?;
     if header.version >> 16 != 0 {
         return Err(SanlockError::Version { major: header.version >> 16, minor: header.version & 0xffff });
     }
     if header.command != command.code() {
-        return Err(garbage(DecodeError::OtherCommand(header.command)));
+        return Err(malformed(DecodeError::OtherCommand(header.command)));
     }
     match (command, header.result) {
         (_, 0) => Ok(header),
@@ -59,7 +59,7 @@ pub(crate) fn header(command: &Command, bytes: &[u8]) -> Result<Header, SanlockE
 }
 
 /// Returns the records of an answer whose header gives the record count. Each record is `size` bytes long.
-fn counted<'a>(header: &Header, bytes: &'a [u8], size: usize) -> Result<Cursor<'a>, DecodeError> {
+fn counted_records<'a>(header: &Header, bytes: &'a [u8], size: usize) -> Result<Cursor<'a>, DecodeError> {
     let body = bytes.get(HEADER_BYTES..).unwrap_or_default();
     let expected = usize::try_from(header.count).ok().and_then(|n| n.checked_mul(size));
     let expected = expected.ok_or(DecodeError::Length(header.length))?;
@@ -70,12 +70,12 @@ fn counted<'a>(header: &Header, bytes: &'a [u8], size: usize) -> Result<Cursor<'
     match body.len().checked_sub(expected) {
         None => Err(DecodeError::Short("the records that it announces")),
         Some(0) => Ok(Cursor::new(body)),
-        Some(more) => Err(DecodeError::Long(more)),
+        Some(excess) => Err(DecodeError::Long(excess)),
     }
 }
 
 /// Returns the records of an answer that has no record count. They extend to the end of the answer.
-fn streamed<'a>(header: &Header, bytes: &'a [u8]) -> Result<Cursor<'a>, DecodeError> {
+fn streamed_records<'a>(header: &Header, bytes: &'a [u8]) -> Result<Cursor<'a>, DecodeError> {
     if usize::try_from(header.length).ok() != Some(HEADER_BYTES) {
         return Err(DecodeError::Length(header.length));
     }
@@ -84,35 +84,35 @@ fn streamed<'a>(header: &Header, bytes: &'a [u8]) -> Result<Cursor<'a>, DecodeEr
 
 /// Decodes the answer to `get_lockspaces`.
 pub(crate) fn lockspaces(header: &Header, bytes: &[u8]) -> Result<Vec<LockspaceEntry>, DecodeError> {
-    const WHAT: &str = "a lockspace";
-    let mut cursor = counted(header, bytes, LOCKSPACE_BYTES)?;
-    let mut listed = Vec::new();
+    const PART: &str = "a lockspace";
+    let mut cursor = counted_records(header, bytes, LOCKSPACE_BYTES)?;
+    let mut entries = Vec::new();
     while !cursor.is_empty() {
-        let mut one = Cursor::new(cursor.take(LOCKSPACE_BYTES, WHAT)?);
-        let name = until_nul(one.take(NAME_BYTES, WHAT)?).to_vec();
-        let host_id = one.u64(WHAT)?;
-        let membership = match one.u32(WHAT)? & 3 {
+        let mut record = Cursor::new(cursor.take(LOCKSPACE_BYTES, PART)?);
+        let name = until_nul(record.take(NAME_BYTES, PART)?).to_vec();
+        let host_id = record.u64(PART)?;
+        let membership = match record.u32(PART)? & 3 {
             0 => Membership::Joined,
             1 => Membership::Joining,
             2 => Membership::Leaving,
             _ => return Err(DecodeError::Value("flags")),
         };
-        listed.push(LockspaceEntry { name, host_id, membership });
+        entries.push(LockspaceEntry { name, host_id, membership });
     }
-    Ok(listed)
+    Ok(entries)
 }
 
 /// Decodes the answer to `get_hosts`.
 pub(crate) fn hosts(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64, HostEntry>, DecodeError> {
-    const WHAT: &str = "a host";
-    let mut cursor = counted(header, bytes, HOST_BYTES)?;
+    const PART: &str = "a host";
+    let mut cursor = counted_records(header, bytes, HOST_BYTES)?;
     let mut hosts = BTreeMap::new();
     while !cursor.is_empty() {
-        let host_id = cursor.u64(WHAT)?;
-        let generation = cursor.u64(WHAT)?;
-        let timestamp = cursor.u64(WHAT)?;
-        let io_timeout = u64::from(cursor.u32(WHAT)?);
-        let state = match cursor.u32(WHAT)? & 0xF {
+        let host_id = cursor.u64(PART)?;
+        let generation = cursor.u64(PART)?;
+        let timestamp = cursor.u64(PART)?;
+        let io_timeout = u64::from(cursor.u32(PART)?);
+        let state = match cursor.u32(PART)? & 0xF {
             1 => HostState::Unknown,
             2 => HostState::Free,
             3 => HostState::Live,
@@ -120,8 +120,8 @@ pub(crate) fn hosts(header: &Header, bytes: &[u8]) -> Result<BTreeMap<u64, HostE
             5 => HostState::Dead,
             state => return Err(DecodeError::State { host_id, state }),
         };
-        let seen = HostEntry { state, generation, timestamp, io_timeout };
-        if !(1..=MAX_HOSTS).contains(&host_id) || hosts.insert(host_id, seen).is_some() {
+        let entry = HostEntry { state, generation, timestamp, io_timeout };
+        if !(1..=MAX_HOSTS).contains(&host_id) || hosts.insert(host_id, entry).is_some() {
             return Err(DecodeError::HostId(host_id));
         }
     }
@@ -133,7 +133,7 @@ pub(crate) fn host_status(
     header: &Header,
     bytes: &[u8],
 ) -> Result<BTreeMap<u64, LockspaceHost>, DecodeError> {
-    let mut cursor = streamed(header, bytes)?;
+    let mut cursor = streamed_records(header, bytes)?;
     let mut hosts = BTreeMap::new();
     while !cursor.is_empty() {
         let record = StateRecord::take(&mut cursor)?;
@@ -152,7 +152,7 @@ pub(crate) fn host_status(
             last_check: pairs.unsigned("last_check")?,
             last_live: pairs.unsigned("last_live")?,
             io_timeout: pairs.io_timeout()?,
-            owner_name: readable(pairs.bytes("owner_name")?),
+            owner_name: escape_name(pairs.bytes("owner_name")?),
         };
         if host.timestamp != record.data64 {
             return Err(DecodeError::Contradiction("the two timestamps of a host"));
@@ -171,7 +171,7 @@ pub(crate) fn status(
     bytes: &[u8],
     pid: Option<i32>,
 ) -> Result<(DaemonStatus, Vec<Lockspace>), DecodeError> {
-    let mut cursor = streamed(header, bytes)?;
+    let mut cursor = streamed_records(header, bytes)?;
     let mut daemon = None;
     let mut lockspaces = Vec::new();
     while !cursor.is_empty() {
@@ -193,18 +193,18 @@ pub(crate) fn status(
 fn daemon_status(record: &StateRecord<'_>, pid: Option<i32>) -> Result<DaemonStatus, DecodeError> {
     let pairs = Pairs::parse(record.text, None)?;
     Ok(DaemonStatus {
-        name: readable(pairs.bytes("our_host_name")?),
+        name: escape_name(pairs.bytes("our_host_name")?),
         pid,
         monotime: pairs.unsigned("monotime")?,
         use_watchdog: pairs.is_set("use_watchdog")?,
-        version: readable(pairs.bytes("version_str")?),
+        version: escape_name(pairs.bytes("version_str")?),
     })
 }
 
 fn lockspace(record: &StateRecord<'_>) -> Result<Lockspace, DecodeError> {
     let pairs = Pairs::parse(record.text, None)?;
     Ok(Lockspace {
-        name: readable(record.name),
+        name: escape_name(record.name),
         host_id: record.data64,
         host_generation: pairs.unsigned("host_generation")?,
         io_timeout: pairs.io_timeout()?,
@@ -228,16 +228,16 @@ fn lockspace(record: &StateRecord<'_>) -> Result<Lockspace, DecodeError> {
 ///
 /// Returns `None` if the two answers disagree, which happens if a host renewed its storage lease between
 /// them.
-pub(crate) fn joined(
-    seen: &BTreeMap<u64, HostEntry>,
+pub(crate) fn merge_hosts(
+    states: &BTreeMap<u64, HostEntry>,
     mut rows: BTreeMap<u64, LockspaceHost>,
 ) -> Option<Vec<LockspaceHost>> {
     let with_lease: BTreeSet<_> = rows.values().filter(|h| h.timestamp != 0).map(|h| h.host_id).collect();
-    if !with_lease.iter().eq(seen.keys()) {
+    if !with_lease.iter().eq(states.keys()) {
         return None;
     }
     for row in rows.values_mut() {
-        let Some(entry) = seen.get(&row.host_id) else { continue };
+        let Some(entry) = states.get(&row.host_id) else { continue };
         if (entry.generation, entry.timestamp, entry.io_timeout)
             != (row.generation, row.timestamp, row.io_timeout)
         {

@@ -67,7 +67,7 @@ impl Command {
     pub(crate) fn request(&self) -> Vec<u8> {
         let (data, name) = match self {
             // Ask the daemon to omit the resource records, which may be numerous and are not needed.
-            Self::Status => (StateKind::LAST_WANTED, None),
+            Self::Status => (StateKind::MAX_REQUESTED, None),
             Self::Lockspaces => (0, None),
             Self::Hosts(name) | Self::HostStatus(name) => (0, Some(name)),
         };

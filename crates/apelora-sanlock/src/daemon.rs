@@ -13,8 +13,8 @@ use crate::answer::{self, LockspaceEntry};
 use crate::command::{Command, LockspaceName};
 use crate::decode_error::DecodeError;
 use crate::error::SanlockError;
-use crate::reading::{DaemonSnapshot, Lockspace, LockspaceHost, Membership, Unreadable};
-use crate::text::readable;
+use crate::snapshot::{DaemonSnapshot, Lockspace, LockspaceHost, Membership, Unreadable};
+use crate::text::escape_name;
 use crate::wire::{HEADER_BYTES, Header};
 
 /// The default socket of sanlock, unless SANLOCK_RUN_DIR is set.
@@ -29,7 +29,7 @@ pub const CALL_LIMIT: Duration = Duration::from_secs(2);
 ///
 /// The two answers disagree if a host renews its storage lease in the few milliseconds between them. Renewals
 /// are seconds apart, so a retry nearly always succeeds.
-const HOST_TRIES: usize = 3;
+const HOST_ATTEMPTS: usize = 3;
 
 /// A sanlock daemon on this host, identified by its socket. This handle keeps no connection open.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,7 +38,7 @@ pub struct Daemon {
 }
 
 /// A complete answer and the process id of the daemon.
-struct Answer {
+struct RawAnswer {
     header: Header,
     bytes: Vec<u8>,
     pid: Option<i32>,
@@ -50,7 +50,7 @@ type HostsResult = Result<Vec<LockspaceHost>, SanlockError>;
 /// Runs the commands of one snapshot, and checks that the same process answers them all.
 struct SnapshotReader<'a> {
     socket: &'a Path,
-    by: Instant,
+    deadline: Instant,
     /// The process id from the first answer. `Some(None)` means that the system did not report one.
     pid: Option<Option<i32>>,
 }
@@ -61,7 +61,7 @@ impl Daemon {
         Self { socket: socket.into() }
     }
 
-    /// Reads all lockspaces of the daemon by the deadline `by`. Each command takes at most [`CALL_LIMIT`].
+    /// Reads all lockspaces of the daemon by `deadline`. Each command takes at most [`CALL_LIMIT`].
     ///
     /// The daemon's own state is read last. If it is healthy then, it was also healthy while the hosts were
     /// read.
@@ -69,26 +69,26 @@ impl Daemon {
     /// # Errors
     /// Fails if the daemon does not answer or its own state cannot be read. An error that affects only one
     /// lockspace is instead reported in [`DaemonSnapshot::unreadable`].
-    pub async fn read(&self, by: Instant) -> Result<DaemonSnapshot, SanlockError> {
-        let mut reader = SnapshotReader { socket: &self.socket, by, pid: None };
-        let list = reader.ask(Command::Lockspaces, answer::lockspaces).await?;
+    pub async fn read(&self, deadline: Instant) -> Result<DaemonSnapshot, SanlockError> {
+        let mut reader = SnapshotReader { socket: &self.socket, deadline, pid: None };
+        let list = reader.query(Command::Lockspaces, answer::lockspaces).await?;
 
-        let mut read = BTreeMap::new();
-        for listed in &list {
-            let name = readable(&listed.name);
-            let twice = list.iter().filter(|l| l.name == listed.name).count() > 1;
-            let hosts = if twice {
+        let mut hosts_by_name = BTreeMap::new();
+        for entry in &list {
+            let name = escape_name(&entry.name);
+            let is_duplicate = list.iter().filter(|l| l.name == entry.name).count() > 1;
+            let hosts = if is_duplicate {
                 Err(SanlockError::Ambiguous { name: name.clone() })
             } else {
-                reader.hosts(listed, name.clone()).await?
+                reader.hosts(entry, name.clone()).await?
             };
-            read.insert(name, hosts);
+            hosts_by_name.insert(name, hosts);
         }
 
         let pid = reader.pid.flatten();
-        let (daemon, now) =
-            reader.ask(Command::Status, |header, bytes| answer::status(header, bytes, pid)).await?;
-        let (lockspaces, unreadable) = assemble(&list, read, now);
+        let (daemon, current) =
+            reader.query(Command::Status, |header, bytes| answer::status(header, bytes, pid)).await?;
+        let (lockspaces, unreadable) = assemble(&list, hosts_by_name, current);
         Ok(DaemonSnapshot { daemon, lockspaces, unreadable })
     }
 }
@@ -98,78 +98,78 @@ impl SnapshotReader<'_> {
     ///
     /// `Err(_)` means that the daemon could not be queried. `Ok(Err(_))` means that only this lockspace is
     /// unreadable.
-    async fn hosts(&mut self, listed: &LockspaceEntry, name: String) -> Result<HostsResult, SanlockError> {
-        if listed.membership != Membership::Joined {
-            return Ok(Err(SanlockError::NotJoined { name, membership: listed.membership }));
+    async fn hosts(&mut self, entry: &LockspaceEntry, name: String) -> Result<HostsResult, SanlockError> {
+        if entry.membership != Membership::Joined {
+            return Ok(Err(SanlockError::NotJoined { name, membership: entry.membership }));
         }
-        let asked = std::str::from_utf8(&listed.name).ok().and_then(LockspaceName::new);
-        let Some(asked) = asked.filter(|n| n.as_str() == name) else {
+        let valid_name = std::str::from_utf8(&entry.name).ok().and_then(LockspaceName::new);
+        let Some(valid_name) = valid_name.filter(|n| n.as_str() == name) else {
             // A lockspace whose name is not valid UTF-8 cannot be one of the configured ones.
             return Ok(Err(SanlockError::NoLockspace { name }));
         };
-        for _ in 0..HOST_TRIES {
-            match self.hosts_once(&asked).await {
+        for _ in 0..HOST_ATTEMPTS {
+            match self.hosts_once(&valid_name).await {
                 Ok(Some(hosts)) => return Ok(Ok(hosts)),
                 Ok(None) => {}
                 Err(
                     error @ (SanlockError::NoLockspace { .. }
                     | SanlockError::NotReady { .. }
-                    | SanlockError::Garbage { .. }
+                    | SanlockError::Malformed { .. }
                     | SanlockError::Refused { .. }),
                 ) => return Ok(Err(error)),
                 Err(error) => return Err(error),
             }
         }
-        Ok(Err(SanlockError::Unsteady { name }))
+        Ok(Err(SanlockError::Inconsistent { name }))
     }
 
     /// Runs `get_hosts` and `host_status` once. Returns `None` if the storage leases changed between the two
     /// answers.
     async fn hosts_once(&mut self, name: &LockspaceName) -> Result<Option<Vec<LockspaceHost>>, SanlockError> {
-        let states = self.ask(Command::Hosts(name.clone()), answer::hosts).await?;
-        let rows = self.ask(Command::HostStatus(name.clone()), answer::host_status).await?;
-        Ok(answer::joined(&states, rows))
+        let states = self.query(Command::Hosts(name.clone()), answer::hosts).await?;
+        let rows = self.query(Command::HostStatus(name.clone()), answer::host_status).await?;
+        Ok(answer::merge_hosts(&states, rows))
     }
 
     /// Sends a command on a new connection and decodes the answer.
-    async fn ask<T>(
+    async fn query<T>(
         &mut self,
         command: Command,
         decode: impl FnOnce(&Header, &[u8]) -> Result<T, DecodeError>,
     ) -> Result<T, SanlockError> {
-        let by = self.by.min(Instant::now() + CALL_LIMIT);
-        let answer = timeout_at(by, self.converse(&command)).await;
+        let deadline = self.deadline.min(Instant::now() + CALL_LIMIT);
+        let answer = timeout_at(deadline, self.exchange(&command)).await;
         let answer = answer.map_err(|_| SanlockError::Deadline { command: command.clone() })??;
         if *self.pid.get_or_insert(answer.pid) != answer.pid {
             return Err(SanlockError::OtherDaemon);
         }
-        decode(&answer.header, &answer.bytes).map_err(|problem| SanlockError::Garbage { command, problem })
+        decode(&answer.header, &answer.bytes).map_err(|problem| SanlockError::Malformed { command, problem })
     }
 
-    async fn converse(&self, command: &Command) -> Result<Answer, SanlockError> {
-        let mut stream = UnixStream::connect(self.socket).await.map_err(|e| self.unconnected(e.kind()))?;
+    async fn exchange(&self, command: &Command) -> Result<RawAnswer, SanlockError> {
+        let mut stream = UnixStream::connect(self.socket).await.map_err(|e| self.connect_error(e.kind()))?;
         let pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
-        let broken = |e: io::Error| SanlockError::Io { command: command.clone(), kind: e.kind() };
-        stream.write_all(&command.request()).await.map_err(broken)?;
-        let most = command.max_answer_bytes();
+        let io_error = |e: io::Error| SanlockError::Io { command: command.clone(), kind: e.kind() };
+        stream.write_all(&command.request()).await.map_err(io_error)?;
+        let limit = command.max_answer_bytes();
         let mut bytes = Vec::with_capacity(4096);
         let mut header = None;
         loop {
-            let read = (&mut stream).take(64 << 10).read_buf(&mut bytes).await.map_err(broken)?;
-            if bytes.len() > most {
-                return Err(SanlockError::TooLong { command: command.clone(), most });
+            let read = (&mut stream).take(64 << 10).read_buf(&mut bytes).await.map_err(io_error)?;
+            if bytes.len() > limit {
+                return Err(SanlockError::TooLong { command: command.clone(), limit });
             }
             // Check the header as soon as it has arrived, to fail early if the peer is not sanlock.
             if header.is_none() && (bytes.len() >= HEADER_BYTES || read == 0) {
                 header = Some(answer::header(command, &bytes)?);
             }
             if let (0, Some(header)) = (read, header) {
-                return Ok(Answer { header, bytes, pid });
+                return Ok(RawAnswer { header, bytes, pid });
             }
         }
     }
 
-    fn unconnected(&self, kind: io::ErrorKind) -> SanlockError {
+    fn connect_error(&self, kind: io::ErrorKind) -> SanlockError {
         let socket = self.socket.to_owned();
         match kind {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => SanlockError::NoSocket { socket },
@@ -187,25 +187,25 @@ impl SnapshotReader<'_> {
 /// answers about it disagree.
 fn assemble(
     list: &[LockspaceEntry],
-    mut read: BTreeMap<String, HostsResult>,
-    now: Vec<Lockspace>,
+    mut hosts_by_name: BTreeMap<String, HostsResult>,
+    current: Vec<Lockspace>,
 ) -> (Vec<Lockspace>, Vec<Unreadable>) {
     let mut unreadable = Vec::new();
     let mut lockspaces: BTreeMap<String, Lockspace> = BTreeMap::new();
-    let mut twice = Vec::new();
-    for lockspace in now {
+    let mut duplicates = Vec::new();
+    for lockspace in current {
         let name = lockspace.name.clone();
         if lockspaces.insert(name.clone(), lockspace).is_some() {
-            twice.push(name);
+            duplicates.push(name);
         }
     }
-    for name in twice {
+    for name in duplicates {
         if lockspaces.remove(&name).is_some() {
-            read.insert(name.clone(), Err(SanlockError::Ambiguous { name }));
+            hosts_by_name.insert(name.clone(), Err(SanlockError::Ambiguous { name }));
         }
     }
-    let mut whole = Vec::new();
-    for (name, hosts) in read {
+    let mut complete = Vec::new();
+    for (name, hosts) in hosts_by_name {
         let before = list.iter().find(|l| l.name == name.as_bytes());
         let error = match (hosts, lockspaces.remove(&name)) {
             (Err(error), _) => error,
@@ -214,10 +214,10 @@ fn assemble(
                 SanlockError::NotJoined { name: name.clone(), membership: after.membership }
             }
             (Ok(hosts), Some(after)) if before.is_some_and(|entry| entry.host_id == after.host_id) => {
-                whole.push(Lockspace { hosts, ..after });
+                complete.push(Lockspace { hosts, ..after });
                 continue;
             }
-            (Ok(_), Some(_)) => SanlockError::Unsteady { name: name.clone() },
+            (Ok(_), Some(_)) => SanlockError::Inconsistent { name: name.clone() },
         };
         unreadable.push(Unreadable { name, error });
     }
@@ -226,5 +226,5 @@ fn assemble(
         let error = SanlockError::NotReady { name: name.clone() };
         unreadable.push(Unreadable { name, error });
     }
-    (whole, unreadable)
+    (complete, unreadable)
 }

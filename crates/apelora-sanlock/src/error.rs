@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::command::Command;
 use crate::decode_error::DecodeError;
-use crate::reading::Membership;
+use crate::snapshot::Membership;
 
 /// Why the daemon or a lockspace could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,13 +72,13 @@ pub enum SanlockError {
     },
     /// The answer is too long.
     #[error(
-        "the answer to `{command}` is longer than the {most} bytes that it can have; is this sanlock's socket?"
+        "the answer to `{command}` is longer than the {limit} bytes that it can have; is this sanlock's socket?"
     )]
     TooLong {
         /// The command.
         command: Command,
         /// The maximum length in bytes.
-        most: usize,
+        limit: usize,
     },
     /// The daemon uses another version of the protocol.
     #[error(
@@ -96,7 +96,7 @@ pub enum SanlockError {
         "the answer to `{command}` cannot be understood: {problem}; is this sanlock's socket, \
          and of a version that this program knows?"
     )]
-    Garbage {
+    Malformed {
         /// The command.
         command: Command,
         /// What is wrong with it.
@@ -145,7 +145,7 @@ pub enum SanlockError {
     },
     /// `get_hosts` and `host_status` disagreed about a lockspace's hosts in every attempt.
     #[error("the answers about the hosts of lockspace `{name}` keep contradicting each other; ask again")]
-    Unsteady {
+    Inconsistent {
         /// The lockspace's name.
         name: String,
     },

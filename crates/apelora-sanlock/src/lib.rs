@@ -10,7 +10,7 @@
 //! incomplete ones are refused. The protocol is documented in tests/data/fencing/sanlock.md section 3.
 //!
 //! ```no_run
-//! # async fn look() -> Result<(), apelora_sanlock::SanlockError> {
+//! # async fn example() -> Result<(), apelora_sanlock::SanlockError> {
 //! use std::time::Duration;
 //! use tokio::time::Instant;
 //!
@@ -28,7 +28,7 @@ mod command;
 mod daemon;
 mod decode_error;
 mod error;
-mod reading;
+mod snapshot;
 mod text;
 mod wire;
 
@@ -36,6 +36,6 @@ pub use command::{Command, LockspaceName};
 pub use daemon::{CALL_LIMIT, DEFAULT_SOCKET, Daemon};
 pub use decode_error::DecodeError;
 pub use error::SanlockError;
-pub use reading::{
+pub use snapshot::{
     DaemonSnapshot, DaemonStatus, HostState, Lockspace, LockspaceHost, Membership, Unreadable,
 };

@@ -10,9 +10,9 @@ pub(crate) struct Pairs<'a>(Vec<(&'a [u8], &'a [u8])>);
 impl<'a> Pairs<'a> {
     /// Parses pairs separated by spaces.
     ///
-    /// If `last` names a key, that key's value is free text and extends to the end of the record.
-    pub(crate) fn parse(text: &'a [u8], last: Option<&'static str>) -> Result<Self, DecodeError> {
-        let (text, tail) = match last {
+    /// If `free_text_key` names a key, that key's value is free text and extends to the end of the record.
+    pub(crate) fn parse(text: &'a [u8], free_text_key: Option<&'static str>) -> Result<Self, DecodeError> {
+        let (text, tail) = match free_text_key {
             None => (text, None),
             Some(key) => {
                 let marker = format!(" {key}=");
@@ -74,7 +74,7 @@ fn number(digits: &[u8]) -> Option<u64> {
 }
 
 /// Converts a name to a string. Invalid bytes are escaped, so that distinct names stay distinct.
-pub(crate) fn readable(name: &[u8]) -> String {
+pub(crate) fn escape_name(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
         Ok(text) if !text.contains(|c: char| c.is_control() || c == '\\') => text.to_owned(),
         _ => name.escape_ascii().to_string(),
@@ -117,9 +117,9 @@ mod tests {
 
     #[test]
     fn names_that_are_no_text_stay_apart() {
-        assert_eq!(readable("member-01 ü".as_bytes()), "member-01 ü");
-        assert_eq!(readable(b"a\xff"), "a\\xff");
-        assert_eq!(readable(br"a\xff"), r"a\\xff");
-        assert_eq!(readable(b"a\nb"), "a\\nb");
+        assert_eq!(escape_name("member-01 ü".as_bytes()), "member-01 ü");
+        assert_eq!(escape_name(b"a\xff"), "a\\xff");
+        assert_eq!(escape_name(br"a\xff"), r"a\\xff");
+        assert_eq!(escape_name(b"a\nb"), "a\\nb");
     }
 }

@@ -41,22 +41,22 @@ impl<'a> Cursor<'a> {
         self.rest.is_empty()
     }
 
-    pub(crate) fn take(&mut self, n: usize, what: &'static str) -> Result<&'a [u8], DecodeError> {
-        let (taken, rest) = self.rest.split_at_checked(n).ok_or(DecodeError::Short(what))?;
+    pub(crate) fn take(&mut self, n: usize, part: &'static str) -> Result<&'a [u8], DecodeError> {
+        let (taken, rest) = self.rest.split_at_checked(n).ok_or(DecodeError::Short(part))?;
         self.rest = rest;
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
-        self.take(N, what)?.try_into().map_err(|_| DecodeError::Short(what))
+    fn array<const N: usize>(&mut self, part: &'static str) -> Result<[u8; N], DecodeError> {
+        self.take(N, part)?.try_into().map_err(|_| DecodeError::Short(part))
     }
 
-    pub(crate) fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
-        self.array(what).map(u32::from_ne_bytes)
+    pub(crate) fn u32(&mut self, part: &'static str) -> Result<u32, DecodeError> {
+        self.array(part).map(u32::from_ne_bytes)
     }
 
-    pub(crate) fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
-        self.array(what).map(u64::from_ne_bytes)
+    pub(crate) fn u64(&mut self, part: &'static str) -> Result<u64, DecodeError> {
+        self.array(part).map(u64::from_ne_bytes)
     }
 }
 
@@ -75,17 +75,17 @@ pub(crate) struct Header {
 impl Header {
     /// Parses the header. The version check is left to the caller, which can give a better error message.
     pub(crate) fn take(cursor: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        const WHAT: &str = "the header";
-        if cursor.u32(WHAT)? != MAGIC {
+        const PART: &str = "the header";
+        if cursor.u32(PART)? != MAGIC {
             return Err(DecodeError::Magic);
         }
-        let version = cursor.u32(WHAT)?;
-        let command = cursor.u32(WHAT)?;
-        let _flags = cursor.u32(WHAT)?;
-        let length = cursor.u32(WHAT)?;
-        let _seq = cursor.u32(WHAT)?;
-        let result = i32::from_ne_bytes(cursor.array(WHAT)?);
-        let count = cursor.u32(WHAT)?;
+        let version = cursor.u32(PART)?;
+        let command = cursor.u32(PART)?;
+        let _flags = cursor.u32(PART)?;
+        let length = cursor.u32(PART)?;
+        let _seq = cursor.u32(PART)?;
+        let result = i32::from_ne_bytes(cursor.array(PART)?);
+        let count = cursor.u32(PART)?;
         Ok(Self { version, command, length, result, count })
     }
 }
@@ -102,7 +102,7 @@ pub(crate) enum StateKind {
 impl StateKind {
     /// The highest record type to request from `status`. Type 3 is the lockspace record, so resource records
     /// are omitted.
-    pub(crate) const LAST_WANTED: u32 = 3;
+    pub(crate) const MAX_REQUESTED: u32 = 3;
 }
 
 /// A state record in the answer to `status` or `host_status`.
@@ -123,21 +123,21 @@ impl<'a> StateRecord<'a> {
     /// Reads one state record. A lockspace record is followed by a lockspace description, which is read and
     /// checked too.
     pub(crate) fn take(cursor: &mut Cursor<'a>) -> Result<Self, DecodeError> {
-        const WHAT: &str = "a state record";
-        let mut head = Cursor::new(cursor.take(STATE_BYTES, WHAT)?);
-        let kind = match head.u32(WHAT)? {
+        const PART: &str = "a state record";
+        let mut head = Cursor::new(cursor.take(STATE_BYTES, PART)?);
+        let kind = match head.u32(PART)? {
             1 => StateKind::Daemon,
             2 => StateKind::Client,
             3 => StateKind::Lockspace,
             5 => StateKind::Host,
             other => return Err(DecodeError::Kind(other)),
         };
-        let _flags = head.u32(WHAT)?;
-        let data32 = head.u32(WHAT)?;
-        let _padding = head.u32(WHAT)?;
-        let data64 = head.u64(WHAT)?;
-        let name = until_nul(head.take(NAME_BYTES, WHAT)?);
-        let length = usize::try_from(head.u32(WHAT)?).unwrap_or(usize::MAX);
+        let _flags = head.u32(PART)?;
+        let data32 = head.u32(PART)?;
+        let _padding = head.u32(PART)?;
+        let data64 = head.u64(PART)?;
+        let name = until_nul(head.take(NAME_BYTES, PART)?);
+        let length = usize::try_from(head.u32(PART)?).unwrap_or(usize::MAX);
         if length == 0 || length > MAX_TEXT_BYTES {
             return Err(DecodeError::TextLength(length));
         }

@@ -40,11 +40,11 @@ async fn connected() -> Connection {
     connected_by(later()).await.unwrap()
 }
 
-async fn connected_by(by: Instant) -> Result<Connection, HttpError> {
+async fn connected_by(deadline: Instant) -> Result<Connection, HttpError> {
     let (ca, identity) = trusted();
     let pipe = Pipe(HttpsServer::new(PathDriven, identity.server(TlsVersion::V13).unwrap()));
     let endpoint = Endpoint::https("localhost").unwrap();
-    connect_through(Arc::new(pipe), &endpoint, &Trust::OnlyFile(ca), by).await
+    connect_through(Arc::new(pipe), &endpoint, &Trust::OnlyFile(ca), deadline).await
 }
 
 #[tokio::test]
@@ -75,8 +75,8 @@ async fn each_part_has_its_own_limit() {
     for (path, expected, status) in [("/chunks", Part::Body, Some(200)), ("/head", Part::Head, None)] {
         let mut connection = connected().await;
         match connection.send(get(path), later()).await {
-            Err(HttpError::TooLarge { part, status: seen, .. }) => {
-                assert_eq!((part, seen), (expected, status));
+            Err(HttpError::TooLarge { part, status: received, .. }) => {
+                assert_eq!((part, received), (expected, status));
             }
             other => panic!("{path}: {other:?}"),
         }
@@ -162,14 +162,14 @@ async fn deadlines_say_what_was_waited_for() {
 
     for (path, expected) in [("/never", TimeoutPhase::Head), ("/half", TimeoutPhase::Body)] {
         let mut connection = connected().await;
-        let by = Instant::now() + Duration::from_secs(7);
-        match connection.send(get(path), by).await.unwrap_err() {
+        let deadline = Instant::now() + Duration::from_secs(7);
+        match connection.send(get(path), deadline).await.unwrap_err() {
             HttpError::Deadline { during, sent: true, status } => {
                 assert_eq!((during, status.is_some()), (expected, expected == TimeoutPhase::Body));
             }
             other => panic!("{path}: {other}"),
         }
-        assert_eq!(Instant::now(), by);
+        assert_eq!(Instant::now(), deadline);
     }
 }
 

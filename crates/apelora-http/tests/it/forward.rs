@@ -31,10 +31,10 @@ async fn the_peer_is_trusted_first_and_then_gets_the_request_as_it_is() {
     let trusting = forwarder(endpoint.clone(), Trust::OnlyFile(ca), Duration::from_secs(5));
     let answer = trusting.send(request(Some("cloud.example.org")), later()).await.unwrap();
     assert_eq!(answer.status(), 200);
-    let seen = answer.into_body().collect().await.unwrap().to_bytes();
-    let seen = std::str::from_utf8(&seen).unwrap().to_lowercase();
-    assert!(seen.starts_with("put /v1/%6eodes/?a=%2f\n") && seen.ends_with("\nbody"), "{seen}");
-    assert!(seen.contains("host: cloud.example.org\n"), "{seen}");
+    let received = answer.into_body().collect().await.unwrap().to_bytes();
+    let received = std::str::from_utf8(&received).unwrap().to_lowercase();
+    assert!(received.starts_with("put /v1/%6eodes/?a=%2f\n") && received.ends_with("\nbody"), "{received}");
+    assert!(received.contains("host: cloud.example.org\n"), "{received}");
     let (other_ca, _) = trusted();
     let distrusting = forwarder(endpoint, Trust::OnlyFile(other_ca), Duration::from_secs(5));
     let refused = distrusting.send(request(None), later()).await.unwrap_err();
@@ -53,10 +53,10 @@ async fn connections_are_reused_until_they_are_too_old() {
             while let Ok((mut stream, _)) = listener.accept().await {
                 accepted.fetch_add(1, Ordering::SeqCst);
                 tokio::spawn(async move {
-                    let mut seen = Vec::new();
+                    let mut received = Vec::new();
                     while let Ok(byte) = stream.read_u8().await {
-                        seen.push(byte);
-                        if seen.ends_with(b"\r\n\r\nbody") {
+                        received.push(byte);
+                        if received.ends_with(b"\r\n\r\nbody") {
                             stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
                         }
                     }

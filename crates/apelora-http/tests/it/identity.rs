@@ -58,8 +58,8 @@ impl Pair {
 /// present.
 #[derive(Debug)]
 struct ClientVerifier {
-    believed: Vec<u8>,
-    seen: Mutex<Vec<Vec<u8>>>,
+    accepted: Vec<u8>,
+    received: Mutex<Vec<Vec<u8>>>,
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -73,8 +73,8 @@ impl ClientCertVerifier for ClientVerifier {
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.seen.lock().unwrap().push(end_entity.to_vec());
-        if end_entity.as_ref() == self.believed {
+        self.received.lock().unwrap().push(end_entity.to_vec());
+        if end_entity.as_ref() == self.accepted {
             Ok(ClientCertVerified::assertion())
         } else {
             Err(CertificateError::UnknownIssuer.into())
@@ -105,24 +105,24 @@ impl ClientCertVerifier for ClientVerifier {
 }
 
 /// A TLS server that accepts only one client certificate and records what clients send.
-struct Strict {
+struct MutualTlsServer {
     server: Pair,
-    demand: Arc<ClientVerifier>,
+    verifier: Arc<ClientVerifier>,
     pipe: Pipe<Echo>,
 }
 
-impl Strict {
+impl MutualTlsServer {
     fn new(client: &Pair, version: &'static SupportedProtocolVersion) -> Self {
         let server = Pair::new();
-        let demand = Arc::new(ClientVerifier { believed: client.der.to_vec(), seen: Mutex::default() });
+        let verifier = Arc::new(ClientVerifier { accepted: client.der.to_vec(), received: Mutex::default() });
         let key = PrivateKeyDer::try_from(KeyPair::from_pem(&server.key).unwrap().serialize_der()).unwrap();
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_protocol_versions(&[version])
             .unwrap()
-            .with_client_cert_verifier(demand.clone())
+            .with_client_cert_verifier(verifier.clone())
             .with_single_cert(vec![server.der.clone()], key)
             .unwrap();
-        Self { server, demand, pipe: Pipe(HttpsServer::new(Echo, Arc::new(config))) }
+        Self { server, verifier, pipe: Pipe(HttpsServer::new(Echo, Arc::new(config))) }
     }
 
     async fn connect(&self, identity: Option<&ClientIdentity>) -> Result<Connection, HttpError> {
@@ -154,12 +154,12 @@ const VERSIONS: [&SupportedProtocolVersion; 2] = [&rustls::version::TLS13, &rust
 async fn the_right_certificate_opens_the_door() {
     for version in VERSIONS {
         let client = Pair::new();
-        let strict = Strict::new(&client, version);
+        let strict = MutualTlsServer::new(&client, version);
         let mut connection = strict.connect(Some(&client.identity())).await.unwrap();
         for _ in 0..2 {
             assert_eq!(connection.send(get("/1.0"), later()).await.unwrap().status, 200);
         }
-        assert_eq!(*strict.demand.seen.lock().unwrap(), [client.der.to_vec()], "{version:?}");
+        assert_eq!(*strict.verifier.received.lock().unwrap(), [client.der.to_vec()], "{version:?}");
         assert_eq!(client.identity().fingerprint(), client.pin());
     }
 }
@@ -170,7 +170,7 @@ async fn the_right_certificate_opens_the_door() {
 async fn no_certificate_and_another_one_are_refused() {
     for version in VERSIONS {
         let client = Pair::new();
-        let strict = Strict::new(&client, version);
+        let strict = MutualTlsServer::new(&client, version);
         let another = Pair::new().identity();
         for identity in [None, Some(&another)] {
             let refused = match strict.connect(identity).await {
@@ -188,7 +188,7 @@ async fn no_certificate_and_another_one_are_refused() {
             assert!(refused.to_string().contains("name a client certificate and its key"), "{refused}");
         }
         assert_eq!(strict.requests(), 0);
-        assert_eq!(strict.demand.seen.lock().unwrap().len(), 1, "the other one, once");
+        assert_eq!(strict.verifier.received.lock().unwrap().len(), 1, "the other one, once");
     }
 }
 
@@ -196,7 +196,7 @@ async fn no_certificate_and_another_one_are_refused() {
 #[tokio::test]
 async fn a_refusal_before_the_first_request_keeps_its_reason() {
     let client = Pair::new();
-    let strict = Strict::new(&client, &rustls::version::TLS13);
+    let strict = MutualTlsServer::new(&client, &rustls::version::TLS13);
     let mut connection = strict.connect(None).await.unwrap();
     while connection.ready(later()).await {
         tokio::task::yield_now().await;
@@ -213,13 +213,13 @@ async fn a_refusal_before_the_first_request_keeps_its_reason() {
 #[tokio::test]
 async fn nothing_is_shown_to_a_peer_that_is_not_believed() {
     let client = Pair::new();
-    let strict = Strict::new(&client, &rustls::version::TLS13);
+    let strict = MutualTlsServer::new(&client, &rustls::version::TLS13);
     for trust in [Trust::PinnedLeaf(vec![Pair::new().pin()]), Trust::OnlyFile(file(&Pair::new().certificate))]
     {
         let refused = strict.connect_trusting(&trust, Some(&client.identity())).await.unwrap_err();
         assert!(matches!(refused, HttpError::Tls(_)), "{refused}");
     }
-    assert!(strict.demand.seen.lock().unwrap().is_empty());
+    assert!(strict.verifier.received.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -242,11 +242,11 @@ async fn a_peer_that_does_not_ask_is_shown_nothing() {
 
 fn problem(certificate: &Path, key: &Path) -> (String, IdentityProblem) {
     let error = ClientIdentity::from_files(certificate, key).unwrap_err();
-    assert!(error.to_string().starts_with(&error.place), "{error}");
-    (error.place, error.problem)
+    assert!(error.to_string().starts_with(&error.origin), "{error}");
+    (error.origin, error.problem)
 }
 
-fn place(path: &Path) -> String {
+fn origin(path: &Path) -> String {
     path.display().to_string()
 }
 
@@ -260,26 +260,26 @@ fn what_is_wrong_with_the_files_is_said() {
 
     let missing = PathBuf::from("/nowhere/client.crt");
     for (certificate, key) in [(&missing, &key), (&certificate, &missing)] {
-        let (told, problem) = problem(certificate, key);
-        assert_eq!(told, "/nowhere/client.crt");
+        let (text, problem) = problem(certificate, key);
+        assert_eq!(text, "/nowhere/client.crt");
         assert!(matches!(problem, IdentityProblem::Unreadable(_)), "{problem}");
     }
     let large = file(&"x".repeat((1 << 20) + 1));
     assert!(matches!(problem(&certificate, &large).1, IdentityProblem::Unreadable(_)));
 
     // A key passed as the certificate, and vice versa.
-    assert_eq!(problem(&key, &key), (place(&key), IdentityProblem::NoCertificate));
-    assert_eq!(problem(&certificate, &certificate), (place(&certificate), IdentityProblem::NoKey));
+    assert_eq!(problem(&key, &key), (origin(&key), IdentityProblem::NoCertificate));
+    assert_eq!(problem(&certificate, &certificate), (origin(&certificate), IdentityProblem::NoKey));
     let empty = file("");
-    assert_eq!(problem(&empty, &key), (place(&empty), IdentityProblem::NoCertificate));
-    assert_eq!(problem(&certificate, &empty), (place(&empty), IdentityProblem::NoKey));
+    assert_eq!(problem(&empty, &key), (origin(&empty), IdentityProblem::NoCertificate));
+    assert_eq!(problem(&certificate, &empty), (origin(&empty), IdentityProblem::NoKey));
 
     let another = Pair::new();
     let other_key = file(&another.key);
-    let mismatch = IdentityProblem::Mismatch(place(&certificate));
-    assert_eq!(problem(&certificate, &other_key), (place(&other_key), mismatch));
+    let mismatch = IdentityProblem::Mismatch(origin(&certificate));
+    assert_eq!(problem(&certificate, &other_key), (origin(&other_key), mismatch));
     let two = file(&format!("{}{}", pair.key, another.key));
-    assert_eq!(problem(&certificate, &two), (place(&two), IdentityProblem::SeveralKeys));
+    assert_eq!(problem(&certificate, &two), (origin(&two), IdentityProblem::SeveralKeys));
 
     let label =
         |label: &str, inside: &str| format!("-----BEGIN {label}-----\n{inside}\n-----END {label}-----\n");
@@ -288,7 +288,7 @@ fn what_is_wrong_with_the_files_is_said() {
         label("EC PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nMIIB"),
     ] {
         let encrypted = file(&text);
-        assert_eq!(problem(&certificate, &encrypted), (place(&encrypted), IdentityProblem::EncryptedKey));
+        assert_eq!(problem(&certificate, &encrypted), (origin(&encrypted), IdentityProblem::EncryptedKey));
     }
     let no_key = file(&label("PRIVATE KEY", "c2VjcmV0"));
     assert!(matches!(problem(&certificate, &no_key).1, IdentityProblem::Key(_)));
@@ -297,8 +297,8 @@ fn what_is_wrong_with_the_files_is_said() {
     let no_end = file("-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n");
     assert!(matches!(problem(&certificate, &no_end).1, IdentityProblem::Pem(_)));
     let no_certificate = file(&label("CERTIFICATE", "c2VjcmV0"));
-    let (told, problem) = problem(&no_certificate, &key);
-    assert_eq!(told, place(&no_certificate));
+    let (text, problem) = problem(&no_certificate, &key);
+    assert_eq!(text, origin(&no_certificate));
     assert!(matches!(problem, IdentityProblem::Certificate(_)), "{problem}");
 }
 
@@ -315,8 +315,8 @@ fn nothing_of_the_key_is_ever_printed() {
         format!("-----BEGIN PRIVATE KEY-----\n{secret}\n-----END {secret}-----\n"),
     ] {
         let error = ClientIdentity::from_pem(pair.certificate.as_bytes(), key.as_bytes()).unwrap_err();
-        let told = format!("{error} {error:?}");
-        assert!(!told.contains(secret) && !told.contains("secret"), "{told}");
+        let text = format!("{error} {error:?}");
+        assert!(!text.contains(secret) && !text.contains("secret"), "{text}");
     }
 }
 
@@ -328,7 +328,7 @@ fn pinned_certificates_are_read_from_a_file() {
     assert_eq!(trust, Trust::PinnedLeaf(vec![old.pin(), new.pin()]));
 
     let broken = "-----BEGIN CERTIFICATE-----\nc2VjcmV0\n-----END CERTIFICATE-----\n";
-    for (text, why) in [
+    for (text, expected) in [
         (String::new(), "no certificate"),
         (old.key.clone(), "no certificate"),
         (broken.to_owned(), "number 1"),
@@ -338,8 +338,8 @@ fn pinned_certificates_are_read_from_a_file() {
     ] {
         let unusable = file(&text);
         let error = Trust::pinned_leaf_file(&unusable).unwrap_err();
-        assert!(error.why.contains(why), "{error}");
-        assert!(error.to_string().contains(&place(&unusable)), "{error}");
+        assert!(error.reason.contains(expected), "{error}");
+        assert!(error.to_string().contains(&origin(&unusable)), "{error}");
     }
     assert!(Trust::pinned_leaf_file(Path::new("/nowhere/cluster.crt")).is_err());
 }

@@ -44,10 +44,10 @@ async fn connect_through(
     dial: Arc<dyn Dial>,
     endpoint: &Endpoint,
     trust: &Trust,
-    by: Instant,
+    deadline: Instant,
 ) -> Result<Connection, HttpError> {
     let (endpoint, trust) = (endpoint.clone(), trust.clone());
-    Peer { dial, endpoint, trust, identity: None, limits: LIMITS }.connect(by).await
+    Peer { dial, endpoint, trust, identity: None, limits: LIMITS }.connect(deadline).await
 }
 
 /// A test server that echoes the request.

@@ -21,7 +21,7 @@ async fn the_pinned_certificate_is_believed_whatever_it_says() {
         let (_server, _listening, endpoint) = listen(Echo, &identity).await;
         let trust = Trust::PinnedLeaf(vec![[0; 32], pin(&identity)]);
         let mut connection = connect(&endpoint, &trust).await.unwrap();
-        assert_eq!(connection.leaf(), Some(identity.der()));
+        assert_eq!(connection.certificate(), Some(identity.der()));
         assert_eq!(connection.send(get("/"), later()).await.unwrap().status, 200);
     }
 }

@@ -10,17 +10,17 @@ use tokio::net::{UnixListener, UnixStream};
 use crate::{LIMITS, file, get, later};
 
 async fn read_head(stream: &mut UnixStream) -> bool {
-    let mut seen = Vec::new();
-    while !seen.ends_with(b"\r\n\r\n") {
+    let mut received = Vec::new();
+    while !received.ends_with(b"\r\n\r\n") {
         let Ok(byte) = stream.read_u8().await else { return false };
-        seen.push(byte);
+        received.push(byte);
     }
     true
 }
 
 /// Starts a peer that answers the first request on each connection and hangs up on the second. Returns a pool
 /// for that peer and a request counter.
-fn one_answer_each() -> (ConnectionPool, Arc<AtomicU32>) {
+fn pool_with_closing_peer() -> (ConnectionPool, Arc<AtomicU32>) {
     let path = file("");
     std::fs::remove_file(&path).unwrap();
     let listener = UnixListener::bind(&path).unwrap();
@@ -53,7 +53,7 @@ fn one_answer_each() -> (ConnectionPool, Arc<AtomicU32>) {
 #[tokio::test]
 async fn a_repeatable_request_is_sent_again_when_the_kept_connection_was_closed() {
     for request in [get("/"), Request::new(Method::Post, "/").repeatable()] {
-        let (pool, requests) = one_answer_each();
+        let (pool, requests) = pool_with_closing_peer();
         let first = pool.send(request.clone(), later()).await.unwrap();
         let second = pool.send(request, later()).await.unwrap();
         assert_ne!(first.connection, second.connection);
@@ -63,7 +63,7 @@ async fn a_repeatable_request_is_sent_again_when_the_kept_connection_was_closed(
 
 #[tokio::test]
 async fn a_change_that_may_have_arrived_is_not_sent_again() {
-    let (pool, requests) = one_answer_each();
+    let (pool, requests) = pool_with_closing_peer();
     pool.send(get("/"), later()).await.unwrap();
     let lost = pool.send(Request::new(Method::Post, "/"), later()).await.unwrap_err();
     assert!(matches!(lost, HttpError::MaybeSent { status: None, .. }), "{lost}");

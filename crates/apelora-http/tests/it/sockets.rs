@@ -27,7 +27,7 @@ async fn a_name_is_resolved_and_one_connection_serves_all_requests() {
     let answer = connection.send(post, later()).await.unwrap();
     assert!(answer.body.ends_with(b"content-length: 2\n{}"), "{answer:?}");
     assert_eq!(connection.id(), id);
-    assert_eq!(connection.peer(), Some(listening.address()));
+    assert_eq!(connection.peer_addr(), Some(listening.address()));
     assert_eq!((server.stats().handshakes(), server.stats().requests()), (1, 4));
     connection.close(later()).await;
 
@@ -40,9 +40,9 @@ async fn an_endpoint_can_be_held_to_one_address() {
     let (ca, identity) = trusted();
     let (_server, listening, _) = listen(Echo, &identity).await;
     // With a fixed address the name is not resolved, but the certificate must still match it.
-    let right = Endpoint::https("localhost").unwrap().only_at(listening.address());
+    let right = Endpoint::https("localhost").unwrap().with_address(listening.address());
     assert!(connect(&right, &Trust::OnlyFile(ca.clone())).await.is_ok());
-    let wrong = Endpoint::https("bmc1.invalid").unwrap().only_at(listening.address());
+    let wrong = Endpoint::https("bmc1.invalid").unwrap().with_address(listening.address());
     let refused = connect(&wrong, &Trust::OnlyFile(ca)).await.unwrap_err();
     assert!(matches!(refused, HttpError::Tls(_)), "{refused}");
 }
@@ -55,8 +55,8 @@ async fn a_peer_that_is_not_there_was_sent_nothing() {
     let free = TcpListener::bind(SocketAddr::new(LOOPBACK, 0)).unwrap().local_addr().unwrap();
     let closed = Endpoint::https(&free.to_string()).unwrap();
     match connect(&closed, &trust).await.unwrap_err() {
-        HttpError::NotSent(Cause::Connect { to, why }) => {
-            assert_eq!((to, why.kind()), (free.to_string(), ErrorKind::ConnectionRefused));
+        HttpError::NotSent(Cause::Connect { to, why: error }) => {
+            assert_eq!((to, error.kind()), (free.to_string(), ErrorKind::ConnectionRefused));
         }
         other => panic!("{other}"),
     }
@@ -78,15 +78,15 @@ async fn a_unix_socket_is_spoken_to_without_tls() {
     let listener = UnixListener::bind(&path).unwrap();
     let serving = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let mut seen = Vec::new();
-        while !seen.ends_with(b"\r\n\r\n") {
+        let mut received = Vec::new();
+        while !received.ends_with(b"\r\n\r\n") {
             let mut piece = [0; 256];
             let read = stream.read(&mut piece).await.unwrap();
             assert_ne!(read, 0);
-            seen.extend_from_slice(&piece[..read]);
+            received.extend_from_slice(&piece[..read]);
         }
         stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await.unwrap();
-        String::from_utf8(seen).unwrap()
+        String::from_utf8(received).unwrap()
     });
     let endpoint = Endpoint::unix(&path);
     // A Unix socket has no TLS, so a missing CA file does not matter.
@@ -95,5 +95,5 @@ async fn a_unix_socket_is_spoken_to_without_tls() {
     let answer = connection.send(get("/1.0"), later()).await.unwrap();
     assert_eq!((answer.status, &answer.body[..]), (200, b"ok".as_slice()));
     assert_eq!(serving.await.unwrap(), "GET /1.0 HTTP/1.1\r\nhost: localhost\r\n\r\n");
-    assert_eq!((connection.leaf(), connection.peer()), (None, None));
+    assert_eq!((connection.certificate(), connection.peer_addr()), (None, None));
 }

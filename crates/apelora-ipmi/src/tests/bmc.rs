@@ -7,7 +7,7 @@ use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
 use crate::frame;
 use crate::keys::{Exchange, HashValue, SessionKeys, hmac};
-use crate::lan::Request;
+use crate::lan_messages::Request;
 use crate::session::Session;
 
 pub(super) const USER: &str = "op";
@@ -17,7 +17,7 @@ pub(super) fn credentials() -> Credentials {
     Credentials::from_bytes(USER.as_bytes(), b"a password", None)
 }
 
-struct Open {
+struct SessionSlot {
     suite: CipherSuite,
     sidm: [u8; 4],
     sidc: [u8; 4],
@@ -25,7 +25,7 @@ struct Open {
     rc: [u8; 16],
     role: u8,
     session: Option<Session>,
-    seen: u32,
+    received_seq: u32,
 }
 
 /// The simulated BMC. Its session ids and "random" numbers come from a counter.
@@ -47,8 +47,8 @@ pub(super) struct Bmc {
     pub(super) refuses_operator: bool,
     /// The received commands of all sessions.
     pub(super) requests: Vec<u8>,
-    opened: Vec<Open>,
-    drawn: u8,
+    slots: Vec<SessionSlot>,
+    counter: u8,
 }
 
 impl Bmc {
@@ -64,22 +64,22 @@ impl Bmc {
             demoted: false,
             refuses_operator: false,
             requests: Vec::new(),
-            opened: Vec::new(),
-            drawn: 0,
+            slots: Vec::new(),
+            counter: 0,
         }
     }
 
     /// The ids of all established sessions.
     pub(super) fn established(&self) -> Vec<[u8; 4]> {
-        self.opened.iter().filter(|open| open.session.is_some()).map(|open| open.sidc).collect()
+        self.slots.iter().filter(|open| open.session.is_some()).map(|open| open.sidc).collect()
     }
 
     /// Whether this BMC has a session that uses `suite` and the same keys as `client`.
-    pub(super) fn speaks(&self, suite: CipherSuite, client: &Session) -> bool {
+    pub(super) fn shares_keys_with(&self, suite: CipherSuite, client: &Session) -> bool {
         let mut client = client.clone();
-        let question = client.ask(Request::GetChassisStatus, [0; 16]).unwrap();
-        let sessions = self.opened.iter().filter_map(|open| open.session.as_ref());
-        sessions.into_iter().any(|own| own.suite() == suite && own.unseal_after(0, &question).is_ok())
+        let request = client.start_request(Request::GetChassisStatus, [0; 16]).unwrap();
+        let sessions = self.slots.iter().filter_map(|open| open.session.as_ref());
+        sessions.into_iter().any(|own| own.suite() == suite && own.unseal_after(0, &request).is_ok())
     }
 
     pub(super) fn answer(&mut self, datagram: &[u8]) -> Option<Vec<u8>> {
@@ -106,9 +106,9 @@ impl Bmc {
             numbers == [&algorithms.authentication, &algorithms.integrity, &algorithms.confidentiality]
         });
         let Some(suite) = offered.copied() else { return Some(setup(0x11, &[tag, &[0x11]])) };
-        self.drawn += 1;
-        let sidc = [self.drawn, 0, 0, 0xb0];
-        self.opened.push(Open {
+        self.counter += 1;
+        let sidc = [self.counter, 0, 0, 0xb0];
+        self.slots.push(SessionSlot {
             suite,
             sidm: sidm.try_into().ok()?,
             sidc,
@@ -116,18 +116,18 @@ impl Bmc {
             rc: [0; 16],
             role: 0,
             session: None,
-            seen: 0,
+            received_seq: 0,
         });
         Some(setup(0x11, &[tag, &[0, 3, 0], sidm, &sidc, payload.get(8..)?]))
     }
 
-    fn find(&mut self, sidc: &[u8]) -> Option<&mut Open> {
-        self.opened.iter_mut().find(|open| open.sidc == sidc)
+    fn find(&mut self, sidc: &[u8]) -> Option<&mut SessionSlot> {
+        self.slots.iter_mut().find(|open| open.sidc == sidc)
     }
 
     fn rakp1(&mut self, payload: &[u8]) -> Option<Vec<u8>> {
-        self.drawn += 1;
-        let rc = [self.drawn; 16];
+        self.counter += 1;
+        let rc = [self.counter; 16];
         let tag = payload.get(0..1)?;
         let open = self.find(payload.get(4..8)?)?;
         open.rm = payload.get(8..24)?.try_into().ok()?;
@@ -161,15 +161,15 @@ impl Bmc {
         open.session =
             Some(Session::new(open.suite, SessionKeys::derive(open.suite, &sik), open.sidc, open.sidm));
         let value: HashValue = hmac(open.suite, sik.as_bytes(), &[&open.rm, &open.sidc, &GUID]);
-        let shown = value.as_bytes().get(..open.suite.code_len())?;
-        Some(setup(0x15, &[tag, &[0, 0, 0], &open.sidm, shown]))
+        let truncated = value.as_bytes().get(..open.suite.code_len())?;
+        Some(setup(0x15, &[tag, &[0, 0, 0], &open.sidm, truncated]))
     }
 
     fn in_session(&mut self, sidc: [u8; 4], datagram: &[u8]) -> Option<Vec<u8>> {
-        let open = self.opened.iter_mut().find(|open| open.sidc == sidc)?;
+        let open = self.slots.iter_mut().find(|open| open.sidc == sidc)?;
         let session = open.session.as_mut()?;
-        let (seen, message) = session.unseal_after(open.seen, datagram).ok()?;
-        open.seen = seen;
+        let (received_seq, message) = session.unseal_after(open.received_seq, datagram).ok()?;
+        open.received_seq = received_seq;
         let (&[_, function, _, _, number, command], data) = message.split_first_chunk::<6>()?;
         self.requests.push(command);
         let mut body = vec![0x20, number, command];
@@ -200,8 +200,8 @@ impl Bmc {
         let header = [0x81, function + 4];
         body.push(negative_sum(&body));
         let answer = [&header[..], &[negative_sum(&header)], &body].concat();
-        self.drawn = self.drawn.wrapping_add(1);
-        Some(session.seal_any(&answer, [self.drawn; 16]))
+        self.counter = self.counter.wrapping_add(1);
+        Some(session.seal_any(&answer, [self.counter; 16]))
     }
 }
 

@@ -7,10 +7,10 @@ use serde::Deserialize;
 use super::data::{Hex, folder, read};
 use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
-use crate::frame::{self, Setup};
-use crate::handshake_messages::{self, AnswerError, Refusal, SetupMessage, SetupStatus};
+use crate::frame::{self, SetupPayload};
+use crate::handshake_messages::{self, AnswerError, HandshakeRefusal, SetupMessage, SetupStatus};
 use crate::keys::{Exchange, SessionKeys};
-use crate::lan::{Reply, Request};
+use crate::lan_messages::{Reply, Request};
 use crate::report::Completion;
 use crate::session::Session;
 
@@ -23,12 +23,12 @@ struct Capture {
     /// The password that the BMC has.
     correct_password: String,
     kg: Option<String>,
-    packets: Vec<Packet>,
-    session: Option<Keys>,
+    packets: Vec<CapturedPacket>,
+    session: Option<CapturedKeys>,
 }
 
 #[derive(Deserialize)]
-struct Packet {
+struct CapturedPacket {
     dir: Direction,
     hex: Hex,
     format: String,
@@ -52,14 +52,14 @@ enum Direction {
 }
 
 #[derive(Deserialize)]
-struct Keys {
+struct CapturedKeys {
     sik: Option<Hex>,
     k1: Option<Hex>,
     k2: Option<Hex>,
 }
 
 /// The state of a capture's replay, updated after each packet.
-struct Replay<'a> {
+struct CaptureReplay<'a> {
     capture: &'a Capture,
     credentials: Credentials,
     suite: CipherSuite,
@@ -70,8 +70,8 @@ struct Replay<'a> {
     rakp2: Option<([u8; 16], [u8; 16])>,
     keys: Option<SessionKeys>,
     /// The latest captured request of a kind that this crate supports, and its request number.
-    asked: Option<(Request, u8)>,
-    refused: Vec<Refusal>,
+    pending: Option<(Request, u8)>,
+    refused: Vec<HandshakeRefusal>,
     replies: Vec<Reply>,
     verified: usize,
 }
@@ -81,11 +81,11 @@ fn contract_ipmi_captures_decode_and_verify() {
     let (mut captures, mut verified) = (0, 0);
     for path in capture_files() {
         let capture: Capture = read(&path);
-        let mut replay = Replay::new(&capture);
+        let mut replay = CaptureReplay::new(&capture);
         for packet in &capture.packets {
-            replay.take(packet);
+            replay.feed(packet);
         }
-        replay.check_the_end();
+        replay.assert_outcome();
         captures += 1;
         verified += replay.verified;
     }
@@ -104,7 +104,7 @@ fn capture_files() -> Vec<PathBuf> {
     files
 }
 
-impl<'a> Replay<'a> {
+impl<'a> CaptureReplay<'a> {
     fn new(capture: &'a Capture) -> Self {
         let key = capture.kg.as_ref().map(String::as_bytes);
         Self {
@@ -121,36 +121,36 @@ impl<'a> Replay<'a> {
             role: 0,
             rakp2: None,
             keys: None,
-            asked: None,
+            pending: None,
             refused: Vec::new(),
             replies: Vec::new(),
             verified: 0,
         }
     }
 
-    fn take(&mut self, packet: &Packet) {
-        let at = format!("{}: {}", self.capture.name, packet.name);
+    fn feed(&mut self, packet: &CapturedPacket) {
+        let context = format!("{}: {}", self.capture.name, packet.name);
         let datagram = packet.hex.0.as_slice();
         if packet.format != "rmcp+" {
-            assert!(frame::parse(datagram).is_err(), "{at}: IPMI 1.5 framing is not RMCP+");
+            assert!(frame::parse(datagram).is_err(), "{context}: IPMI 1.5 framing is not RMCP+");
             return;
         }
         let framed = frame::parse(datagram).unwrap();
         let kind = framed.payload_type;
         if kind == 0xc0 {
-            return self.in_session(packet, &at);
+            return self.in_session(packet, &context);
         }
         let payload = frame::parse_setup(&framed).unwrap();
-        let is = |setup: Setup| kind == setup as u8;
+        let is = |setup: SetupPayload| kind == setup as u8;
         let tag = packet.tag.unwrap_or(0);
-        if is(Setup::OpenRequest) {
-            self.open_request(packet, payload, &at);
-        } else if is(Setup::OpenResponse) {
+        if is(SetupPayload::OpenRequest) {
+            self.open_request(packet, payload, &context);
+        } else if is(SetupPayload::OpenResponse) {
             match handshake_messages::open_response(payload, tag, self.sidm, self.suite) {
                 Ok(sidc) => self.sidc = sidc,
-                Err(error) => self.refused(packet, SetupMessage::OpenSession, &error, &at),
+                Err(error) => self.refused(packet, SetupMessage::OpenSession, &error, &context),
             }
-        } else if is(Setup::Rakp1) {
+        } else if is(SetupPayload::Rakp1) {
             self.rm = payload[8..24].try_into().unwrap();
             self.role = payload[24];
             let own = handshake_messages::rakp1(
@@ -160,40 +160,46 @@ impl<'a> Replay<'a> {
                 self.role,
                 self.capture.username.as_bytes(),
             );
-            assert_eq!(own, datagram, "{at}");
-        } else if is(Setup::Rakp2) {
-            self.rakp2(packet, payload, tag, &at);
-        } else if is(Setup::Rakp3) {
+            assert_eq!(own, datagram, "{context}");
+        } else if is(SetupPayload::Rakp2) {
+            self.rakp2(packet, payload, tag, &context);
+        } else if is(SetupPayload::Rakp3) {
             let (rc, guid) = self.rakp2.unwrap();
             let own = handshake_messages::rakp3(tag, self.sidc, self.exchange(rc, guid).rakp3().as_bytes());
-            assert_eq!(own, datagram, "{at}");
-        } else if is(Setup::Rakp4) {
-            self.rakp4(payload, tag, &at);
+            assert_eq!(own, datagram, "{context}");
+        } else if is(SetupPayload::Rakp4) {
+            self.rakp4(payload, tag, &context);
         } else {
-            assert_eq!(kind, 0, "{at}: unknown payload type");
+            assert_eq!(kind, 0, "{context}: unknown payload type");
             return;
         }
         self.verified += 1;
     }
 
-    fn open_request(&mut self, packet: &Packet, payload: &[u8], at: &str) {
+    fn open_request(&mut self, packet: &CapturedPacket, payload: &[u8], context: &str) {
         self.suite = match packet.proposed {
             Some([1, 1, 1]) => CipherSuite::Three,
             Some([3, 4, 1]) => CipherSuite::Seventeen,
-            other => panic!("{at}: proposes {other:?}"),
+            other => panic!("{context}: proposes {other:?}"),
         };
         self.sidm = payload[4..8].try_into().unwrap();
         let own = handshake_messages::open_request(packet.tag.unwrap(), self.sidm, self.suite);
         // Some recorded clients request "the highest level" (0), whereas ours requests operator.
         let mut theirs = packet.hex.0.clone();
         theirs[17] = handshake_messages::OPERATOR;
-        assert_eq!(own, theirs, "{at}");
+        assert_eq!(own, theirs, "{context}");
     }
 
-    fn refused(&mut self, packet: &Packet, message: SetupMessage, error: &AnswerError, at: &str) {
-        let AnswerError::Refused(refusal) = *error else { panic!("{at}: {error:?}") };
+    fn refused(
+        &mut self,
+        packet: &CapturedPacket,
+        message: SetupMessage,
+        error: &AnswerError,
+        context: &str,
+    ) {
+        let AnswerError::Refused(refusal) = *error else { panic!("{context}: {error:?}") };
         let status = SetupStatus(packet.status.unwrap());
-        assert_eq!(refusal, Refusal::Status(message, status), "{at}");
+        assert_eq!(refusal, HandshakeRefusal::Status(message, status), "{context}");
         self.refused.push(refusal);
     }
 
@@ -202,52 +208,56 @@ impl<'a> Replay<'a> {
         Exchange { suite, credentials, sidm, sidc, rm, rc, guid, role }
     }
 
-    fn rakp2(&mut self, packet: &Packet, payload: &[u8], tag: u8, at: &str) {
+    fn rakp2(&mut self, packet: &CapturedPacket, payload: &[u8], tag: u8, context: &str) {
         let answer = match handshake_messages::rakp2(payload, tag, self.sidm) {
             Ok(answer) => answer,
-            Err(error) => return self.refused(packet, SetupMessage::Rakp2, &error, at),
+            Err(error) => return self.refused(packet, SetupMessage::Rakp2, &error, context),
         };
         let right_password = self.capture.password == self.capture.correct_password;
-        assert_eq!(self.exchange(answer.rc, answer.guid).rakp2_is(answer.code), right_password, "{at}");
+        assert_eq!(
+            self.exchange(answer.rc, answer.guid).verify_rakp2(answer.code),
+            right_password,
+            "{context}"
+        );
         if !right_password {
             let user = self.capture.username.as_bytes();
             self.credentials = Credentials::from_bytes(user, self.capture.correct_password.as_bytes(), None);
-            assert!(self.exchange(answer.rc, answer.guid).rakp2_is(answer.code), "{at}");
-            self.refused.push(Refusal::Password);
+            assert!(self.exchange(answer.rc, answer.guid).verify_rakp2(answer.code), "{context}");
+            self.refused.push(HandshakeRefusal::Password);
         }
         self.rakp2 = Some((answer.rc, answer.guid));
     }
 
-    fn rakp4(&mut self, payload: &[u8], tag: u8, at: &str) {
+    fn rakp4(&mut self, payload: &[u8], tag: u8, context: &str) {
         let code = handshake_messages::rakp4(payload, tag, self.sidm).unwrap();
         let (rc, guid) = self.rakp2.unwrap();
         let exchange = self.exchange(rc, guid);
         let sik = exchange.sik();
-        assert!(exchange.rakp4_is(&sik, code), "{at}");
+        assert!(exchange.verify_rakp4(&sik, code), "{context}");
         let keys = SessionKeys::derive(self.suite, &sik);
         let recorded = self.capture.session.as_ref().unwrap();
-        assert_eq!(Some(sik.as_bytes()), recorded.sik.as_ref().map(|hex| &hex.0[..]), "{at}");
-        assert_eq!(Some(keys.k1()), recorded.k1.as_ref().map(|hex| &hex.0[..]), "{at}");
-        assert!(recorded.k2.as_ref().unwrap().0.starts_with(keys.aes()), "{at}");
+        assert_eq!(Some(sik.as_bytes()), recorded.sik.as_ref().map(|hex| &hex.0[..]), "{context}");
+        assert_eq!(Some(keys.k1()), recorded.k1.as_ref().map(|hex| &hex.0[..]), "{context}");
+        assert!(recorded.k2.as_ref().unwrap().0.starts_with(keys.aes()), "{context}");
         if self.capture.kg.is_some() {
             let (user, password) = (self.capture.username.as_bytes(), self.capture.password.as_bytes());
             let without = Credentials::from_bytes(user, password, None);
             let exchange = Exchange { credentials: &without, ..self.exchange(rc, guid) };
-            assert!(!exchange.rakp4_is(&exchange.sik(), code), "{at}: verified without the BMC key");
+            assert!(!exchange.verify_rakp4(&exchange.sik(), code), "{context}: verified without the BMC key");
         }
         self.keys = Some(keys);
     }
 
-    fn in_session(&mut self, packet: &Packet, at: &str) {
+    fn in_session(&mut self, packet: &CapturedPacket, context: &str) {
         let (own, other) = match packet.dir {
             Direction::B2c => (self.sidm, self.sidc),
             Direction::C2b => (self.sidc, self.sidm),
         };
         let keys = self.keys.clone().unwrap();
         let session = Session::new(self.suite, keys, own, other);
-        let seen = packet.session_seq.unwrap() - 1;
-        let (_, message) = session.unseal_after(seen, &packet.hex.0).unwrap();
-        assert_eq!(message[..], packet.lan_message.as_ref().unwrap().0[..], "{at}");
+        let received_seq = packet.session_seq.unwrap() - 1;
+        let (_, message) = session.unseal_after(received_seq, &packet.hex.0).unwrap();
+        assert_eq!(message[..], packet.lan_message.as_ref().unwrap().0[..], "{context}");
         self.verified += 1;
         let rq_seq = packet.rq_seq.unwrap();
         if packet.dir == Direction::C2b {
@@ -259,40 +269,40 @@ impl<'a> Replay<'a> {
                 Request::CloseSession { sidc: self.sidc },
             ];
             let ours = requests.into_iter().find(|request| request.encode(rq_seq) == *message);
-            self.asked = ours.map(|request| (request, rq_seq));
+            self.pending = ours.map(|request| (request, rq_seq));
             if let Some(request) = ours {
                 let iv = packet.iv.as_ref().unwrap().array();
                 let mut client = Session::new(self.suite, self.keys.clone().unwrap(), other, own);
-                let sealed = client.seal_as(request, rq_seq, seen, iv);
-                assert_eq!(sealed, packet.hex.0, "{at}: sealed otherwise");
+                let sealed = client.seal_as(request, rq_seq, received_seq, iv);
+                assert_eq!(sealed, packet.hex.0, "{context}: sealed otherwise");
             }
-        } else if let Some((request, asked)) = self.asked {
-            let reply = request.decode(asked, &message).unwrap();
+        } else if let Some((request, pending)) = self.pending {
+            let reply = request.decode(pending, &message).unwrap();
             let done = packet.completion.as_ref().is_none_or(|completion| completion.0 == [0]);
-            assert_eq!(matches!(reply, Reply::Failed(_)), !done, "{at}");
+            assert_eq!(matches!(reply, Reply::Failed(_)), !done, "{context}");
             self.replies.push(reply);
         } else {
             let wrong = Request::GetChassisStatus.decode(rq_seq, &message);
-            assert!(wrong.is_err(), "{at}: the answer to another request was taken");
+            assert!(wrong.is_err(), "{context}: the answer to another request was taken");
         }
     }
 
     /// Asserts that the replay ended with the result expected for this capture.
-    fn check_the_end(&self) {
+    fn assert_outcome(&self) {
         let name = self.capture.name.as_str();
-        let status = |message, code| Refusal::Status(message, SetupStatus(code));
+        let status = |message, code| HandshakeRefusal::Status(message, SetupStatus(code));
         let refused = match name {
             "ipmitool-s17-refused-openipmi" | "pyghmi-17then3-openipmi-off" => {
                 Some(status(SetupMessage::OpenSession, 0x04))
             }
             "ipmitool-userlevel-pyghmi17" => Some(status(SetupMessage::Rakp2, 0x0a)),
-            "ipmitool-wrongpw-openipmi" => Some(Refusal::Password),
+            "ipmitool-wrongpw-openipmi" => Some(HandshakeRefusal::Password),
             _ => None,
         };
         assert_eq!(self.refused, Vec::from_iter(refused), "{name}");
         if let Some(refusal) = refused {
-            let leads_to_3 = matches!(refusal, Refusal::Status(SetupMessage::OpenSession, _));
-            assert_eq!(refusal.allows_fall_back(CipherSuite::Seventeen), leads_to_3, "{name}");
+            let leads_to_3 = matches!(refusal, HandshakeRefusal::Status(SetupMessage::OpenSession, _));
+            assert_eq!(refusal.allows_fallback(CipherSuite::Seventeen), leads_to_3, "{name}");
         }
         let saw = |wanted: fn(&Reply) -> bool| self.replies.iter().any(wanted);
         if name.ends_with("-off") {

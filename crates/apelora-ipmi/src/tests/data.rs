@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
 use crate::handshake::{Handshake, HandshakeStep, Nonces};
-use crate::lan::Request;
+use crate::lan_messages::Request;
 use crate::session::Session;
 
 /// A lower-case hexadecimal string.
@@ -135,7 +135,7 @@ impl Recorded {
 
     /// Creates a handshake that has sent its Open Session Request.
     pub(super) fn opening(&self) -> (Handshake, Vec<u8>) {
-        Handshake::start_as(self.role, self.suite(), self.nonces(), self.credentials())
+        Handshake::start_with_role(self.role, self.suite(), self.nonces(), self.credentials())
     }
 
     /// Returns the handshake after it has processed the first `answers` recorded answers.
@@ -159,7 +159,7 @@ impl Recorded {
     pub(super) fn session_after(&self, answered: usize) -> Session {
         let mut session = self.session();
         for exchange in self.exchanges.iter().take(answered) {
-            session.ask(self.request(exchange), exchange.request.iv.array()).unwrap();
+            session.start_request(self.request(exchange), exchange.request.iv.array()).unwrap();
             session.receive(&exchange.response.packet.0).unwrap();
         }
         session

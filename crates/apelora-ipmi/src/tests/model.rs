@@ -12,21 +12,21 @@ use super::bmc::{Bmc, GUID, credentials, setup};
 use crate::cipher_suite::CipherSuite;
 use crate::frame;
 use crate::handshake::{Handshake, HandshakeStep, Nonces};
-use crate::lan::{Reply, Request};
+use crate::lan_messages::{Reply, Request};
 use crate::report::Power;
 use crate::session::Session;
 
 const NONCES: Nonces = Nonces { tag: 9, sidm: [1, 2, 3, 4], rm: [5; 16] };
-const QUESTIONS: u8 = 3;
-const ANSWERS: usize = 4;
-const SWITCHES: u8 = 2;
+const MAX_REQUESTS: u8 = 3;
+const MAX_ANSWERS: usize = 4;
+const MAX_SWITCHES: u8 = 2;
 
 /// An answer of the BMC to a chassis status request, with the real power state.
 #[derive(Clone)]
-struct Answer {
+struct StatusAnswer {
     packet: Vec<u8>,
-    to_question: u8,
-    on: bool,
+    request_number: u8,
+    power_on: bool,
 }
 
 /// The state of the session model.
@@ -37,65 +37,70 @@ struct Answer {
 struct Model {
     client: Session,
     bmc: Session,
-    questions: u8,
+    requests: u8,
     answered: bool,
-    question: Vec<u8>,
-    on: bool,
+    request: Vec<u8>,
+    power_on: bool,
     switches: u8,
-    answers: Vec<Answer>,
+    answers: Vec<StatusAnswer>,
 }
 
 impl Model {
     fn key(&self) -> String {
         let answers: Vec<(u8, bool)> =
-            self.answers.iter().map(|answer| (answer.to_question, answer.on)).collect();
-        let Self { questions, answered, on, switches, .. } = self;
-        format!("{} {questions} {answered} {on} {switches} {answers:?}", self.client.fingerprint())
+            self.answers.iter().map(|answer| (answer.request_number, answer.power_on)).collect();
+        let Self { requests, answered, power_on, switches, .. } = self;
+        format!("{} {requests} {answered} {power_on} {switches} {answers:?}", self.client.fingerprint())
     }
 
     fn next(&self, forged: &[Vec<u8>], readings: &mut u32) -> Vec<Self> {
         let mut next = Vec::new();
-        if self.questions < QUESTIONS {
-            let mut world = self.clone();
-            world.questions += 1;
-            world.answered = false;
-            world.question = world.client.ask(Request::GetChassisStatus, [world.questions; 16]).unwrap();
-            next.push(world);
+        if self.requests < MAX_REQUESTS {
+            let mut model = self.clone();
+            model.requests += 1;
+            model.answered = false;
+            model.request =
+                model.client.start_request(Request::GetChassisStatus, [model.requests; 16]).unwrap();
+            next.push(model);
         }
-        if self.switches < SWITCHES {
-            next.push(Self { on: !self.on, switches: self.switches + 1, ..self.clone() });
+        if self.switches < MAX_SWITCHES {
+            next.push(Self { power_on: !self.power_on, switches: self.switches + 1, ..self.clone() });
         }
         // The BMC answers the latest request, and each copy of it.
-        if self.questions > 0 && self.answers.len() < ANSWERS {
-            let mut world = self.clone();
-            let (_, message) = world.bmc.unseal_after(u32::from(self.questions) - 1, &self.question).unwrap();
-            let mut body = vec![0x20, message[4], 0x01, 0x00, u8::from(self.on), 0, 0];
+        if self.requests > 0 && self.answers.len() < MAX_ANSWERS {
+            let mut model = self.clone();
+            let (_, message) = model.bmc.unseal_after(u32::from(self.requests) - 1, &self.request).unwrap();
+            let mut body = vec![0x20, message[4], 0x01, 0x00, u8::from(self.power_on), 0, 0];
             body.push(super::bmc::negative_sum(&body));
-            let packet = world.bmc.seal_any(&[&[0x81, 0x04, 0x7b], &body[..]].concat(), [0xb0; 16]);
-            world.answers.push(Answer { packet, to_question: self.questions, on: self.on });
-            next.push(world);
+            let packet = model.bmc.seal_any(&[&[0x81, 0x04, 0x7b], &body[..]].concat(), [0xb0; 16]);
+            model.answers.push(StatusAnswer {
+                packet,
+                request_number: self.requests,
+                power_on: self.power_on,
+            });
+            next.push(model);
         }
         for answer in &self.answers {
-            let mut world = self.clone();
-            if let Ok(reply) = world.client.receive(&answer.packet) {
+            let mut model = self.clone();
+            if let Ok(reply) = model.client.receive(&answer.packet) {
                 let Reply::Status(status) = reply else { panic!("{reply:?}") };
                 *readings += 1;
                 assert!(!self.answered, "one question was answered twice");
                 assert_eq!(
-                    answer.to_question, self.questions,
+                    answer.request_number, self.requests,
                     "the answer to an earlier question was believed"
                 );
-                assert_eq!(status.power() == Power::On, answer.on);
-                world.answered = true;
-                next.push(world);
+                assert_eq!(status.power() == Power::On, answer.power_on);
+                model.answered = true;
+                next.push(model);
             } else {
-                assert_eq!(world.key(), self.key(), "a dropped datagram changed something");
+                assert_eq!(model.key(), self.key(), "a dropped datagram changed something");
             }
         }
         for packet in forged {
-            let mut world = self.clone();
-            assert!(world.client.receive(packet).is_err(), "a forgery was believed: {packet:02x?}");
-            assert_eq!(world.key(), self.key(), "a forgery changed something");
+            let mut model = self.clone();
+            assert!(model.client.receive(packet).is_err(), "a forgery was believed: {packet:02x?}");
+            assert_eq!(model.key(), self.key(), "a forgery changed something");
         }
         next
     }
@@ -107,9 +112,9 @@ impl Model {
 /// genuine headers with a different payload.
 fn forgeries(client: &Session, other_keys: &Session) -> Vec<Vec<u8>> {
     let mut reflected = client.clone();
-    let question = reflected.ask(Request::GetChassisStatus, [1; 16]).unwrap();
-    let mut forged = vec![question.clone()];
-    let mut redirected = question;
+    let request = reflected.start_request(Request::GetChassisStatus, [1; 16]).unwrap();
+    let mut forged = vec![request.clone()];
+    let mut redirected = request;
     redirected[6..10].copy_from_slice(&NONCES.sidm);
     forged.push(redirected);
     for (number, power) in (0..8).flat_map(|number| [(number, 0), (number, 1)]) {
@@ -134,21 +139,21 @@ fn a_power_reading_is_the_bmc_s_answer_to_this_very_question() {
         let start = Model {
             bmc: client.mirrored(),
             client,
-            questions: 0,
+            requests: 0,
             answered: false,
-            question: Vec::new(),
-            on: true,
+            request: Vec::new(),
+            power_on: true,
             switches: 0,
             answers: Vec::new(),
         };
-        let (mut seen, mut open, mut readings) = (HashSet::new(), vec![start], 0);
-        while let Some(world) = open.pop() {
-            if seen.insert(world.key()) {
-                open.extend(world.next(&forged, &mut readings));
+        let (mut visited, mut open, mut readings) = (HashSet::new(), vec![start], 0);
+        while let Some(model) = open.pop() {
+            if visited.insert(model.key()) {
+                open.extend(model.next(&forged, &mut readings));
             }
         }
-        println!("{suite}: {} states, {readings} readings, {} forgeries each", seen.len(), forged.len());
-        assert!(seen.len() > 1000 && readings > 100, "the model does nothing");
+        println!("{suite}: {} states, {readings} readings, {} forgeries each", visited.len(), forged.len());
+        assert!(visited.len() > 1000 && readings > 100, "the model does nothing");
     }
 }
 
@@ -174,11 +179,11 @@ fn establish(suite: CipherSuite, nonces: Nonces) -> Session {
 fn a_session_exists_only_if_the_bmc_established_the_same_one() {
     for suite in [CipherSuite::Three, CipherSuite::Seventeen] {
         let (handshake, first) = Handshake::start(suite, NONCES, credentials());
-        let (mut seen, mut established) = (HashSet::new(), 0);
+        let (mut visited, mut established) = (HashSet::new(), 0);
         let mut open = vec![(handshake, vec![first], Vec::<Vec<u8>>::new())];
         while let Some((client, to_bmc, deliveries)) = open.pop() {
             let key = format!("{} {to_bmc:?} {deliveries:?}", client.fingerprint());
-            if !seen.insert(key) {
+            if !visited.insert(key) {
                 continue;
             }
             // The BMC's state depends only on the delivered packets.
@@ -201,10 +206,10 @@ fn a_session_exists_only_if_the_bmc_established_the_same_one() {
                     }
                     HandshakeStep::Established(session) => {
                         established += 1;
-                        let ours = session.close();
+                        let ours = session.close_request();
                         let same = |sidc: &[u8; 4]| ours == Request::CloseSession { sidc: *sidc };
                         assert!(bmc.established().iter().any(same), "{:?}", client.fingerprint());
-                        assert!(bmc.speaks(suite, &session), "the keys differ");
+                        assert!(bmc.shares_keys_with(suite, &session), "the keys differ");
                     }
                     HandshakeStep::Refused(_) | HandshakeStep::Ignored(_) => {
                         assert_eq!(moved.fingerprint(), client.fingerprint());
@@ -212,8 +217,8 @@ fn a_session_exists_only_if_the_bmc_established_the_same_one() {
                 }
             }
         }
-        println!("{suite}: {} states, {established} sessions", seen.len());
-        assert!(seen.len() > 100 && established > 0, "the model does nothing");
+        println!("{suite}: {} states, {established} sessions", visited.len());
+        assert!(visited.len() > 100 && established > 0, "the model does nothing");
     }
 }
 

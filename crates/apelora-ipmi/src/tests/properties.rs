@@ -6,10 +6,10 @@ use proptest::sample::Index;
 
 use super::bmc::negative_sum;
 use super::data::{Recorded, Vectors, vectors};
-use crate::frame::{MAX_DATAGRAM, Reject};
+use crate::frame::{DropReason, MAX_DATAGRAM};
 use crate::handshake::{Handshake, HandshakeStep};
 use crate::keys::BLOCK;
-use crate::lan::{Reply, Request};
+use crate::lan_messages::{Reply, Request};
 use crate::session::Session;
 
 /// Snapshots of the client at each step of a recorded session, each paired with the packet that it expects
@@ -32,7 +32,7 @@ fn states(recorded: &Recorded) -> States {
         .enumerate()
         .map(|(index, exchange)| {
             let mut session = recorded.session_after(index);
-            session.ask(recorded.request(exchange), exchange.request.iv.array()).unwrap();
+            session.start_request(recorded.request(exchange), exchange.request.iv.array()).unwrap();
             (session, exchange.response.packet.0.clone())
         })
         .collect();
@@ -150,7 +150,7 @@ fn a_datagram_over_the_limit_is_dropped_unread() {
     for recorded in plain_sessions(vectors) {
         for (mut session, good) in states(recorded).sessions {
             let long = [&good[..], &vec![0; MAX_DATAGRAM]].concat();
-            assert_eq!(session.receive(&long), Err(Reject::TooLong));
+            assert_eq!(session.receive(&long), Err(DropReason::TooLong));
         }
     }
 }
@@ -175,7 +175,7 @@ fn a_length_that_lies_is_refused_in_every_state() {
 /// the signed packet.
 fn sealed_by_the_bmc(recorded: &Recorded, plain: &[u8]) -> (Session, Vec<u8>) {
     let mut client = recorded.session();
-    client.ask(Request::GetChassisStatus, [7; BLOCK]).unwrap();
+    client.start_request(Request::GetChassisStatus, [7; BLOCK]).unwrap();
     let packet = mirror(recorded).seal_blocks(plain, [9; BLOCK]);
     (client, packet)
 }
@@ -281,7 +281,7 @@ proptest! {
             message.extend(&data);
             message.push(negative_sum(&message[3..]));
             let mut client = recorded.session();
-            client.ask(Request::GetChassisStatus, [7; BLOCK]).unwrap();
+            client.start_request(Request::GetChassisStatus, [7; BLOCK]).unwrap();
             let packet = mirror(recorded).seal_any(&message, [9; BLOCK]);
             let reply = client.receive(&packet).unwrap();
             match (completion, data.len()) {

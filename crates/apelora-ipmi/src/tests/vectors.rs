@@ -5,7 +5,7 @@ use super::data::{Negative, Recorded, vectors};
 use crate::cipher_suite::CipherSuite;
 use crate::handshake::HandshakeStep;
 use crate::keys::{Exchange, SessionKeys};
-use crate::lan::Reply;
+use crate::lan_messages::Reply;
 use crate::report::{Power, SystemGuid};
 
 #[test]
@@ -34,18 +34,18 @@ fn codes_and_keys(recorded: &Recorded) {
         role: recorded.role,
     };
     let name = &recorded.name;
-    assert!(exchange.rakp2_is(&recorded.rakp2_code.0), "{name}");
+    assert!(exchange.verify_rakp2(&recorded.rakp2_code.0), "{name}");
     assert_eq!(exchange.rakp3().as_bytes(), recorded.rakp3_code.0, "{name}");
     let sik = exchange.sik();
     assert_eq!(sik.as_bytes(), recorded.sik.0, "{name}");
-    assert!(exchange.rakp4_is(&sik, &recorded.rakp4_icv.0), "{name}");
+    assert!(exchange.verify_rakp4(&sik, &recorded.rakp4_icv.0), "{name}");
     // A prefix of the correct authentication code is not accepted.
     let (rakp2, rakp4) = (&recorded.rakp2_code.0, &recorded.rakp4_icv.0);
     for shorter in 0..rakp2.len() {
-        assert!(!exchange.rakp2_is(&rakp2[..shorter]), "{name}: {shorter}");
+        assert!(!exchange.verify_rakp2(&rakp2[..shorter]), "{name}: {shorter}");
     }
     for shorter in 0..rakp4.len() {
-        assert!(!exchange.rakp4_is(&sik, &rakp4[..shorter]), "{name}: {shorter}");
+        assert!(!exchange.verify_rakp4(&sik, &rakp4[..shorter]), "{name}: {shorter}");
     }
     let keys = SessionKeys::derive(recorded.suite(), &sik);
     assert_eq!(keys.k1(), recorded.k1.0, "{name}");
@@ -74,26 +74,28 @@ fn handshake(recorded: &Recorded) -> usize {
 fn exchanges(recorded: &Recorded) -> usize {
     let mut session = recorded.session();
     for exchange in &recorded.exchanges {
-        let at = format!("{} {}", recorded.name, exchange.name);
+        let context = format!("{} {}", recorded.name, exchange.name);
         let request = recorded.request(exchange);
-        assert_eq!(request.encode(exchange.rq_seq), exchange.request.lan_message.0, "{at}");
-        let packet = session.ask(request, exchange.request.iv.array()).unwrap();
-        assert_eq!(packet, exchange.request.packet.0, "{at}");
+        assert_eq!(request.encode(exchange.rq_seq), exchange.request.lan_message.0, "{context}");
+        let packet = session.start_request(request, exchange.request.iv.array()).unwrap();
+        assert_eq!(packet, exchange.request.packet.0, "{context}");
         let before = exchange.response.seq - 1;
-        assert!(session.fingerprint().contains(&format!(" {} {before} ", exchange.request.seq)), "{at}");
+        assert!(session.fingerprint().contains(&format!(" {} {before} ", exchange.request.seq)), "{context}");
         let reply = session.receive(&exchange.response.packet.0).unwrap();
         match (exchange.name.as_str(), reply) {
             ("set_session_privilege", Reply::Operator)
             | ("chassis_control_power_down", Reply::PowerDownAccepted)
             | ("close_session", Reply::Closed) => {}
             ("get_system_guid", Reply::Guid(SystemGuid(bytes))) => {
-                assert_eq!(bytes[..], exchange.response.lan_message.0[7..23], "{at}");
+                assert_eq!(bytes[..], exchange.response.lan_message.0[7..23], "{context}");
             }
-            ("get_chassis_status_on", Reply::Status(status)) => assert_eq!(status.power(), Power::On, "{at}"),
+            ("get_chassis_status_on", Reply::Status(status)) => {
+                assert_eq!(status.power(), Power::On, "{context}");
+            }
             ("get_chassis_status_off", Reply::Status(status)) => {
-                assert_eq!(status.power(), Power::Off, "{at}");
+                assert_eq!(status.power(), Power::Off, "{context}");
             }
-            (_, reply) => panic!("{at}: {reply:?}"),
+            (_, reply) => panic!("{context}: {reply:?}"),
         }
     }
     2 * recorded.exchanges.len()
@@ -101,7 +103,7 @@ fn exchanges(recorded: &Recorded) -> usize {
 
 /// How the client handled a packet that it must refuse.
 #[derive(Debug, PartialEq, Eq)]
-enum Refused {
+enum Rejection {
     /// The packet was dropped, and the state is unchanged.
     Dropped,
     /// The packet is an unauthenticated refusal, and the state is unchanged.
@@ -118,26 +120,26 @@ fn contract_ipmi_vectors_negatives_are_refused() {
     let (mut dropped, mut hints, mut answered, mut falling_back) = (0, 0, 0, 0);
     for negative in &vectors.negatives {
         let recorded = vectors.sessions.iter().find(|session| session.name == negative.session).unwrap();
-        let at = format!("{} {:?} {:?}", negative.session, negative.stage, negative.name);
+        let context = format!("{} {:?} {:?}", negative.session, negative.stage, negative.name);
         let refused = match negative.stage.as_str() {
-            "answer to open_request" => in_handshake(recorded, negative, 0, &at),
-            "answer to rakp1" => in_handshake(recorded, negative, 1, &at),
-            "answer to rakp3" => in_handshake(recorded, negative, 2, &at),
-            _ => in_session(recorded, negative, &at),
+            "answer to open_request" => in_handshake(recorded, negative, 0, &context),
+            "answer to rakp1" => in_handshake(recorded, negative, 1, &context),
+            "answer to rakp3" => in_handshake(recorded, negative, 2, &context),
+            _ => in_session(recorded, negative, &context),
         };
         match refused {
-            Refused::Dropped => dropped += 1,
-            Refused::Hint { falls_back } => {
+            Rejection::Dropped => dropped += 1,
+            Rejection::Hint { falls_back } => {
                 hints += 1;
                 falling_back += usize::from(falls_back);
-                assert_eq!(falls_back, may_fall_back(recorded, negative), "{at}");
+                assert_eq!(falls_back, may_fall_back(recorded, negative), "{context}");
             }
-            Refused::Answered(reply) => {
+            Rejection::Answered(reply) => {
                 answered += 1;
                 let evidence = matches!(reply, Reply::Status(_) | Reply::Operator | Reply::PowerDownAccepted);
                 // The GUID of another system is reported unchanged. The caller compares it.
                 let foreign = matches!(reply, Reply::Guid(guid) if !is_mapped(recorded, guid));
-                assert!(foreign || !evidence && !matches!(reply, Reply::Guid(_)), "{at}: {reply:?}");
+                assert!(foreign || !evidence && !matches!(reply, Reply::Guid(_)), "{context}: {reply:?}");
             }
         }
     }
@@ -163,38 +165,39 @@ fn may_fall_back(recorded: &Recorded, negative: &Negative) -> bool {
 }
 
 fn is_mapped(recorded: &Recorded, guid: SystemGuid) -> bool {
-    let asked = recorded.exchanges.iter().find(|exchange| exchange.name == "get_system_guid").unwrap();
-    guid.0[..] == asked.response.lan_message.0[7..23]
+    let guid_exchange =
+        recorded.exchanges.iter().find(|exchange| exchange.name == "get_system_guid").unwrap();
+    guid.0[..] == guid_exchange.response.lan_message.0[7..23]
 }
 
-fn in_handshake(recorded: &Recorded, negative: &Negative, answers: usize, at: &str) -> Refused {
+fn in_handshake(recorded: &Recorded, negative: &Negative, answers: usize, context: &str) -> Rejection {
     let mut handshake = recorded.handshake(answers);
     let before = handshake.fingerprint();
     let step = handshake.receive(&negative.packet.0);
-    assert_eq!(handshake.fingerprint(), before, "{at}: the machine moved");
+    assert_eq!(handshake.fingerprint(), before, "{context}: the machine moved");
     match step {
-        HandshakeStep::Ignored(_) => Refused::Dropped,
+        HandshakeStep::Ignored(_) => Rejection::Dropped,
         HandshakeStep::Refused(refusal) => {
-            Refused::Hint { falls_back: refusal.allows_fall_back(recorded.suite()) }
+            Rejection::Hint { falls_back: refusal.allows_fallback(recorded.suite()) }
         }
-        HandshakeStep::Send(_) | HandshakeStep::Established(_) => panic!("{at}: accepted"),
+        HandshakeStep::Send(_) | HandshakeStep::Established(_) => panic!("{context}: accepted"),
     }
 }
 
-fn in_session(recorded: &Recorded, negative: &Negative, at: &str) -> Refused {
+fn in_session(recorded: &Recorded, negative: &Negative, context: &str) -> Rejection {
     let name = negative.stage.split(' ').nth(2).unwrap();
     let index = recorded.exchanges.iter().position(|exchange| exchange.name == name).unwrap();
     let exchange = &recorded.exchanges[index];
     let mut session = recorded.session_after(index);
-    session.ask(recorded.request(exchange), exchange.request.iv.array()).unwrap();
+    session.start_request(recorded.request(exchange), exchange.request.iv.array()).unwrap();
     let before = session.fingerprint();
     match session.receive(&negative.packet.0) {
-        Ok(reply) => Refused::Answered(reply),
+        Ok(reply) => Rejection::Answered(reply),
         Err(_) => {
-            assert_eq!(session.fingerprint(), before, "{at}: the machine moved");
+            assert_eq!(session.fingerprint(), before, "{context}: the machine moved");
             // The right answer is still accepted afterwards.
-            assert!(session.receive(&exchange.response.packet.0).is_ok(), "{at}");
-            Refused::Dropped
+            assert!(session.receive(&exchange.response.packet.0).is_ok(), "{context}");
+            Rejection::Dropped
         }
     }
 }

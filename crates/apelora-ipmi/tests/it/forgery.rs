@@ -4,8 +4,8 @@ use std::process::Command;
 
 use apelora_ipmi::{CipherSuite, Conversation, IpmiError, Power, Suites, Target};
 
-use crate::peers::{Bmc, HASTY, Kind, OPERATOR, is_mapped, soon};
-use crate::relay::{Delivery, Direction, Passing, Relay, once};
+use crate::peers::{Bmc, Kind, OPERATOR, SHORT_TIMERS, is_mapped, soon};
+use crate::relay::{Delivery, Direction, Relay, RelayedDatagram, once};
 
 /// Forges an unauthenticated, unencrypted answer to Get Chassis Status that reports Off.
 ///
@@ -51,12 +51,12 @@ fn forge(
     place: Injection,
     sequence: u32,
     request_number: u8,
-) -> impl FnMut(&Passing<'_>) -> Vec<Delivery> + Send {
+) -> impl FnMut(&RelayedDatagram<'_>) -> Vec<Delivery> + Send {
     once(Direction::ToClient, at, move |passing| {
         let forged = forged_off(session_id(passing.earlier), sequence, request_number);
         match place {
-            Injection::InPlaceOfTheAnswer => vec![Delivery::of(&forged)],
-            Injection::AheadOfTheAnswer => vec![Delivery::of(&forged), Delivery::of(passing.bytes)],
+            Injection::InPlaceOfTheAnswer => vec![Delivery::new(&forged)],
+            Injection::AheadOfTheAnswer => vec![Delivery::new(&forged), Delivery::new(passing.bytes)],
         }
     })
 }
@@ -79,14 +79,14 @@ async fn the_one_datagram_off_fools_ipmitool_and_not_this_client() {
     for suite in ["17", "3"] {
         for place in [Injection::InPlaceOfTheAnswer, Injection::AheadOfTheAnswer] {
             let relay = Relay::start(bmc.address(), forge(ANSWER_TO_IPMITOOL, place, 6, 6)).await;
-            let said = ipmitool_status(&relay, suite).await;
-            assert_eq!(said.trim(), "Chassis Power is off", "suite {suite}, {place:?}");
+            let stdout = ipmitool_status(&relay, suite).await;
+            assert_eq!(stdout.trim(), "Chassis Power is off", "suite {suite}, {place:?}");
             assert!(bmc.is_on());
 
             let relay = Relay::start(bmc.address(), forge(ANSWER_TO_US, place, 3, 3)).await;
             let suites = Suites::from_ids(&[suite.parse().unwrap()]).unwrap();
             let target = Target { address: relay.address(), suites, ..bmc.target() };
-            let mut conversation = Conversation::open(&target, HASTY, soon()).await.unwrap();
+            let mut conversation = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap();
             let reading = conversation.read(is_mapped, soon()).await.unwrap();
             assert_eq!(reading.power, Power::On, "suite {suite}, {place:?}");
             assert_eq!(conversation.traffic().dropped, 1, "the forgery did not arrive");
@@ -100,17 +100,17 @@ async fn the_one_datagram_off_fools_ipmitool_and_not_this_client() {
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn forgeries_alone_are_silence() {
     let bmc = Bmc::start(Kind::Suite17).await;
-    let only_forgeries = |passing: &Passing<'_>| {
+    let only_forgeries = |passing: &RelayedDatagram<'_>| {
         if passing.direction == Direction::ToBmc || passing.bytes[5] != 0xc0 || passing.number < ANSWER_TO_US
         {
-            return vec![Delivery::of(passing.bytes)];
+            return vec![Delivery::new(passing.bytes)];
         }
         let id = session_id(passing.earlier);
-        (0..40).map(|number| Delivery::of(&forged_off(id, u32::from(number), number))).collect()
+        (0..40).map(|number| Delivery::new(&forged_off(id, u32::from(number), number))).collect()
     };
     let relay = Relay::start(bmc.address(), only_forgeries).await;
     let target = Target { address: relay.address(), ..bmc.target() };
-    let mut conversation = Conversation::open(&target, HASTY, soon()).await.unwrap();
+    let mut conversation = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap();
     let error = conversation.read(is_mapped, soon()).await.unwrap_err();
     assert!(error.to_string().contains("not both authenticated and encrypted"), "{error}");
     drop(conversation);
@@ -122,11 +122,12 @@ async fn forgeries_alone_are_silence() {
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn answers_from_another_port_are_dropped() {
     let bmc = Bmc::start(Kind::Suite17).await;
-    let elsewhere =
-        |passing: &Passing<'_>| vec![Delivery { from_elsewhere: true, ..Delivery::of(passing.bytes) }];
+    let elsewhere = |passing: &RelayedDatagram<'_>| {
+        vec![Delivery { from_other_port: true, ..Delivery::new(passing.bytes) }]
+    };
     let relay = Relay::start(bmc.address(), elsewhere).await;
     let target = Target { address: relay.address(), ..bmc.target() };
-    let error = Conversation::open(&target, HASTY, soon()).await.unwrap_err();
+    let error = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap_err();
     assert!(error.to_string().contains("no usable Open Session Response in 3 tries"), "{error}");
     assert_eq!(relay.count(Direction::ToClient), 3);
 }
@@ -153,7 +154,7 @@ fn setup(kind: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 /// The first request that the client sent.
-fn request(passing: &Passing<'_>) -> Vec<u8> {
+fn request(passing: &RelayedDatagram<'_>) -> Vec<u8> {
     let sent = passing.earlier.iter().rev().find(|(direction, _)| *direction == Direction::ToBmc);
     sent.unwrap().1.clone()
 }
@@ -166,11 +167,11 @@ async fn a_forged_refusal_that_the_bmc_contradicts_is_a_conflict() {
     for (status, algorithms) in [(0x04, [0; 3]), (0x11, [0; 3]), (0, [1, 1, 1])] {
         let ahead = once(Direction::ToClient, 1, move |passing| {
             let forged = open_response(&request(passing), status, algorithms);
-            vec![Delivery::of(&forged), Delivery::of(passing.bytes)]
+            vec![Delivery::new(&forged), Delivery::new(passing.bytes)]
         });
         let relay = Relay::start(bmc.address(), ahead).await;
         let target = Target { address: relay.address(), ..bmc.target() };
-        let error = Conversation::open(&target, HASTY, soon()).await.unwrap_err();
+        let error = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap_err();
         assert_eq!(error, IpmiError::ConflictingAnswers, "status {status:02x}");
     }
 }
@@ -182,12 +183,12 @@ async fn a_forged_refusal_alone_reaches_suite_3_and_a_pin_refuses_it() {
     let bmc = Bmc::start(Kind::Suite17).await;
     let forged = || {
         once(Direction::ToClient, 1, |passing| {
-            vec![Delivery::of(&open_response(&request(passing), 0x11, [0; 3]))]
+            vec![Delivery::new(&open_response(&request(passing), 0x11, [0; 3]))]
         })
     };
     let relay = Relay::start(bmc.address(), forged()).await;
     let target = Target { address: relay.address(), ..bmc.target() };
-    let conversation = Conversation::open(&target, HASTY, soon()).await.unwrap();
+    let conversation = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap();
     assert_eq!(conversation.suite(), CipherSuite::Three);
     conversation.close(soon()).await;
 
@@ -195,7 +196,7 @@ async fn a_forged_refusal_alone_reaches_suite_3_and_a_pin_refuses_it() {
     // Pin the suite, as the caller does once a member's BMC has used suite 17.
     let suites = target.suites.after_negotiating(CipherSuite::Seventeen);
     let target = Target { address: relay.address(), suites, ..target };
-    let error = Conversation::open(&target, HASTY, soon()).await.unwrap_err();
+    let error = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap_err();
     assert!(matches!(error, IpmiError::SuiteRefused { suite: CipherSuite::Seventeen, .. }), "{error}");
 }
 
@@ -220,20 +221,20 @@ async fn forged_errors_ahead_of_good_answers_do_not_stop_the_handshake() {
             if payload.len() > 8 {
                 payload[4..8].copy_from_slice(&session_id(passing.earlier));
             }
-            vec![Delivery::of(&setup(kind, &payload)), Delivery::of(passing.bytes)]
+            vec![Delivery::new(&setup(kind, &payload)), Delivery::new(passing.bytes)]
         });
         let relay = Relay::start(bmc.address(), ahead).await;
         let target = Target { address: relay.address(), ..bmc.target() };
-        let conversation = Conversation::open(&target, HASTY, soon()).await.unwrap();
+        let conversation = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap();
         assert_eq!(relay.count(Direction::ToClient), 4, "one handshake was enough");
         conversation.close(soon()).await;
     }
     let suite_0 = once(Direction::ToClient, 1, |passing| {
-        vec![Delivery::of(&open_response(&request(passing), 0, [0; 3]))]
+        vec![Delivery::new(&open_response(&request(passing), 0, [0; 3]))]
     });
     let relay = Relay::start(bmc.address(), suite_0).await;
     let target = Target { address: relay.address(), ..bmc.target() };
-    let error = Conversation::open(&target, HASTY, soon()).await.unwrap_err().to_string();
+    let error = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap_err().to_string();
     assert!(error.contains("cipher suite 0 (no authentication, no integrity, no encryption)"), "{error}");
 }
 
@@ -245,11 +246,11 @@ async fn recorded_answers_are_no_answers() {
     bmc.switch_off();
     // Capture the answer Off while the server is off, then replay it before every later answer.
     let mut recorded: Vec<Vec<u8>> = Vec::new();
-    let replay = move |passing: &Passing<'_>| {
-        let mut deliveries = vec![Delivery::of(passing.bytes)];
+    let replay = move |passing: &RelayedDatagram<'_>| {
+        let mut deliveries = vec![Delivery::new(passing.bytes)];
         if passing.direction == Direction::ToClient && passing.bytes[5] == 0xc0 {
             for old in recorded.iter().rev().take(20) {
-                deliveries.insert(0, Delivery::of(old));
+                deliveries.insert(0, Delivery::new(old));
             }
             recorded.push(passing.bytes.to_vec());
         }
@@ -261,7 +262,7 @@ async fn recorded_answers_are_no_answers() {
         if on {
             bmc.switch_on();
         }
-        let mut conversation = Conversation::open(&target, HASTY, soon()).await.unwrap();
+        let mut conversation = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap();
         for _ in 0..3 {
             let power = conversation.read(is_mapped, soon()).await.unwrap().power;
             assert_eq!(power == Power::On, on);

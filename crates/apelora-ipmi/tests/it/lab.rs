@@ -20,10 +20,10 @@ use crate::peers::{OPERATOR, REVERSED, RFC, SMBIOS, fence, is_mapped, soon, targ
 const TIMERS: Timers = Timers { step: Duration::from_millis(100), ..Timers::DEFAULT };
 
 fn bmc() -> IpmiBmc {
-    bmc_of(Level::Operator)
+    bmc_with_level(Level::Operator)
 }
 
-fn bmc_of(level: Level) -> IpmiBmc {
+fn bmc_with_level(level: Level) -> IpmiBmc {
     let account = Account { name: OPERATOR.0.to_owned(), password: OPERATOR.1.to_owned(), level };
     IpmiBmc::new(RFC, account, [7; 32])
 }
@@ -73,9 +73,9 @@ async fn accounts_and_keys_are_judged() {
     assert_eq!(open(&wrong).await.unwrap_err(), IpmiError::Password);
     let unknown = Target { credentials: account("nobody", OPERATOR.1), ..good };
     assert_eq!(open(&unknown).await.unwrap_err(), refused(0x0d));
-    let (_bmc, _listening, user) = listen(bmc_of(Level::User)).await;
+    let (_bmc, _listening, user) = listen(bmc_with_level(Level::User)).await;
     assert_eq!(open(&user).await.unwrap_err(), refused(0x0a));
-    let (_bmc, _listening, administrator) = listen(bmc_of(Level::Administrator)).await;
+    let (_bmc, _listening, administrator) = listen(bmc_with_level(Level::Administrator)).await;
     open(&administrator).await.unwrap().close(soon()).await;
     let (_bmc, _listening, keyed) = listen(bmc().with_bmc_key(b"a BMC key")).await;
     assert_eq!(open(&keyed).await.unwrap_err(), IpmiError::BmcKey { configured: false });
@@ -100,8 +100,8 @@ async fn faults_of_the_session_are_refused() {
         assert_eq!(bmc.power_offs(), 0);
     }
     let (_bmc, _listening, full) = faulty(IpmiFault::NoSlot).await;
-    let by = Instant::now() + Duration::from_millis(500);
-    assert_eq!(Conversation::open(&full, TIMERS, by).await.unwrap_err(), IpmiError::NoFreeSession);
+    let deadline = Instant::now() + Duration::from_millis(500);
+    assert_eq!(Conversation::open(&full, TIMERS, deadline).await.unwrap_err(), IpmiError::NoFreeSession);
 }
 
 #[tokio::test]

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use apelora_ipmi::{Completion, Power, SendReport, Target, Unanswered};
 
-use crate::peers::{ALL, Bmc, Fenced, HASTY, Kind, fence};
-use crate::relay::{BOTH, Delivery, Direction, Passing, Relay, once};
+use crate::peers::{ALL, Bmc, FenceLog, Kind, SHORT_TIMERS, fence};
+use crate::relay::{BOTH, Delivery, Direction, Relay, RelayedDatagram, once};
 
 /// The number of datagrams in each direction during a power-off without faults.
 const DATAGRAMS: usize = 9;
@@ -14,14 +14,14 @@ const DATAGRAMS: usize = 9;
 /// Runs one power-off through a relay that injects the given fault.
 async fn fence_through(
     bmc: &Bmc,
-    fault: impl FnMut(&Passing<'_>) -> Vec<Delivery> + Send + 'static,
+    fault: impl FnMut(&RelayedDatagram<'_>) -> Vec<Delivery> + Send + 'static,
     at: &str,
-) -> Fenced {
+) -> FenceLog {
     bmc.switch_on();
     let before = bmc.power_offs();
     let relay = Relay::start(bmc.address(), fault).await;
     let target = Target { address: relay.address(), ..bmc.target() };
-    let fenced = fence(&target, HASTY, 2, |reading| {
+    let fenced = fence(&target, SHORT_TIMERS, 2, |reading| {
         // Only the BMC changes the power state, so the reading must match the actual state.
         let off = reading.power == Power::Off;
         assert!(!off || !bmc.is_on(), "{at}: read Off while the server was on");
@@ -38,7 +38,7 @@ async fn fence_through(
 /// Applies the fault `change` to each datagram in turn, in both directions and for every kind of BMC.
 async fn each_datagram(
     name: &str,
-    change: impl FnMut(&Passing<'_>) -> Vec<Delivery> + Clone + Send + 'static,
+    change: impl FnMut(&RelayedDatagram<'_>) -> Vec<Delivery> + Clone + Send + 'static,
 ) {
     for kind in ALL {
         let bmc = Bmc::start(kind).await;
@@ -61,14 +61,15 @@ async fn each_datagram_lost() {
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn each_datagram_repeated() {
-    each_datagram("repeated", |passing| vec![Delivery::of(passing.bytes), Delivery::of(passing.bytes)]).await;
+    each_datagram("repeated", |passing| vec![Delivery::new(passing.bytes), Delivery::new(passing.bytes)])
+        .await;
 }
 
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn each_datagram_later_than_the_client_waits() {
-    let late = HASTY.step * 3 / 2;
-    each_datagram("late", move |passing| vec![Delivery { late, ..Delivery::of(passing.bytes) }]).await;
+    let late = SHORT_TIMERS.step * 3 / 2;
+    each_datagram("late", move |passing| vec![Delivery { late, ..Delivery::new(passing.bytes) }]).await;
 }
 
 #[tokio::test]
@@ -77,7 +78,7 @@ async fn each_datagram_overtaken_by_its_copy() {
     // Deliver the datagram at once, and a copy after the next datagram. This tests reordering and replay.
     let late = Duration::from_millis(3);
     each_datagram("overtaken", move |passing| {
-        vec![Delivery::of(passing.bytes), Delivery { late, ..Delivery::of(passing.bytes) }]
+        vec![Delivery::new(passing.bytes), Delivery { late, ..Delivery::new(passing.bytes) }]
     })
     .await;
 }
@@ -89,9 +90,9 @@ async fn each_answer_cut() {
     for number in 1..=DATAGRAMS {
         for cut in [0, 15, 31, 47] {
             let at = format!("answer {number} cut to {cut}");
-            let change = move |passing: &Passing<'_>| {
-                let kept = cut.min(passing.bytes.len() - 1);
-                vec![Delivery::of(&passing.bytes[..kept])]
+            let change = move |passing: &RelayedDatagram<'_>| {
+                let len = cut.min(passing.bytes.len() - 1);
+                vec![Delivery::new(&passing.bytes[..len])]
             };
             fence_through(&bmc, once(Direction::ToClient, number, change), &at).await;
         }
@@ -107,10 +108,10 @@ async fn each_answer_altered() {
         // or MAC.
         for offset in [5, 6, 10, 14, 16, 17, 33] {
             let at = format!("answer {number} altered at {offset}");
-            let change = move |passing: &Passing<'_>| {
+            let change = move |passing: &RelayedDatagram<'_>| {
                 let mut bytes = passing.bytes.to_vec();
                 bytes[offset] ^= 0x80;
-                vec![Delivery::of(&bytes)]
+                vec![Delivery::new(&bytes)]
             };
             fence_through(&bmc, once(Direction::ToClient, number, change), &at).await;
         }
@@ -153,15 +154,15 @@ async fn a_third_of_all_datagrams_lost_delays_and_deceives_nobody() {
     let bmc = Bmc::start(Kind::Suite17).await;
     for seed in 0..4_usize {
         bmc.switch_on();
-        let lossy = move |passing: &Passing<'_>| {
+        let lossy = move |passing: &RelayedDatagram<'_>| {
             // Drop a third of the datagrams, chosen pseudo-randomly but reproducibly.
             let scattered = (passing.number + seed).wrapping_mul(2_654_435_761) >> 7;
             let lost = (scattered + usize::from(passing.direction == Direction::ToBmc)).is_multiple_of(3);
-            if lost { Vec::new() } else { vec![Delivery::of(passing.bytes)] }
+            if lost { Vec::new() } else { vec![Delivery::new(passing.bytes)] }
         };
         let relay = Relay::start(bmc.address(), lossy).await;
         let target = Target { address: relay.address(), ..bmc.target() };
-        let fenced = fence(&target, HASTY, 4, |reading| {
+        let fenced = fence(&target, SHORT_TIMERS, 4, |reading| {
             assert!(reading.power != Power::Off || !bmc.is_on(), "seed {seed}");
         })
         .await;

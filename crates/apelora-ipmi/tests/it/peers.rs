@@ -33,7 +33,7 @@ pub(crate) fn soon() -> Instant {
 }
 
 /// Short timeouts, for tests in which datagrams get lost.
-pub(crate) const HASTY: Timers = Timers { step: Duration::from_millis(250), ..Timers::DEFAULT };
+pub(crate) const SHORT_TIMERS: Timers = Timers { step: Duration::from_millis(250), ..Timers::DEFAULT };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -107,15 +107,15 @@ impl Bmc {
     /// Waits until the BMC answers a request that needs no session.
     async fn ready(&self) {
         // Get Channel Authentication Capabilities in IPMI 1.5 framing.
-        const QUESTION: &[u8] =
+        const PROBE: &[u8] =
             b"\x06\x00\xff\x07\x00\x00\x00\x00\x00\x00\x00\x00\x00\x09\x20\x18\xc8\x81\x00\x38\x8e\x03\xb6";
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         socket.connect(self.address).await.unwrap();
         for _ in 0..300 {
             let mut answer = [0; 256];
-            let asked = socket.send(QUESTION).await;
+            let sent = socket.send(PROBE).await;
             let wait = tokio::time::timeout(Duration::from_millis(100), socket.recv(&mut answer));
-            match (asked, wait.await) {
+            match (sent, wait.await) {
                 (Ok(_), Ok(Ok(_))) => return,
                 (_, Err(_)) => {}
                 // The BMC is not listening yet. The kernel reports that immediately, so pause before
@@ -248,19 +248,19 @@ fn ipmi_sim(folder: &Path, state: &Path, address: SocketAddr) -> Command {
 
 /// What the client observed during a power-off.
 #[derive(Debug, Default)]
-pub(crate) struct Fenced {
+pub(crate) struct FenceLog {
     pub(crate) readings: Vec<Reported>,
     pub(crate) sends: Vec<SendReport>,
     pub(crate) errors: Vec<IpmiError>,
 }
 
-impl Fenced {
+impl FenceLog {
     pub(crate) fn is_off(&self) -> bool {
         self.readings.last().is_some_and(|reading| reading.power == Power::Off)
     }
 }
 
-/// Switches a server off, imitating the worker, and calls `seen` for every reading.
+/// Switches a server off, imitating the worker, and calls `on_reading` for every reading.
 ///
 /// The function polls the identity and the power state until the state is Off. After a reading of On it sends
 /// a power-off, at most twice. If the session breaks, it opens another, up to `conversations` sessions in
@@ -269,9 +269,9 @@ pub(crate) async fn fence(
     target: &Target,
     timers: Timers,
     conversations: usize,
-    mut seen: impl FnMut(&Reported),
-) -> Fenced {
-    let mut fenced = Fenced::default();
+    mut on_reading: impl FnMut(&Reported),
+) -> FenceLog {
+    let mut fenced = FenceLog::default();
     for _ in 0..conversations {
         let mut conversation = match Conversation::open(target, timers, soon()).await {
             Ok(conversation) => conversation,
@@ -283,7 +283,7 @@ pub(crate) async fn fence(
         for _ in 0..10 {
             match conversation.read(is_mapped, soon()).await {
                 Ok(reading) => {
-                    seen(&reading);
+                    on_reading(&reading);
                     fenced.readings.push(reading);
                 }
                 Err(error) => {

@@ -21,11 +21,11 @@ async fn nine_round_trips_switch_a_server_off() {
         let target = Target { suites, ..bmc.target() };
         let mut conversation = Conversation::open(&target, Timers::DEFAULT, soon()).await.unwrap();
         let before = conversation.read(is_mapped, soon()).await.unwrap();
-        assert_eq!((before.power, before.identity_seen), (Power::On, GuidReadTime::InThisRead));
+        assert_eq!((before.power, before.guid_read_time), (Power::On, GuidReadTime::InThisRead));
         let sent = conversation.force_off(soon(), soon()).await;
         assert_eq!(sent, SendReport::Answered(Completion::SUCCESS));
         let after = conversation.read(is_mapped, soon()).await.unwrap();
-        assert_eq!((after.power, after.identity_seen), (Power::Off, GuidReadTime::BeforeThePowerOff));
+        assert_eq!((after.power, after.guid_read_time), (Power::Off, GuidReadTime::BeforeThePowerOff));
         let closed = conversation.close(soon()).await;
         assert!(closed.confirmed);
         assert!(!bmc.is_on());

@@ -6,7 +6,7 @@ use apelora_ipmi::{
     CipherSuite, Completion, Conversation, IpmiError, SetupMessage, SetupStatus, Suites, Target, Timers,
 };
 
-use crate::peers::{ALL, Bmc, HASTY, Kind, OPERATOR, USER, soon, target};
+use crate::peers::{ALL, Bmc, Kind, OPERATOR, SHORT_TIMERS, USER, soon, target};
 
 async fn refusal(target: &Target) -> IpmiError {
     let timers = Timers { step: Duration::from_millis(150), ..Timers::DEFAULT };
@@ -113,8 +113,8 @@ async fn a_counter_offer_is_not_continued_but_tried_afresh() {
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn a_bmc_without_a_free_session_is_tried_until_the_deadline() {
     let bmc = Bmc::faulty("open_status=01").await;
-    let by = tokio::time::Instant::now() + Duration::from_millis(1500);
-    let error = Conversation::open(&bmc.target(), HASTY, by).await.unwrap_err();
+    let deadline = tokio::time::Instant::now() + Duration::from_millis(1500);
+    let error = Conversation::open(&bmc.target(), SHORT_TIMERS, deadline).await.unwrap_err();
     assert_eq!(error, IpmiError::NoFreeSession);
 }
 
@@ -143,7 +143,7 @@ async fn dishonest_setup_answers_are_refused_by_name() {
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn repeated_sequence_numbers_are_no_answers() {
     let bmc = Bmc::faulty("old_seq").await;
-    let mut conversation = Conversation::open(&bmc.target(), HASTY, soon()).await.unwrap();
+    let mut conversation = Conversation::open(&bmc.target(), SHORT_TIMERS, soon()).await.unwrap();
     let error = conversation.read(|_guid| true, soon()).await.unwrap_err();
     assert!(error.to_string().contains("sequence number was used"), "{error}");
     conversation.close(soon()).await;

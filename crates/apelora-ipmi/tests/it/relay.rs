@@ -16,7 +16,7 @@ pub(crate) enum Direction {
 pub(crate) const BOTH: [Direction; 2] = [Direction::ToBmc, Direction::ToClient];
 
 /// A datagram that is passing through the relay.
-pub(crate) struct Passing<'a> {
+pub(crate) struct RelayedDatagram<'a> {
     pub(crate) direction: Direction,
     /// The datagram's position among those in the same direction, starting at 1.
     pub(crate) number: usize,
@@ -31,12 +31,12 @@ pub(crate) struct Delivery {
     pub(crate) bytes: Vec<u8>,
     pub(crate) late: Duration,
     /// Whether to send it to the client from a port other than the BMC's.
-    pub(crate) from_elsewhere: bool,
+    pub(crate) from_other_port: bool,
 }
 
 impl Delivery {
-    pub(crate) fn of(bytes: &[u8]) -> Self {
-        Self { bytes: bytes.to_vec(), late: Duration::ZERO, from_elsewhere: false }
+    pub(crate) fn new(bytes: &[u8]) -> Self {
+        Self { bytes: bytes.to_vec(), late: Duration::ZERO, from_other_port: false }
     }
 }
 
@@ -57,7 +57,7 @@ impl Drop for Relay {
 impl Relay {
     pub(crate) async fn start(
         bmc: SocketAddr,
-        mut fault: impl FnMut(&Passing<'_>) -> Vec<Delivery> + Send + 'static,
+        mut fault: impl FnMut(&RelayedDatagram<'_>) -> Vec<Delivery> + Send + 'static,
     ) -> Self {
         let local = "127.0.0.1:0";
         let front = Arc::new(UdpSocket::bind(local).await.unwrap());
@@ -96,12 +96,12 @@ impl Relay {
                 let deliveries = {
                     let mut log = log.lock().unwrap();
                     log.push((direction, bytes.clone()));
-                    fault(&Passing { direction, number, bytes: &bytes, earlier: &log })
+                    fault(&RelayedDatagram { direction, number, bytes: &bytes, earlier: &log })
                 };
                 let Some((sender, back)) = client.clone() else { continue };
                 for delivery in deliveries {
                     let (front, back) = (Arc::clone(&front), Arc::clone(&back));
-                    let front = if delivery.from_elsewhere { Arc::clone(&elsewhere) } else { front };
+                    let front = if delivery.from_other_port { Arc::clone(&elsewhere) } else { front };
                     let deliver = async move {
                         tokio::time::sleep(delivery.late).await;
                         let sent = match direction {
@@ -135,13 +135,13 @@ impl Relay {
 pub(crate) fn once(
     direction: Direction,
     number: usize,
-    mut change: impl FnMut(&Passing<'_>) -> Vec<Delivery> + Send + 'static,
-) -> impl FnMut(&Passing<'_>) -> Vec<Delivery> + Send + 'static {
+    mut change: impl FnMut(&RelayedDatagram<'_>) -> Vec<Delivery> + Send + 'static,
+) -> impl FnMut(&RelayedDatagram<'_>) -> Vec<Delivery> + Send + 'static {
     move |passing| {
         if passing.direction == direction && passing.number == number {
             change(passing)
         } else {
-            vec![Delivery::of(passing.bytes)]
+            vec![Delivery::new(passing.bytes)]
         }
     }
 }

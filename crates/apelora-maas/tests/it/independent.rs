@@ -35,11 +35,11 @@ async fn the_header_is_accepted_once() {
     assert_eq!(headers.len(), 3);
     headers.push(headers[0].clone());
     headers.push(headers[0].replace("%26tokensecret", "%26another"));
-    let said = python(vec!["check".to_owned(), KEY.to_owned()], headers.join("\n")).await;
-    let said: Vec<&str> = said.lines().collect();
-    assert_eq!(said[..3], ["accepted"; 3]);
-    assert!(said[3].starts_with("refused: Nonce already used"), "{said:?}");
-    assert!(said[4].starts_with("refused: "), "{said:?}");
+    let output = python(vec!["check".to_owned(), KEY.to_owned()], headers.join("\n")).await;
+    let output: Vec<&str> = output.lines().collect();
+    assert_eq!(output[..3], ["accepted"; 3]);
+    assert!(output[3].starts_with("refused: Nonce already used"), "{output:?}");
+    assert!(output[4].starts_with("refused: "), "{output:?}");
 }
 
 #[tokio::test]

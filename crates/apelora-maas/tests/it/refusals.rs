@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{KEY, Lab, SYSTEM, Target, soon};
 
-fn instead(answer: FullResponse) -> MaasFault {
+fn respond_with(answer: FullResponse) -> MaasFault {
     MaasFault::Instead(HttpReply::Whole(answer))
 }
 
@@ -36,7 +36,7 @@ async fn a_wrong_key_is_refused_and_never_repeated() {
 async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
     let lab = Lab::new().await;
     let mut client = lab.open().await.unwrap();
-    for (field, value, said) in [
+    for (field, value, output) in [
         ("locked", json!(true), "locked in MAAS"),
         ("owner", json!("somebody"), "belongs to the MAAS user `somebody`, and the API key to `apelora`"),
         ("power_type", json!("redfish"), "its power type in MAAS is `redfish`"),
@@ -53,7 +53,10 @@ async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
         client.identity(soon()).await.unwrap();
         lab.maas().set(SYSTEM, field, value.clone());
         let refused = client.identity(soon()).await.unwrap_err();
-        assert!(refused.to_string().contains(said) && !refused.is_transient(), "{field} {value}: {refused}");
+        assert!(
+            refused.to_string().contains(output) && !refused.is_transient(),
+            "{field} {value}: {refused}"
+        );
         let usual = match field {
             "locked" | "is_dpu" => json!(false),
             "owner" => json!("apelora"),
@@ -87,12 +90,12 @@ async fn an_unknown_machine() {
 async fn only_on_and_off_are_power_states() {
     let lab = Lab::new().await;
     let mut client = lab.open().await.unwrap();
-    for word in ["unknown", "error", "Off", "OFF", "off ", "", "running"] {
-        lab.maas().set_fault(Some(MaasFault::Says(word.to_owned())));
-        assert_eq!(client.power(soon()).await.unwrap().0, Power::Unknown, "{word}");
+    for state in ["unknown", "error", "Off", "OFF", "off ", "", "running"] {
+        lab.maas().set_fault(Some(MaasFault::Says(state.to_owned())));
+        assert_eq!(client.power(soon()).await.unwrap().0, Power::Unknown, "{state}");
     }
     for body in [json!("off"), json!({"state": null}), json!({"power": "off"}), json!(["off"]), Value::Null] {
-        lab.maas().set_fault(Some(instead(FullResponse::json(200, &body))));
+        lab.maas().set_fault(Some(respond_with(FullResponse::json(200, &body))));
         assert!(matches!(client.power(soon()).await.unwrap_err(), MaasError::BadJson(_)), "{body}");
     }
 }
@@ -103,7 +106,7 @@ async fn a_maas_in_trouble() {
     let endless =
         |first: &[u8]| MaasFault::Instead(HttpReply::Endless(first.to_vec(), vec![b'['; 16 * 1024]));
     let no_rack = "No rack controllers can access the BMC of node server1";
-    for (fault, said, passing) in [
+    for (fault, output, passing) in [
         (MaasFault::Cut(503, no_rack.to_owned()), "HTTP 503 (No rack controllers can access", true),
         (MaasFault::Cut(504, "<html>".to_owned()), "HTTP 504: no rack controller reaches the BMC", true),
         (
@@ -114,7 +117,7 @@ async fn a_maas_in_trouble() {
         (MaasFault::Cut(409, String::new()), "HTTP 409: it is busy", true),
         (MaasFault::Cut(403, String::new()), "HTTP 403", false),
         (
-            instead(FullResponse::empty(302).with_header("Location", "https://127.0.0.1/")),
+            respond_with(FullResponse::empty(302).with_header("Location", "https://127.0.0.1/")),
             "never followed",
             false,
         ),
@@ -133,7 +136,7 @@ async fn a_maas_in_trouble() {
         let mut client = lab.open().await.unwrap();
         lab.maas().set_fault(Some(fault.clone()));
         let refused = client.power(Instant::now() + Duration::from_secs(2)).await.unwrap_err();
-        assert!(refused.to_string().contains(said), "{fault:?}: {refused}");
+        assert!(refused.to_string().contains(output), "{fault:?}: {refused}");
         assert_eq!(refused.is_transient(), passing, "{refused}");
         lab.maas().set_fault(None);
     }
@@ -144,7 +147,7 @@ async fn a_maas_in_trouble() {
 async fn the_key_goes_to_a_maas_only() {
     let lab = Lab::new().await;
     let version = json!({"version": "3.5"});
-    for (answer, said) in [
+    for (answer, output) in [
         (FullResponse::empty(404), "no MAAS answers"),
         (FullResponse::empty(401), "no MAAS answers"),
         (FullResponse::json(200, &json!({"name": "a BMC"})), "no MAAS answers"),
@@ -153,10 +156,10 @@ async fn the_key_goes_to_a_maas_only() {
         (FullResponse::empty(301).with_header("Location", "https://127.0.0.1/"), "redirects"),
         (FullResponse::empty(502), "HTTP 502"),
     ] {
-        lab.maas().set_fault(Some(instead(answer)));
+        lab.maas().set_fault(Some(respond_with(answer)));
         let before = lab.server.stats().requests();
         let refused = lab.open().await.unwrap_err();
-        assert!(refused.to_string().contains(said), "{refused}");
+        assert!(refused.to_string().contains(output), "{refused}");
         // The first request has no credentials, and there was no second one.
         assert_eq!(lab.server.stats().requests(), before + 1, "{refused}");
     }
@@ -169,10 +172,11 @@ async fn a_bad_certificate_is_refused_before_a_request() {
     let renamed = Lab::with(&CertificatePlan::for_address([127, 0, 0, 2].into())).await;
     let mut unknown = Lab::new().await;
     unknown.target.ca_file = expired.target.ca_file.clone();
-    for (lab, said) in &[(expired, "expired"), (renamed, "not for 127.0.0.1"), (unknown, "trusted authority")]
+    for (lab, output) in
+        &[(expired, "expired"), (renamed, "not for 127.0.0.1"), (unknown, "trusted authority")]
     {
         let refused = lab.open().await.unwrap_err();
-        assert!(refused.to_string().contains(said), "{refused}");
+        assert!(refused.to_string().contains(output), "{refused}");
         assert_eq!(lab.server.stats().requests(), 0);
     }
 }

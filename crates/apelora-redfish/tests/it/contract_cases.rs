@@ -8,7 +8,7 @@ use apelora_fencing::{Limits, ReasonCode};
 use apelora_lab::redfish::TlsVersion;
 use serde_json::{Value, json};
 
-use crate::machine::{Ended, fence};
+use crate::machine::{FenceResult, fence};
 use crate::script::Script;
 use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, data, json as read_json, server};
 
@@ -19,7 +19,7 @@ const REASON_NAMES: [(&str, &str); 1] = [("unreachable_after_reset", "readback_t
 ///
 /// They expect no `ForceOff` after a first reading of Off. Apelora sends it anyway, because a BMC that has
 /// just restarted reports Off although its server is running. `faults.rs` tests that behaviour.
-const OVERRULED: [&str; 2] =
+const SKIPPED_CASES: [&str; 2] =
     ["already off, read twice, nothing sent", "already-off answer flips to On on the second read"];
 
 /// Reason codes that `cases.json` treats as interchangeable when a property has the wrong JSON type.
@@ -30,12 +30,12 @@ async fn contract_redfish_cases() {
     let file = read_json(&data("cases.json"));
     let ca = ca_file(authority().pem());
     let (mut ran, mut wrong) = (0, Vec::new());
-    let is_overruled = |case: &&Value| OVERRULED.iter().any(|name| case["name"] == *name);
-    assert_eq!(file["cases"].as_array().unwrap().iter().filter(is_overruled).count(), OVERRULED.len());
+    let is_overruled = |case: &&Value| SKIPPED_CASES.iter().any(|name| case["name"] == *name);
+    assert_eq!(file["cases"].as_array().unwrap().iter().filter(is_overruled).count(), SKIPPED_CASES.len());
     for case in file["cases"].as_array().unwrap().iter().filter(|case| !is_overruled(case)) {
         for version in [TlsVersion::V12, TlsVersion::V13] {
-            if let Err(why) = run(case, version, &ca).await {
-                wrong.push(format!("{} ({version:?}): {why}", case["name"]));
+            if let Err(error) = run(case, version, &ca).await {
+                wrong.push(format!("{} ({version:?}): {error}", case["name"]));
             }
         }
         ran += 1;
@@ -51,11 +51,11 @@ async fn run(case: &Value, version: TlsVersion, ca: &Path) -> Result<(), String>
     if case["mapping"]["system"].is_string() {
         entry["system"] = case["mapping"]["system"].clone();
     }
-    let server = server(Script::of(case), version);
+    let server = server(Script::from_case(case), version);
     let wire = Wire::to(&server);
     let ended = fence(&entry, wire, PASSWORD, Limits::PRODUCTION).await;
-    judge(&ended, case, server.service())?;
-    for request in server.service().seen() {
+    check_result(&ended, case, server.service())?;
+    for request in server.service().requests() {
         let sent = |name: &str| request.header(name).unwrap_or("-").to_owned();
         let common = [
             sent("host"),
@@ -77,13 +77,13 @@ async fn run(case: &Value, version: TlsVersion, ca: &Path) -> Result<(), String>
     Ok(())
 }
 
-fn judge(ended: &Ended, case: &Value, script: &Script) -> Result<(), String> {
+fn check_result(ended: &FenceResult, case: &Value, script: &Script) -> Result<(), String> {
     let expect = &case["expect"];
     let (outcome, reason) = (expect["outcome"].as_str().unwrap(), expect["reason"].as_str().unwrap());
     let posts = usize::try_from(expect["reset_posts"].as_u64().unwrap()).unwrap();
-    let reason = REASON_NAMES.iter().find(|(word, _)| *word == reason).map_or(reason, |(_, ours)| *ours);
+    let reason = REASON_NAMES.iter().find(|(code, _)| *code == reason).map_or(reason, |(_, ours)| *ours);
     let (seen_outcome, seen_reason, proven) = match ended {
-        Ended::Record(last) => {
+        FenceResult::Record(last) => {
             let outcome = match last.outcome {
                 RecordOutcome::Success => "off",
                 RecordOutcome::Failed => "failed",
@@ -98,10 +98,10 @@ fn judge(ended: &Ended, case: &Value, script: &Script) -> Result<(), String> {
             }
             (outcome, last.reason, last.proof.is_some())
         }
-        Ended::NoRecord(reasons) if reasons.contains(&ReasonCode::MappingInvalid) => {
+        FenceResult::NoRecord(reasons) if reasons.contains(&ReasonCode::MappingInvalid) => {
             ("refused", ReasonCode::MappingInvalid, false)
         }
-        Ended::NoRecord(reasons) => return Err(format!("no record, {reasons:?}")),
+        FenceResult::NoRecord(reasons) => return Err(format!("no record, {reasons:?}")),
     };
     let seen_reason = seen_reason.as_str();
     let same_type = WRONG_TYPE.contains(&reason) && WRONG_TYPE.contains(&seen_reason);
@@ -109,13 +109,13 @@ fn judge(ended: &Ended, case: &Value, script: &Script) -> Result<(), String> {
         && (seen_reason == reason || same_type)
         && script.posts() == posts
         && proven == (outcome == "off")
-        && script.unforeseen().is_empty();
+        && script.unexpected().is_empty();
     if right {
         return Ok(());
     }
     Err(format!(
         "{seen_outcome}/{seen_reason} with {} resets, unforeseen {:?}; expected {outcome}/{reason} with {posts}",
         script.posts(),
-        script.unforeseen()
+        script.unexpected()
     ))
 }

@@ -75,7 +75,7 @@ struct Recording {
 impl Handler for Recording {
     fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let systems = self.body["system"].as_array().unwrap();
-        let asked = |system: &&Value| system["@odata.id"] == request.path.as_str();
+        let is_requested = |system: &&Value| system["@odata.id"] == request.path.as_str();
         HttpReply::Whole(match (request.method.as_str(), request.path.as_str()) {
             ("POST", _) => self.reset.clone(),
             (_, "/redfish/v1/Systems") if self.body["systems"].is_object() => {
@@ -86,7 +86,7 @@ impl Handler for Recording {
                     systems.iter().map(|system| json!({"@odata.id": system["@odata.id"]})).collect();
                 FullResponse::json(200, &json!({"Members": members}))
             }
-            _ => match systems.iter().find(asked) {
+            _ => match systems.iter().find(is_requested) {
                 Some(system) => FullResponse::json(200, system),
                 None => FullResponse::json(404, &self.body["not_found"]["body"]),
             },
@@ -149,8 +149,8 @@ fn expected(name: &str, body: &Value) -> Vec<Expected> {
             })
             .collect();
     };
-    let words = [On, Off, PowerState::PoweringOn, PowerState::PoweringOff, PowerState::Paused];
-    let one = |(system, expected): (&Value, &Value)| Expected {
+    let states = [On, Off, PowerState::PoweringOn, PowerState::PoweringOff, PowerState::Paused];
+    let to_expected = |(system, expected): (&Value, &Value)| Expected {
         id: system["@odata.id"]
             .as_str()
             .unwrap()
@@ -160,7 +160,7 @@ fn expected(name: &str, body: &Value) -> Vec<Expected> {
             .unwrap()
             .to_owned(),
         uuid: expected["uuid"].as_str().map(str::to_owned),
-        power: words.into_iter().find(|word| word.word() == expected["power"].as_str()).unwrap_or(Unknown),
+        power: states.into_iter().find(|word| word.word() == expected["power"].as_str()).unwrap_or(Unknown),
         reset: match expected["reset"].as_str().unwrap() {
             "offered" => Ok(()),
             "not offered" => Err(NotOffered),
@@ -168,7 +168,7 @@ fn expected(name: &str, body: &Value) -> Vec<Expected> {
             other => panic!("{other}"),
         },
     };
-    systems.iter().zip(recorded).map(one).collect()
+    systems.iter().zip(recorded).map(to_expected).collect()
 }
 
 #[tokio::test]
@@ -203,17 +203,17 @@ pub(crate) async fn replay(name: &str, body: &Value) -> usize {
         assert_eq!(server.stats().requests(), if sent { 2 } else { 1 }, "{name} {id}");
         match (power, report) {
             (Unknown, SendReport::NotSent(NotSent::UnknownPower(_))) => {}
-            (_, SendReport::NotSent(NotSent::NoReset(why))) => assert_eq!(Err(why), *reset),
+            (_, SendReport::NotSent(NotSent::NoReset(error))) => assert_eq!(Err(error), *reset),
             (_, SendReport::MaybeSent(ResetAnswer::Accepted { status: 204 })) => assert!(sent),
             (_, other) => panic!("{name} {id}: {other:?}"),
         }
-        discovered(name, body, id, uuid.as_deref()).await;
+        check_discovery(name, body, id, uuid.as_deref()).await;
     }
     all.len()
 }
 
 /// Checks discovery by UUID. It must fail if the system has no UUID, or if any listed system is unreadable.
-async fn discovered(name: &str, body: &Value, id: &str, uuid: Option<&str>) {
+async fn check_discovery(name: &str, body: &Value, id: &str, uuid: Option<&str>) {
     let server = server(Recording { body: body.clone(), reset: FullResponse::empty(204) }, TlsVersion::V12);
     let wanted = uuid.unwrap_or("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27").parse().unwrap();
     let listed = body["systems"]["Members"].as_array().map_or(0, Vec::len);
@@ -257,9 +257,9 @@ async fn recorded_resets(name: &str, body: &Value) -> usize {
             }
             SendReport::MaybeSent(ResetAnswer::Rejected { status: seen, message }) => {
                 assert!(seen == status && status >= 400, "{name}");
-                let said = message.as_deref().unwrap_or_default();
-                assert!(said.starts_with(id.unwrap_or_default()), "{name}: {said}");
-                println!("{name} {status}: {said}");
+                let text = message.as_deref().unwrap_or_default();
+                assert!(text.starts_with(id.unwrap_or_default()), "{name}: {text}");
+                println!("{name} {status}: {text}");
             }
             other => panic!("{name} {status}: {other:?}"),
         }
@@ -272,11 +272,11 @@ async fn a_missing_resource_is_told_in_the_bmc_s_own_words() {
     let (_, body) = recordings().into_iter().find(|(name, _)| name == "openbmc-multihost").unwrap();
     let server = server(Recording { body, reset: FullResponse::empty(204) }, TlsVersion::V12);
     let mut conversation = open(&server, &target(path("/redfish/v1/Systems/sysem0"))).await.unwrap();
-    let why = conversation.read(soon()).await.unwrap_err();
-    assert_eq!(why.reason(), "http_status");
+    let error = conversation.read(soon()).await.unwrap_err();
+    assert_eq!(error.reason(), "http_status");
     assert!(
-        why.to_string().contains("HTTP 404 (Base.1.16.0.ResourceNotFound: The requested resource"),
-        "{why}"
+        error.to_string().contains("HTTP 404 (Base.1.16.0.ResourceNotFound: The requested resource"),
+        "{error}"
     );
 }
 
@@ -286,9 +286,9 @@ async fn a_refused_account_is_told_in_the_bmc_s_own_words() {
     let refused =
         Refusing(u16::try_from(refusal["status"].as_u64().unwrap()).unwrap(), refusal["body"].clone());
     let server = server(refused, TlsVersion::V12);
-    let why = open(&server, &target(path(SYSTEM))).await.unwrap().read(soon()).await.unwrap_err();
-    assert_eq!(why.reason(), "http_auth");
-    assert!(why.to_string().contains("Base.1.14.AccessDenied"), "{why}");
+    let error = open(&server, &target(path(SYSTEM))).await.unwrap().read(soon()).await.unwrap_err();
+    assert_eq!(error.reason(), "http_auth");
+    assert!(error.to_string().contains("Base.1.14.AccessDenied"), "{error}");
 }
 
 /// A BMC that answers every request with the given status and body.

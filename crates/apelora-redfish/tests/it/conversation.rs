@@ -89,14 +89,14 @@ async fn the_caller_has_the_last_word() {
     let server = bmc("dell-idrac9-r750");
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
-    let mut asked = 0;
+    let mut gate_calls = 0;
     let mut no = || {
-        asked += 1;
+        gate_calls += 1;
         false
     };
     let report = conversation.force_off(&reported, &mut no, soon()).await;
     assert!(matches!(report, SendReport::NotSent(NotSent::Withdrawn)), "{report:?}");
-    assert_eq!((asked, server.service().resets(), conversation.may_have_sent()), (1, 0, false));
+    assert_eq!((gate_calls, server.service().resets(), conversation.may_have_sent()), (1, 0, false));
 }
 
 #[tokio::test]
@@ -159,16 +159,16 @@ async fn giving_up_half_way_leaves_the_flag_up() {
     let server = bmc("dell-idrac9-r750");
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
-    let asked = AtomicU32::new(0);
+    let gate_calls = AtomicU32::new(0);
     let mut polls = 0;
     {
-        let mut may_start = || asked.fetch_add(1, Ordering::Relaxed) == 0;
+        let mut may_start = || gate_calls.fetch_add(1, Ordering::Relaxed) == 0;
         let mut sending = pin!(conversation.force_off(&reported, &mut may_start, soon()));
         // Polls until the request was given to the connection, then drops the call.
         poll_fn(|cx| {
             polls += 1;
             match sending.as_mut().poll(cx) {
-                Poll::Pending if asked.load(Ordering::Relaxed) == 0 => Poll::Pending,
+                Poll::Pending if gate_calls.load(Ordering::Relaxed) == 0 => Poll::Pending,
                 Poll::Pending => Poll::Ready(()),
                 Poll::Ready(report) => panic!("{report:?}"),
             }
@@ -185,7 +185,7 @@ async fn giving_up_half_way_leaves_the_flag_up() {
 
 #[tokio::test(start_paused = true)]
 async fn no_answer_to_a_reset_is_maybe_sent() {
-    for (fault, what) in
+    for (fault, label) in
         [(RedfishFault::Hangs, "closed"), (RedfishFault::Bomb, "bomb"), (RedfishFault::HeaderBomb, "headers")]
     {
         let server = bmc("dell-idrac9-r750");
@@ -193,15 +193,15 @@ async fn no_answer_to_a_reset_is_maybe_sent() {
         let reported = conversation.read(soon()).await.unwrap();
         server.service().set_fault(Some(fault));
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
-        match (what, &report) {
+        match (label, &report) {
             // The status arrived before the body exceeded the limit.
             ("bomb", SendReport::MaybeSent(ResetAnswer::Accepted { status: 200 })) => {}
             ("closed" | "headers", SendReport::MaybeSent(ResetAnswer::None(_))) => {}
-            _ => panic!("{what}: {report:?}"),
+            _ => panic!("{label}: {report:?}"),
         }
-        assert!(conversation.may_have_sent(), "{what}");
+        assert!(conversation.may_have_sent(), "{label}");
         server.service().set_fault(None);
-        assert!(conversation.read(soon()).await.is_ok(), "{what}");
+        assert!(conversation.read(soon()).await.is_ok(), "{label}");
     }
 }
 
@@ -213,8 +213,8 @@ async fn a_bmc_that_is_gone_is_proven_to_have_been_sent_nothing() {
     let reported = conversation.read(soon()).await.unwrap();
     assert!(conversation.force_off(&reported, &mut || true, soon()).await.may_have_been_sent());
     // The BMC is now restarting.
-    let why = conversation.read(soon()).await.unwrap_err();
-    assert!(why.reason() == "bmc_unreachable" && why.is_transient(), "{why}");
+    let error = conversation.read(soon()).await.unwrap_err();
+    assert!(error.reason() == "bmc_unreachable" && error.is_transient(), "{error}");
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off);
 }
@@ -234,8 +234,8 @@ async fn several_systems_behind_one_bmc() {
     assert_eq!((bmc.power(0), bmc.power(1)), (Some(RedfishPower::On), Some(RedfishPower::Off)));
 
     bmc.set_uuid(0, right);
-    let why = open(&server, &target(SystemChoice::Carrying(right.parse().unwrap()))).await.unwrap_err();
-    assert_eq!(why.reason(), "uuid_ambiguous");
+    let error = open(&server, &target(SystemChoice::Carrying(right.parse().unwrap()))).await.unwrap_err();
+    assert_eq!(error.reason(), "uuid_ambiguous");
 }
 
 /// A BMC that closes its connections: with `Connection: close`, silently, or HTTP/1.0 style.
@@ -270,10 +270,10 @@ async fn a_wrong_password_is_one_request() {
     let server = bmc("dell-idrac9-r750");
     let wire = Wire::to(&server);
     let mut conversation =
-        Conversation::open_through(wire, &target(path(DELL)), &"wrong".into(), soon()).await.unwrap();
-    let why = conversation.read(soon()).await.unwrap_err();
-    assert!(why.reason() == "http_auth" && !why.is_transient(), "{why}");
-    assert!(why.to_string().contains("Operator role") && why.to_string().contains("lock"), "{why}");
+        Conversation::open_with(wire, &target(path(DELL)), &"wrong".into(), soon()).await.unwrap();
+    let error = conversation.read(soon()).await.unwrap_err();
+    assert!(error.reason() == "http_auth" && !error.is_transient(), "{error}");
+    assert!(error.to_string().contains("Operator role") && error.to_string().contains("lock"), "{error}");
     assert_eq!(server.stats().requests(), 1);
 }
 
@@ -291,8 +291,8 @@ async fn a_refused_account_ends_the_reading_at_once() {
     for status in [401, 403] {
         let server = server(Always(status), TlsVersion::V13);
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
-        let why = conversation.read(soon()).await.unwrap_err();
-        assert!(why.reason() == "http_auth" && !why.is_transient(), "{status}: {why}");
+        let error = conversation.read(soon()).await.unwrap_err();
+        assert!(error.reason() == "http_auth" && !error.is_transient(), "{status}: {error}");
         assert_eq!(server.stats().requests(), 1);
     }
 }
@@ -303,6 +303,6 @@ async fn a_slow_bmc_is_waited_for_until_the_deadline() {
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     server.service().set_fault(Some(RedfishFault::Slow(Duration::from_secs(9))));
     assert!(conversation.read(within(Duration::from_secs(10))).await.is_ok());
-    let why = conversation.read(within(Duration::from_secs(8))).await.unwrap_err();
-    assert!(why.reason() == "deadline" && why.is_transient(), "{why}");
+    let error = conversation.read(within(Duration::from_secs(8))).await.unwrap_err();
+    assert!(error.reason() == "deadline" && error.is_transient(), "{error}");
 }

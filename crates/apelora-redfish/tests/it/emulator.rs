@@ -16,7 +16,7 @@ use secrecy::SecretString;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::machine::{Ended, fence};
+use crate::machine::{FenceResult, fence};
 use crate::support::{json as read_json, path, soon, within};
 
 /// The state machine's default limits for BMCs, with shorter cluster timings to keep the tests fast.
@@ -98,11 +98,11 @@ impl Emulated<'_> {
 /// Runs the fencing state machine to switch off the system in the BMC map entry `entry`.
 async fn switch_off(lab: &Lab, entry: &Value, dial: Arc<dyn Dial>) -> (RecordOutcome, &'static str) {
     match fence(entry, dial, lab.0["password"].as_str().unwrap(), limits()).await {
-        Ended::Record(last) => {
+        FenceResult::Record(last) => {
             assert_eq!(last.proof.is_some(), last.outcome == RecordOutcome::Success);
             (last.outcome, last.reason.as_str())
         }
-        Ended::NoRecord(reasons) => panic!("{reasons:?}"),
+        FenceResult::NoRecord(reasons) => panic!("{reasons:?}"),
     }
 }
 
@@ -126,8 +126,8 @@ async fn a_kept_connection_costs_one_handshake() {
     let reported = conversation.read(soon()).await.unwrap();
     let report = conversation.force_off(&reported, &mut || true, soon()).await;
     assert!(matches!(report, SendReport::MaybeSent(ResetAnswer::Accepted { status: 204 })), "{report:?}");
-    let by = within(Duration::from_secs(20));
-    while conversation.read(by).await.unwrap().power != PowerState::Off {
+    let deadline = within(Duration::from_secs(20));
+    while conversation.read(deadline).await.unwrap().power != PowerState::Off {
         sleep(Duration::from_millis(250)).await;
     }
     assert_eq!(conversation.traffic().connections, 1);
@@ -171,8 +171,8 @@ async fn a_wrong_password_is_refused_once() {
     let lab = Lab::started();
     let bmc = lab.bmc("3");
     let mut conversation = Conversation::open(&bmc.at(0), &"wrong".into(), soon()).await.unwrap();
-    let why = conversation.read(soon()).await.unwrap_err();
-    assert!(matches!(why, RedfishError::Auth { status: 401, .. }) && !why.is_transient(), "{why}");
+    let error = conversation.read(soon()).await.unwrap_err();
+    assert!(matches!(error, RedfishError::Auth { status: 401, .. }) && !error.is_transient(), "{error}");
     assert_eq!(conversation.traffic().requests, 1);
 }
 
@@ -190,17 +190,17 @@ async fn of_two_systems_behind_one_bmc_the_right_one_goes_off() {
 ///
 /// The emulator closes the connection after each request. The verification is therefore the third connection,
 /// after the initial reading and the reset.
-struct Killing {
+struct KillingDialler {
     pid: String,
     dials: AtomicU32,
 }
 
-impl Dial for Killing {
-    fn dial<'a>(&'a self, to: &'a Endpoint, by: Instant) -> Dialing<'a> {
+impl Dial for KillingDialler {
+    fn dial<'a>(&'a self, to: &'a Endpoint, deadline: Instant) -> Dialing<'a> {
         if self.dials.fetch_add(1, Ordering::Relaxed) == 2 {
             assert!(Command::new("kill").args(["-KILL", &self.pid]).status().unwrap().success());
         }
-        Network.dial(to, by)
+        Network.dial(to, deadline)
     }
 }
 
@@ -209,7 +209,7 @@ impl Dial for Killing {
 async fn a_bmc_that_dies_mid_way_proves_nothing() {
     let lab = Lab::started();
     let bmc = lab.bmc("6");
-    let killing = Killing { pid: bmc.entry()["pid"].to_string(), dials: AtomicU32::new(0) };
+    let killing = KillingDialler { pid: bmc.entry()["pid"].to_string(), dials: AtomicU32::new(0) };
     let ended = switch_off(&lab, &bmc.mapped(0, true), Arc::new(killing)).await;
     assert_eq!(ended, (RecordOutcome::Failed, "readback_timeout"));
 }
@@ -234,9 +234,9 @@ async fn bad_certificates_are_refused() {
         if name == "bad-vendorself" {
             target.trust = Trust::OnlyFile(Path::new(lab.0["pki"].as_str().unwrap()).join("vendorself.pem"));
         }
-        let why = Conversation::open(&target, &lab.password(), soon()).await.expect_err(name);
-        assert!(why.to_string().contains(defect) && !why.is_transient(), "{name}: {why}");
-        println!("{name}: {why}");
+        let error = Conversation::open(&target, &lab.password(), soon()).await.expect_err(name);
+        assert!(error.to_string().contains(defect) && !error.is_transient(), "{name}: {error}");
+        println!("{name}: {error}");
     }
     let own = lab.bmc("bad-selfsigned");
     let trust = Trust::OnlyFile(Path::new(lab.0["pki"].as_str().unwrap()).join("selfsigned.pem"));

@@ -7,7 +7,7 @@ use apelora_fencing::write::RecordOutcome;
 use apelora_lab::redfish::{Personality, RedfishBmc, RedfishFault, RedfishPower, TlsVersion};
 use serde_json::json;
 
-use crate::machine::{Ended, fence};
+use crate::machine::{FenceResult, fence};
 use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, server};
 
 use RecordOutcome::{Failed, Refused, Success};
@@ -65,9 +65,9 @@ async fn each_fault_has_its_outcome() {
             "secret": "APELORA_BMC_SECRET_S1", "ca_file": ca, "uuid": "4c4c4544-0053-3410-8032-c6c04f363838",
             "system": "/redfish/v1/Systems/System.Embedded.1"});
         let ended = fence(&entry, Wire::to(&server), PASSWORD, Limits::PRODUCTION).await;
-        let Ended::Record(last) = ended else { panic!("{fault:?}: no record") };
-        let seen = (last.outcome, last.reason.as_str(), bmc.resets());
-        assert_eq!(seen, (outcome, reason, resets), "{fault:?}: {:?}", last.evidence);
+        let FenceResult::Record(last) = ended else { panic!("{fault:?}: no record") };
+        let actual = (last.outcome, last.reason.as_str(), bmc.resets());
+        assert_eq!(actual, (outcome, reason, resets), "{fault:?}: {:?}", last.evidence);
         assert_eq!((last.proof.is_some(), last.sent), (outcome == Success, resets > 0), "{fault:?}");
     }
     println!("{} faults", cases().len());

@@ -98,10 +98,10 @@ async fn bombs_are_cut_off() {
         let server = server(bomb, TlsVersion::V13);
         let began = Instant::now();
         let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
-        let why = conversation.read(soon()).await.unwrap_err();
+        let error = conversation.read(soon()).await.unwrap_err();
         let (accepted, written) = (conversation.traffic().received, server.stats().written());
-        println!("{name}: {} after {accepted} bytes", why.reason());
-        assert_eq!(why.reason(), reason, "{name}: {why}");
+        println!("{name}: {} after {accepted} bytes", error.reason());
+        assert_eq!(error.reason(), reason, "{name}: {error}");
         assert!(accepted <= BUDGET + 64 * 1024, "{name}: {accepted} bytes accepted");
         assert!(written <= BUDGET + IN_FLIGHT, "{name}: {written} bytes written");
         assert_eq!(began.elapsed(), Duration::ZERO, "{name}: cut off by counting, not by waiting");
@@ -125,17 +125,17 @@ fn bombs_do_not_fill_the_memory() {
         .env(ALONE, "1")
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    println!("{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    println!("{stdout}");
     assert!(
-        output.status.success() && said.contains("MiB of peak memory"),
+        output.status.success() && stdout.contains("MiB of peak memory"),
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
 }
 
 fn peak() {
-    const MOST: u64 = 6 << 10;
+    const MAX_GROWTH_KIB: u64 = 6 << 10;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let good = server(dell(), TlsVersion::V13);
@@ -154,7 +154,7 @@ fn peak() {
             bombs().len(),
             grown as f64 / 1024.0
         );
-        assert!(grown <= MOST, "{grown} KiB");
+        assert!(grown <= MAX_GROWTH_KIB, "{grown} KiB");
     });
 }
 
@@ -180,8 +180,8 @@ async fn a_byte_a_second_ends_at_the_deadline() {
     server.service().set_fault(Some(RedfishFault::Drip(slow)));
     let mut conversation = open(&server, &at_dell()).await.unwrap();
     let began = Instant::now();
-    let why = conversation.read(within(Duration::from_secs(10))).await.unwrap_err();
-    assert_eq!((why.reason(), began.elapsed()), ("deadline", Duration::from_secs(10)));
+    let error = conversation.read(within(Duration::from_secs(10))).await.unwrap_err();
+    assert_eq!((error.reason(), began.elapsed()), ("deadline", Duration::from_secs(10)));
 }
 
 /// A peer that sends everything at one byte per second.
@@ -209,12 +209,16 @@ impl Dial for Drip {
 async fn a_byte_a_second_in_the_handshake_ends_at_the_connect_limit() {
     // The header of a TLS handshake record that announces 16 KiB.
     let record = b"\x16\x03\x03\x40\x00\x02\x00\x3f\xfc".to_vec();
-    for (by, expected) in [(60, 5), (3, 3)] {
+    for (deadline, expected) in [(60, 5), (3, 3)] {
         let began = Instant::now();
         let dial = Arc::new(Drip(record.clone()));
-        let opened =
-            Conversation::open_through(dial, &at_dell(), &PASSWORD.into(), within(Duration::from_secs(by)))
-                .await;
+        let opened = Conversation::open_with(
+            dial,
+            &at_dell(),
+            &PASSWORD.into(),
+            within(Duration::from_secs(deadline)),
+        )
+        .await;
         assert_eq!(opened.unwrap_err().reason(), "deadline");
         assert_eq!(began.elapsed(), Duration::from_secs(expected));
     }
@@ -232,7 +236,7 @@ impl Dial for Silent {
 #[tokio::test(start_paused = true)]
 async fn an_address_that_never_answers_ends_at_the_connect_limit() {
     let began = Instant::now();
-    let opened = Conversation::open_through(
+    let opened = Conversation::open_with(
         Arc::new(Silent),
         &at_dell(),
         &PASSWORD.into(),
@@ -263,9 +267,9 @@ async fn redirects_elsewhere_are_not_followed() {
         let wire = Wire::to(&server);
         let dial = Arc::clone(&wire) as Arc<dyn Dial>;
         let mut conversation =
-            Conversation::open_through(dial, &at_dell(), &PASSWORD.into(), soon()).await.unwrap();
-        let why = conversation.read(soon()).await.unwrap_err();
-        assert_eq!((why.reason(), why.is_transient()), ("redirect", false), "{to}: {why}");
+            Conversation::open_with(dial, &at_dell(), &PASSWORD.into(), soon()).await.unwrap();
+        let error = conversation.read(soon()).await.unwrap_err();
+        assert_eq!((error.reason(), error.is_transient()), ("redirect", false), "{to}: {error}");
         assert_eq!((wire.dials(), server.stats().requests()), (1, 1), "{to}");
     }
 }
@@ -304,8 +308,8 @@ async fn a_reset_target_elsewhere_is_never_used() {
         let mut conversation = open(&server, &at_dell()).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
-        let SendReport::NotSent(why) = report else { panic!("{to}: {report:?}") };
-        assert!(matches!(why, NotSent::NoReset(_)) && why.reason() == "target_foreign", "{to}: {why}");
+        let SendReport::NotSent(error) = report else { panic!("{to}: {report:?}") };
+        assert!(matches!(error, NotSent::NoReset(_)) && error.reason() == "target_foreign", "{to}: {error}");
         assert_eq!((server.service().resets(), server.stats().requests()), (0, 1), "{to}");
     }
 }
@@ -341,8 +345,8 @@ impl Handler for Gzip {
 async fn compressed_bodies_are_not_unfolded() {
     let server = server(Gzip, TlsVersion::V13);
     let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
-    let why = conversation.read(soon()).await.unwrap_err();
-    assert_eq!(why.reason(), "bad_json", "{why}");
+    let error = conversation.read(soon()).await.unwrap_err();
+    assert_eq!(error.reason(), "bad_json", "{error}");
     assert!(conversation.traffic().received < 65 << 10);
 }
 

@@ -40,7 +40,7 @@ const ONLINE_PASSES: u32 = 3;
 const SPARE_PASSES: u32 = 3;
 
 /// The result of a fencing run.
-pub(crate) enum Ended {
+pub(crate) enum FenceResult {
     /// A power-off was attempted and its record was closed.
     Record(FinalRecord),
     /// No power-off was started. The variant holds the reason codes of the guards that prevented it.
@@ -55,12 +55,12 @@ struct Shell {
     machine: Supervisor,
     limits: Limits,
     store: MemoryStore,
-    me: Leadership,
+    leadership: Leadership,
     zero: Instant,
     map: MapState,
     dial: Arc<dyn Dial>,
     password: SecretString,
-    talks: HashMap<Ticket, SharedConversation>,
+    conversations: HashMap<Ticket, SharedConversation>,
     permit: Option<Arc<SendPermit>>,
     wake: Option<BootTime>,
     passes: u32,
@@ -70,13 +70,13 @@ struct Shell {
 
 /// Runs the state machine until the attempt to fence the Offline member ends. `entry` is that member's BMC
 /// map entry.
-pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, limits: Limits) -> Ended {
+pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, limits: Limits) -> FenceResult {
     let zero = Instant::now();
     let mut store = MemoryStore::new(&limits);
     let holder = HolderId(Uuid::from_u128(1));
     let epoch = store.campaign(Duration::ZERO, holder).unwrap();
     let deadline = BootTime::default() + limits.lease_ttl;
-    let me = Leadership { epoch, holder, deadline };
+    let leadership = Leadership { epoch, holder, deadline };
     let settings = Settings {
         own_host: None,
         single_view: false,
@@ -90,15 +90,15 @@ pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, li
     let map = json!({ "members": { VICTIM: entry } }).to_string();
     let parsed = BmcMap::parse(map.as_bytes(), &[]);
     let mut shell = Shell {
-        machine: Supervisor::elected(BootTime::default(), me, limits.clone(), settings),
+        machine: Supervisor::elected(BootTime::default(), leadership, limits.clone(), settings),
         limits,
         store,
-        me,
+        leadership,
         zero,
         map: parsed.map_or(MapState::Invalid, |map| MapState::Valid(Arc::new(map))),
         dial,
         password: password.into(),
-        talks: HashMap::new(),
+        conversations: HashMap::new(),
         permit: None,
         wake: None,
         passes: 0,
@@ -108,14 +108,14 @@ pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, li
     let mut next = Some(Event::Woke);
     loop {
         if let Some(event) = next.take() {
-            shell.take(event);
+            shell.handle(event);
         }
         if let Some(last) = shell.last {
-            return Ended::Record(last);
+            return FenceResult::Record(last);
         }
         // If no power-off has started after a few passes, none ever will.
         if shell.passes > shell.mapped_from() + SPARE_PASSES && shell.machine.in_progress().is_none() {
-            return Ended::NoRecord(shell.said());
+            return FenceResult::NoRecord(shell.blocking_reasons());
         }
         let wake = shell.zero + shell.wake.unwrap().since_boot();
         next = Some(tokio::select! {
@@ -140,35 +140,36 @@ impl Shell {
     }
 
     /// The reason codes of the guards that block the power-off of the Offline member.
-    fn said(&self) -> Vec<ReasonCode> {
+    fn blocking_reasons(&self) -> Vec<ReasonCode> {
         let verdicts = self.machine.decision().map(|decision| &decision.verdicts);
-        let mine = verdicts.into_iter().flatten().find(|verdict| verdict.member == MemberName::from(VICTIM));
-        mine.map(|verdict| verdict.reasons().into_iter().collect()).unwrap_or_default()
+        let victim_verdict =
+            verdicts.into_iter().flatten().find(|verdict| verdict.member == MemberName::from(VICTIM));
+        victim_verdict.map(|verdict| verdict.reasons().into_iter().collect()).unwrap_or_default()
     }
 
     /// Renews the leader lease and returns its expiry time on the local clock.
     fn renew(&mut self) -> BootTime {
         let now = self.now();
-        self.store.renew(now.since_boot(), self.me.epoch, self.me.holder).unwrap();
+        self.store.renew(now.since_boot(), self.leadership.epoch, self.leadership.holder).unwrap();
         now + (self.limits.lease_ttl - self.limits.lease_margin)
     }
 
     /// Feeds one event to the state machine, with a freshly renewed leader lease.
-    fn take(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         let deadline = self.renew();
         let now = self.now();
         let mut effects = self.machine.on(now, Event::Renewed(deadline));
         effects.extend(self.machine.on(now, event));
         for effect in effects {
-            self.carry_out(effect);
+            self.execute(effect);
         }
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::StartPass(ticket) => {
                 let pass = self.pass(ticket);
-                self.tell(Event::Pass(Box::new(pass)));
+                self.enqueue(Event::Pass(Box::new(pass)));
             }
             Effect::Commit(ticket, write) => self.commit(ticket, &write),
             Effect::Permit(ticket, request) => {
@@ -177,30 +178,30 @@ impl Shell {
                 let permit = request.committed();
                 self.permit = Some(Arc::new(permit));
             }
-            Effect::Open(ticket, target, by) => self.open(ticket, &target, by),
-            Effect::Read(ticket, by) => self.read(ticket, by),
-            Effect::SendOff(ticket, _, by) => self.send_off(ticket, by),
-            Effect::Close(ticket) => drop(self.talks.remove(&ticket)),
+            Effect::Open(ticket, target, deadline) => self.open(ticket, &target, deadline),
+            Effect::Read(ticket, deadline) => self.read(ticket, deadline),
+            Effect::SendOff(ticket, _, deadline) => self.send_off(ticket, deadline),
+            Effect::Close(ticket) => drop(self.conversations.remove(&ticket)),
             Effect::Renew => {
                 let deadline = self.renew();
-                self.tell(Event::Renewed(deadline));
+                self.enqueue(Event::Renewed(deadline));
             }
             Effect::Wake(at) => self.wake = Some(at),
-            Effect::StepDown(why) => panic!("{why:?}"),
+            Effect::StepDown(reason) => panic!("{reason:?}"),
         }
     }
 
-    fn tell(&self, event: Event) {
+    fn enqueue(&self, event: Event) {
         self.events.send(event).unwrap();
     }
 
     fn commit(&mut self, ticket: Ticket, write: &Write) {
         let now = self.now().since_boot();
-        let (answer, _) = self.store.commit(now, (self.me.epoch, self.me.holder), write);
+        let (answer, _) = self.store.commit(now, (self.leadership.epoch, self.leadership.holder), write);
         if let (Write::Final(last), Ok(_)) = (write, &answer) {
             self.last = Some(last.clone());
         }
-        self.tell(Event::Done(ticket, EffectOutcome::Committed(answer)));
+        self.enqueue(Event::Done(ticket, EffectOutcome::Committed(answer)));
     }
 
     fn pass(&mut self, ticket: Ticket) -> Pass {
@@ -209,7 +210,7 @@ impl Shell {
         let view = |responder: &str| {
             let members = [(VICTIM, victim), ("s2", "Online"), ("s3", "Online")];
             let listed =
-                members.map(|(name, word)| ListedMember::new(name.into(), ListedStatus::from_word(word)));
+                members.map(|(name, code)| ListedMember::new(name.into(), ListedStatus::from_word(code)));
             ClusterView::new(self.now(), responder.into(), Some("s2".into()), listed.into()).unwrap()
         };
         Pass {
@@ -226,32 +227,32 @@ impl Shell {
         }
     }
 
-    fn open(&mut self, ticket: Ticket, target: &Mapped, by: BootTime) {
-        let (target, by) = (redfish(target), self.at(by));
+    fn open(&mut self, ticket: Ticket, target: &Mapped, deadline: BootTime) {
+        let (target, deadline) = (redfish(target), self.at(deadline));
         let (dial, password, events) = (Arc::clone(&self.dial), self.password.clone(), self.events.clone());
-        let talk = SharedConversation::default();
-        self.talks.insert(ticket, Arc::clone(&talk));
+        let shared = SharedConversation::default();
+        self.conversations.insert(ticket, Arc::clone(&shared));
         tokio::spawn(async move {
-            let opened = Conversation::open_through(dial, &target, &password, by).await;
+            let opened = Conversation::open_with(dial, &target, &password, deadline).await;
             let result = match opened {
                 Ok(conversation) => {
-                    *talk.lock().await = Some((conversation, None));
+                    *shared.lock().await = Some((conversation, None));
                     Ok(())
                 }
-                Err(why) => Err(bmc_error(&why)),
+                Err(error) => Err(bmc_error(&error)),
             };
             drop(events.send(Event::Done(ticket, EffectOutcome::Opened(result))));
         });
     }
 
-    fn read(&self, ticket: Ticket, by: BootTime) {
-        let (talk, by, zero, events) =
-            (Arc::clone(&self.talks[&ticket]), self.at(by), self.zero, self.events.clone());
+    fn read(&self, ticket: Ticket, deadline: BootTime) {
+        let (shared, deadline, zero, events) =
+            (Arc::clone(&self.conversations[&ticket]), self.at(deadline), self.zero, self.events.clone());
         tokio::spawn(async move {
-            let mut talk = talk.lock().await;
-            let (conversation, latest) = talk.as_mut().unwrap();
+            let mut shared = shared.lock().await;
+            let (conversation, latest) = shared.as_mut().unwrap();
             let began = BootTime::new(zero.elapsed());
-            let read = conversation.read(by).await;
+            let read = conversation.read(deadline).await;
             let ended = BootTime::new(zero.elapsed());
             let result = read.as_ref().map(report).map_err(bmc_error);
             *latest = read.ok();
@@ -259,19 +260,19 @@ impl Shell {
         });
     }
 
-    fn send_off(&self, ticket: Ticket, by: BootTime) {
-        let (talk, by, zero, events) =
-            (Arc::clone(&self.talks[&ticket]), self.at(by), self.zero, self.events.clone());
+    fn send_off(&self, ticket: Ticket, deadline: BootTime) {
+        let (shared, deadline, zero, events) =
+            (Arc::clone(&self.conversations[&ticket]), self.at(deadline), self.zero, self.events.clone());
         let permit = Arc::clone(self.permit.as_ref().unwrap());
         tokio::spawn(async move {
-            let mut talk = talk.lock().await;
-            let (conversation, latest) = talk.as_mut().unwrap();
+            let mut shared = shared.lock().await;
+            let (conversation, latest) = shared.as_mut().unwrap();
             let mut began = BootTime::new(zero.elapsed());
             let mut may_start = || {
                 began = BootTime::new(zero.elapsed());
                 permit.allows(began)
             };
-            let sent = conversation.force_off(latest.as_ref().unwrap(), &mut may_start, by).await;
+            let sent = conversation.force_off(latest.as_ref().unwrap(), &mut may_start, deadline).await;
             let ended = BootTime::new(zero.elapsed());
             let report = proof::SendReport { began, ended, answer: answer(&sent), detail: String::new() };
             assert_eq!(report.may_have_been_sent(), sent.may_have_been_sent());
@@ -297,12 +298,12 @@ fn redfish(mapped: &Mapped) -> Target {
     }
 }
 
-fn reason(word: &str) -> ReasonCode {
-    word.parse().unwrap_or_else(|_| panic!("`{word}` is no reason of the fencing core"))
+fn reason(code: &str) -> ReasonCode {
+    code.parse().unwrap_or_else(|_| panic!("`{code}` is no reason of the fencing core"))
 }
 
-fn bmc_error(why: &RedfishError) -> BmcError {
-    BmcError { reason: reason(why.reason()), transient: why.is_transient(), detail: why.to_string() }
+fn bmc_error(error: &RedfishError) -> BmcError {
+    BmcError { reason: reason(error.reason()), transient: error.is_transient(), detail: error.to_string() }
 }
 
 fn report(reported: &Reported) -> proof::Reported {
@@ -317,7 +318,7 @@ fn report(reported: &Reported) -> proof::Reported {
 
 fn answer(sent: &SendReport) -> SendAnswer {
     match sent {
-        SendReport::NotSent(why) => SendAnswer::NotSent(reason(why.reason())),
+        SendReport::NotSent(error) => SendAnswer::NotSent(reason(error.reason())),
         SendReport::MaybeSent(ResetAnswer::Accepted { .. }) => SendAnswer::Accepted,
         SendReport::MaybeSent(ResetAnswer::Rejected { .. }) => SendAnswer::Declined,
         SendReport::MaybeSent(answer @ (ResetAnswer::Denied { .. } | ResetAnswer::Redirected { .. })) => {

@@ -20,38 +20,38 @@ struct State {
     steps: Vec<Value>,
     last: HashMap<String, HttpReply>,
     refusals: i64,
-    seen: Vec<ReceivedRequest>,
-    unforeseen: Vec<String>,
+    requests: Vec<ReceivedRequest>,
+    unexpected: Vec<String>,
 }
 
 impl Script {
-    pub(crate) fn of(case: &Value) -> Self {
+    pub(crate) fn from_case(case: &Value) -> Self {
         let steps = case["steps"].as_array().unwrap().clone();
         let state =
-            State { steps, last: HashMap::new(), refusals: 0, seen: Vec::new(), unforeseen: Vec::new() };
+            State { steps, last: HashMap::new(), refusals: 0, requests: Vec::new(), unexpected: Vec::new() };
         Self { state: Mutex::new(state) }
     }
 
     pub(crate) fn posts(&self) -> usize {
-        self.state.lock().unwrap().seen.iter().filter(|request| request.method == "POST").count()
+        self.state.lock().unwrap().requests.iter().filter(|request| request.method == "POST").count()
     }
 
-    pub(crate) fn seen(&self) -> Vec<ReceivedRequest> {
-        self.state.lock().unwrap().seen.clone()
+    pub(crate) fn requests(&self) -> Vec<ReceivedRequest> {
+        self.state.lock().unwrap().requests.clone()
     }
 
-    pub(crate) fn unforeseen(&self) -> Vec<String> {
-        self.state.lock().unwrap().unforeseen.clone()
+    pub(crate) fn unexpected(&self) -> Vec<String> {
+        self.state.lock().unwrap().unexpected.clone()
     }
 }
 
 impl Handler for Script {
     fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let mut state = self.state.lock().unwrap();
-        state.seen.push(request.clone());
-        let what = format!("{} {}", request.method, request.path);
-        state.skip_known_redirect(&what, &request.path);
-        if state.steps.first().is_some_and(|step| step["on"] == what.as_str()) {
+        state.requests.push(request.clone());
+        let request_line = format!("{} {}", request.method, request.path);
+        state.skip_known_redirect(&request_line, &request.path);
+        if state.steps.first().is_some_and(|step| step["on"] == request_line.as_str()) {
             let step = state.steps[0].clone();
             if step["repeat"] != true {
                 state.steps.remove(0);
@@ -59,13 +59,13 @@ impl Handler for Script {
             let vanishes = state.next_breaks_the_connection();
             let reply = reply(&step, vanishes);
             if request.method == "GET" && matches!(reply, HttpReply::Whole(_)) {
-                state.last.insert(what, reply.clone());
+                state.last.insert(request_line, reply.clone());
             }
             reply
-        } else if let Some(last) = state.last.get(&what).filter(|_| request.method == "GET") {
+        } else if let Some(last) = state.last.get(&request_line).filter(|_| request.method == "GET") {
             last.clone()
         } else {
-            state.unforeseen.push(what);
+            state.unexpected.push(request_line);
             HttpReply::Whole(FullResponse::empty(500))
         }
     }
@@ -86,9 +86,9 @@ impl Handler for Script {
 
 impl State {
     /// Skips a scripted redirect if the client remembers its target and requests that path directly.
-    fn skip_known_redirect(&mut self, what: &str, path: &str) {
+    fn skip_known_redirect(&mut self, request_line: &str, path: &str) {
         let redirects_here = self.steps.first().is_some_and(|step| step["headers"]["Location"] == path);
-        if redirects_here && self.steps.get(1).is_some_and(|step| step["on"] == what) {
+        if redirects_here && self.steps.get(1).is_some_and(|step| step["on"] == request_line) {
             self.steps.remove(0);
         }
     }

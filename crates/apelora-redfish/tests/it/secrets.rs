@@ -66,10 +66,10 @@ impl Handler for Echo {
     }
 }
 
-fn said(what: &mut String, error: &dyn Error) {
+fn append_error(output: &mut String, error: &dyn Error) {
     let mut next = Some(error);
     while let Some(error) = next {
-        write!(what, "{error} {error:?} ").unwrap();
+        write!(output, "{error} {error:?} ").unwrap();
         next = error.source();
     }
 }
@@ -87,12 +87,12 @@ async fn no_error_report_or_debug_output_shows_the_credential() {
             let mut everything = format!("{target:?} ");
             let mut conversation = open(&server, &target).await.unwrap();
             match conversation.read(soon()).await {
-                Err(why) => said(&mut everything, &why),
+                Err(error) => append_error(&mut everything, &error),
                 Ok(reported) => {
                     let report = conversation.force_off(&reported, &mut || true, soon()).await;
                     write!(everything, "{reported:?} {report:?} {report} ").unwrap();
-                    if let SendReport::NotSent(why) = &report {
-                        said(&mut everything, why);
+                    if let SendReport::NotSent(error) = &report {
+                        append_error(&mut everything, error);
                     }
                 }
             }

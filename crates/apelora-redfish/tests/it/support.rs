@@ -96,8 +96,8 @@ impl<S: Handler> Dial for Wire<S> {
         Box::pin(async move {
             self.dials.fetch_add(1, Ordering::Relaxed);
             if !self.server.service().accepts() {
-                let why = io::ErrorKind::ConnectionRefused.into();
-                return Err(apelora_http::Cause::Connect { to: to.to_string(), why });
+                let error = io::ErrorKind::ConnectionRefused.into();
+                return Err(apelora_http::Cause::Connect { to: to.to_string(), why: error });
             }
             let (ours, theirs) = duplex(16 * 1024);
             let server = Arc::clone(&self.server);
@@ -167,5 +167,5 @@ pub(crate) async fn open<S: Handler>(
     server: &Arc<HttpsServer<S>>,
     target: &Target,
 ) -> Result<Conversation, RedfishError> {
-    Conversation::open_through(Wire::to(server), target, &PASSWORD.into(), soon()).await
+    Conversation::open_with(Wire::to(server), target, &PASSWORD.into(), soon()).await
 }

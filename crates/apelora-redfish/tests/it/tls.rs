@@ -11,7 +11,7 @@ use apelora_lab::redfish::{
     TlsVersion, Validity,
 };
 use apelora_redfish::{
-    Conversation, Dial, Dialing, Endpoint, RedfishError, SendReport, Target, Trust, shown_through,
+    Conversation, Dial, Dialing, Endpoint, RedfishError, SendReport, Target, Trust, fetch_certificate_with,
 };
 use tokio::io::{AsyncWriteExt as _, duplex};
 use tokio::time::Instant;
@@ -50,11 +50,10 @@ async fn attempt(
     let server = HttpsServer::new(bmc(), identity.server(version).unwrap());
     let wire = Wire::to(&server);
     let opened =
-        Conversation::open_through(Arc::clone(&wire) as Arc<dyn Dial>, target, &PASSWORD.into(), soon())
-            .await;
+        Conversation::open_with(Arc::clone(&wire) as Arc<dyn Dial>, target, &PASSWORD.into(), soon()).await;
     let result = match opened {
         Ok(mut conversation) => conversation.read(soon()).await.map(|_| ()),
-        Err(why) => Err(why),
+        Err(error) => Err(error),
     };
     assert_eq!(server.stats().requests(), u64::from(result.is_ok()));
     (result, wire)
@@ -138,9 +137,9 @@ async fn bad_certificates_are_refused_before_credentials_leave() {
     for (name, identity, target, defect) in &cases {
         for version in [TlsVersion::V12, TlsVersion::V13] {
             let (result, wire) = attempt(identity, target, version).await;
-            let why = result.expect_err(name);
-            assert!(why.to_string().contains(defect), "{name}, {version:?}: {why}");
-            assert!(why.reason().starts_with("tls_") && !why.is_transient(), "{name}");
+            let error = result.expect_err(name);
+            assert!(error.to_string().contains(defect), "{name}, {version:?}: {error}");
+            assert!(error.reason().starts_with("tls_") && !error.is_transient(), "{name}");
             let longest = wire.application_data().into_iter().max().unwrap_or(0);
             assert!(longest <= ALERT, "{name}, {version:?}: {longest} bytes left after the refusal");
         }
@@ -182,13 +181,19 @@ async fn a_name_is_checked_as_a_name() {
 async fn refusals_name_the_remedy() {
     let expired = issued(&CertificatePlan { life: Validity::Expired, ..good() });
     let (result, _) = attempt(&expired, &at_system(), TlsVersion::V13).await;
-    let said = result.unwrap_err().to_string();
-    assert!(said.contains("expired on 2021-01-01") && said.contains("install a new certificate"), "{said}");
+    let message = result.unwrap_err().to_string();
+    assert!(
+        message.contains("expired on 2021-01-01") && message.contains("install a new certificate"),
+        "{message}"
+    );
 
     let elsewhere = issued(&CertificatePlan { addresses: vec!["192.0.2.99".parse().unwrap()], ..good() });
     let (result, _) = attempt(&elsewhere, &at_system(), TlsVersion::V13).await;
-    let said = result.unwrap_err().to_string();
-    assert!(said.contains("192.0.2.10") && said.contains("192.0.2.99") && said.contains("cabling"), "{said}");
+    let message = result.unwrap_err().to_string();
+    assert!(
+        message.contains("192.0.2.10") && message.contains("192.0.2.99") && message.contains("cabling"),
+        "{message}"
+    );
 }
 
 #[tokio::test]
@@ -205,8 +210,8 @@ async fn a_ca_file_that_cannot_be_used_is_a_refusal_and_nobody_is_dialled() {
     ] {
         let target = Target { trust: Trust::OnlyFile(file), ..at_system() };
         let (result, wire) = attempt(&identity, &target, TlsVersion::V13).await;
-        let why = result.expect_err(name);
-        assert!(why.to_string().contains("file of trusted certificates"), "{name}: {why}");
+        let error = result.expect_err(name);
+        assert!(error.to_string().contains("file of trusted certificates"), "{name}: {error}");
         assert_eq!(wire.dials(), 0, "{name}");
     }
 }
@@ -233,9 +238,9 @@ struct Swapped {
 }
 
 impl Dial for Swapped {
-    fn dial<'a>(&'a self, to: &'a Endpoint, by: Instant) -> Dialing<'a> {
+    fn dial<'a>(&'a self, to: &'a Endpoint, deadline: Instant) -> Dialing<'a> {
         let dial = if self.now.load(Ordering::Relaxed) { &self.second } else { &self.first };
-        dial.dial(to, by)
+        dial.dial(to, deadline)
     }
 }
 
@@ -248,13 +253,13 @@ async fn a_peer_that_changes_during_a_conversation_is_sent_nothing() {
     let swapped = Arc::new(Swapped { first, second: Arc::clone(&second) as Arc<dyn Dial>, now });
     let dial = Arc::clone(&swapped) as Arc<dyn Dial>;
     let mut conversation =
-        Conversation::open_through(dial, &at_system(), &PASSWORD.into(), soon()).await.unwrap();
+        Conversation::open_with(dial, &at_system(), &PASSWORD.into(), soon()).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
     // From now on, a different BMC answers at the address. Its certificate is valid too.
     swapped.now.store(true, Ordering::Relaxed);
     match conversation.force_off(&reported, &mut || true, soon()).await {
-        SendReport::NotSent(why) => {
-            assert!(why.to_string().contains("a different certificate than before"), "{why}");
+        SendReport::NotSent(error) => {
+            assert!(error.to_string().contains("a different certificate than before"), "{error}");
         }
         other => panic!("{other:?}"),
     }
@@ -283,7 +288,7 @@ impl Dial for Plain {
 
 #[tokio::test]
 async fn a_peer_without_usable_tls_is_told_apart() {
-    for (greeting, code, said) in [
+    for (greeting, code, message) in [
         (
             b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n".as_slice(),
             "tls_failed",
@@ -294,10 +299,9 @@ async fn a_peer_without_usable_tls_is_told_apart() {
         (b"".as_slice(), "bmc_unreachable", "connection broke"),
     ] {
         let opened =
-            Conversation::open_through(Arc::new(Plain(greeting)), &at_system(), &PASSWORD.into(), soon())
-                .await;
-        let why = opened.unwrap_err();
-        assert!(why.reason() == code && why.to_string().contains(said), "{why}");
+            Conversation::open_with(Arc::new(Plain(greeting)), &at_system(), &PASSWORD.into(), soon()).await;
+        let error = opened.unwrap_err();
+        assert!(error.reason() == code && error.to_string().contains(message), "{error}");
     }
 }
 
@@ -336,14 +340,14 @@ async fn a_pinned_factory_certificate_is_believed_and_no_other() {
                 attempt(&factory, &pinning(pins), version).await.0.expect(maker);
             }
             let thief = factory.with_another_key().unwrap();
-            for (shown, target, reason) in [
+            for (presented, target, reason) in [
                 (&factory, pinning(&[&other]), "tls_pin"),
                 (&thief, pinning(&[&factory]), "tls_failed"),
                 (&factory, at_system(), "tls_"),
             ] {
-                let (result, wire) = attempt(shown, &target, version).await;
-                let why = result.expect_err(maker);
-                assert!(why.reason().starts_with(reason) && !why.is_transient(), "{maker}: {why}");
+                let (result, wire) = attempt(presented, &target, version).await;
+                let error = result.expect_err(maker);
+                assert!(error.reason().starts_with(reason) && !error.is_transient(), "{maker}: {error}");
                 let longest = wire.application_data().into_iter().max().unwrap_or(0);
                 assert!(longest <= ALERT, "{maker}, {version:?}: {longest} bytes left after the refusal");
             }
@@ -370,10 +374,10 @@ async fn a_factory_key_that_many_devices_share_is_refused() {
     let trusted = Target { trust: Trust::OnlyFile(ca_file(shared.pem())), ..at_system() };
     for target in [pinning(&[&shared]), trusted] {
         let (result, wire) = attempt(&shared, &target, TlsVersion::V13).await;
-        let why = result.unwrap_err();
+        let error = result.unwrap_err();
         assert!(
-            why.reason() == "tls_shared_key" && why.to_string().contains("create a new certificate"),
-            "{why}"
+            error.reason() == "tls_shared_key" && error.to_string().contains("create a new certificate"),
+            "{error}"
         );
         assert!(
             wire.application_data().into_iter().all(|length| length < 10 * ALERT),
@@ -385,16 +389,17 @@ async fn a_factory_key_that_many_devices_share_is_refused() {
 #[tokio::test]
 async fn the_certificate_is_shown_without_sending_anything() {
     let (_, factory) = factory_certificates().remove(0);
-    let show = async |identity: &TlsIdentity| {
+    let fetch = async |identity: &TlsIdentity| {
         let server = HttpsServer::new(bmc(), identity.server(TlsVersion::V13).unwrap());
         let wire = Wire::to(&server);
-        let shown = shown_through(Arc::clone(&wire) as Arc<dyn Dial>, &at_system().endpoint, soon()).await;
+        let presented =
+            fetch_certificate_with(Arc::clone(&wire) as Arc<dyn Dial>, &at_system().endpoint, soon()).await;
         assert_eq!(server.stats().requests(), 0);
-        shown
+        presented
     };
-    assert_eq!(show(&factory).await.unwrap(), CertificateSummary::of(factory.der()));
-    let thief = show(&factory.with_another_key().unwrap()).await.unwrap_err();
+    assert_eq!(fetch(&factory).await.unwrap(), CertificateSummary::of(factory.der()));
+    let thief = fetch(&factory.with_another_key().unwrap()).await.unwrap_err();
     assert!(!thief.may_have_been_sent(), "{thief}");
-    let shared = show(&TlsIdentity::with_shared_key(&good()).unwrap()).await.unwrap_err();
+    let shared = fetch(&TlsIdentity::with_shared_key(&good()).unwrap()).await.unwrap_err();
     assert!(shared.to_string().contains("is publicly known"), "{shared}");
 }

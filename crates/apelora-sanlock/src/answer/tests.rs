@@ -31,12 +31,12 @@ fn decode(command: &Command, bytes: &[u8]) -> Result<usize, SanlockError> {
         Command::HostStatus(_) => host_status(&header, bytes).map(|h| h.len()),
         Command::Status => status(&header, bytes, None).map(|(_, l)| l.len()),
     };
-    records.map_err(|problem| SanlockError::Garbage { command: command.clone(), problem })
+    records.map_err(|problem| SanlockError::Malformed { command: command.clone(), problem })
 }
 
 fn problem(command: &Command, bytes: &[u8]) -> DecodeError {
     match decode(command, bytes) {
-        Err(SanlockError::Garbage { problem, .. }) => problem,
+        Err(SanlockError::Malformed { problem, .. }) => problem,
         other => panic!("{command}: {other:?}"),
     }
 }
@@ -67,7 +67,7 @@ fn recorded_answers() {
         owner_name: "member-02".into(),
     };
     assert_eq!(rows[&2], second);
-    let hosts = joined(&states, rows).unwrap();
+    let hosts = merge_hosts(&states, rows).unwrap();
     assert_eq!(hosts[1], LockspaceHost { state: Some(HostState::Live), ..second });
 
     let (daemon, spaces) = status(&header(&Command::Status, STATUS).unwrap(), STATUS, Some(7)).unwrap();
@@ -103,22 +103,22 @@ fn rows_that_are_lost_are_noticed() {
     for lost in [1, 2] {
         let mut rows = all.clone();
         rows.remove(&lost);
-        assert_eq!(joined(&states, rows), None, "row {lost}");
+        assert_eq!(merge_hosts(&states, rows), None, "row {lost}");
         let mut fewer = states.clone();
         fewer.remove(&lost);
-        assert_eq!(joined(&fewer, all.clone()), None, "state {lost}");
+        assert_eq!(merge_hosts(&fewer, all.clone()), None, "state {lost}");
     }
     let changes: [fn(&mut LockspaceHost); 3] =
         [|h| h.timestamp += 2, |h| h.generation += 1, |h| h.io_timeout = 10];
     for (i, change) in changes.iter().enumerate() {
         let mut rows = all.clone();
         change(rows.get_mut(&2).unwrap());
-        assert_eq!(joined(&states, rows), None, "change {i}");
+        assert_eq!(merge_hosts(&states, rows), None, "change {i}");
     }
     // A released lease appears in `host_status` but has no state in `get_hosts`.
     let mut rows = all;
     rows.insert(3, LockspaceHost { host_id: 3, timestamp: 0, ..rows[&2].clone() });
-    let hosts = joined(&states, rows).unwrap();
+    let hosts = merge_hosts(&states, rows).unwrap();
     assert_eq!((hosts.len(), hosts[2].state), (3, None));
 }
 
@@ -147,18 +147,18 @@ fn headers_of_something_else() {
         bytes[at..at + 4].copy_from_slice(&to.to_ne_bytes());
         decode(&Command::Hosts(name()), &bytes).unwrap_err()
     };
-    let garbage = |problem| SanlockError::Garbage { command: Command::Hosts(name()), problem };
-    assert_eq!(changed(0, 1), garbage(DecodeError::Magic));
+    let malformed = |problem| SanlockError::Malformed { command: Command::Hosts(name()), problem };
+    assert_eq!(changed(0, 1), malformed(DecodeError::Magic));
     assert_eq!(changed(4, 0x0002_0001), SanlockError::Version { major: 2, minor: 1 });
-    assert_eq!(changed(8, 22), garbage(DecodeError::OtherCommand(22)));
-    assert_eq!(changed(16, 64), garbage(DecodeError::Length(64)));
-    assert_eq!(changed(28, 3), garbage(DecodeError::Length(96)));
-    assert_eq!(changed(28, u32::MAX), garbage(DecodeError::Length(96)));
-    assert_eq!(changed(32, 0), garbage(DecodeError::HostId(0)));
-    assert_eq!(changed(32, 2), garbage(DecodeError::HostId(2)));
-    assert_eq!(changed(32, 2001), garbage(DecodeError::HostId(2001)));
-    assert_eq!(changed(60, 0), garbage(DecodeError::State { host_id: 1, state: 0 }));
-    assert_eq!(changed(60, 6), garbage(DecodeError::State { host_id: 1, state: 6 }));
+    assert_eq!(changed(8, 22), malformed(DecodeError::OtherCommand(22)));
+    assert_eq!(changed(16, 64), malformed(DecodeError::Length(64)));
+    assert_eq!(changed(28, 3), malformed(DecodeError::Length(96)));
+    assert_eq!(changed(28, u32::MAX), malformed(DecodeError::Length(96)));
+    assert_eq!(changed(32, 0), malformed(DecodeError::HostId(0)));
+    assert_eq!(changed(32, 2), malformed(DecodeError::HostId(2)));
+    assert_eq!(changed(32, 2001), malformed(DecodeError::HostId(2001)));
+    assert_eq!(changed(60, 0), malformed(DecodeError::State { host_id: 1, state: 0 }));
+    assert_eq!(changed(60, 6), malformed(DecodeError::State { host_id: 1, state: 6 }));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::peer::{Act, Peer};
 use crate::recorded::{Answers, RECORDINGS, file};
 
-fn word(state: HostState) -> &'static str {
+fn state_name(state: HostState) -> &'static str {
     match state {
         HostState::Unknown => "UNKNOWN",
         HostState::Free => "FREE",
@@ -42,7 +42,8 @@ async fn contract_sanlock_recordings() {
             let peer = Peer::start(move |command, _| Act::Say(answers.get(command)));
             let reading = Daemon::new(peer.socket()).read(Instant::now() + Duration::from_secs(10)).await;
             let reading = reading.unwrap_or_else(|e| panic!("{recording} {run}: {e}"));
-            let output = |what: &str| commands[format!("{run}-{what}")]["stdout"].as_str().unwrap();
+            let output =
+                |subcommand: &str| commands[format!("{run}-{subcommand}")]["stdout"].as_str().unwrap();
             readings += 1;
 
             let status = output("status-D");
@@ -78,7 +79,7 @@ async fn contract_sanlock_recordings() {
                         host.host_id,
                         host.generation,
                         host.timestamp,
-                        word(state)
+                        state_name(state)
                     ));
                 }
                 printed.push_str(&format!(

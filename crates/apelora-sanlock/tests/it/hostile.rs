@@ -50,7 +50,9 @@ fn healthy(command: u32) -> Vec<u8> {
 
 /// A daemon that responds to `command` with `act`, and is otherwise healthy.
 fn faulty(command: u32, act: Act) -> Peer {
-    Peer::start(move |asked, _| if asked == command { act.clone() } else { Act::Say(healthy(asked)) })
+    Peer::start(
+        move |received, _| if received == command { act.clone() } else { Act::Say(healthy(received)) },
+    )
 }
 
 async fn read(peer: &Peer) -> Result<DaemonSnapshot, SanlockError> {
@@ -58,7 +60,7 @@ async fn read(peer: &Peer) -> Result<DaemonSnapshot, SanlockError> {
 }
 
 /// Reads from the daemon and returns the error for its only lockspace.
-async fn about_lockspace(peer: &Peer) -> SanlockError {
+async fn lockspace_error(peer: &Peer) -> SanlockError {
     let reading = read(peer).await.unwrap();
     assert!(reading.lockspaces.is_empty(), "{reading:?}");
     let [unreadable] = &reading.unreadable[..] else { panic!("{reading:?}") };
@@ -84,7 +86,7 @@ async fn a_well_daemon_is_read_with_one_connection_for_each_command() {
         Act::Say(healthy(command))
     });
     let reading = read(&peer).await.unwrap();
-    assert_eq!(peer.asked(), ALL, "the hosts before the daemon's own state");
+    assert_eq!(peer.received(), ALL, "the hosts before the daemon's own state");
     assert!(reading.daemon.use_watchdog);
     assert_eq!(reading.daemon.pid, i32::try_from(std::process::id()).ok());
     let [space] = &reading.lockspaces[..] else { panic!("{reading:?}") };
@@ -95,9 +97,9 @@ async fn a_well_daemon_is_read_with_one_connection_for_each_command() {
 #[tokio::test]
 async fn absent_daemons_are_told_apart() {
     let folder = tempfile::tempdir().unwrap();
-    let by = || Instant::now() + Duration::from_secs(5);
+    let deadline = || Instant::now() + Duration::from_secs(5);
     let socket = folder.path().join("sanlock.sock");
-    let error = Daemon::new(&socket).read(by()).await.unwrap_err();
+    let error = Daemon::new(&socket).read(deadline()).await.unwrap_err();
     assert_eq!(error, SanlockError::NoSocket { socket: socket.clone() });
     let text = error.to_string();
     assert!(
@@ -106,11 +108,11 @@ async fn absent_daemons_are_told_apart() {
     );
 
     drop(std::os::unix::net::UnixListener::bind(&socket).unwrap());
-    let error = Daemon::new(&socket).read(by()).await.unwrap_err();
+    let error = Daemon::new(&socket).read(deadline()).await.unwrap_err();
     assert_eq!(error, SanlockError::NoListener { socket: socket.clone() });
 
     let too_long = folder.path().join("x".repeat(120));
-    let error = Daemon::new(&too_long).read(by()).await.unwrap_err();
+    let error = Daemon::new(&too_long).read(deadline()).await.unwrap_err();
     assert!(matches!(error, SanlockError::Connect { .. }), "{error}");
 }
 
@@ -147,9 +149,9 @@ async fn what_is_no_answer_is_refused_at_once() {
         // The connection stays open. The client must fail without waiting for it to close.
         let peer = faulty(number, Act::SayAndHold(b"HTTP/1.1 400 Bad Request\r\n\r\n........".to_vec()));
         let problem = DecodeError::Magic;
-        let expected = SanlockError::Garbage { command: command(number), problem };
+        let expected = SanlockError::Malformed { command: command(number), problem };
         let error = match number {
-            HOSTS | HOST_STATUS => about_lockspace(&peer).await,
+            HOSTS | HOST_STATUS => lockspace_error(&peer).await,
             _ => read(&peer).await.unwrap_err(),
         };
         assert_eq!(error, expected);
@@ -178,8 +180,8 @@ async fn a_slow_or_silent_daemon_ends_with_the_call() {
 async fn the_deadline_of_the_caller_ends_it_earlier() {
     let peer = faulty(STATUS, Act::SayAndHold(Vec::new()));
     let begun = Instant::now();
-    let by = begun + Duration::from_millis(500);
-    let error = Daemon::new(peer.socket()).read(by).await.unwrap_err();
+    let deadline = begun + Duration::from_millis(500);
+    let error = Daemon::new(peer.socket()).read(deadline).await.unwrap_err();
     assert_eq!(error, SanlockError::Deadline { command: Command::Status });
     assert_eq!(begun.elapsed().as_millis(), 500);
 }
@@ -191,8 +193,8 @@ async fn a_daemon_that_is_stopped_takes_connections_for_a_while_only() {
     let listener = tokio::net::UnixSocket::new_stream().unwrap();
     listener.bind(&socket).unwrap();
     let _never_accepts = listener.listen(4).unwrap();
-    let by = || Instant::now() + Duration::from_millis(50);
-    let error = Daemon::new(&socket).read(by()).await.unwrap_err();
+    let deadline = || Instant::now() + Duration::from_millis(50);
+    let error = Daemon::new(&socket).read(deadline()).await.unwrap_err();
     assert_eq!(error, SanlockError::Deadline { command: Command::Lockspaces });
 
     let mut waiting = Vec::new();
@@ -200,7 +202,7 @@ async fn a_daemon_that_is_stopped_takes_connections_for_a_while_only() {
         waiting.push(stream);
         assert!(waiting.len() < 100, "its queue has an end");
     }
-    let error = Daemon::new(&socket).read(by()).await.unwrap_err();
+    let error = Daemon::new(&socket).read(deadline()).await.unwrap_err();
     assert_eq!(error, SanlockError::Busy { socket });
 }
 
@@ -221,60 +223,63 @@ async fn more_than_was_announced_is_refused() {
     let mut longer = healthy(LOCKSPACES);
     longer.push(0);
     let error = read(&faulty(LOCKSPACES, Act::Say(longer))).await.unwrap_err();
-    assert_eq!(error, SanlockError::Garbage { command: Command::Lockspaces, problem: DecodeError::Long(1) });
+    assert_eq!(
+        error,
+        SanlockError::Malformed { command: Command::Lockspaces, problem: DecodeError::Long(1) }
+    );
 }
 
 #[tokio::test]
 async fn a_lockspace_that_cannot_be_read_is_named() {
     let name = SPACE.to_owned();
     let refusing = |number: u32, result: i32| faulty(number, Act::Say(peer::header(number, 32, result, 0)));
-    assert_eq!(about_lockspace(&refusing(HOSTS, -11)).await, SanlockError::NotReady { name: name.clone() });
-    assert_eq!(about_lockspace(&refusing(HOSTS, -2)).await, SanlockError::NoLockspace { name: name.clone() });
+    assert_eq!(lockspace_error(&refusing(HOSTS, -11)).await, SanlockError::NotReady { name: name.clone() });
+    assert_eq!(lockspace_error(&refusing(HOSTS, -2)).await, SanlockError::NoLockspace { name: name.clone() });
     assert_eq!(
-        about_lockspace(&refusing(HOST_STATUS, -28)).await,
+        lockspace_error(&refusing(HOST_STATUS, -28)).await,
         SanlockError::NoLockspace { name: name.clone() }
     );
-    let error = about_lockspace(&refusing(HOSTS, -12)).await;
+    let error = lockspace_error(&refusing(HOSTS, -12)).await;
     assert_eq!(error, SanlockError::Refused { command: command(HOSTS), result: -12 });
 
     for (flags, membership) in [(1, Membership::Joining), (2, Membership::Leaving)] {
         let peer =
             faulty(LOCKSPACES, Act::Say(peer::counted(LOCKSPACES, &[peer::lockspace(SPACE, 1, flags)])));
-        assert_eq!(about_lockspace(&peer).await, SanlockError::NotJoined { name: name.clone(), membership });
-        assert_eq!(peer.asked(), [LOCKSPACES, STATUS], "its hosts are not asked for");
+        assert_eq!(lockspace_error(&peer).await, SanlockError::NotJoined { name: name.clone(), membership });
+        assert_eq!(peer.received(), [LOCKSPACES, STATUS], "its hosts are not asked for");
     }
     let daemon = peer::state(1, 0, 0, "a", DAEMON);
     let leaving = peer::streamed(STATUS, &[daemon.clone(), space_state(SPACE, 1, "rem")]);
     let membership = Membership::Leaving;
     assert_eq!(
-        about_lockspace(&faulty(STATUS, Act::Say(leaving))).await,
+        lockspace_error(&faulty(STATUS, Act::Say(leaving))).await,
         SanlockError::NotJoined { name: name.clone(), membership }
     );
     let gone = peer::streamed(STATUS, std::slice::from_ref(&daemon));
     assert_eq!(
-        about_lockspace(&faulty(STATUS, Act::Say(gone))).await,
+        lockspace_error(&faulty(STATUS, Act::Say(gone))).await,
         SanlockError::NoLockspace { name: name.clone() }
     );
     let other_id = peer::streamed(STATUS, &[daemon.clone(), space_state(SPACE, 9, "spaces")]);
     assert_eq!(
-        about_lockspace(&faulty(STATUS, Act::Say(other_id))).await,
-        SanlockError::Unsteady { name: name.clone() }
+        lockspace_error(&faulty(STATUS, Act::Say(other_id))).await,
+        SanlockError::Inconsistent { name: name.clone() }
     );
     let twice =
         peer::streamed(STATUS, &[daemon, space_state(SPACE, 1, "spaces"), space_state(SPACE, 1, "rem")]);
     assert_eq!(
-        about_lockspace(&faulty(STATUS, Act::Say(twice))).await,
+        lockspace_error(&faulty(STATUS, Act::Say(twice))).await,
         SanlockError::Ambiguous { name: name.clone() }
     );
     let twice = peer::counted(LOCKSPACES, &[peer::lockspace(SPACE, 1, 0), peer::lockspace(SPACE, 1, 2)]);
-    assert_eq!(about_lockspace(&faulty(LOCKSPACES, Act::Say(twice))).await, SanlockError::Ambiguous { name });
+    assert_eq!(lockspace_error(&faulty(LOCKSPACES, Act::Say(twice))).await, SanlockError::Ambiguous { name });
 }
 
 #[tokio::test]
 async fn rows_that_do_not_fit_their_states_are_read_again_and_then_refused() {
     let peer = faulty(HOST_STATUS, Act::Say(peer::streamed(HOST_STATUS, &[row(1, 500)])));
-    assert_eq!(about_lockspace(&peer).await, SanlockError::Unsteady { name: SPACE.into() });
-    assert_eq!(peer.asked().iter().filter(|c| **c == HOST_STATUS).count(), 3);
+    assert_eq!(lockspace_error(&peer).await, SanlockError::Inconsistent { name: SPACE.into() });
+    assert_eq!(peer.received().iter().filter(|c| **c == HOST_STATUS).count(), 3);
 
     // On the first attempt only, a lease is renewed between `get_hosts` and `host_status`.
     let late = std::sync::atomic::AtomicBool::new(true);
@@ -285,7 +290,7 @@ async fn rows_that_do_not_fit_their_states_are_read_again_and_then_refused() {
         Act::Say(healthy(command))
     });
     assert_eq!(read(&peer).await.unwrap().lockspaces.len(), 1);
-    assert_eq!(peer.asked(), [LOCKSPACES, HOSTS, HOST_STATUS, HOSTS, HOST_STATUS, STATUS]);
+    assert_eq!(peer.received(), [LOCKSPACES, HOSTS, HOST_STATUS, HOSTS, HOST_STATUS, STATUS]);
 }
 
 #[tokio::test]

@@ -31,7 +31,7 @@ type Script = dyn Fn(u32, &[u8]) -> Act + Send + Sync;
 pub(crate) struct Peer {
     folder: tempfile::TempDir,
     task: tokio::task::JoinHandle<()>,
-    asked: Arc<Mutex<Vec<u32>>>,
+    received: Arc<Mutex<Vec<u32>>>,
 }
 
 impl Peer {
@@ -40,15 +40,15 @@ impl Peer {
         let folder = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(folder.path().join("sanlock.sock")).unwrap();
         let script: Arc<Script> = Arc::new(script);
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let log = Arc::clone(&asked);
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let log = Arc::clone(&received);
         let task = tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                tokio::spawn(converse(stream, Arc::clone(&script), Arc::clone(&log)));
+                tokio::spawn(serve(stream, Arc::clone(&script), Arc::clone(&log)));
             }
         });
-        Self { folder, task, asked }
+        Self { folder, task, received }
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
@@ -56,8 +56,8 @@ impl Peer {
     }
 
     /// The commands received so far, in order.
-    pub(crate) fn asked(&self) -> Vec<u32> {
-        self.asked.lock().unwrap().clone()
+    pub(crate) fn received(&self) -> Vec<u32> {
+        self.received.lock().unwrap().clone()
     }
 }
 
@@ -67,7 +67,7 @@ impl Drop for Peer {
     }
 }
 
-async fn converse(mut stream: UnixStream, script: Arc<Script>, log: Arc<Mutex<Vec<u32>>>) {
+async fn serve(mut stream: UnixStream, script: Arc<Script>, log: Arc<Mutex<Vec<u32>>>) {
     let mut header = [0; 32];
     if stream.read_exact(&mut header).await.is_err() {
         return;

@@ -37,8 +37,10 @@ fn named_folder() -> Option<PathBuf> {
 pub(crate) struct Answers(BTreeMap<u32, Vec<u8>>);
 
 impl Answers {
+    // RENAME from_run
     pub(crate) fn of(commands: &Value, run: &str) -> Self {
-        let output = |what: &str| commands[format!("{run}-{what}")]["stdout"].as_str().unwrap().to_owned();
+        let output =
+            |subcommand: &str| commands[format!("{run}-{subcommand}")]["stdout"].as_str().unwrap().to_owned();
         let (spaces, hosts) = gets(&output("gets"));
         let mut answers = BTreeMap::from([
             (peer::LOCKSPACES, peer::counted(peer::LOCKSPACES, &spaces)),

@@ -10,17 +10,17 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::cipher_suite::CipherSuite;
 use crate::error::{Diagnostics, IpmiError};
 use crate::frame::MAX_DATAGRAM;
-use crate::lan::{Reply, Request};
-use crate::link::{DatagramLink, Entropy, LinkFactory, LinkStats, draw};
-use crate::opening::establish;
+use crate::handshake_driver::establish;
+use crate::lan_messages::{Reply, Request};
+use crate::link::{DatagramLink, Entropy, LinkFactory, LinkStats, random_bytes};
 use crate::report::{
     Completion, GuidReadTime, NotSent, Power, Reported, SendReport, SystemGuid, Traffic, Unanswered,
 };
 use crate::session::Session;
-use crate::target::{Target, Timers, pause};
+use crate::target::{Target, Timers, backoff_delay};
 
 /// Back-off delays for retrying a request to a busy BMC. The last value applies to all further retries.
-const BUSY_PAUSES: [Duration; 3] =
+const BUSY_BACKOFF: [Duration; 3] =
     [Duration::from_millis(200), Duration::from_millis(500), Duration::from_secs(1)];
 
 /// An open session with its socket.
@@ -29,15 +29,15 @@ pub(crate) struct SessionDriver<L: DatagramLink, E: Entropy> {
     session: Session,
     entropy: E,
     timers: Timers,
-    log: LinkStats,
+    stats: LinkStats,
     /// The system GUID that passed the caller's identity check in this session.
     identity: Option<SystemGuid>,
     /// Whether the last read returned On or Off, and no power-off was sent since.
-    fresh: bool,
+    has_fresh_reading: bool,
     /// Whether the next read is the first after a power-off.
     after_power_off: bool,
     /// Whether the BMC refused a power-off because of the session's privilege level.
-    level_lost: bool,
+    privilege_lost: bool,
     closed: bool,
 }
 
@@ -47,31 +47,31 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
         mut entropy: E,
         target: &Target,
         timers: Timers,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Self, IpmiError> {
-        let mut log = LinkStats::default();
-        let (session, link) = establish(network, &mut entropy, target, timers, &mut log, by).await?;
-        let mut dialogue = Self {
+        let mut stats = LinkStats::default();
+        let (session, link) = establish(network, &mut entropy, target, timers, &mut stats, deadline).await?;
+        let mut driver = Self {
             link,
             session,
             entropy,
             timers,
-            log,
+            stats,
             identity: None,
-            fresh: false,
+            has_fresh_reading: false,
             after_power_off: false,
-            level_lost: false,
+            privilege_lost: false,
             closed: false,
         };
-        if let Err(error) = dialogue.become_operator(by).await {
-            dialogue.close(by).await;
+        if let Err(error) = driver.become_operator(deadline).await {
+            driver.close(deadline).await;
             return Err(error);
         }
-        Ok(dialogue)
+        Ok(driver)
     }
 
-    async fn become_operator(&mut self, by: Instant) -> Result<(), IpmiError> {
-        match self.exchange(Request::SetOperator, by).await? {
+    async fn become_operator(&mut self, deadline: Instant) -> Result<(), IpmiError> {
+        match self.exchange(Request::SetOperator, deadline).await? {
             Reply::Operator => Ok(()),
             Reply::Failed(completion) => Err(IpmiError::OperatorRefused(completion)),
             _ => Err(IpmiError::OtherLevel),
@@ -83,28 +83,28 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
     }
 
     pub(crate) const fn traffic(&self) -> Traffic {
-        self.log.traffic
+        self.stats.traffic
     }
 
     pub(crate) async fn read(
         &mut self,
         is_mapped: impl Fn(SystemGuid) -> bool + Send,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Reported, IpmiError> {
-        self.fresh = false;
-        if self.level_lost {
+        self.has_fresh_reading = false;
+        if self.privilege_lost {
             // If a late copy of RAKP 3 arrives, some BMCs reset the session to user level. So operator level
             // is requested again, never a higher one. If that is refused, reading still works at user level.
-            match self.become_operator(by).await {
-                Ok(()) => self.level_lost = false,
+            match self.become_operator(deadline).await {
+                Ok(()) => self.privilege_lost = false,
                 Err(IpmiError::OperatorRefused(_)) => {}
                 Err(error) => return Err(error),
             }
         }
-        let known = if std::mem::take(&mut self.after_power_off) { self.identity } else { None };
-        let (guid, identity_seen) = match known {
+        let cached_guid = if std::mem::take(&mut self.after_power_off) { self.identity } else { None };
+        let (guid, guid_read_time) = match cached_guid {
             Some(guid) => (guid, GuidReadTime::BeforeThePowerOff),
-            None => (self.ask_guid(by).await?, GuidReadTime::InThisRead),
+            None => (self.read_guid(deadline).await?, GuidReadTime::InThisRead),
         };
         let same = self.identity.is_none_or(|accepted| accepted == guid);
         if !same || !is_mapped(guid) {
@@ -113,30 +113,30 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
         }
         self.identity = Some(guid);
         let request = Request::GetChassisStatus;
-        let chassis = match self.exchange(request, by).await? {
+        let chassis = match self.exchange(request, deadline).await? {
             Reply::Status(status) => status,
-            other => return Err(unusable(request, other)),
+            other => return Err(reply_error(request, other)),
         };
         let power = chassis.power();
-        self.fresh = power != Power::OffWithControlFault;
-        Ok(Reported { guid, identity_seen, power, chassis, suite: self.suite() })
+        self.has_fresh_reading = power != Power::OffWithControlFault;
+        Ok(Reported { guid, guid_read_time, power, chassis, suite: self.suite() })
     }
 
-    async fn ask_guid(&mut self, by: Instant) -> Result<SystemGuid, IpmiError> {
+    async fn read_guid(&mut self, deadline: Instant) -> Result<SystemGuid, IpmiError> {
         let request = Request::GetSystemGuid;
-        match self.exchange(request, by).await? {
+        match self.exchange(request, deadline).await? {
             Reply::Guid(guid) => Ok(guid),
             Reply::Failed(completion @ Completion(0xc1 | 0xc2)) => Err(IpmiError::NoSystemGuid(completion)),
-            other => Err(unusable(request, other)),
+            other => Err(reply_error(request, other)),
         }
     }
 
-    pub(crate) async fn force_off(&mut self, not_after: Instant, by: Instant) -> SendReport {
-        if !std::mem::take(&mut self.fresh) {
+    pub(crate) async fn force_off(&mut self, not_after: Instant, deadline: Instant) -> SendReport {
+        if !std::mem::take(&mut self.has_fresh_reading) {
             return SendReport::NotSent(NotSent::NoFreshReading);
         }
-        let Ok(iv) = draw(&mut self.entropy) else { return SendReport::NotSent(NotSent::NoEntropy) };
-        let Ok(packet) = self.session.ask(Request::PowerDown, iv) else {
+        let Ok(iv) = random_bytes(&mut self.entropy) else { return SendReport::NotSent(NotSent::NoEntropy) };
+        let Ok(packet) = self.session.start_request(Request::PowerDown, iv) else {
             return SendReport::NotSent(NotSent::SessionSpent);
         };
         if Instant::now() > not_after {
@@ -150,19 +150,19 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
             sent = timeout_at(not_after, self.link.send(&packet)).await;
         }
         match sent {
-            Err(_late) => return SendReport::NotSent(NotSent::TooLate),
+            Err(_elapsed) => return SendReport::NotSent(NotSent::TooLate),
             Ok(Err(error)) => {
-                self.log.failed(&error);
-                return refused_send(error.kind());
+                self.stats.record_error(&error);
+                return classify_send_error(error.kind());
             }
-            Ok(Ok(())) => self.log.traffic.sent = self.log.traffic.sent.saturating_add(1),
+            Ok(Ok(())) => self.stats.traffic.sent = self.stats.traffic.sent.saturating_add(1),
         }
         self.after_power_off = true;
-        match self.await_reply(by).await {
+        match self.await_reply(deadline).await {
             None => SendReport::MaybeSent(Unanswered::Silence),
             Some(Reply::PowerDownAccepted) => SendReport::Answered(Completion::SUCCESS),
             Some(Reply::Failed(completion)) => {
-                self.level_lost = completion == Completion::INSUFFICIENT_PRIVILEGE;
+                self.privilege_lost = completion == Completion::INSUFFICIENT_PRIVILEGE;
                 SendReport::Answered(completion)
             }
             Some(_) => SendReport::MaybeSent(Unanswered::Unusable),
@@ -170,59 +170,62 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
     }
 
     /// Closes the session. Returns whether the BMC confirmed it.
-    pub(crate) async fn close(&mut self, by: Instant) -> bool {
-        let reply = self.ask(self.session.close(), by).await;
+    pub(crate) async fn close(&mut self, deadline: Instant) -> bool {
+        let reply = self.send_with_retries(self.session.close_request(), deadline).await;
         self.closed = true;
         matches!(reply, Ok(Reply::Closed))
     }
 
     /// Sends a request and repeats it while the BMC is busy. Power-offs never use this method.
-    async fn exchange(&mut self, request: Request, by: Instant) -> Result<Reply, IpmiError> {
-        for nth in 0.. {
-            let reply = self.ask(request, by).await?;
+    async fn exchange(&mut self, request: Request, deadline: Instant) -> Result<Reply, IpmiError> {
+        for retry in 0.. {
+            let reply = self.send_with_retries(request, deadline).await?;
             let Reply::Failed(completion) = reply else { return Ok(reply) };
-            let again = Instant::now() + pause(&BUSY_PAUSES, nth);
-            if !completion.is_transient() || again >= by {
+            let retry_at = Instant::now() + backoff_delay(&BUSY_BACKOFF, retry);
+            if !completion.is_transient() || retry_at >= deadline {
                 return Ok(reply);
             }
-            sleep_until(again).await;
+            sleep_until(retry_at).await;
         }
         Err(IpmiError::SessionSpent)
     }
 
     /// Sends a request and repeats it if there is no answer. Power-offs never use this method.
-    async fn ask(&mut self, request: Request, by: Instant) -> Result<Reply, IpmiError> {
-        self.log.noticed = Diagnostics::default();
-        let iv = draw(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
-        let mut packet = self.session.ask(request, iv).map_err(|_spent| IpmiError::SessionSpent)?;
+    async fn send_with_retries(&mut self, request: Request, deadline: Instant) -> Result<Reply, IpmiError> {
+        self.stats.diagnostics = Diagnostics::default();
+        let iv = random_bytes(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
+        let mut packet = self.session.start_request(request, iv).map_err(|_spent| IpmiError::SessionSpent)?;
         for attempt in 1..=self.timers.tries {
-            self.log.send(&self.link, &packet, by).await;
-            if let Some(reply) = self.await_reply(by).await {
+            self.stats.send(&self.link, &packet, deadline).await;
+            if let Some(reply) = self.await_reply(deadline).await {
                 return Ok(reply);
             }
-            if Instant::now() >= by {
-                return Err(IpmiError::Deadline { awaited: request.name(), noticed: self.log.noticed });
+            if Instant::now() >= deadline {
+                return Err(IpmiError::Deadline {
+                    awaited: request.name(),
+                    diagnostics: self.stats.diagnostics,
+                });
             }
             if attempt < self.timers.tries {
-                let iv = draw(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
-                match self.session.repeat(iv) {
+                let iv = random_bytes(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
+                match self.session.retransmit(iv) {
                     Ok(Some(repeated)) => packet = repeated,
                     Ok(None) | Err(_) => return Err(IpmiError::SessionSpent),
                 }
             }
         }
-        let (awaited, noticed) = (request.name(), self.log.noticed);
-        Err(IpmiError::Silent { awaited, tries: self.timers.tries, noticed })
+        let (awaited, diagnostics) = (request.name(), self.stats.diagnostics);
+        Err(IpmiError::Silent { awaited, tries: self.timers.tries, diagnostics })
     }
 
     /// Waits for the answer to the pending request, for at most [`Timers::step`].
-    async fn await_reply(&mut self, by: Instant) -> Option<Reply> {
-        let until = by.min(Instant::now() + self.timers.step);
+    async fn await_reply(&mut self, deadline: Instant) -> Option<Reply> {
+        let until = deadline.min(Instant::now() + self.timers.step);
         let mut buffer = [0; MAX_DATAGRAM + 1];
-        while let Some(datagram) = self.log.receive(&self.link, &mut buffer, until).await {
+        while let Some(datagram) = self.stats.receive(&self.link, &mut buffer, until).await {
             match self.session.receive(datagram) {
                 Ok(reply) => return Some(reply),
-                Err(reject) => self.log.dropped(reject),
+                Err(reject) => self.stats.record_drop(reject),
             }
         }
         None
@@ -238,8 +241,9 @@ impl<L: DatagramLink, E: Entropy> Drop for SessionDriver<L, E> {
         if self.closed {
             return;
         }
-        let close = self.session.close();
-        if let Some(packet) = draw(&mut self.entropy).ok().and_then(|iv| self.session.ask(close, iv).ok())
+        let close = self.session.close_request();
+        if let Some(packet) =
+            random_bytes(&mut self.entropy).ok().and_then(|iv| self.session.start_request(close, iv).ok())
             && let Err(error) = self.link.send_now(&packet)
         {
             tracing::debug!(kind = ?error.kind(), "the session could not be closed");
@@ -247,7 +251,7 @@ impl<L: DatagramLink, E: Entropy> Drop for SessionDriver<L, E> {
     }
 }
 
-fn unusable(request: Request, reply: Reply) -> IpmiError {
+fn reply_error(request: Request, reply: Reply) -> IpmiError {
     let request = request.name();
     match reply {
         Reply::Failed(completion) => IpmiError::Failed { request, completion },
@@ -259,7 +263,7 @@ fn unusable(request: Request, reply: Reply) -> IpmiError {
 
 /// Converts a socket error to a [`SendReport`]. Returns `NotSent` only for errors that guarantee that the
 /// kernel sent nothing.
-fn refused_send(kind: io::ErrorKind) -> SendReport {
+fn classify_send_error(kind: io::ErrorKind) -> SendReport {
     match kind {
         io::ErrorKind::ConnectionRefused
         | io::ErrorKind::NetworkUnreachable

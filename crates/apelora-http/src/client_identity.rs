@@ -14,7 +14,7 @@ use crate::pin::sha256;
 use crate::trust::read_limited;
 
 /// The markers of encrypted keys: the label of PKCS #8, and the header of the older form (RFC 1421).
-const ENCRYPTED: [&[u8]; 2] = [b"BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
+const ENCRYPTION_MARKERS: [&[u8]; 2] = [b"BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
 
 /// A certificate chain with its private key, for peers that ask for a client certificate.
 ///
@@ -25,11 +25,11 @@ pub struct ClientIdentity(Arc<CertifiedKey>);
 
 /// Why a [`ClientIdentity`] cannot be created. The error never contains any part of a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{place}: {problem}")]
+#[error("{origin}: {problem}")]
 pub struct ClientIdentityError {
     /// Which input is invalid: a file path or, for in-memory PEM data, a label that names the certificate or
     /// key.
-    pub place: String,
+    pub origin: String,
     /// The problem.
     pub problem: IdentityProblem,
 }
@@ -81,13 +81,13 @@ impl ClientIdentity {
     /// Fails if a file cannot be read or is invalid. The error names the file.
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Self, ClientIdentityError> {
         let read = |path: &Path| {
-            read_limited(path).map(Zeroizing::new).map_err(|why| ClientIdentityError {
-                place: path.display().to_string(),
-                problem: IdentityProblem::Unreadable(why.to_string()),
+            read_limited(path).map(Zeroizing::new).map_err(|error| ClientIdentityError {
+                origin: path.display().to_string(),
+                problem: IdentityProblem::Unreadable(error.to_string()),
             })
         };
         let (chain, secret) = (read(certificate)?, read(key)?);
-        Self::read(&certificate.display().to_string(), &chain, &key.display().to_string(), &secret)
+        Self::parse(&certificate.display().to_string(), &chain, &key.display().to_string(), &secret)
     }
 
     /// Parses the certificate and the key from PEM data. The caller must wipe its own copies.
@@ -97,7 +97,7 @@ impl ClientIdentity {
     /// # Errors
     /// Fails if the certificate or the key is invalid.
     pub fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, ClientIdentityError> {
-        Self::read("the client certificate", certificate, "the client key", key)
+        Self::parse("the client certificate", certificate, "the client key", key)
     }
 
     /// The SHA-256 digest of the certificate's DER form, by which servers identify it.
@@ -110,25 +110,26 @@ impl ClientIdentity {
         Arc::new(SingleCertAndKey::from(Arc::clone(&self.0)))
     }
 
-    fn read(
-        cert_place: &str,
+    fn parse(
+        cert_origin: &str,
         chain: &[u8],
-        key_place: &str,
+        key_origin: &str,
         secret: &[u8],
     ) -> Result<Self, ClientIdentityError> {
-        let at = |place: &str, problem| ClientIdentityError { place: place.to_owned(), problem };
-        let chain = certificates(chain).map_err(|problem| at(cert_place, problem))?;
-        let mut key = private_key(secret).map_err(|problem| at(key_place, problem))?;
+        let invalid = |origin: &str, problem| ClientIdentityError { origin: origin.to_owned(), problem };
+        let chain = certificates(chain).map_err(|problem| invalid(cert_origin, problem))?;
+        let mut key = private_key(secret).map_err(|problem| invalid(key_origin, problem))?;
         let signing = any_supported_type(&key);
         key.zeroize();
-        let signing = signing.map_err(|why| at(key_place, IdentityProblem::Key(why.to_string())))?;
+        let signing =
+            signing.map_err(|error| invalid(key_origin, IdentityProblem::Key(error.to_string())))?;
         let certified = CertifiedKey::new(chain, signing);
         match certified.keys_match() {
             Ok(()) => Ok(Self(Arc::new(certified))),
             Err(rustls::Error::InconsistentKeys(_)) => {
-                Err(at(key_place, IdentityProblem::Mismatch(cert_place.to_owned())))
+                Err(invalid(key_origin, IdentityProblem::Mismatch(cert_origin.to_owned())))
             }
-            Err(why) => Err(at(cert_place, IdentityProblem::Certificate(why.to_string()))),
+            Err(error) => Err(invalid(cert_origin, IdentityProblem::Certificate(error.to_string()))),
         }
     }
 }
@@ -143,30 +144,30 @@ impl std::fmt::Debug for ClientIdentity {
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, IdentityProblem> {
     let chain = CertificateDer::pem_slice_iter(pem)
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|why| IdentityProblem::Pem(why.to_string()))?;
+        .map_err(|error| IdentityProblem::Pem(error.to_string()))?;
     if chain.is_empty() { Err(IdentityProblem::NoCertificate) } else { Ok(chain) }
 }
 
 fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, IdentityProblem> {
-    if ENCRYPTED.iter().any(|sign| pem.windows(sign.len()).any(|there| there == *sign)) {
+    if ENCRYPTION_MARKERS.iter().any(|marker| pem.windows(marker.len()).any(|window| window == *marker)) {
         return Err(IdentityProblem::EncryptedKey);
     }
-    let mut only: Option<PrivateKeyDer<'static>> = None;
+    let mut first: Option<PrivateKeyDer<'static>> = None;
     let mut problem = None;
     for key in PrivateKeyDer::pem_slice_iter(pem) {
-        match (key, &mut only) {
-            (Ok(key), None) => only = Some(key),
+        match (key, &mut first) {
+            (Ok(key), None) => first = Some(key),
             (Ok(mut another), Some(_)) => {
                 another.zeroize();
                 problem = Some(IdentityProblem::SeveralKeys);
             }
-            (Err(why), _) => {
-                problem = Some(of_pem(&why));
+            (Err(error), _) => {
+                problem = Some(pem_problem(&error));
                 break;
             }
         }
     }
-    match (only, problem) {
+    match (first, problem) {
         (Some(key), None) => Ok(key),
         (None, None) => Err(IdentityProblem::NoKey),
         (mut key, Some(problem)) => {
@@ -177,8 +178,8 @@ fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, IdentityProblem> {
 }
 
 /// Converts a PEM error without keeping its message, which might quote a line of the key.
-fn of_pem(why: &pem::Error) -> IdentityProblem {
-    let reason = match why {
+fn pem_problem(error: &pem::Error) -> IdentityProblem {
+    let reason = match error {
         pem::Error::MissingSectionEnd { .. } => "a section has no end",
         pem::Error::IllegalSectionStart { .. } => "a section has no proper beginning",
         pem::Error::Base64Decode(_) => "a section is not base64",

@@ -12,22 +12,22 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     received: AtomicU64,
-    from: AtomicU64,
-    until: AtomicU64,
+    budget_start: AtomicU64,
+    budget_end: AtomicU64,
     exceeded: AtomicBool,
 }
 
 impl Meter {
     /// Sets the number of bytes that may be received from now on.
-    pub(crate) fn allow(&self, bytes: usize) {
-        let from = self.received();
-        self.from.store(from, Ordering::Relaxed);
-        self.until.store(from.saturating_add(bytes as u64), Ordering::Relaxed);
+    pub(crate) fn set_budget(&self, bytes: usize) {
+        let budget_start = self.received();
+        self.budget_start.store(budget_start, Ordering::Relaxed);
+        self.budget_end.store(budget_start.saturating_add(bytes as u64), Ordering::Relaxed);
     }
 
-    /// The number of bytes received since the last call of [`Self::allow`].
-    pub(crate) fn since_allowed(&self) -> u64 {
-        self.received() - self.from.load(Ordering::Relaxed)
+    /// The number of bytes received since the last call of [`Self::set_budget`].
+    pub(crate) fn budget_used(&self) -> u64 {
+        self.received() - self.budget_start.load(Ordering::Relaxed)
     }
 
     /// The total number of bytes received.
@@ -55,9 +55,9 @@ impl<T: AsyncRead + Unpin> AsyncRead for Metered<T> {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.inner).poll_read(cx, buf);
-        let new = (buf.filled().len() - before) as u64;
-        let received = self.meter.received.fetch_add(new, Ordering::Relaxed) + new;
-        if received > self.meter.until.load(Ordering::Relaxed) {
+        let count = (buf.filled().len() - before) as u64;
+        let received = self.meter.received.fetch_add(count, Ordering::Relaxed) + count;
+        if received > self.meter.budget_end.load(Ordering::Relaxed) {
             self.meter.exceeded.store(true, Ordering::Relaxed);
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::FileTooLarge, "the answer is too large")));
         }

@@ -1,6 +1,6 @@
 //! IPMI LAN messages (IPMI 2.0, section 13.8): all supported requests and their answers.
 
-use crate::frame::{Reject, take};
+use crate::frame::{DropReason, take};
 use crate::handshake_messages::OPERATOR;
 use crate::report::{ChassisStatus, Completion, SystemGuid};
 
@@ -85,33 +85,33 @@ impl Request {
     ///
     /// # Errors
     /// Fails if `message` is malformed or answers another request. The caller must then discard it.
-    pub(crate) fn decode(self, rq_seq: u8, message: &[u8]) -> Result<Reply, Reject> {
-        let (header, body) = message.split_first_chunk::<3>().ok_or(Reject::Message)?;
-        let (_checksum, mut body_rest) = body.split_last().ok_or(Reject::Message)?;
-        let answer: [u8; 4] = take(&mut body_rest).map_err(|_short| Reject::Message)?;
+    pub(crate) fn decode(self, rq_seq: u8, message: &[u8]) -> Result<Reply, DropReason> {
+        let (header, body) = message.split_first_chunk::<3>().ok_or(DropReason::Message)?;
+        let (_checksum, mut body_rest) = body.split_last().ok_or(DropReason::Message)?;
+        let answer: [u8; 4] = take(&mut body_rest).map_err(|_short| DropReason::Message)?;
         // Header and body each sum to 0 when their two's complement checksum is included.
         if sum(header) != 0 || sum(body) != 0 {
-            return Err(Reject::Message);
+            return Err(DropReason::Message);
         }
         let (net_fn, command) = self.code();
         let [requester, answer_fn, _] = *header;
         let [responder, answer_seq, answer_command, completion] = answer;
         // The low two bits are the LUNs. Both are 0.
-        let ours = requester == CONSOLE
+        let matches_request = requester == CONSOLE
             && answer_fn == (net_fn + 1) << 2
             && responder == BMC
             && answer_seq == rq_seq << 2
             && answer_command == command;
-        if !ours {
-            return Err(Reject::OtherRequest);
+        if !matches_request {
+            return Err(DropReason::OtherRequest);
         }
         Ok(match completion {
-            0 => self.success(body_rest),
+            0 => self.decode_success(body_rest),
             failed => Reply::Failed(Completion(failed)),
         })
     }
 
-    fn success(self, data: &[u8]) -> Reply {
+    fn decode_success(self, data: &[u8]) -> Reply {
         let reply = match self {
             Self::SetOperator if data == [OPERATOR] => Some(Reply::Operator),
             Self::SetOperator => Some(Reply::OtherLevel),

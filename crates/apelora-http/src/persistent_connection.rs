@@ -71,34 +71,34 @@ impl PersistentConnection {
     ///
     /// # Errors
     /// Fails like [`Peer::connect`], or if a [`sticky`](Self::sticky) connection refuses the certificate.
-    pub async fn ready(&mut self, by: Instant) -> Result<bool, HttpError> {
+    pub async fn ready(&mut self, deadline: Instant) -> Result<bool, HttpError> {
         if let Some(connection) = &mut self.current
-            && connection.ready(by).await
+            && connection.ready(deadline).await
         {
             return Ok(true);
         }
         drop(self.detach());
-        let connection = self.peer.connect(by).await?;
+        let connection = self.peer.connect(deadline).await?;
         self.traffic.connections += 1;
         match (self.sticky_check, self.certificate()) {
             (None, _) => {}
             (Some(check), None) => {
-                check(connection.leaf())?;
-                if let Some(address) = connection.peer() {
-                    self.peer.endpoint = self.peer.endpoint.only_at(address);
+                check(connection.certificate())?;
+                if let Some(address) = connection.peer_addr() {
+                    self.peer.endpoint = self.peer.endpoint.with_address(address);
                 }
             }
-            (Some(_), Some(first)) if connection.leaf() == Some(first) => {}
+            (Some(_), Some(first)) if connection.certificate() == Some(first) => {}
             (Some(_), Some(_)) => return Err(HttpError::Tls(TlsRefusal::Changed)),
         }
-        self.certificate = connection.leaf().map(<[u8]>::to_vec);
+        self.certificate = connection.certificate().map(<[u8]>::to_vec);
         self.current = Some(connection);
         Ok(false)
     }
 
     /// Connects if necessary, and sends the request that `build` returns.
     ///
-    /// If a reused connection fails and [`HttpError::allows_repeat`] permits it, the request is built again
+    /// If a reused connection fails and [`HttpError::allows_retry`] permits it, the request is built again
     /// and retried once on a new connection.
     ///
     /// # Errors
@@ -106,15 +106,15 @@ impl PersistentConnection {
     pub async fn send<E: From<HttpError>>(
         &mut self,
         build: impl Fn() -> Result<Request, E>,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Answer, E> {
-        let reused = self.ready(by).await?;
+        let reused = self.ready(deadline).await?;
         let request = build()?;
-        match self.send_now(request.clone(), by).await {
-            Err(error) if reused && error.allows_repeat(&request) => {
+        match self.send_now(request.clone(), deadline).await {
+            Err(error) if reused && error.allows_retry(&request) => {
                 drop(self.detach());
-                self.ready(by).await?;
-                Ok(self.send_now(build()?, by).await?)
+                self.ready(deadline).await?;
+                Ok(self.send_now(build()?, deadline).await?)
             }
             answer => Ok(answer?),
         }
@@ -126,9 +126,9 @@ impl PersistentConnection {
     ///
     /// # Errors
     /// Fails like [`Connection::send_now`], or if there is no connection.
-    pub async fn send_now(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
+    pub async fn send_now(&mut self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
         self.traffic.requests += 1;
-        self.current.as_mut().ok_or(HttpError::NotSent(Cause::Closed))?.send_now(request, by).await
+        self.current.as_mut().ok_or(HttpError::NotSent(Cause::Closed))?.send_now(request, deadline).await
     }
 
     /// Hands the current connection over to the caller. The next request opens a new one.
@@ -136,10 +136,10 @@ impl PersistentConnection {
         self.current.take().inspect(|connection| self.traffic.received += connection.received())
     }
 
-    /// Closes the connection gracefully, waiting for the peer until `by` at the latest.
-    pub async fn close(self, by: Instant) {
+    /// Closes the connection gracefully, waiting for the peer until `deadline` at the latest.
+    pub async fn close(self, deadline: Instant) {
         if let Some(connection) = self.current {
-            connection.close(by).await;
+            connection.close(deadline).await;
         }
     }
 }
