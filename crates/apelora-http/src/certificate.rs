@@ -16,8 +16,8 @@ const NAME_LIMIT: usize = 120;
 pub struct CertificateSummary {
     /// The SHA-256 fingerprint of the whole certificate.
     pub sha256: [u8; 32],
-    /// The SHA-256 digest of its public key (`SubjectPublicKeyInfo`). The digest is always known after a TLS
-    /// handshake.
+    /// The SHA-256 digest of its public key (`SubjectPublicKeyInfo`). It is `None` only for a certificate
+    /// that could not pass a TLS handshake.
     pub key_sha256: Option<[u8; 32]>,
     /// The subject, truncated to one line.
     pub subject: String,

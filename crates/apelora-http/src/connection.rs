@@ -64,6 +64,7 @@ pub struct Connection {
     driver: Driver,
     /// The TLS alert with which the peer ended the connection between two requests.
     closing_alert: Option<TlsRefusal>,
+    /// Whether a request was cancelled or failed halfway. Its answer could be mistaken for the next one.
     abandoned: bool,
     host: HeaderValue,
     meter: Arc<Meter>,
@@ -90,9 +91,8 @@ pub struct Peer {
 impl Peer {
     /// Opens a connection without sending a request.
     ///
-    /// It reads the trusted certificates, connects, and completes the TLS handshake, all by `deadline`
-    /// and within
-    /// `limits.connect`. Unix sockets and plain HTTP have no TLS and ignore `trust`.
+    /// It reads the trusted certificates, connects, and completes the TLS handshake, all by `deadline` and
+    /// within `limits.connect`. Unix sockets and plain HTTP have no TLS and ignore `trust`.
     ///
     /// The client certificate is sent only if the peer asks for it, and only after the peer's own certificate
     /// was accepted. With TLS 1.3, the peer checks the client certificate too late for this call to see a
@@ -214,8 +214,7 @@ impl Connection {
         self.meter.received()
     }
 
-    /// Waits until a request can be sent. Returns `false` if the connection is unusable or `deadline`
-    /// expires.
+    /// Waits until a request can be sent. Returns `false` if the connection is unusable or `deadline` passes.
     ///
     /// Pending socket events are processed first, to detect a peer that has already closed the connection.
     pub async fn ready(&mut self, deadline: Instant) -> bool {
@@ -351,6 +350,7 @@ impl Connection {
         }
     }
 
+    /// Converts an error that occurred while reading `part` of an answer.
     fn read_error(&self, error: &hyper::Error, part: Part, limit: usize, status: Option<u16>) -> HttpError {
         let head_is_full = part == Part::Head && error.is_parse() && self.meter.budget_used() >= limit as u64;
         if self.meter.exceeded() || head_is_full {
@@ -414,6 +414,7 @@ async fn read_body(mut body: Incoming, limit: usize) -> Result<Bytes, Option<hyp
     Ok(collected.freeze())
 }
 
+/// Converts an error of hyper to a [`Cause`].
 pub(crate) fn classify_error(error: &hyper::Error) -> Cause {
     let io = std::iter::successors(std::error::Error::source(error), |inner| inner.source())
         .find_map(|inner| inner.downcast_ref::<std::io::Error>());

@@ -86,7 +86,8 @@ async fn connect_tcp(endpoint: &HostPort, deadline: Instant) -> Result<Dialed, C
 
 /// Returns the deadline for connecting to one of a host's addresses.
 ///
-/// Each address gets an equal share of the remaining time, so that the next one is also tried.
+/// Each address gets an equal share of the remaining time, so that an unreachable address cannot use it all
+/// up.
 fn attempt_deadline(deadline: Instant, addresses_left: usize) -> Instant {
     let now = Instant::now();
     let remaining = deadline.saturating_duration_since(now);

@@ -93,7 +93,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether an absolute URI has the same origin: `https`, the same host and port.
+    /// Whether an absolute URI uses `https` with this endpoint's host and port.
     #[must_use]
     pub fn is_origin_of(&self, uri: &hyper::Uri) -> bool {
         let Self::Https(https) = self else { return false };

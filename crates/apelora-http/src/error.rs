@@ -64,7 +64,7 @@ impl HttpError {
     /// Whether it is safe to retry a request that failed on a reused connection.
     ///
     /// The peer may have closed the idle connection. A retry is safe if no byte was sent, or if the request
-    /// is repeatable and no part of an answer arrived.
+    /// is repeatable and the connection broke before the status of the answer arrived.
     #[must_use]
     pub fn allows_retry(&self, request: &Request) -> bool {
         match self {

@@ -19,8 +19,8 @@ const MAX_IDLE: usize = 64;
 
 /// Forwards requests with streamed bodies to one peer, over keep-alive connections.
 ///
-/// Unlike [`ConnectionPool`](crate::ConnectionPool), it has no size limit and never sends a request twice. It keeps the
-/// request's `Host` header.
+/// Unlike [`ConnectionPool`](crate::ConnectionPool), it has no size limit and never sends a request twice. It
+/// keeps the request's `Host` header.
 pub struct Forwarder<B> {
     peer: Peer,
     max_idle_time: Duration,
@@ -48,11 +48,11 @@ where
         &self.peer
     }
 
-    /// Sends a request and returns as soon as the response head arrives. `deadline` is the deadline for the head.
+    /// Sends a request and returns as soon as the response head arrives. `deadline` does not cover the
+    /// response body.
     ///
     /// The URI must be a path. If the peer closed an idle connection before the request was written, another
-    /// connection
-    /// is used.
+    /// connection is used.
     ///
     /// # Errors
     /// Fails if it cannot send the request or read the answer. [`HttpError::may_have_been_sent`] says whether

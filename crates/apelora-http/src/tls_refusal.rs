@@ -11,7 +11,9 @@ use crate::PinMismatch;
 /// Maximum number of subject alternative names listed in an error message.
 const MAX_LISTED_NAMES: usize = 4;
 
-/// Why the client refused a peer. The client sent neither the request nor its credentials.
+/// Why a TLS connection was refused.
+///
+/// If the client refused the peer, it sent neither the request nor its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsRefusal {
@@ -65,7 +67,7 @@ pub enum TlsRefusal {
     /// The certificate's private key is publicly known. The variant holds a description of the key's origin.
     #[error("the private key of this certificate is publicly known ({key}): {remedy}", key = .0, remedy = self.remedy())]
     SharedKey(String),
-    /// The certificate differs from the one that the same caller saw earlier.
+    /// The certificate differs from the one that the peer presented on the first connection.
     #[error("the server presents a different certificate than before: {}", self.remedy())]
     Changed,
     /// The peer requires a client certificate, or rejects ours. The variant holds the name of the TLS alert.

@@ -13,7 +13,7 @@ use crate::target::{Target, Timers};
 
 /// An open IPMI 2.0 session at operator level, for reading the power state and powering off.
 ///
-/// Every `deadline` is an absolute deadline for the call; only a send already in progress may outlast it. Dropping
+/// A `deadline` covers the whole call; only a send already in progress may outlast it. Dropping
 /// a conversation sends Close Session without waiting for the answer. Prefer [`Self::close`].
 pub struct Conversation {
     driver: SessionDriver<UdpLink, OsEntropy>,

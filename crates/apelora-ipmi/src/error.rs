@@ -1,4 +1,5 @@
-//! Errors from opening a session or reading a BMC. They never contain authentication codes, keys or names.
+//! Errors from opening a session or reading a BMC. They never contain authentication codes, keys or user
+//! names.
 
 use std::fmt;
 use std::io;
@@ -44,7 +45,7 @@ pub enum IpmiError {
     Deadline {
         /// The message that the client was waiting for.
         awaited: &'static str,
-        /// What was received instead.
+        /// The last dropped datagram and socket error during the wait.
         diagnostics: Diagnostics,
     },
     /// No attempt was answered.
@@ -54,7 +55,7 @@ pub enum IpmiError {
         awaited: &'static str,
         /// The number of attempts.
         tries: u32,
-        /// What was received instead.
+        /// The last dropped datagram and socket error during the wait.
         diagnostics: Diagnostics,
     },
     /// The BMC refused the proposed cipher suite, and the BMC map allows no other suite to fall back to.

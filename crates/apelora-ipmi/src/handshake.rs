@@ -13,9 +13,11 @@ use crate::session::Session;
 /// The random values of a handshake, freshly generated for each attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Nonces {
+    /// The message tag of Open Session. RAKP 1 and RAKP 3 use the next two values.
     pub(crate) tag: u8,
     /// Our session id, never 0.
     pub(crate) sidm: [u8; 4],
+    /// Our random number.
     pub(crate) rm: [u8; 16],
 }
 

@@ -100,8 +100,8 @@ enum AttemptOutcome<L> {
     Established(Box<Session>, L),
     /// No valid answer arrived in time.
     Silent(SetupMessage),
-    /// The BMC refused, or somebody forged a refusal. `saw_duplicate` is true if an answer to an earlier handshake
-    /// step arrived again.
+    /// The BMC refused, or somebody forged a refusal. `saw_duplicate` is true if an answer to an earlier
+    /// handshake step arrived again.
     Refused {
         refusal: HandshakeRefusal,
         saw_duplicate: bool,

@@ -63,7 +63,7 @@ impl SetupStatus {
         matches!(self.0, 0x01)
     }
 
-    /// Whether the status means that the BMC has no record of this handshake.
+    /// Whether the status means that the BMC does not know this handshake's session id or key.
     pub(crate) const fn is_unknown_session(self) -> bool {
         matches!(self.0, 0x02 | 0x08 | 0x0f)
     }

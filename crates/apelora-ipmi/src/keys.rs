@@ -87,7 +87,9 @@ pub(crate) struct Exchange<'a> {
     pub(crate) sidm: [u8; 4],
     /// The BMC's session id in wire format.
     pub(crate) sidc: [u8; 4],
+    /// Our random number.
     pub(crate) rm: [u8; 16],
+    /// The BMC's random number.
     pub(crate) rc: [u8; 16],
     pub(crate) guid: [u8; 16],
     /// The role byte exactly as sent.

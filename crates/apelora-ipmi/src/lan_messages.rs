@@ -56,6 +56,7 @@ impl Request {
         }
     }
 
+    /// The network function and the command number.
     const fn code(self) -> (u8, u8) {
         match self {
             Self::SetOperator => (0x06, 0x3b),

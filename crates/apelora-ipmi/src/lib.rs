@@ -3,10 +3,10 @@
 //! The client reads a server's identity and power state from its BMC, and can force the server off. Sessions
 //! are always authenticated, integrity-protected and encrypted.
 //!
-//! [`Conversation`] is the public interface. `frame`, `handshake_messages`, `lan_messages` and `keys` encode and
-//! decode messages. `handshake` and `session` are state machines without I/O, which decide which messages are
-//! valid. `handshake_driver` and `session_driver` handle sending, timeouts and retries. `link` wraps the sockets. The client
-//! can send only the five requests of `lan_messages::Request`.
+//! [`Conversation`] is the public interface. `frame`, `handshake_messages`, `lan_messages` and `keys` encode
+//! and decode messages. `handshake` and `session` are state machines without I/O, which decide which messages
+//! are valid. `handshake_driver` and `session_driver` handle sending, timeouts and retries. `link` wraps the
+//! sockets. The client can send only the five requests of `lan_messages::Request`.
 //!
 //! ```no_run
 //! use std::time::Duration;

@@ -46,8 +46,11 @@ pub(crate) struct Session {
     sidm: [u8; 4],
     /// The BMC's session id, in every packet from us.
     sidc: [u8; 4],
+    /// The sequence number of our latest packet.
     sent_seq: u32,
+    /// The sequence number of the latest accepted packet.
     received_seq: u32,
+    /// The latest request number (6 bits). The BMC repeats it in its answer.
     rq_seq: u8,
     unanswered: u8,
     pending: Option<Pending>,

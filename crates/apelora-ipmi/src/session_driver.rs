@@ -32,7 +32,7 @@ pub(crate) struct SessionDriver<L: DatagramLink, E: Entropy> {
     stats: LinkStats,
     /// The system GUID that passed the caller's identity check in this session.
     identity: Option<SystemGuid>,
-    /// Whether the last read returned On or Off, and no power-off was sent since.
+    /// Whether the last read returned On or Off, and no power-off was attempted since.
     has_fresh_reading: bool,
     /// Whether the next read is the first after a power-off.
     after_power_off: bool,

@@ -29,7 +29,8 @@ pub struct Timers {
     pub handshakes: u32,
     /// How long to wait for a conflicting answer after a refusal of the suite.
     ///
-    /// After any other refusal, the client keeps waiting for a valid answer until `step` expires.
+    /// The same wait follows a refusal that a duplicated datagram may have caused. After any other refusal,
+    /// the client keeps waiting for a valid answer until `step` expires.
     pub linger: Duration,
 }
 
@@ -45,7 +46,7 @@ impl Default for Timers {
     }
 }
 
-/// Returns the `retry` delay, or the last one if `retry` is out of range.
+/// Returns the delay before retry number `retry`, counted from 0. The last delay repeats.
 pub(crate) fn backoff_delay(delays: &[Duration; 3], retry: usize) -> Duration {
     let [.., last] = *delays;
     delays.get(retry).copied().unwrap_or(last)

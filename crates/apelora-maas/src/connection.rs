@@ -84,7 +84,7 @@ impl MaasConnection {
         }
     }
 
-    /// The text of an error answer, if it can be shown.
+    /// Returns the sanitised body of an error answer, or `None` if it is empty or HTML.
     pub(crate) fn message(&self, body: &[u8]) -> Option<String> {
         let text = String::from_utf8_lossy(body);
         let text = text.trim();

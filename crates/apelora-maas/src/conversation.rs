@@ -132,7 +132,7 @@ impl Conversation {
         Ok(uuid.map(|uuid| self.connection.quote(&uuid)))
     }
 
-    /// Makes MAAS query the BMC. Returns the power state, and the raw string that MAAS reported.
+    /// Makes MAAS query the BMC. Returns the power state, and MAAS's own word for it, sanitised for logging.
     pub async fn power(&mut self, deadline: Instant) -> Result<(Power, String), MaasError> {
         let answer = self
             .connection

@@ -65,8 +65,8 @@ pub enum MaasError {
 impl MaasError {
     /// Whether a retry may soon succeed.
     ///
-    /// Returns true if the connection failed, the answer was incomplete, or MAAS could not reach the BMC
-    /// (5xx).
+    /// Returns true if the connection failed, the answer was incomplete, MAAS is busy (409, 429), or MAAS
+    /// could not reach the BMC (5xx).
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {

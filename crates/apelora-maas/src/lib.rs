@@ -1,8 +1,8 @@
 //! A client for the power control of MAAS.
 //!
-//! It reads a machine's identity, lets MAAS ask the machine's BMC for the power state, and asks for a power-off. It does
-//! nothing else. The caller compares the identity and decides what proves that a server is off. This crate enforces the
-//! rules of the protocol:
+//! It reads a machine's identity, lets MAAS ask the machine's BMC for the power state, and asks for a
+//! power-off. It does nothing else. The caller compares the identity and decides what proves that a server is
+//! off. This crate enforces the rules of the protocol:
 //!
 //! * MAAS is reached over TLS only, and its certificate is verified before the API key is sent. The key is
 //!   sent only to a server that has already identified itself as MAAS. Redirects are not followed.

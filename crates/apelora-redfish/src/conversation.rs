@@ -110,8 +110,8 @@ impl Conversation {
 
     /// Whether a `ForceOff` may have reached the BMC.
     ///
-    /// The flag is set before the first byte can be sent, and stays set if the call is cancelled. It is reset
-    /// only if it is certain that no byte was sent.
+    /// The flag is set before the first byte can be sent, and stays set if the call is cancelled. It returns
+    /// to its previous value only if the call certainly sent no byte.
     #[must_use]
     pub fn may_have_sent(&self) -> bool {
         self.may_have_sent

@@ -44,10 +44,10 @@ pub(crate) fn basic(user: &str, password: &SecretString) -> Result<HeaderValue, 
 /// How many consecutive letters and digits of a credential a text must contain to count as a leak.
 const MIN_MATCH_LEN: usize = 8;
 
-/// Whether a text contains the password or the credentials, or a part of them.
+/// Whether `text` contains a part of the password or of the `Authorization` header.
 ///
-/// It finds them as plain text, in base64 and in hexadecimal digits. Only letters and digits are compared,
-/// case-insensitively, so escapes and line breaks make no difference.
+/// The password is found as plain text, in base64 and in hexadecimal digits. Only letters and digits are
+/// compared, case-insensitively, so escapes and line breaks make no difference.
 pub(crate) fn appear_in(text: &str, authorization: &HeaderValue) -> bool {
     let encoded = authorization.as_bytes().get(SCHEME.len()..).unwrap_or_default();
     let pair = Zeroizing::new(STANDARD.decode(encoded).unwrap_or_default());
@@ -72,7 +72,7 @@ fn normalise(text: &[u8]) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(significant.map(u8::to_ascii_lowercase).collect())
 }
 
-/// Converts a number to a hexadecimal digit.
+/// Converts a number from 0 to 15 to a hexadecimal digit.
 fn hex_digit(value: u8) -> u8 {
     if value < 10 { b'0' + value } else { b'a' + value - 10 }
 }

@@ -13,8 +13,8 @@ const MAX_SYSTEMS: usize = 16;
 
 /// Reads all systems of the BMC and returns the path of the system whose UUID is `expected`.
 ///
-/// Every system must be readable, and exactly one must have the UUID. Otherwise the result would not be
-/// certain.
+/// Every system must be readable, and exactly one must have the UUID. An unreadable system could have the
+/// same UUID.
 pub(crate) async fn find(
     connection: &mut BmcConnection,
     expected: Uuid,

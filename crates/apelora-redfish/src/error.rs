@@ -56,9 +56,9 @@ pub enum RedfishError {
     BadJson {
         /// The requested path.
         path: String,
-        /// The line of the error, starting at 1. The value is 0 for an empty body.
+        /// The line of the error, starting at 1.
         line: usize,
-        /// The column of the error, starting at 1.
+        /// The column of the error, starting at 1. The value is 0 for an empty body.
         column: usize,
     },
     /// The answer describes a resource other than the one requested.
@@ -124,8 +124,8 @@ impl RedfishError {
 
     /// Whether a retry may soon succeed.
     ///
-    /// Returns true if the connection failed, the answer was incomplete, or the BMC is starting (5xx). Other
-    /// errors need an operator. Do not retry immediately after the BMC has refused the account.
+    /// Returns true if the connection failed, the answer was incomplete, or the BMC is busy (429) or starting
+    /// (5xx). Other errors need an operator. Do not retry immediately after the BMC has refused the account.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {

@@ -198,8 +198,8 @@ fn reset_target(actions: Option<Actions>, system: &SystemPath, power: PowerState
     let target = reset.target.ok_or(NoReset::NotOffered)?;
     // Many BMCs list the allowed values elsewhere (`@Redfish.ActionInfo`) or nowhere, so a missing list
     // allows `ForceOff`. Others list only the values that suit the current power state (Fujitsu omits `On`
-    // while on). The list is therefore ignored if the state is Off, because `ForceOff` must still be sent
-    // then.
+    // while on). The list is therefore ignored if the state is Off, because a restarted BMC can report Off
+    // for a running server.
     let lacks_force_off = |values: Vec<String>| !values.iter().any(|value| value == "ForceOff");
     if power != PowerState::Off && reset.allowable.is_some_and(lacks_force_off) {
         return Err(NoReset::NotAllowed);

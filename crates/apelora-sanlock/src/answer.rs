@@ -23,7 +23,7 @@ const ENOSPC: i32 = -28;
 /// An entry of the daemon's list of lockspaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LockspaceEntry {
-    /// The raw name. The lockspace's hosts can be queried only if the name is valid UTF-8.
+    /// The raw name. The lockspace's hosts can be queried only if the name needs no escaping.
     pub(crate) name: Vec<u8>,
     pub(crate) host_id: u64,
     pub(crate) membership: Membership,

@@ -104,7 +104,7 @@ impl SnapshotReader<'_> {
         }
         let valid_name = std::str::from_utf8(&entry.name).ok().and_then(LockspaceName::new);
         let Some(valid_name) = valid_name.filter(|n| n.as_str() == name) else {
-            // A lockspace whose name is not valid UTF-8 cannot be one of the configured ones.
+            // A lockspace whose name is empty or needs escaping cannot be one of the configured ones.
             return Ok(Err(SanlockError::NoLockspace { name }));
         };
         for _ in 0..HOST_ATTEMPTS {

@@ -143,7 +143,9 @@ pub enum SanlockError {
         /// The duplicate name.
         name: String,
     },
-    /// `get_hosts` and `host_status` disagreed about a lockspace's hosts in every attempt.
+    /// The daemon's answers about a lockspace disagree.
+    ///
+    /// Either `get_hosts` and `host_status` differed in every attempt, or this host's id changed.
     #[error("the answers about the hosts of lockspace `{name}` keep contradicting each other; ask again")]
     Inconsistent {
         /// The lockspace's name.

@@ -107,7 +107,7 @@ pub struct Lockspace {
     pub corrupt_result: i64,
     /// `renewal_last_result`: the result of the local host's last lease renewal. 1 means success.
     pub renewal_last_result: i64,
-    /// When the local host last renewed its storage lease.
+    /// When the local host last renewed its storage lease, in seconds of the daemon's monotonic clock.
     pub renewal_last_success: u64,
     /// All hosts that have ever held a storage lease in this lockspace, ordered by host id.
     pub hosts: Vec<LockspaceHost>,

@@ -73,7 +73,8 @@ fn number(digits: &[u8]) -> Option<u64> {
     digits.bytes().all(|b| b.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-/// Converts a name to a string. Invalid bytes are escaped, so that distinct names stay distinct.
+/// Converts a name to a string. Invalid bytes, control characters and backslashes are escaped, so that
+/// distinct names stay distinct.
 pub(crate) fn escape_name(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
         Ok(text) if !text.contains(|c: char| c.is_control() || c == '\\') => text.to_owned(),

@@ -12,7 +12,7 @@ use crate::handshake::{Handshake, HandshakeStep, Nonces};
 use crate::lan_messages::Request;
 use crate::session::Session;
 
-/// A lower-case hexadecimal string.
+/// Bytes that the JSON files store as a hexadecimal string.
 #[derive(Clone, Deserialize, PartialEq, Eq)]
 #[serde(try_from = "String")]
 pub(super) struct Hex(pub(super) Vec<u8>);

@@ -153,7 +153,7 @@ fn setup(kind: u8, payload: &[u8]) -> Vec<u8> {
     packet
 }
 
-/// The first request that the client sent.
+/// The latest request that the client sent.
 fn request(passing: &RelayedDatagram<'_>) -> Vec<u8> {
     let sent = passing.earlier.iter().rev().find(|(direction, _)| *direction == Direction::ToBmc);
     sent.unwrap().1.clone()
@@ -207,8 +207,8 @@ async fn a_forged_refusal_alone_reaches_suite_3_and_a_pin_refuses_it() {
 async fn forged_errors_ahead_of_good_answers_do_not_stop_the_handshake() {
     let bmc = Bmc::start(Kind::Suite17).await;
     for (number, kind, forged) in [
-        // Forged Open Session Responses (illegal parameter, suite 0), RAKP 2 messages (unknown user, wrong
-        // authentication code) and a RAKP 4 (wrong check value).
+        // The forgeries are an Open Session Response (illegal parameter), two RAKP 2 (unknown user, wrong
+        // authentication code) and two RAKP 4 (error status, wrong check value).
         (1, 0x11, vec![0x12]),
         (2, 0x13, vec![0x0d]),
         (2, 0x13, [&[0][..], &[0; 66]].concat()),

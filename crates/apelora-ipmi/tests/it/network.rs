@@ -1,5 +1,6 @@
-//! Tests bad networks: each datagram of a power-off is lost, repeated, delayed, reordered, cut or changed. The server
-//! must end up off, no wrong reading may be accepted, and each power-off needs a new reading of On.
+//! Tests bad networks: each datagram of a power-off is lost, repeated, delayed, reordered, cut or changed.
+//! The server must end up off, no wrong reading may be accepted, and each power-off needs a new reading of
+//! On.
 
 use std::time::Duration;
 

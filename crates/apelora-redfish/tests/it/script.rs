@@ -11,7 +11,7 @@ use serde_json::Value;
 ///
 /// Only a scripted step changes the BMC's state. An unscripted read gets the same answer as the previous
 /// read, so a client may poll more often than the case expects. Any other unscripted request is recorded as
-/// unforeseen.
+/// unexpected.
 pub(crate) struct Script {
     state: Mutex<State>,
 }
