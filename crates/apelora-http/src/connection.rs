@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
-use crate::meter::{Meter, Metered};
+use crate::byte_meter::{Meter, Metered};
 use crate::trust::client_config;
 use crate::{
     Answer, BoxIo, Cause, ClientIdentity, Dial, Dialed, Endpoint, HttpError, Part, Request, TimeoutPhase,
@@ -61,10 +61,10 @@ impl ConnectionId {
 pub struct Connection {
     id: ConnectionId,
     sender: http1::SendRequest<Full<Bytes>>,
-    driver: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
-    ended: bool,
+    driver: Driver,
     /// The TLS alert with which the peer ended the connection between two requests.
     closing_alert: Option<TlsRefusal>,
+    /// Whether a request was cancelled or failed halfway. Its answer could be mistaken for the next one.
     abandoned: bool,
     host: HeaderValue,
     meter: Arc<Meter>,
@@ -91,9 +91,8 @@ pub struct Peer {
 impl Peer {
     /// Opens a connection without sending a request.
     ///
-    /// It reads the trusted certificates, connects, and completes the TLS handshake, all by the deadline `by`
-    /// and within
-    /// `limits.connect`. Unix sockets and plain HTTP have no TLS and ignore `trust`.
+    /// It reads the trusted certificates, connects, and completes the TLS handshake, all by `deadline` and
+    /// within `limits.connect`. Unix sockets and plain HTTP have no TLS and ignore `trust`.
     ///
     /// The client certificate is sent only if the peer asks for it, and only after the peer's own certificate
     /// was accepted. With TLS 1.3, the peer checks the client certificate too late for this call to see a
@@ -102,38 +101,41 @@ impl Peer {
     /// # Errors
     /// Returns [`HttpError::Tls`] if TLS verification fails, [`HttpError::NotSent`] if the peer cannot be
     /// reached, and [`HttpError::Deadline`] on timeout.
-    pub async fn connect(&self, by: Instant) -> Result<Connection, HttpError> {
-        let by = by.min(Instant::now() + self.limits.connect);
-        let OpenStream { io, peer, leaf } = self.open(by).await?;
-        Connection::over(io, &self.endpoint, &self.limits, peer, leaf).await
+    pub async fn connect(&self, deadline: Instant) -> Result<Connection, HttpError> {
+        let deadline = deadline.min(Instant::now() + self.limits.connect);
+        Connection::handshake(self.open(deadline).await?, &self.endpoint, &self.limits).await
     }
 
-    /// Opens a stream by the deadline `by`, including the TLS handshake for an HTTPS endpoint.
-    pub(crate) async fn open(&self, by: Instant) -> Result<OpenStream, HttpError> {
-        let Self { dial, endpoint: to, trust, identity, .. } = self;
-        let late = |during| move |_| HttpError::Deadline { during, sent: false, status: None };
-        let Endpoint::Https(https) = to else {
-            let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(TimeoutPhase::Connecting))?;
+    /// Opens a stream by `deadline`, including the TLS handshake for an HTTPS endpoint.
+    pub(crate) async fn open(&self, deadline: Instant) -> Result<OpenStream, HttpError> {
+        let Self { dial, endpoint, trust, identity, .. } = self;
+        let timed_out = |during| move |_| HttpError::Deadline { during, sent: false, status: None };
+        let Endpoint::Https(https) = endpoint else {
+            let dialed = timeout_at(deadline, dial.dial(endpoint, deadline))
+                .await
+                .map_err(timed_out(TimeoutPhase::Connecting))?;
             let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
             return Ok(OpenStream { io, peer, leaf: None });
         };
 
         let (trust, identity) = (trust.clone(), identity.clone());
-        let reading = tokio::task::spawn_blocking(move || client_config(&trust, identity.as_deref()));
-        let config = timeout_at(by, reading)
+        let load_config = tokio::task::spawn_blocking(move || client_config(&trust, identity.as_deref()));
+        let config = timeout_at(deadline, load_config)
             .await
-            .map_err(late(TimeoutPhase::Trust))?
-            .map_err(|why| HttpError::Tls(TlsRefusal::Unusable(why.to_string())))?
+            .map_err(timed_out(TimeoutPhase::Trust))?
+            .map_err(|error| HttpError::Tls(TlsRefusal::Unusable(error.to_string())))?
             .map_err(HttpError::Tls)?;
         let Some(name) = https.server_name() else {
-            return Err(HttpError::NotSent(Cause::Request(format!("{to} names no server"))));
+            return Err(HttpError::invalid_request(format!("{endpoint} names no server")));
         };
-        let dialed = timeout_at(by, dial.dial(to, by)).await.map_err(late(TimeoutPhase::Connecting))?;
-        let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
-        let tls = timeout_at(by, TlsConnector::from(config).connect(name, io))
+        let dialed = timeout_at(deadline, dial.dial(endpoint, deadline))
             .await
-            .map_err(late(TimeoutPhase::Handshake))?
-            .map_err(|why| handshake_error(&why))?;
+            .map_err(timed_out(TimeoutPhase::Connecting))?;
+        let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
+        let tls = timeout_at(deadline, TlsConnector::from(config).connect(name, io))
+            .await
+            .map_err(timed_out(TimeoutPhase::Handshake))?
+            .map_err(|error| handshake_error(&error))?;
         let leaf =
             tls.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(|leaf| leaf.to_vec());
         Ok(OpenStream { io: Box::new(tls), peer, leaf })
@@ -148,39 +150,36 @@ pub(crate) struct OpenStream {
     leaf: Option<Vec<u8>>,
 }
 
-fn too_late() -> HttpError {
+fn not_ready_in_time() -> HttpError {
     HttpError::Deadline { during: TimeoutPhase::Ready, sent: false, status: None }
 }
 
-fn handshake_error(why: &std::io::Error) -> HttpError {
-    match why.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(refused) => HttpError::Tls(TlsRefusal::of(refused)),
-        None => HttpError::NotSent(Cause::Io(why.kind())),
+fn handshake_error(error: &std::io::Error) -> HttpError {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(refusal) => HttpError::Tls(TlsRefusal::from_rustls(refusal)),
+        None => HttpError::NotSent(Cause::Io(error.kind())),
     }
 }
 
 impl Connection {
-    async fn over(
-        io: BoxIo,
-        to: &Endpoint,
+    async fn handshake(
+        stream: OpenStream,
+        endpoint: &Endpoint,
         limits: &ConnectionLimits,
-        peer: Option<SocketAddr>,
-        leaf: Option<Vec<u8>>,
     ) -> Result<Self, HttpError> {
+        let OpenStream { io, peer, leaf } = stream;
         let limits = ConnectionLimits { head: limits.head.max(MIN_HEAD_LIMIT), ..*limits };
-        let unusable = |why: String| HttpError::NotSent(Cause::Request(why));
-        let host = HeaderValue::from_str(&to.host_header()).map_err(|why| unusable(why.to_string()))?;
+        let host = HeaderValue::from_str(&endpoint.host_header()).map_err(HttpError::invalid_request)?;
         let meter = Arc::new(Meter::default());
         let (sender, driver) = http1::Builder::new()
             .max_buf_size(limits.head)
-            .handshake::<_, Full<Bytes>>(TokioIo::new(Metered::new(io, Arc::clone(&meter))))
+            .handshake::<_, Full<Bytes>>(TokioIo::new(Metered { inner: io, meter: Arc::clone(&meter) }))
             .await
-            .map_err(|why| unusable(why.to_string()))?;
+            .map_err(HttpError::invalid_request)?;
         Ok(Self {
             id: ConnectionId::next(),
             sender,
-            driver: Box::pin(driver),
-            ended: false,
+            driver: Driver { future: Box::pin(driver), ended: false },
             closing_alert: None,
             abandoned: false,
             host,
@@ -199,13 +198,13 @@ impl Connection {
 
     /// The peer's address.
     #[must_use]
-    pub fn peer(&self) -> Option<SocketAddr> {
+    pub fn peer_addr(&self) -> Option<SocketAddr> {
         self.peer
     }
 
     /// The peer's own certificate in DER form.
     #[must_use]
-    pub fn leaf(&self) -> Option<&[u8]> {
+    pub fn certificate(&self) -> Option<&[u8]> {
         self.leaf.as_deref()
     }
 
@@ -215,31 +214,29 @@ impl Connection {
         self.meter.received()
     }
 
-    /// Waits until a request can be sent. Returns `false` if the connection is unusable or the deadline `by`
-    /// expires.
+    /// Waits until a request can be sent. Returns `false` if the connection is unusable or `deadline` passes.
     ///
     /// Pending socket events are processed first, to detect a peer that has already closed the connection.
-    pub async fn ready(&mut self, by: Instant) -> bool {
+    pub async fn ready(&mut self, deadline: Instant) -> bool {
         if self.abandoned {
             return false;
         }
         // Lets the runtime process pending socket events.
         tokio::task::yield_now().await;
-        let Self { sender, driver, ended, closing_alert, .. } = self;
+        let Self { sender, driver, closing_alert, .. } = self;
         let ready = poll_fn(|cx| {
-            if !*ended && let Poll::Ready(end) = driver.as_mut().poll(cx) {
-                *ended = true;
-                if let Some(Cause::Tls(refused)) = end.err().map(|why| cause(&why)) {
-                    *closing_alert = Some(refused);
-                }
+            if let Some(Err(error)) = driver.poll_end(cx)
+                && let Cause::Tls(refusal) = classify_error(&error)
+            {
+                *closing_alert = Some(refusal);
             }
             match sender.poll_ready(cx) {
-                Poll::Ready(ready) => Poll::Ready(ready.is_ok() && !*ended),
-                Poll::Pending if *ended => Poll::Ready(false),
+                Poll::Ready(ready) => Poll::Ready(ready.is_ok() && !driver.ended),
+                Poll::Pending if driver.ended => Poll::Ready(false),
                 Poll::Pending => Poll::Pending,
             }
         });
-        timeout_at(by, ready).await.unwrap_or(false)
+        timeout_at(deadline, ready).await.unwrap_or(false)
     }
 
     /// Sends a request when the connection is ready, and reads the whole answer.
@@ -250,18 +247,18 @@ impl Connection {
     /// # Errors
     /// Fails if it cannot send the request or read the answer. [`HttpError::may_have_been_sent`] says whether
     /// the peer may have received the request.
-    pub async fn send(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
+    pub async fn send(&mut self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
         if self.abandoned {
             return Err(HttpError::NotSent(Cause::Abandoned));
         }
-        if !self.ready(by).await {
+        if !self.ready(deadline).await {
             return Err(match self.closing_alert.clone() {
-                Some(refused) => HttpError::NotSent(Cause::Tls(refused)),
-                None if Instant::now() >= by => too_late(),
+                Some(refusal) => HttpError::NotSent(Cause::Tls(refusal)),
+                None if Instant::now() >= deadline => not_ready_in_time(),
                 None => HttpError::NotSent(Cause::Closed),
             });
         }
-        self.send_now(request, by).await
+        self.send_now(request, deadline).await
     }
 
     /// Like [`send`](Self::send), but starts writing as soon as the future is polled, without waiting for the
@@ -273,30 +270,30 @@ impl Connection {
     /// # Errors
     /// Fails in the same cases as [`send`](Self::send). Also returns [`HttpError::NotSent`] if the connection
     /// is not ready.
-    pub async fn send_now(&mut self, request: Request, by: Instant) -> Result<Answer, HttpError> {
+    pub async fn send_now(&mut self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
         if self.abandoned {
             return Err(HttpError::NotSent(Cause::Abandoned));
         }
-        if Instant::now() >= by {
-            return Err(too_late());
+        if Instant::now() >= deadline {
+            return Err(not_ready_in_time());
         }
-        let body_limit = request.body_limit.map_or(self.limits.body, |own| own.min(self.limits.body));
+        let body_limit = request.body_limit.map_or(self.limits.body, |limit| limit.min(self.limits.body));
         let request = self.to_hyper_request(request)?;
-        self.meter.allow(self.limits.head.saturating_add(body_limit));
+        self.meter.set_budget(self.limits.head.saturating_add(body_limit));
         self.abandoned = true;
-        let answer = self.exchange(request, body_limit, by).await;
+        let answer = self.exchange(request, body_limit, deadline).await;
         self.abandoned = !matches!(answer, Ok(_) | Err(HttpError::NotSent(_)));
         answer
     }
 
-    /// Closes the connection gracefully, waiting for the peer until `by` at the latest.
-    pub async fn close(self, by: Instant) {
-        let Self { sender, driver, ended, abandoned, .. } = self;
+    /// Closes the connection gracefully, waiting for the peer until `deadline` at the latest.
+    pub async fn close(self, deadline: Instant) {
+        let Self { sender, driver, abandoned, .. } = self;
         // Dropping the sender makes hyper shut the connection down: first TLS, then the socket.
         drop(sender);
-        if !ended && !abandoned {
+        if !driver.ended && !abandoned {
             // If this fails, dropping the connection still closes the socket.
-            drop(timeout_at(by, driver).await);
+            drop(timeout_at(deadline, driver.future).await);
         }
     }
 
@@ -306,9 +303,9 @@ impl Connection {
             .method(hyper::Method::from(request.method))
             .uri(&request.path)
             .body(Full::new(request.body))
-            .map_err(|why| HttpError::NotSent(Cause::Request(why.to_string())))?;
+            .map_err(HttpError::invalid_request)?;
         if !request.path.starts_with('/') {
-            return Err(HttpError::NotSent(Cause::Request("the path must begin with /".to_owned())));
+            return Err(HttpError::invalid_request("the path must begin with /"));
         }
         *wire.headers_mut() = request.headers;
         wire.headers_mut().insert(HOST, self.host.clone());
@@ -322,44 +319,44 @@ impl Connection {
         &mut self,
         request: hyper::Request<Full<Bytes>>,
         body_limit: usize,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Answer, HttpError> {
         let limits = self.limits;
-        let answering = self.sender.try_send_request(request);
-        let answer = timeout_at(by, drive(&mut self.driver, &mut self.ended, answering))
+        let timed_out = |during, status| HttpError::Deadline { during, sent: true, status };
+        let response = self.sender.try_send_request(request);
+        let answer = timeout_at(deadline, self.driver.run(response))
             .await
-            .map_err(|_| HttpError::Deadline { during: TimeoutPhase::Head, sent: true, status: None })?;
+            .map_err(|_| timed_out(TimeoutPhase::Head, None))?;
         let answer = match answer {
             Ok(answer) => answer,
             // hyper returns the request only if it has not started to write it.
-            Err(why) if why.message().is_some() => return Err(HttpError::NotSent(cause(why.error()))),
-            Err(why) => return Err(self.lost(why.error(), Part::Head, limits.head, None)),
+            Err(error) if error.message().is_some() => {
+                return Err(HttpError::NotSent(classify_error(error.error())));
+            }
+            Err(error) => return Err(self.read_error(error.error(), Part::Head, limits.head, None)),
         };
 
         let (head, body) = answer.into_parts();
         let status = head.status.as_u16();
-        let collected = timeout_at(by, drive(&mut self.driver, &mut self.ended, collect(body, body_limit)))
+        let collected = timeout_at(deadline, self.driver.run(read_body(body, body_limit)))
             .await
-            .map_err(|_| HttpError::Deadline {
-                during: TimeoutPhase::Body,
-                sent: true,
-                status: Some(status),
-            })?;
+            .map_err(|_| timed_out(TimeoutPhase::Body, Some(status)))?;
         match collected {
             Ok(body) => Ok(Answer { status, headers: head.headers, body, connection: self.id }),
-            Err(Some(why)) => Err(self.lost(&why, Part::Body, body_limit, Some(status))),
+            Err(Some(error)) => Err(self.read_error(&error, Part::Body, body_limit, Some(status))),
             Err(None) => {
                 Err(HttpError::TooLarge { part: Part::Body, limit: body_limit, status: Some(status) })
             }
         }
     }
 
-    fn lost(&self, why: &hyper::Error, part: Part, limit: usize, status: Option<u16>) -> HttpError {
-        let head_is_full = part == Part::Head && why.is_parse() && self.meter.since_allowed() >= limit as u64;
+    /// Converts an error that occurred while reading `part` of an answer.
+    fn read_error(&self, error: &hyper::Error, part: Part, limit: usize, status: Option<u16>) -> HttpError {
+        let head_is_full = part == Part::Head && error.is_parse() && self.meter.budget_used() >= limit as u64;
         if self.meter.exceeded() || head_is_full {
             HttpError::TooLarge { part, limit, status }
         } else {
-            HttpError::MaybeSent { cause: cause(why), status }
+            HttpError::MaybeSent { cause: classify_error(error), status }
         }
     }
 }
@@ -370,28 +367,37 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// Awaits `work` and polls the connection at the same time. Without that polling, `work` would stall.
-async fn drive<T>(
-    driver: &mut Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
-    ended: &mut bool,
-    work: impl Future<Output = T>,
-) -> T {
-    let mut work = pin!(work);
-    poll_fn(|cx| {
-        if let Poll::Ready(done) = work.as_mut().poll(cx) {
-            return Poll::Ready(done);
+/// The future in which hyper reads and writes the socket.
+struct Driver {
+    future: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
+    ended: bool,
+}
+
+impl Driver {
+    /// Polls the future unless it has ended. Returns its result once, when it ends.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Option<hyper::Result<()>> {
+        if !self.ended
+            && let Poll::Ready(result) = self.future.as_mut().poll(cx)
+        {
+            self.ended = true;
+            return Some(result);
         }
-        if !*ended && driver.as_mut().poll(cx).is_ready() {
-            *ended = true;
-            return work.as_mut().poll(cx);
-        }
-        Poll::Pending
-    })
-    .await
+        None
+    }
+
+    /// Awaits `work` and polls the connection at the same time. Without that polling, `work` would stall.
+    async fn run<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Pending if self.poll_end(cx).is_some() => work.as_mut().poll(cx),
+            poll => poll,
+        })
+        .await
+    }
 }
 
 /// Reads a body of at most `limit` bytes. Returns `Err(None)` if it is larger.
-async fn collect(mut body: Incoming, limit: usize) -> Result<Bytes, Option<hyper::Error>> {
+async fn read_body(mut body: Incoming, limit: usize) -> Result<Bytes, Option<hyper::Error>> {
     use hyper::body::Body as _;
     if body.size_hint().lower() > limit as u64 {
         return Err(None);
@@ -408,21 +414,24 @@ async fn collect(mut body: Incoming, limit: usize) -> Result<Bytes, Option<hyper
     Ok(collected.freeze())
 }
 
-pub(crate) fn cause(why: &hyper::Error) -> Cause {
-    let io = std::iter::successors(std::error::Error::source(why), |inner| inner.source())
+/// Converts an error of hyper to a [`Cause`].
+pub(crate) fn classify_error(error: &hyper::Error) -> Cause {
+    let io = std::iter::successors(std::error::Error::source(error), |inner| inner.source())
         .find_map(|inner| inner.downcast_ref::<std::io::Error>());
     if let Some(io) = io {
         match (io.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()), io.kind()) {
-            (Some(refused), kind) => TlsRefusal::of_client(refused).map_or(Cause::Io(kind), Cause::Tls),
+            (Some(refusal), kind) => {
+                TlsRefusal::from_client_alert(refusal).map_or(Cause::Io(kind), Cause::Tls)
+            }
             // The HTTP parser uses these error kinds for invalid body framing.
-            (None, ErrorKind::InvalidData | ErrorKind::InvalidInput) => Cause::Protocol(why.to_string()),
+            (None, ErrorKind::InvalidData | ErrorKind::InvalidInput) => Cause::Protocol(error.to_string()),
             (None, kind) => Cause::Io(kind),
         }
-    } else if why.is_incomplete_message() || why.is_closed() || why.is_canceled() {
+    } else if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
         Cause::Closed
-    } else if why.is_user() {
-        Cause::Request(why.to_string())
+    } else if error.is_user() {
+        Cause::Request(error.to_string())
     } else {
-        Cause::Protocol(why.to_string())
+        Cause::Protocol(error.to_string())
     }
 }

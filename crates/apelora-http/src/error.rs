@@ -1,7 +1,6 @@
 //! Errors of connections and requests. They say whether the request may have reached the peer.
 
 use std::io;
-use std::net::SocketAddr;
 
 use crate::{Request, TlsRefusal};
 
@@ -48,6 +47,10 @@ pub enum HttpError {
 }
 
 impl HttpError {
+    pub(crate) fn invalid_request(reason: impl std::fmt::Display) -> Self {
+        Self::NotSent(Cause::Request(reason.to_string()))
+    }
+
     /// Whether a byte of the request may have reached the peer.
     #[must_use]
     pub fn may_have_been_sent(&self) -> bool {
@@ -61,9 +64,9 @@ impl HttpError {
     /// Whether it is safe to retry a request that failed on a reused connection.
     ///
     /// The peer may have closed the idle connection. A retry is safe if no byte was sent, or if the request
-    /// is repeatable and no part of an answer arrived.
+    /// is repeatable and the connection broke before the status of the answer arrived.
     #[must_use]
-    pub fn allows_repeat(&self, request: &Request) -> bool {
+    pub fn allows_retry(&self, request: &Request) -> bool {
         match self {
             Self::NotSent(_) => true,
             Self::MaybeSent { status: None, .. } => request.repeatable,
@@ -87,12 +90,12 @@ impl HttpError {
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
     /// The name cannot be resolved.
-    #[error("`{host}` cannot be resolved: {why}; check the name and the resolver of this host")]
+    #[error("`{host}` cannot be resolved: {error}; check the name and the resolver of this host")]
     Resolve {
         /// The name.
         host: String,
         /// The resolver's error.
-        why: io::Error,
+        error: io::Error,
     },
     /// The connection attempt failed.
     #[error("{to} cannot be connected: {why}; check address, port, routes and packet filters")]
@@ -100,6 +103,7 @@ pub enum Cause {
         /// The address or the socket's path.
         to: String,
         /// The system's error.
+        // RENAME error
         why: io::Error,
     },
     /// The peer closed the connection.
@@ -120,12 +124,6 @@ pub enum Cause {
     /// An earlier request on this connection was aborted before its answer was complete.
     #[error("an earlier request on this connection was cancelled")]
     Abandoned,
-}
-
-impl Cause {
-    pub(crate) fn connect(to: SocketAddr, why: io::Error) -> Self {
-        Self::Connect { to: to.to_string(), why }
-    }
 }
 
 /// A part of an answer.

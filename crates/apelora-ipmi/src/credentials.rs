@@ -64,18 +64,15 @@ impl Credentials {
         match user.len() {
             0 => return Err(CredentialsError::NoUser),
             1..=USER_LIMIT => {}
-            long => return Err(CredentialsError::UserTooLong(long)),
+            len => return Err(CredentialsError::UserTooLong(len)),
         }
         let password = password.expose_secret().as_bytes();
         match password.len() {
             0 => return Err(CredentialsError::NoPassword),
             1..=SECRET_LIMIT => {}
-            long => return Err(CredentialsError::PasswordTooLong(long)),
+            len => return Err(CredentialsError::PasswordTooLong(len)),
         }
-        let bmc_key = match bmc_key {
-            None => None,
-            Some(text) => Some(bmc_key_bytes(text.expose_secret())?),
-        };
+        let bmc_key = bmc_key.map(|text| bmc_key_bytes(text.expose_secret())).transpose()?;
         Ok(Self::from_bytes(user.as_bytes(), password, bmc_key.as_ref().map(|key| key.as_slice())))
     }
 
@@ -119,19 +116,18 @@ fn bmc_key_bytes(text: &str) -> Result<Zeroizing<Vec<u8>>, CredentialsError> {
     match text.len() {
         0 => Err(CredentialsError::NoBmcKey),
         1..=SECRET_LIMIT => Ok(Zeroizing::new(text.as_bytes().to_vec())),
-        long => text
+        len => text
             .strip_prefix("0x")
             .filter(|digits| digits.len() == 2 * SECRET_LIMIT)
             .and_then(from_hex)
-            .ok_or(CredentialsError::BmcKeyTooLong(long)),
+            .ok_or(CredentialsError::BmcKeyTooLong(len)),
     }
 }
 
 fn from_hex(digits: &str) -> Option<Zeroizing<Vec<u8>>> {
     let nibble = |digit: u8| char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok());
     let mut bytes = Zeroizing::new(Vec::with_capacity(digits.len() / 2));
-    for pair in digits.as_bytes().chunks_exact(2) {
-        let [high, low] = pair else { return None };
+    for [high, low] in digits.as_bytes().as_chunks().0 {
         bytes.push((nibble(*high)? << 4) | nibble(*low)?);
     }
     Some(bytes)
@@ -165,9 +161,9 @@ mod tests {
     #[test]
     fn a_bmc_key_is_text_or_forty_hex_digits() {
         let key = |text: &str| {
-            let made = Credentials::new("op", &secret("p"), Some(&secret(text))).unwrap();
-            assert!(made.has_bmc_key());
-            made.session_key().to_vec()
+            let credentials = Credentials::new("op", &secret("p"), Some(&secret(text))).unwrap();
+            assert!(credentials.has_bmc_key());
+            credentials.session_key().to_vec()
         };
         assert_eq!(key("0x00"), b"0x00");
         assert_eq!(key(&format!("0x{}", "0aF1".repeat(10))), [0x0a, 0xf1].repeat(10));
@@ -179,7 +175,7 @@ mod tests {
 
     #[test]
     fn nothing_is_printed() {
-        let made = Credentials::new("operator", &secret("s3cret"), Some(&secret("k3y"))).unwrap();
-        assert_eq!(format!("{made:?}"), "Credentials(..)");
+        let credentials = Credentials::new("operator", &secret("s3cret"), Some(&secret("k3y"))).unwrap();
+        assert_eq!(format!("{credentials:?}"), "Credentials(..)");
     }
 }

@@ -32,30 +32,12 @@ impl HashValue {
         self.bytes.get(..self.len).unwrap_or(&[])
     }
 
-    fn copied_from(digest: &[u8]) -> Self {
+    fn from_digest(digest: &[u8]) -> Self {
         let mut value = Self { bytes: [0; 32], len: digest.len().min(32) };
         for (to, from) in value.bytes.iter_mut().zip(digest) {
             *to = *from;
         }
         value
-    }
-}
-
-/// Whether an authentication code is sent in full or truncated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Length {
-    /// Full length, as in RAKP 2 and RAKP 3.
-    Whole,
-    /// Truncated, as in RAKP 4 and in session packets.
-    Truncated,
-}
-
-impl Length {
-    pub(crate) const fn of(self, suite: CipherSuite) -> usize {
-        match self {
-            Self::Whole => suite.hash_len(),
-            Self::Truncated => suite.code_len(),
-        }
     }
 }
 
@@ -81,15 +63,14 @@ fn sha256_mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
 /// Computes the suite's HMAC without truncating it.
 pub(crate) fn hmac(suite: CipherSuite, key: &[u8], parts: &[&[u8]]) -> HashValue {
     match suite {
-        CipherSuite::Three => HashValue::copied_from(sha1_mac(key, parts).finalize().as_bytes()),
-        CipherSuite::Seventeen => HashValue::copied_from(sha256_mac(key, parts).finalize().as_bytes()),
+        CipherSuite::Three => HashValue::from_digest(sha1_mac(key, parts).finalize().as_bytes()),
+        CipherSuite::Seventeen => HashValue::from_digest(sha256_mac(key, parts).finalize().as_bytes()),
     }
 }
 
-/// Whether `code` equals the HMAC of `parts`, full or truncated as `length` specifies. The comparison takes
-/// constant time.
-pub(crate) fn hmac_is(suite: CipherSuite, key: &[u8], parts: &[&[u8]], length: Length, code: &[u8]) -> bool {
-    if code.len() != length.of(suite) {
+/// Whether `code` equals the first `len` bytes of the HMAC of `parts`. The comparison takes constant time.
+pub(crate) fn verify_hmac(suite: CipherSuite, key: &[u8], parts: &[&[u8]], len: usize, code: &[u8]) -> bool {
+    if code.len() != len {
         return false;
     }
     match suite {
@@ -106,7 +87,9 @@ pub(crate) struct Exchange<'a> {
     pub(crate) sidm: [u8; 4],
     /// The BMC's session id in wire format.
     pub(crate) sidc: [u8; 4],
+    /// Our random number.
     pub(crate) rm: [u8; 16],
+    /// The BMC's random number.
     pub(crate) rc: [u8; 16],
     pub(crate) guid: [u8; 16],
     /// The role byte exactly as sent.
@@ -120,11 +103,11 @@ impl Exchange<'_> {
     }
 
     /// Whether the BMC proved in RAKP 2 that it knows the password.
-    pub(crate) fn rakp2_is(&self, code: &[u8]) -> bool {
+    pub(crate) fn verify_rakp2(&self, code: &[u8]) -> bool {
         let user = self.credentials.user();
         let parts: [&[u8]; 8] =
             [&self.sidm, &self.sidc, &self.rm, &self.rc, &self.guid, &[self.role], &self.name_len(), user];
-        hmac_is(self.suite, self.credentials.password(), &parts, Length::Whole, code)
+        verify_hmac(self.suite, self.credentials.password(), &parts, self.suite.hash_len(), code)
     }
 
     /// Our proof for RAKP 3 that we know the password.
@@ -141,8 +124,14 @@ impl Exchange<'_> {
     }
 
     /// Whether the BMC proved in RAKP 4 that it has the same session integrity key.
-    pub(crate) fn rakp4_is(&self, sik: &HashValue, code: &[u8]) -> bool {
-        hmac_is(self.suite, sik.as_bytes(), &[&self.rm, &self.sidc, &self.guid], Length::Truncated, code)
+    pub(crate) fn verify_rakp4(&self, sik: &HashValue, code: &[u8]) -> bool {
+        verify_hmac(
+            self.suite,
+            sik.as_bytes(),
+            &[&self.rm, &self.sidc, &self.guid],
+            self.suite.code_len(),
+            code,
+        )
     }
 }
 
@@ -165,10 +154,6 @@ impl SessionKeys {
         Self { suite, k1: hmac(suite, sik.as_bytes(), &[&[1; 20]]), aes }
     }
 
-    pub(crate) const fn code_len(&self) -> usize {
-        self.suite.code_len()
-    }
-
     /// Computes the truncated authentication code of a packet.
     pub(crate) fn sign(&self, covered: &[u8]) -> HashValue {
         let mut code = hmac(self.suite, self.k1.as_bytes(), &[covered]);
@@ -176,8 +161,8 @@ impl SessionKeys {
         code
     }
 
-    pub(crate) fn signed(&self, covered: &[u8], code: &[u8]) -> bool {
-        hmac_is(self.suite, self.k1.as_bytes(), &[covered], Length::Truncated, code)
+    pub(crate) fn verify(&self, covered: &[u8], code: &[u8]) -> bool {
+        verify_hmac(self.suite, self.k1.as_bytes(), &[covered], self.suite.code_len(), code)
     }
 
     /// Encrypts whole blocks in place. An incomplete last block stays unchanged.

@@ -29,7 +29,8 @@ pub struct Timers {
     pub handshakes: u32,
     /// How long to wait for a conflicting answer after a refusal of the suite.
     ///
-    /// After any other refusal, the client keeps waiting for a valid answer until `step` expires.
+    /// The same wait follows a refusal that a duplicated datagram may have caused. After any other refusal,
+    /// the client keeps waiting for a valid answer until `step` expires.
     pub linger: Duration,
 }
 
@@ -45,8 +46,8 @@ impl Default for Timers {
     }
 }
 
-/// Returns the `nth` delay, or the last one if `nth` is out of range.
-pub(crate) fn pause(pauses: &[Duration; 3], nth: usize) -> Duration {
-    let [.., last] = *pauses;
-    pauses.get(nth).copied().unwrap_or(last)
+/// Returns the delay before retry number `retry`, counted from 0. The last delay repeats.
+pub(crate) fn backoff_delay(delays: &[Duration; 3], retry: usize) -> Duration {
+    let [.., last] = *delays;
+    delays.get(retry).copied().unwrap_or(last)
 }

@@ -1,6 +1,6 @@
 //! Errors from connecting to MAAS or reading a machine, with advice for the operator.
 
-use apelora_http::HttpError;
+use apelora_http::{HttpError, in_brackets};
 
 use crate::Unusable;
 
@@ -8,7 +8,7 @@ use crate::Unusable;
 #[derive(Debug, thiserror::Error)]
 pub enum MaasError {
     /// There is no complete answer: MAAS was unreachable, the TLS handshake failed, or a limit was exceeded.
-    #[error("MAAS: {why}{}", hint(.0), why = .0)]
+    #[error("MAAS: {error}{}", hint(.0), error = .0)]
     Http(#[from] HttpError),
     /// The API key is malformed.
     #[error(
@@ -65,8 +65,8 @@ pub enum MaasError {
 impl MaasError {
     /// Whether a retry may soon succeed.
     ///
-    /// Returns true if the connection failed, the answer was incomplete, or MAAS could not reach the BMC
-    /// (5xx).
+    /// Returns true if the connection failed, the answer was incomplete, MAAS is busy (409, 429), or MAAS
+    /// could not reach the BMC (5xx).
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
@@ -80,8 +80,8 @@ impl MaasError {
 }
 
 /// Returns a troubleshooting hint for a request that got no answer.
-fn hint(why: &HttpError) -> &'static str {
-    match why {
+fn hint(error: &HttpError) -> &'static str {
+    match error {
         HttpError::Deadline { sent: true, .. } => {
             "; MAAS, its rack controller or the BMC is too slow for switching the server off through MAAS"
         }
@@ -90,11 +90,6 @@ fn hint(why: &HttpError) -> &'static str {
         }
         HttpError::TooLarge { .. } | HttpError::Tls(_) => "",
     }
-}
-
-/// Formats the error message from MAAS in brackets.
-pub(crate) fn in_brackets(message: &Option<String>) -> String {
-    message.as_ref().map_or_else(String::new, |message| format!(" ({message})"))
 }
 
 fn status_remedy(status: u16) -> &'static str {

@@ -67,28 +67,27 @@ pub enum Unusable {
 }
 
 impl Machine {
-    /// Checks that the machine has the id `asked` and that `user` may switch it off. Returns its hardware
+    /// Checks that the machine has the id `system_id` and that `user` may switch it off. Returns its hardware
     /// UUID.
-    pub(crate) fn check(self, asked: &str, user: &User) -> Result<Option<String>, MaasError> {
-        if self.system_id != asked {
+    pub(crate) fn check(self, system_id: &str, user: &User) -> Result<Option<String>, MaasError> {
+        if self.system_id != system_id {
             return Err(MaasError::OtherMachine);
         }
-        let power_type = self.power_type.unwrap_or_default();
-        let unusable = if self.node_type != MACHINE || self.is_dpu {
-            Some(Unusable::NotAMachine)
-        } else if power_type != POWER_TYPE {
-            Some(Unusable::PowerType(power_type))
-        } else if self.locked {
-            Some(Unusable::Locked)
-        } else {
-            // Any user may switch off a machine that has no owner.
-            let owner = self.owner.filter(|owner| !user.is_superuser && *owner != user.username);
-            owner.map(|owner| Unusable::Owner { owner, user: user.username.clone() })
-        };
-        match unusable {
-            Some(why) => Err(MaasError::Unusable(why)),
-            None => Ok(self.hardware_uuid.map(with_hyphens).filter(|uuid| !uuid.is_empty())),
+        if self.node_type != MACHINE || self.is_dpu {
+            return Err(Unusable::NotAMachine.into());
         }
+        let power_type = self.power_type.unwrap_or_default();
+        if power_type != POWER_TYPE {
+            return Err(Unusable::PowerType(power_type).into());
+        }
+        if self.locked {
+            return Err(Unusable::Locked.into());
+        }
+        // Any user may switch off a machine that has no owner.
+        if let Some(owner) = self.owner.filter(|owner| !user.is_superuser && *owner != user.username) {
+            return Err(Unusable::Owner { owner, user: user.username.clone() }.into());
+        }
+        Ok(self.hardware_uuid.map(with_hyphens).filter(|uuid| !uuid.is_empty()))
     }
 }
 
@@ -128,7 +127,7 @@ mod tests {
             let machine: Machine = serde_json::from_value(recorded["body"].clone()).unwrap();
             match (machine.check(id, &user), expected) {
                 (Ok(uuid), Ok(expected)) => assert_eq!(uuid.as_deref(), Some(expected)),
-                (Err(why), Err(part)) => assert!(why.to_string().contains(part), "{why}"),
+                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
                 other => panic!("{id}: {other:?}"),
             }
         }

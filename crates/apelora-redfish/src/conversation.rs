@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_http::header::{self, HeaderValue};
-use apelora_http::{Answer, ConnectionLimits, Dial, HttpError, Method, Network, Peer};
+use apelora_http::{ConnectionLimits, Dial, HttpError, Method, Network, Peer, Traffic};
 use secrecy::SecretString;
 use tokio::time::Instant;
 
-use crate::connection::{BmcConnection, Traffic};
-use crate::resource::{ReadingId, computer_system};
+use crate::connection::BmcConnection;
+use crate::resource::{ReadingId, parse_system};
 use crate::{
     NotSent, PowerState, RedfishError, Reported, ResetAnswer, SendReport, SystemChoice, SystemPath, Target,
     credentials, discovery, vendor,
@@ -21,7 +21,7 @@ pub(crate) const LIMITS: ConnectionLimits =
     ConnectionLimits { connect: Duration::from_secs(5), head: 64 << 10, body: 1 << 20 };
 
 /// Maximum size of the answer to a reset, in bytes. That answer is empty or contains one error object.
-const RESET_ANSWER: usize = 64 << 10;
+const RESET_ANSWER_LIMIT: usize = 64 << 10;
 
 /// The body of the only command that is ever sent.
 ///
@@ -30,14 +30,14 @@ const FORCE_OFF: &str = r#"{"ResetType":"ForceOff"}"#;
 
 /// A conversation with a BMC about one system.
 ///
-/// All deadlines (`by`) are absolute. They cover the whole call, including a new connection.
+/// All deadlines are absolute. They cover the whole call, including a new connection.
 pub struct Conversation {
-    link: BmcConnection,
+    connection: BmcConnection,
     system: SystemPath,
-    number: u64,
-    readings: u64,
-    /// The latest reading. A power-off requires a reading and consumes it, leaving `None`.
-    fresh: Option<ReadingId>,
+    /// The id of the latest successful reading. Its `count` is 0 before the first one.
+    last_reading: ReadingId,
+    /// Whether `last_reading` still allows a power-off. A power-off or a failed read clears this flag.
+    has_fresh_reading: bool,
     may_have_sent: bool,
     vendor: Option<&'static str>,
 }
@@ -51,32 +51,43 @@ impl Conversation {
     /// # Errors
     /// Returns a [`RedfishError`] if any of those steps fails. This function never sends a command that
     /// changes the power state.
-    pub async fn open(target: &Target, password: &SecretString, by: Instant) -> Result<Self, RedfishError> {
-        Self::open_through(Arc::new(Network), target, password, by).await
+    pub async fn open(
+        target: &Target,
+        password: &SecretString,
+        deadline: Instant,
+    ) -> Result<Self, RedfishError> {
+        Self::open_with(Arc::new(Network), target, password, deadline).await
     }
 
     /// Like [`open`](Self::open), but opens its streams through `dial`. TLS verification still applies.
     ///
     /// # Errors
     /// Fails in the same cases as [`open`](Self::open).
-    pub async fn open_through(
+    pub async fn open_with(
         dial: Arc<dyn Dial>,
         target: &Target,
         password: &SecretString,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Self, RedfishError> {
-        static NUMBER: AtomicU64 = AtomicU64::new(1);
+        static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         let authorization = credentials::basic(&target.user, password)?;
         let (endpoint, trust) = (target.endpoint.clone(), target.trust.clone());
-        let mut link =
+        let mut connection =
             BmcConnection::new(Peer { dial, endpoint, trust, identity: None, limits: LIMITS }, authorization);
-        link.ready(by).await?;
+        connection.http.ready(deadline).await?;
         let system = match &target.system {
             SystemChoice::Path(path) => path.clone(),
-            SystemChoice::Carrying(uuid) => discovery::find(&mut link, *uuid, by).await?,
+            SystemChoice::Carrying(uuid) => discovery::find(&mut connection, *uuid, deadline).await?,
         };
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        Ok(Self { link, system, number, readings: 0, fresh: None, may_have_sent: false, vendor: None })
+        let last_reading = ReadingId { conversation: NEXT_ID.fetch_add(1, Ordering::Relaxed), count: 0 };
+        Ok(Self {
+            connection,
+            system,
+            last_reading,
+            has_fresh_reading: false,
+            may_have_sent: false,
+            vendor: None,
+        })
     }
 
     /// The path of the system.
@@ -88,7 +99,7 @@ impl Conversation {
     /// The BMC's certificate in DER form. It is the same for the whole conversation.
     #[must_use]
     pub fn certificate(&self) -> Option<&[u8]> {
-        self.link.leaf()
+        self.connection.http.certificate()
     }
 
     /// The system's vendor, if the first reading named a known one. It is only informational.
@@ -99,8 +110,8 @@ impl Conversation {
 
     /// Whether a `ForceOff` may have reached the BMC.
     ///
-    /// The flag is set before the first byte can be sent, and stays set if the call is cancelled. It is reset
-    /// only if it is certain that no byte was sent.
+    /// The flag is set before the first byte can be sent, and stays set if the call is cancelled. It returns
+    /// to its previous value only if the call certainly sent no byte.
     #[must_use]
     pub fn may_have_sent(&self) -> bool {
         self.may_have_sent
@@ -109,7 +120,7 @@ impl Conversation {
     /// The traffic so far.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
-        self.link.traffic()
+        self.connection.http.traffic()
     }
 
     /// Reads identity and power state with one request.
@@ -117,17 +128,20 @@ impl Conversation {
     /// # Errors
     /// Fails if the BMC cannot be reached, refuses the request or sends an invalid answer.
     /// [`is_transient`](RedfishError::is_transient) says whether a retry makes sense.
-    pub async fn read(&mut self, by: Instant) -> Result<Reported, RedfishError> {
-        self.fresh = None;
-        let body = self.link.read(self.system.as_str(), by).await?;
-        let system = computer_system(&body, &self.system)?;
-        self.readings += 1;
-        if self.readings == 1 {
-            self.vendor = vendor::of(&body);
+    pub async fn read(&mut self, deadline: Instant) -> Result<Reported, RedfishError> {
+        self.has_fresh_reading = false;
+        let body = self.connection.read(self.system.as_str(), deadline).await?;
+        let system = parse_system(&body, &self.system)?;
+        self.last_reading.count += 1;
+        if self.last_reading.count == 1 {
+            self.vendor = vendor::detect(&body);
         }
-        let reading = ReadingId { conversation: self.number, count: self.readings };
-        self.fresh = Some(reading);
-        Ok(Reported { reading, power_state: self.link.quote(&system.power_state), ..system })
+        self.has_fresh_reading = true;
+        Ok(Reported {
+            reading: self.last_reading,
+            power_state: self.connection.quote(&system.power_state),
+            ..system
+        })
     }
 
     /// Asks the BMC to switch the system off immediately. Sends at most one POST.
@@ -143,48 +157,53 @@ impl Conversation {
         &mut self,
         latest: &Reported,
         may_start: &mut (dyn FnMut() -> bool + Send),
-        by: Instant,
+        deadline: Instant,
     ) -> SendReport {
-        let target = match self.usable(latest) {
+        let target = match self.consume_reading(latest) {
             Ok(target) => target,
-            Err(why) => return SendReport::NotSent(why),
+            Err(error) => return SendReport::NotSent(error),
         };
         // The peer may close an idle connection just as it is reused. Retry only in that case, and only if it
         // is certain that the first attempt sent nothing.
-        let mut kept = true;
+        let mut may_retry = true;
         loop {
-            match self.link.ready(by).await {
-                Ok(was_kept) => kept &= was_kept,
-                Err(why) => return SendReport::NotSent(NotSent::Http(why)),
+            match self.connection.http.ready(deadline).await {
+                Ok(reused) => may_retry &= reused,
+                Err(error) => return SendReport::NotSent(NotSent::Http(error)),
             }
             if !may_start() {
                 return SendReport::NotSent(NotSent::Withdrawn);
             }
             let request = self
-                .link
+                .connection
                 .request(Method::Post, &target)
                 .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
                 .body(FORCE_OFF)
-                .answer_at_most(RESET_ANSWER);
-            let before = self.may_have_sent;
+                .answer_at_most(RESET_ANSWER_LIMIT);
+            let sent_before = self.may_have_sent;
             self.may_have_sent = true;
-            match self.link.send(request, by).await {
-                Ok(answer) => return SendReport::MaybeSent(self.classify(&answer)),
-                Err(why) if why.may_have_been_sent() => return SendReport::MaybeSent(without_body(why)),
-                Err(why) => {
-                    self.may_have_sent = before;
-                    if !kept {
-                        return SendReport::NotSent(NotSent::Http(why));
+            match self.connection.http.send_now(request, deadline).await {
+                Ok(answer) => {
+                    let message = self.connection.message(&answer.body);
+                    return SendReport::MaybeSent(classify_status(answer.status, message));
+                }
+                Err(error) if error.may_have_been_sent() => {
+                    return SendReport::MaybeSent(classify_incomplete(error));
+                }
+                Err(error) => {
+                    self.may_have_sent = sent_before;
+                    if !may_retry {
+                        return SendReport::NotSent(NotSent::Http(error));
                     }
-                    kept = false;
+                    may_retry = false;
                 }
             }
         }
     }
 
     /// Consumes the reading, and returns the URI of the reset action if a power-off is allowed.
-    fn usable(&mut self, latest: &Reported) -> Result<String, NotSent> {
-        if self.fresh.take() != Some(latest.reading) {
+    fn consume_reading(&mut self, latest: &Reported) -> Result<String, NotSent> {
+        if !std::mem::take(&mut self.has_fresh_reading) || latest.reading != self.last_reading {
             return Err(NotSent::NotFresh);
         }
         if latest.power == PowerState::Unknown {
@@ -193,13 +212,9 @@ impl Conversation {
         latest.reset.clone().map_err(NotSent::NoReset)
     }
 
-    fn classify(&self, answer: &Answer) -> ResetAnswer {
-        of_status(answer.status, self.link.message(&answer.body))
-    }
-
-    /// Ends the conversation and closes the connection cleanly before the deadline `by`.
-    pub async fn close(self, by: Instant) {
-        self.link.close(by).await;
+    /// Ends the conversation and closes the connection cleanly before `deadline`.
+    pub async fn close(self, deadline: Instant) {
+        self.connection.http.close(deadline).await;
     }
 }
 
@@ -211,14 +226,14 @@ impl std::fmt::Debug for Conversation {
 }
 
 /// Classifies an answer whose body could not be read. Its status may still have arrived.
-fn without_body(why: HttpError) -> ResetAnswer {
-    match why.status() {
-        Some(status) => of_status(status, None),
-        None => ResetAnswer::None(why),
+fn classify_incomplete(error: HttpError) -> ResetAnswer {
+    match error.status() {
+        Some(status) => classify_status(status, None),
+        None => ResetAnswer::None(error),
     }
 }
 
-fn of_status(status: u16, message: Option<String>) -> ResetAnswer {
+fn classify_status(status: u16, message: Option<String>) -> ResetAnswer {
     match status {
         200..=299 => ResetAnswer::Accepted { status },
         300..=399 => ResetAnswer::Redirected { status },

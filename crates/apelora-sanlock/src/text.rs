@@ -10,9 +10,9 @@ pub(crate) struct Pairs<'a>(Vec<(&'a [u8], &'a [u8])>);
 impl<'a> Pairs<'a> {
     /// Parses pairs separated by spaces.
     ///
-    /// If `last` names a key, that key's value is free text and extends to the end of the record.
-    pub(crate) fn parse(text: &'a [u8], last: Option<&'static str>) -> Result<Self, DecodeError> {
-        let (text, tail) = match last {
+    /// If `free_text_key` names a key, that key's value is free text and extends to the end of the record.
+    pub(crate) fn parse(text: &'a [u8], free_text_key: Option<&'static str>) -> Result<Self, DecodeError> {
+        let (text, tail) = match free_text_key {
             None => (text, None),
             Some(key) => {
                 let marker = format!(" {key}=");
@@ -50,8 +50,7 @@ impl<'a> Pairs<'a> {
     /// seem fresh.
     pub(crate) fn io_timeout(&self) -> Result<u64, DecodeError> {
         const KEY: &str = "io_timeout";
-        self.unsigned(KEY)
-            .and_then(|n| if n <= u64::from(u16::MAX) { Ok(n) } else { Err(DecodeError::Value(KEY)) })
+        u16::try_from(self.unsigned(KEY)?).map(u64::from).map_err(|_| DecodeError::Value(KEY))
     }
 
     /// Parses a number that may be negative.
@@ -74,8 +73,9 @@ fn number(digits: &[u8]) -> Option<u64> {
     digits.bytes().all(|b| b.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-/// Converts a name to a string. Invalid bytes are escaped, so that distinct names stay distinct.
-pub(crate) fn readable(name: &[u8]) -> String {
+/// Converts a name to a string. Invalid bytes, control characters and backslashes are escaped, so that
+/// distinct names stay distinct.
+pub(crate) fn escape_name(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
         Ok(text) if !text.contains(|c: char| c.is_control() || c == '\\') => text.to_owned(),
         _ => name.escape_ascii().to_string(),
@@ -118,9 +118,9 @@ mod tests {
 
     #[test]
     fn names_that_are_no_text_stay_apart() {
-        assert_eq!(readable("member-01 ü".as_bytes()), "member-01 ü");
-        assert_eq!(readable(b"a\xff"), "a\\xff");
-        assert_eq!(readable(br"a\xff"), r"a\\xff");
-        assert_eq!(readable(b"a\nb"), "a\\nb");
+        assert_eq!(escape_name("member-01 ü".as_bytes()), "member-01 ü");
+        assert_eq!(escape_name(b"a\xff"), "a\\xff");
+        assert_eq!(escape_name(br"a\xff"), r"a\\xff");
+        assert_eq!(escape_name(b"a\nb"), "a\\nb");
     }
 }
