@@ -5,7 +5,6 @@ use apelora_http::Method;
 use apelora_http::header::{HeaderMap, HeaderName};
 
 use crate::client::{Call, Query, decode};
-use crate::cluster::lacks;
 use crate::{Client, ClientError};
 
 const LINK: HeaderName = HeaderName::from_static("link");
@@ -100,9 +99,8 @@ impl Client {
         limit: Option<u32>,
         form: Option<&str>,
     ) -> Result<apelora_http::Answer, ClientError> {
-        let mut query = Query::default();
         let limit = limit.unwrap_or(PAGE_MAX).min(PAGE_MAX).to_string();
-        for (name, value) in [
+        let query = Query::new([
             ("member", filter.member.as_deref()),
             ("node", filter.node.as_deref()),
             ("action", filter.action.as_deref()),
@@ -114,13 +112,9 @@ impl Client {
             ("marker", from.0.as_deref()),
             ("limit", Some(limit.as_str())),
             ("format", form),
-        ] {
-            if let Some(value) = value {
-                query.push(name, value);
-            }
-        }
+        ]);
         let call = Call::new(Method::Get, format!("{PATH}{}", query.text()));
-        self.call(&call).await.map_err(|why| lacks(why, "an audit trail to be read"))
+        self.call(&call).await.map_err(|why| why.unsupported_if_404("an audit trail to be read"))
     }
 }
 

@@ -84,8 +84,6 @@ pub struct Client {
     config: Config,
     /// The configured address.
     configured: Option<BaseUrl>,
-    /// Keystone's address, if used.
-    keystone: Option<BaseUrl>,
     session: Mutex<Option<Arc<ResolvedServer>>>,
     /// The minor number of the API version in requests.
     version: AtomicU16,
@@ -142,7 +140,18 @@ impl Call {
 pub(crate) struct Query(String);
 
 impl Query {
-    pub(crate) fn push(&mut self, name: &str, value: &str) {
+    /// Creates a query from the parameters that have a value.
+    pub(crate) fn new<const N: usize>(parameters: [(&str, Option<&str>); N]) -> Self {
+        let mut query = Self::default();
+        for (name, value) in parameters {
+            if let Some(value) = value {
+                query.push(name, value);
+            }
+        }
+        query
+    }
+
+    fn push(&mut self, name: &str, value: &str) {
         self.0.push(if self.0.is_empty() { '?' } else { '&' });
         self.0.push_str(name);
         self.0.push('=');
@@ -173,19 +182,18 @@ impl Client {
     /// # Errors
     /// Fails if an address is invalid.
     pub fn new(config: Config) -> Result<Self, ClientError> {
-        let keystone = match &config.auth {
-            Auth::Keystone(login) => Some(keystone::address(login, config.plain_http)?),
-            _ => None,
-        };
-        let configured = match (config.endpoint.as_deref(), &keystone) {
+        if let Auth::Keystone(login) = &config.auth {
+            // Report an invalid address now, not at the first request.
+            keystone::address(login, config.plain_http)?;
+        }
+        let configured = match (config.endpoint.as_deref(), &config.auth) {
             (Some(url), _) => Some(api_address("endpoint", url, config.plain_http)?),
-            (None, None) => Some(api_address("endpoint", DEFAULT_ENDPOINT, false)?),
-            (None, Some(_)) => None,
+            (None, Auth::Keystone(_)) => None,
+            (None, _) => Some(api_address("endpoint", DEFAULT_ENDPOINT, false)?),
         };
         Ok(Self {
             config,
             configured,
-            keystone,
             session: Mutex::new(None),
             version: AtomicU16::new(Version::MAX.minor()),
             beside_ironic: OnceCell::new(),
@@ -197,10 +205,9 @@ impl Client {
     /// The client builds each page's URL from `query` instead of following the server's `next` link.
     pub(crate) async fn pages<P: Page>(
         &self,
-        mut call: Call,
+        path: &str,
         query: &Query,
     ) -> Result<Vec<P::Item>, ClientError> {
-        let path = std::mem::take(&mut call.path);
         let mut items: Vec<P::Item> = Vec::new();
         loop {
             let mut query = query.clone();
@@ -210,8 +217,7 @@ impl Client {
                     P::marker(last).ok_or_else(|| ClientError::Answer("an item without uuid".to_owned()))?;
                 query.push("marker", marker);
             }
-            call.path = format!("{path}{}", query.0);
-            let (more, follow) = decode::<P>(&self.call(&call).await?)?.into_parts();
+            let (more, follow) = self.get_json::<P>(format!("{path}{}", query.text())).await?.into_parts();
             // Stops if the server ignores the marker. Otherwise the loop would never end.
             if let (Some(before), Some(now)) = (items.last(), more.last())
                 && P::marker(before) == P::marker(now)
@@ -224,6 +230,16 @@ impl Client {
                 return Ok(items);
             }
         }
+    }
+
+    /// Sends a GET request and parses the JSON answer.
+    pub(crate) async fn get_json<T: DeserializeOwned>(&self, path: String) -> Result<T, ClientError> {
+        self.call_json(&Call::new(Method::Get, path)).await
+    }
+
+    /// Like [`call`](Self::call), but parses the answer as JSON.
+    pub(crate) async fn call_json<T: DeserializeOwned>(&self, call: &Call) -> Result<T, ClientError> {
+        decode(&self.call(call).await?)
     }
 
     /// Sends a request and retries it where appropriate. Any status except 2xx is an error.
@@ -250,7 +266,7 @@ impl Client {
                 200..=299 => return Ok(answer),
                 406 if self.lower(&answer, version)? => continue,
                 // The token has expired or was revoked.
-                401 if self.keystone.is_some() && !renewed => {
+                401 if matches!(self.config.auth, Auth::Keystone(_)) && !renewed => {
                     renewed = true;
                     *self.session.lock().await = None;
                     continue;
@@ -324,21 +340,18 @@ impl Client {
         if let Some(session) = &*session {
             return Ok(Arc::clone(session));
         }
-        let (address, credential) = match &self.config.auth {
-            Auth::None => (self.configured(), None),
-            Auth::HttpBasic { user, password } => (self.configured(), Some(basic_header(user, password)?)),
-            Auth::Token(token) => (self.configured(), Some(token_header(token.expose_secret().as_bytes())?)),
+        let mut address = self.configured.clone();
+        let credential = match &self.config.auth {
+            Auth::None => None,
+            Auth::HttpBasic { user, password } => Some(basic_header(user, password)?),
+            Auth::Token(token) => Some(token_header(token.expose_secret().as_bytes())?),
             Auth::Keystone(login) => {
                 let logged_in = self.log_in(login).await?;
-                let address = match &self.configured {
-                    Some(configured) => Some(configured.clone()),
-                    None => Some(api_address(
-                        "the address of `baremetal` in Keystone's catalogue",
-                        logged_in.endpoint(login)?,
-                        self.config.plain_http,
-                    )?),
-                };
-                (address, Some(logged_in.credential))
+                if address.is_none() {
+                    let source = "the address of `baremetal` in Keystone's catalogue";
+                    address = Some(api_address(source, logged_in.endpoint(login)?, self.config.plain_http)?);
+                }
+                Some(logged_in.credential)
             }
         };
         let address =
@@ -360,15 +373,8 @@ impl Client {
         ConnectionPool::new(peer, 1)
     }
 
-    fn configured(&self) -> Option<BaseUrl> {
-        self.configured.clone()
-    }
-
     async fn log_in(&self, login: &LogIn) -> Result<keystone::LoggedIn, ClientError> {
-        let at = match &self.keystone {
-            Some(at) => at.clone(),
-            None => keystone::address(login, self.config.plain_http)?,
-        };
+        let at = keystone::address(login, self.config.plain_http)?;
         let request = keystone::request(&at, login)?.header(USER_AGENT, AGENT).repeatable();
         let by = Instant::now() + self.config.timeout;
         let answer = self.connection(&at).send(request, by).await;

@@ -7,10 +7,11 @@ use apelora_api::{
     Trusted,
 };
 use apelora_http::Method;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{Call, decode, segment};
-use crate::{Client, ClientError, Refusal};
+use crate::client::{Call, segment};
+use crate::{Client, ClientError};
 
 const MEMBERS: &str = "/apelora/v1/members";
 
@@ -21,7 +22,9 @@ impl Client {
     /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
     /// server has no such list.
     pub async fn members(&self) -> Result<Members, ClientError> {
-        self.get_json(MEMBERS.to_owned()).await.map_err(|why| lacks(why, "a list of the cluster's members"))
+        self.get_json(MEMBERS.to_owned())
+            .await
+            .map_err(|why| why.unsupported_if_404("a list of the cluster's members"))
     }
 
     /// Reads a member with all details.
@@ -51,14 +54,12 @@ impl Client {
     ) -> Result<ConfirmedOff, ClientError> {
         let (member_name, reason) = (member.to_owned(), reason.to_owned());
         let body = ConfirmOff { member: member_name, incarnation, reason, although_it_reads_on };
-        let path = format!("{}/confirm-off", member_path(member)?);
-        self.send_json(Call::new(Method::Post, path).json(&body)?).await
+        self.post_action(member, "confirm-off", &body).await
     }
 
     /// Declares that a member is hung rather than still booting, so that it may be switched off.
     pub async fn end_boot(&self, member: &str, reason: &str) -> Result<BootEnded, ClientError> {
-        let path = format!("{}/end-boot", member_path(member)?);
-        self.send_json(Call::new(Method::Post, path).json(&EndBoot { reason: reason.to_owned() })?).await
+        self.post_action(member, "end-boot", &EndBoot { reason: reason.to_owned() }).await
     }
 
     /// Marks a member's distrusted BMC as trusted again.
@@ -67,8 +68,7 @@ impl Client {
     /// Returns a [`ClientError`] if the request fails. The status is 409 while the BMC's power reading still
     /// contradicts the member's status in the cluster.
     pub async fn trust(&self, member: &str, reason: &str) -> Result<Trusted, ClientError> {
-        let path = format!("{}/trust", member_path(member)?);
-        self.send_json(Call::new(Method::Post, path).json(&TrustAgain { reason: reason.to_owned() })?).await
+        self.post_action(member, "trust", &TrustAgain { reason: reason.to_owned() }).await
     }
 
     /// Reads the API server's current settings.
@@ -78,26 +78,20 @@ impl Client {
     /// server does not expose its settings.
     pub async fn settings(&self) -> Result<Settings, ClientError> {
         let path = "/apelora/v1/settings".to_owned();
-        self.get_json(path).await.map_err(|why| lacks(why, "an account of its settings"))
+        self.get_json(path).await.map_err(|why| why.unsupported_if_404("an account of its settings"))
     }
 
-    async fn get_json<T: DeserializeOwned>(&self, path: String) -> Result<T, ClientError> {
-        self.send_json(Call::new(Method::Get, path)).await
-    }
-
-    async fn send_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, ClientError> {
-        decode(&self.call(&call).await?)
+    async fn post_action<T: DeserializeOwned>(
+        &self,
+        member: &str,
+        action: &str,
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        let path = format!("{}/{action}", member_path(member)?);
+        self.call_json(&Call::new(Method::Post, path).json(body)?).await
     }
 }
 
 fn member_path(name: &str) -> Result<String, ClientError> {
     Ok(format!("{MEMBERS}/{}", segment("the member", name)?))
-}
-
-/// Converts a 404 to [`ClientError::Unsupported`].
-pub(crate) fn lacks(why: ClientError, what: &'static str) -> ClientError {
-    match why {
-        ClientError::Refused(Refusal { status: 404, .. }) => ClientError::Unsupported { what },
-        other => other,
-    }
 }

@@ -1,22 +1,54 @@
-//! Maintenance entries of a node, and the maintenance flag.
+//! Maintenance entries and the maintenance flag.
 //!
 //! Source: docs/maintenance.md, *Entries*.
 
-use apelora_api::{MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry};
+use apelora_api::{
+    MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, PlacedMaintenanceEntries,
+    PlacedMaintenanceEntry,
+};
 use apelora_http::Method;
 use serde_json::json;
 
-use crate::client::{Call, Query, decode, node_path, segment};
+use crate::client::{Call, Page, Query, node_path, segment};
 use crate::{Client, ClientError};
 
 /// The feature name used in the error message when the server is too old for typed entries.
 const ENTRIES: &str = "a list of typed maintenance entries";
 
+impl Page for PlacedMaintenanceEntries {
+    type Item = PlacedMaintenanceEntry;
+
+    fn into_parts(self) -> (Vec<PlacedMaintenanceEntry>, bool) {
+        (self.maintenance, self.next.is_some())
+    }
+
+    fn marker(item: &PlacedMaintenanceEntry) -> Option<&str> {
+        Some(&item.entry.uuid)
+    }
+}
+
 impl Client {
     /// Reads the active maintenance entries of a node, oldest first. `node` is the node's name or uuid.
     pub async fn entries(&self, node: &str) -> Result<Vec<MaintenanceEntry>, ClientError> {
         let call = Call::new(Method::Get, path(node)?).needs_entries(ENTRIES);
-        Ok(decode::<MaintenanceEntries>(&self.call(&call).await?)?.maintenance)
+        Ok(self.call_json::<MaintenanceEntries>(&call).await?.maintenance)
+    }
+
+    /// Reads the active entries of all nodes that the caller may see.
+    ///
+    /// If `stale_only` is set, returns only the maintenance entries whose project no longer owns or leases
+    /// the node.
+    ///
+    /// # Errors
+    /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
+    /// server has no such list.
+    pub async fn entries_of_all_nodes(
+        &self,
+        stale_only: bool,
+    ) -> Result<Vec<PlacedMaintenanceEntry>, ClientError> {
+        let query = Query::new([("stale", stale_only.then_some("true"))]);
+        let entries = self.pages::<PlacedMaintenanceEntries>("/apelora/v1/maintenance", &query).await;
+        entries.map_err(|why| why.unsupported_if_404("a list of the entries of all nodes"))
     }
 
     /// Creates the maintenance entry `new` on `node`.
@@ -33,7 +65,7 @@ impl Client {
         new: &NewMaintenanceEntry,
     ) -> Result<MaintenanceEntry, ClientError> {
         let call = Call::new(Method::Post, path(node)?).json(new)?.needs_entries("a typed maintenance entry");
-        decode(&self.call(&call).await?)
+        self.call_json(&call).await
     }
 
     /// Releases a maintenance entry by its uuid.
@@ -44,10 +76,7 @@ impl Client {
     /// Returns a [`ClientError`] if the request fails. The status is 403 if the caller may not release the
     /// entry, or if a required note is missing.
     pub async fn remove_entry(&self, node: &str, entry: &str, note: Option<&str>) -> Result<(), ClientError> {
-        let mut query = Query::default();
-        if let Some(note) = note {
-            query.push("note", note);
-        }
+        let query = Query::new([("note", note)]);
         let path = format!("{}/{}{}", path(node)?, segment("the entry", entry)?, query.text());
         let call = Call::new(Method::Delete, path).needs_entries("the release of one maintenance entry");
         self.call(&call).await.map(drop)

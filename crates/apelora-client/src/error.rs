@@ -92,6 +92,16 @@ pub enum ClientError {
     Setting(String),
 }
 
+impl ClientError {
+    /// Converts a 404 to [`Self::Unsupported`]. Other errors are returned unchanged.
+    pub(crate) fn unsupported_if_404(self, what: &'static str) -> Self {
+        match self {
+            Self::Refused(Refusal { status: 404, .. }) => Self::Unsupported { what },
+            other => other,
+        }
+    }
+}
+
 /// The server's refusal of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {

@@ -1,9 +1,8 @@
 //! The history of a node. Source: tests/data/ironic/README.md section 5.
 
-use apelora_http::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Call, Page, Query, node_path};
+use crate::client::{Page, Query, node_path};
 use crate::{Client, ClientError};
 
 /// A record of a node's history.
@@ -50,9 +49,7 @@ impl Page for HistoryPage {
 impl Client {
     /// Reads the whole history of a node, oldest record first.
     pub async fn history(&self, node: &str) -> Result<Vec<HistoryRecord>, ClientError> {
-        let mut query = Query::default();
-        query.push("detail", "True");
-        self.pages::<HistoryPage>(Call::new(Method::Get, format!("{}/history", node_path(node)?)), &query)
-            .await
+        let query = Query::new([("detail", Some("True"))]);
+        self.pages::<HistoryPage>(&format!("{}/history", node_path(node)?), &query).await
     }
 }

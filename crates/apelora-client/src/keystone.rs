@@ -57,6 +57,7 @@ pub(crate) fn request(at: &BaseUrl, login: &LogIn) -> Result<Request, ClientErro
 pub(crate) fn read(answer: &Answer, at: &BaseUrl) -> Result<LoggedIn, ClientError> {
     let id = request_id(&answer.headers).map(|id| format!(" (request {id})")).unwrap_or_default();
     let status = answer.status;
+    let not_keystone = format!("{at} does not answer like Keystone; check OS_AUTH_URL");
     let refused = |why: &str| Err(ClientError::LogIn(format!("{why} (HTTP {status}){id}")));
     match status {
         201 => {}
@@ -73,13 +74,12 @@ pub(crate) fn read(answer: &Answer, at: &BaseUrl) -> Result<LoggedIn, ClientErro
         }
         400 | 403 => return refused("Keystone rejects the login request; check the OS_ variables"),
         500..=599 => return refused("Keystone is not available; try again later"),
-        _ => return refused(&format!("{at} does not answer like Keystone; check OS_AUTH_URL")),
+        _ => return refused(&not_keystone),
     }
-    let not_keystone =
-        || ClientError::LogIn(format!("{at} does not answer like Keystone; check OS_AUTH_URL"));
-    let token = answer.headers.get(X_SUBJECT_TOKEN).ok_or_else(not_keystone)?;
-    let credential = token_header(token.as_bytes()).map_err(|_| not_keystone())?;
-    let body: LogInAnswer = serde_json::from_slice(&answer.body).map_err(|_| not_keystone())?;
+    let invalid = || ClientError::LogIn(not_keystone.clone());
+    let token = answer.headers.get(X_SUBJECT_TOKEN).ok_or_else(invalid)?;
+    let credential = token_header(token.as_bytes()).map_err(|_| invalid())?;
+    let body: LogInAnswer = serde_json::from_slice(&answer.body).map_err(|_| invalid())?;
     Ok(LoggedIn { credential, catalogue: body.token.catalog })
 }
 

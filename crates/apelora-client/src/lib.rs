@@ -16,7 +16,6 @@
 //! * **Secrets** are never printed. Their memory is overwritten when they are dropped.
 
 mod address;
-mod all_entries;
 mod audit;
 mod auth;
 mod client;

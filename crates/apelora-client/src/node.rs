@@ -4,7 +4,7 @@ use apelora_http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::client::{Call, Page, Query, decode, node_path};
+use crate::client::{Call, Page, Query, node_path};
 use crate::{Client, ClientError};
 
 /// A node as returned by the server.
@@ -88,42 +88,36 @@ impl Page for NodesPage {
 impl Client {
     /// Reads the nodes that the caller may see.
     pub async fn nodes(&self, wanted: &NodeQuery) -> Result<Vec<Node>, ClientError> {
-        let mut query = Query::default();
-        if wanted.fields.is_empty() {
-            query.push("detail", "True");
-        } else {
-            let mut fields = wanted.fields.clone();
-            // The uuid is the marker for the next page.
-            if !fields.iter().any(|name| name == "uuid") {
-                fields.insert(0, "uuid".to_owned());
-            }
-            query.push("fields", &fields.join(","));
+        let mut fields = wanted.fields.clone();
+        let all_fields = fields.is_empty();
+        // The uuid is the marker for the next page.
+        if !fields.iter().any(|name| name == "uuid") {
+            fields.insert(0, "uuid".to_owned());
         }
-        if let Some(flag) = wanted.maintenance {
-            query.push("maintenance", if flag { "True" } else { "False" });
-        }
-        for (name, value) in [("owner", &wanted.owner), ("lessee", &wanted.lessee), ("fault", &wanted.fault)]
-        {
-            if let Some(value) = value {
-                query.push(name, value);
-            }
-        }
-        self.pages::<NodesPage>(Call::new(Method::Get, "/v1/nodes".to_owned()), &query).await
+        let fields = fields.join(",");
+        let query = Query::new([
+            if all_fields { ("detail", Some("True")) } else { ("fields", Some(fields.as_str())) },
+            ("maintenance", wanted.maintenance.map(|flag| if flag { "True" } else { "False" })),
+            ("owner", wanted.owner.as_deref()),
+            ("lessee", wanted.lessee.as_deref()),
+            ("fault", wanted.fault.as_deref()),
+        ]);
+        self.pages::<NodesPage>("/v1/nodes", &query).await
     }
 
     /// Reads a node by its name or uuid.
     pub async fn node(&self, node: &str) -> Result<Node, ClientError> {
-        decode(&self.call(&Call::new(Method::Get, node_path(node)?)).await?)
+        self.get_json(node_path(node)?).await
     }
 
     /// Creates a node from `fields`, which must include `driver`.
     pub async fn create_node(&self, fields: &Map<String, Value>) -> Result<Node, ClientError> {
-        decode(&self.call(&Call::new(Method::Post, "/v1/nodes".to_owned()).json(fields)?).await?)
+        self.call_json(&Call::new(Method::Post, "/v1/nodes".to_owned()).json(fields)?).await
     }
 
     /// Applies `patch` to a node atomically.
     pub async fn update_node(&self, node: &str, patch: &[PatchOp]) -> Result<Node, ClientError> {
-        decode(&self.call(&Call::new(Method::Patch, node_path(node)?).json(&patch)?).await?)
+        self.call_json(&Call::new(Method::Patch, node_path(node)?).json(&patch)?).await
     }
 
     /// Deletes a node with its maintenance entries and history.

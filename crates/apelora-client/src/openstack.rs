@@ -49,10 +49,9 @@ pub fn from_variables(get: &dyn Fn(&str) -> Option<String>) -> Result<Variables,
             }
         },
     };
-    let needed = |name: &str| {
-        get(name)
-            .ok_or_else(|| ClientError::Setting(format!("{name}: not set, and OS_AUTH_TYPE {kind} needs it")))
-    };
+    let missing =
+        |name: &str| ClientError::Setting(format!("{name}: not set, and OS_AUTH_TYPE {kind} needs it"));
+    let needed = |name: &str| get(name).ok_or_else(|| missing(name));
     let secret = |name: &str| needed(name).map(SecretString::from);
     let auth = match kind {
         "none" => Auth::None,
@@ -61,9 +60,8 @@ pub fn from_variables(get: &dyn Fn(&str) -> Option<String>) -> Result<Variables,
         "token" | "v3token" => log_in(&get, needed("OS_AUTH_URL")?, Credentials::Token(secret("OS_TOKEN")?))?,
         "password" | "v3password" => {
             let url = needed("OS_AUTH_URL")?;
-            let user = named(&get, "OS_USERNAME", "OS_USER_ID", "OS_USER_DOMAIN").ok_or_else(|| {
-                ClientError::Setting(format!("OS_USERNAME: not set, and OS_AUTH_TYPE {kind} needs it"))
-            })?;
+            let user = named(&get, "OS_USERNAME", "OS_USER_ID", "OS_USER_DOMAIN")
+                .ok_or_else(|| missing("OS_USERNAME"))?;
             log_in(&get, url, Credentials::Password { user, password: secret("OS_PASSWORD")? })?
         }
         "v3applicationcredential" => {
