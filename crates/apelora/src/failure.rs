@@ -1,11 +1,15 @@
 //! Errors of commands, and their exit codes.
 
 use std::error::Error;
+use std::fmt::Display;
 use std::process::ExitCode;
 
+use apelora_client::ClientError;
+use apelora_server::StartError;
 use apelora_store::{ConnectError, StoreError};
 
 use crate::config::UsageError;
+use crate::printable::printable;
 
 /// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
@@ -28,17 +32,17 @@ pub(crate) enum Failure {
 impl Failure {
     /// Creates a failure from an error and its causes.
     pub(crate) fn because(error: &(dyn Error + 'static)) -> Self {
-        let mut text = error.to_string();
-        let mut cause = error.source();
-        while let Some(error) = cause {
-            let next = error.to_string();
-            if !text.ends_with(&next) {
-                text.push_str(": ");
-                text.push_str(&next);
-            }
-            cause = error.source();
-        }
-        Self::Failed(text)
+        Self::Failed(error_chain(error))
+    }
+
+    /// Creates a failure whose message may contain untrusted text, which is escaped.
+    pub(crate) fn escaped(message: impl Display) -> Self {
+        Self::Failed(printable(&message.to_string()).into_owned())
+    }
+
+    /// Creates the failure for an invalid option or setting.
+    pub(crate) fn usage(message: impl Display) -> Self {
+        Self::Usage(UsageError::new(message))
     }
 
     /// Returns the exit code.
@@ -46,6 +50,37 @@ impl Failure {
         match self {
             Self::Usage(_) => ExitCode::from(2),
             Self::Failed(_) | Self::Shown | Self::OutputClosed => ExitCode::FAILURE,
+        }
+    }
+}
+
+/// Joins the messages of an error and its causes. Skips a cause that the previous message already ends with.
+fn error_chain(error: &(dyn Error + 'static)) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        let cause = cause.to_string();
+        if !text.ends_with(&cause) {
+            text.push_str(&format!(": {cause}"));
+        }
+    }
+    text
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Setting(_) | ClientError::Input(_) => Self::usage(error),
+            // Text from the server is untrusted.
+            _ => Self::escaped(error_chain(&error)),
+        }
+    }
+}
+
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Listen { .. } => Self::Failed(error.to_string()),
+            _ => Self::usage(error),
         }
     }
 }

@@ -15,6 +15,7 @@ mod generated_docs;
 mod logging;
 mod output;
 mod printable;
+mod prompt;
 mod repair;
 mod signals;
 mod system;

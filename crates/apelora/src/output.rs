@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -65,4 +66,12 @@ pub(crate) fn print_error(failure: &Failure) {
     if !matches!(failure, Failure::OutputClosed | Failure::Shown) {
         say(&format!("apelora: {failure}"));
     }
+}
+
+/// Creates a progress bar on standard error, or returns `None` if that is not a terminal.
+pub(crate) fn progress_bar(length: Option<u64>, template: &str) -> Option<ProgressBar> {
+    io::stderr().is_terminal().then(|| {
+        let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+        ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr()).with_style(style)
+    })
 }

@@ -1,9 +1,18 @@
 //! Notifies systemd when a process is ready and when it stops, for units with `Type=notify`.
 
-pub(crate) use sd_notify::NotifyState;
+use sd_notify::NotifyState;
+
+/// Reports that the process is ready. The returned future waits for `stop`, then reports the shutdown.
+pub(crate) fn ready_until(stop: impl Future<Output = ()>) -> impl Future<Output = ()> {
+    notify(NotifyState::Ready);
+    async {
+        stop.await;
+        notify(NotifyState::Stopping);
+    }
+}
 
 /// Sends a status notification to systemd. Does nothing if the process does not run under systemd.
-pub(crate) fn notify(state: NotifyState<'_>) {
+fn notify(state: NotifyState<'_>) {
     // An error is only logged, because the process can work without systemd.
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "could not notify systemd");

@@ -20,30 +20,46 @@ pub(crate) enum Fit {
     Wrap,
 }
 
-/// A table with headings. All cells are escaped, so they may contain untrusted text.
+/// A table with one row per item. All cells are escaped, so they may contain untrusted text.
 #[derive(Debug, Clone)]
-pub(crate) struct Table {
-    table: comfy_table::Table,
+pub(crate) struct Table<'a, T> {
+    header: Row,
     fits: Vec<Fit>,
+    rows: Vec<(&'a T, Vec<String>)>,
 }
 
-impl Table {
-    pub(crate) fn new(headings: &[(&str, Fit)]) -> Self {
-        let mut header = Row::from(headings.iter().map(|(heading, _)| *heading));
-        header.max_height(1);
-        let mut table = comfy_table::Table::new();
-        table.set_header(header);
-        Self { table, fits: headings.iter().map(|(_, fit)| *fit).collect() }
+impl<'a, T> Table<'a, T> {
+    pub(crate) fn new(items: &'a [T]) -> Self {
+        let rows = items.iter().map(|item| (item, Vec::new())).collect();
+        Self { header: Row::new(), fits: Vec::new(), rows }
     }
 
-    /// Adds a row with one cell per heading. An empty cell is shown as a dash.
-    pub(crate) fn row<'a>(&mut self, cells: impl IntoIterator<Item = Option<&'a str>>) {
-        self.table.add_row(cells.into_iter().map(|text| cell(text.unwrap_or_default())));
+    /// Adds a column. `value` returns the cell of an item. An empty cell is shown as a dash.
+    pub(crate) fn column<V: ToString>(mut self, heading: &str, fit: Fit, value: impl Fn(&'a T) -> V) -> Self {
+        self.header.add_cell(heading.into());
+        self.fits.push(fit);
+        for (item, cells) in &mut self.rows {
+            cells.push(cell(&value(item).to_string()));
+        }
+        self
+    }
+
+    /// Like [`column`](Self::column), for values that may be missing.
+    pub(crate) fn optional<V: ToString>(
+        self,
+        heading: &str,
+        fit: Fit,
+        value: impl Fn(&'a T) -> Option<V>,
+    ) -> Self {
+        self.column(heading, fit, |item| value(item).as_ref().map(V::to_string).unwrap_or_default())
     }
 
     /// Formats the table. `columns` is the width of the terminal, if there is one.
-    pub(crate) fn text(self, columns: Option<usize>) -> String {
-        format(self.table, &self.fits, GAP, columns)
+    pub(crate) fn render(mut self, columns: Option<usize>) -> String {
+        self.header.max_height(1);
+        let mut table = comfy_table::Table::new();
+        table.set_header(self.header).add_rows(self.rows.into_iter().map(|(_, cells)| cells));
+        format(table, &self.fits, GAP, columns)
     }
 }
 
@@ -99,35 +115,38 @@ fn format(mut table: comfy_table::Table, fits: &[Fit], gap: u16, columns: Option
 mod tests {
     use super::*;
 
-    fn table() -> Table {
-        let mut table = Table::new(&[("UUID", Fit::Whole), ("Type", Fit::Whole), ("Reason", Fit::Cut)]);
-        table.row([Some("8d8d9a25"), Some("legacy"), None]);
-        table.row([Some("3c1a7b90"), Some("日本"), Some("Row C power work, change window CHG-2211")]);
-        table
+    fn table() -> Table<'static, (&'static str, &'static str, Option<&'static str>)> {
+        let rows = &[
+            ("8d8d9a25", "legacy", None),
+            ("3c1a7b90", "日本", Some("Row C power work, change window CHG-2211")),
+        ];
+        Table::new(rows)
+            .column("UUID", Fit::Whole, |row| row.0)
+            .column("Type", Fit::Whole, |row| row.1)
+            .optional("Reason", Fit::Cut, |row| row.2)
     }
 
     #[test]
     fn columns_are_aligned_and_empty_cells_are_dashes() {
         assert_eq!(
-            table().text(None),
+            table().render(None),
             "UUID      Type    Reason\n8d8d9a25  legacy  -\n3c1a7b90  日本    Row C power work, change window CHG-2211"
         );
     }
 
     #[test]
     fn a_narrow_terminal_cuts_what_may_be_cut() {
-        let text = table().text(Some(30));
+        let text = table().render(Some(30));
         assert_eq!(text.lines().last(), Some("3c1a7b90  日本    Row C power…"), "{text}");
-        let least = table().text(Some(1));
+        let least = table().render(Some(1));
         assert_eq!(least.lines().last(), Some("3c1a7b90  日本    Row C…"), "{least}");
-        assert_eq!(table().text(Some(200)), table().text(None));
+        assert_eq!(table().render(Some(200)), table().render(None));
     }
 
     #[test]
     fn a_cell_is_one_line_that_steers_nothing() {
-        let mut table = Table::new(&[("Reason", Fit::Cut)]);
-        table.row([Some("a\n\u{1b}[2Jb")]);
-        assert_eq!(table.text(None), "Reason\na\\n\\u{1b}[2Jb");
+        let table = Table::new(&["a\n\u{1b}[2Jb"]).column("Reason", Fit::Cut, |reason| reason);
+        assert_eq!(table.render(None), "Reason\na\\n\\u{1b}[2Jb");
         assert_eq!(
             fields([("name", "a\tb".to_owned()), ("id", String::new())], None),
             "name  a\\tb\nid    -"
@@ -136,13 +155,15 @@ mod tests {
 
     #[test]
     fn what_must_be_read_whole_goes_on_below_itself() {
-        let mut table = Table::new(&[("Guard", Fit::Whole), ("Found", Fit::Wrap), ("Do", Fit::Whole)]);
-        table.row([Some("loop"), Some("a power-off was sent"), Some("wait")]);
+        let table = Table::new(&[("loop", "a power-off was sent", "wait")])
+            .column("Guard", Fit::Whole, |row| row.0)
+            .column("Found", Fit::Wrap, |row| row.1)
+            .column("Do", Fit::Whole, |row| row.2);
         assert_eq!(
-            table.clone().text(Some(24)),
+            table.clone().render(Some(24)),
             "Guard  Found        Do\nloop   a power-off  wait\n       was sent"
         );
-        assert_eq!(table.text(None), "Guard  Found                 Do\nloop   a power-off was sent  wait");
+        assert_eq!(table.render(None), "Guard  Found                 Do\nloop   a power-off was sent  wait");
         let value = "The member is proven off.".to_owned();
         assert_eq!(
             fields([("because", value), ("id", "1".to_owned())], Some(24)),

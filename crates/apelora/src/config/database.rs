@@ -1,6 +1,6 @@
 //! Database and logging settings, which are shared by most commands.
 
-use apelora_store::DatabaseUrl;
+use apelora_store::{DatabaseUrl, StoreConfig};
 
 use super::error::UsageError;
 use super::parse::choice;
@@ -15,6 +15,12 @@ settings! {
         /// Name of this service, as `conductor` in nodes and history. A worker never switches off the member with this
         /// name (default: the host's name; at most 255 characters)
         host: Option<String> = Example("apelora1"), "NAME", host;
+    }
+}
+
+impl DatabaseSettings {
+    pub(crate) fn store_config(&self) -> StoreConfig {
+        StoreConfig::new(self.database_url.clone())
     }
 }
 

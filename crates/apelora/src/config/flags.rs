@@ -19,16 +19,8 @@ impl<C> Flags<C> {
         &self.given
     }
 
-    #[cfg(test)]
     pub(crate) fn of(given: Vec<(&'static Setting, String)>) -> Self {
         Self { given, process: PhantomData }
-    }
-}
-
-/// The default has no flags set.
-impl<C> Default for Flags<C> {
-    fn default() -> Self {
-        Self { given: Vec::new(), process: PhantomData }
     }
 }
 
@@ -38,7 +30,7 @@ impl<C: Configuration> FromArgMatches for Flags<C> {
             .into_iter()
             .filter_map(|s| Some((s, matches.get_one::<String>(s.name)?.clone())))
             .collect();
-        Ok(Self { given, process: PhantomData })
+        Ok(Self::of(given))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

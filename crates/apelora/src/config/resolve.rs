@@ -117,31 +117,31 @@ impl Resolved {
     }
 
     fn read_file(&mut self, all: &[&'static Setting], path: &Path) -> Result<(), UsageError> {
-        let shown = path.display();
+        let path_name = path.display();
         let text = std::fs::read_to_string(path).map_err(|e| {
             UsageError::new(format_args!(
-                "configuration file {shown}: {e}; give the path of a readable TOML file"
+                "configuration file {path_name}: {e}; give the path of a readable TOML file"
             ))
         })?;
         let table: toml::Table = text.parse().map_err(|e: toml::de::Error| {
             let line =
                 e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
             UsageError::new(format_args!(
-                "configuration file {shown}, line {line}: {}; correct the TOML",
+                "configuration file {path_name}, line {line}: {}; correct the TOML",
                 e.message()
             ))
         })?;
         for (key, value) in table {
             if is_bmc_secret(&key) {
                 return Err(UsageError::new(format_args!(
-                    "{key} ({shown}): BMC passwords are not allowed in files; remove it, change the password, and set {} in the \
+                    "{key} ({path_name}): BMC passwords are not allowed in files; remove it, change the password, and set {} in the \
                      environment of `apelora worker`",
                     as_variable(&key)
                 )));
             }
             let setting = find(all, &key).ok_or_else(|| {
                 let near = nearest(all, &key, |s| s.name.to_owned());
-                UsageError::new(format_args!("{key} ({shown}): no such setting; {near}, or remove it"))
+                UsageError::new(format_args!("{key} ({path_name}): no such setting; {near}, or remove it"))
             })?;
             let text = match value {
                 toml::Value::String(text) => text,
@@ -149,7 +149,7 @@ impl Resolved {
                 toml::Value::Boolean(yes) => u8::from(yes).to_string(),
                 other => {
                     return Err(UsageError::new(format_args!(
-                        "{key} ({shown}): is {}; use a string, an integer, true or false",
+                        "{key} ({path_name}): is {}; use a string, an integer, true or false",
                         match other.type_str() {
                             "array" => "a list",
                             "table" => "a table",
@@ -192,11 +192,8 @@ impl Resolved {
         let chosen = settings
             .iter()
             .filter_map(|setting| {
-                let value = self.get(setting)?;
-                match &value.origin {
-                    Origin::Default => None,
-                    origin => Some((setting.name, shown(setting, value), origin.to_string())),
-                }
+                let value = self.get(setting).filter(|value| value.origin != Origin::Default)?;
+                Some((setting.name, shown(setting, value), value.origin.to_string()))
             })
             .collect();
         let mut effective: Vec<_> = settings.iter().map(|setting| self.effective(setting)).collect();

@@ -126,11 +126,7 @@ impl Control {
     }
 
     /// Serves requests until the future is dropped.
-    pub(crate) async fn serve<O, F>(&self, handle: O)
-    where
-        O: Fn(Request) -> F + Clone + Send + 'static,
-        F: Future<Output = Response> + Send + 'static,
-    {
+    pub(crate) async fn serve(&self, handle: impl Fn(Request) -> Response + Clone + Send + 'static) {
         let mut connections = JoinSet::new();
         loop {
             while connections.len() >= MAX_CONNECTIONS {
@@ -148,16 +144,13 @@ impl Control {
 }
 
 /// Handles the request of one connection.
-async fn serve_connection<F: Future<Output = Response>>(
-    mut stream: tokio::net::UnixStream,
-    handle: impl Fn(Request) -> F,
-) {
+async fn serve_connection(mut stream: tokio::net::UnixStream, handle: impl Fn(Request) -> Response) {
     let mut line = String::new();
     let (reader, mut writer) = stream.split();
     let mut reader = tokio::io::BufReader::new(reader.take(MAX_MESSAGE));
     let Ok(Ok(_)) = tokio::time::timeout(REQUEST_TIMEOUT, reader.read_line(&mut line)).await else { return };
     let response = match serde_json::from_str(&line) {
-        Ok(request) => handle(request).await,
+        Ok(request) => handle(request),
         Err(_) => {
             Response::Refused("invalid request; use the version of apelora that runs the demo".to_owned())
         }
@@ -286,7 +279,7 @@ mod tests {
             let control = Control::open(&folder, port).unwrap();
             demos.push(tokio::spawn(async move {
                 control
-                    .serve(move |request| async move {
+                    .serve(move |request| {
                         Response::Done(format!("{:?} {} at {port}", request.event, request.member))
                     })
                     .await;

@@ -8,6 +8,7 @@ use time::PrimitiveDateTime;
 use time::macros::format_description;
 use tokio::sync::mpsc::UnboundedReceiver;
 
+use crate::cleanup::every;
 use crate::printable::printable;
 
 /// How often the audit trail is read.
@@ -60,8 +61,7 @@ pub(crate) async fn print_events<S: ToString>(
     mut trail: AuditReader,
     now: fn() -> PrimitiveDateTime,
 ) {
-    let mut due = tokio::time::interval(READ_EVERY);
-    due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut due = every(READ_EVERY);
     loop {
         tokio::select! {
             sentence = notices.recv() => match sentence {
@@ -87,15 +87,12 @@ fn line(at: PrimitiveDateTime, sentence: &str) -> String {
 /// Formats audit rows as lines. Consecutive identical lines are merged into one line with a count.
 fn audit_lines(rows: &[AuditRecord]) -> Vec<String> {
     let news = rows.iter().filter(|row| row.action != ROUTINE || row.outcome != "success");
-    let mut lines: Vec<(String, usize)> = Vec::new();
-    for words in news.map(words) {
-        match lines.last_mut() {
-            Some((last, count)) if *last == words => *count += 1,
-            _ => lines.push((words, 1)),
-        }
-    }
-    let times = |(words, count)| if count == 1 { words } else { format!("{words} ({count} times)") };
-    lines.into_iter().map(times).collect()
+    let lines: Vec<_> = news.map(words).collect();
+    let merged = lines.chunk_by(String::eq).map(|run| match run.len() {
+        1 => run[0].clone(),
+        count => format!("{} ({count} times)", run[0]),
+    });
+    merged.collect()
 }
 
 fn words(row: &AuditRecord) -> String {

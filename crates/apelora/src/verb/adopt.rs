@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::{ConnectionLimits, Endpoint, Method, Network, Peer, Request, Trust};
-use apelora_store::{IronicDatabase, Store, StoreConfig};
+use apelora_store::{IronicDatabase, Store};
 use serde_json::{Value, json};
 use time::PrimitiveDateTime;
 use tokio::time::Instant;
 
-use super::{db, server};
+use super::db;
 use crate::cli::Adopt;
 use crate::config::{DatabaseOptions, EnvVars};
 use crate::failure::Failure;
@@ -25,12 +25,10 @@ const CLOCK_TOLERANCE: time::Duration = time::Duration::seconds(5);
 
 pub(super) fn run(options: Adopt, environment: EnvVars) -> Result<(), Failure> {
     let Adopt { ironic_url, guard, undo: _, dry_run, database } = options;
-    let (config, format) = db::start(database, environment)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    match ironic_url {
-        Some(url) => runtime.block_on(adopt(&config, &url, guard, dry_run, format)),
-        None => runtime.block_on(undo(&config, dry_run, format)),
-    }
+    db::execute(database, environment, async |config, format| match ironic_url {
+        Some(url) => adopt(config, &url, guard, dry_run, format).await,
+        None => undo(config, dry_run, format).await,
+    })
 }
 
 async fn adopt(
@@ -41,8 +39,8 @@ async fn adopt(
     format: Format,
 ) -> Result<(), Failure> {
     let url = base_url(url)?;
-    let store_config = StoreConfig::new(config.database.database_url.clone());
-    let found = Store::inspect_ironic(&store_config).await.map_err(|e| Failure::because(&e))?;
+    let store_config = config.database.store_config();
+    let found = Store::inspect_ironic(&store_config).await?;
     let mut warnings = warnings(&found, system::now());
     warnings.extend(ask_ironic(&url).await.err());
     let mut json = json!({
@@ -68,16 +66,15 @@ async fn adopt(
     }
 
     say("Creating Apelora's tables…");
-    Store::upgrade(&store_config).await.map_err(|e| Failure::because(&e))?;
-    let store = Store::connect(&store_config).await.map_err(|e| Failure::because(&e))?;
-    store.note_ironic(&url).await.map_err(|e| Failure::because(&e))?;
+    Store::upgrade(&store_config).await?;
+    let store = Store::connect(&store_config).await?;
+    store.note_ironic(&url).await?;
     say("Creating entries for the nodes in maintenance…");
-    let report = db::run_backfill(&store, &db::host(config)).await?;
-    server::close(&store).await;
+    let report = db::backfill_and_close(store, config).await?;
     let mut refused = None;
     if guard {
         say("Installing the guard…");
-        refused = Store::install_guard(&store_config).await.map_err(|e| Failure::because(&e))?.err();
+        refused = Store::install_guard(&store_config).await?.err();
     }
     let has_guard = found.has_guard || (guard && refused.is_none());
     json["guard"] = has_guard.into();
@@ -121,8 +118,8 @@ fn guard_text(has_guard: bool, refused: Option<&str>) -> String {
 }
 
 async fn undo(config: &DatabaseOptions, dry_run: bool, format: Format) -> Result<(), Failure> {
-    let store_config = StoreConfig::new(config.database.database_url.clone());
-    let found = Store::inspect_ironic(&store_config).await.map_err(|e| Failure::because(&e))?;
+    let store_config = config.database.store_config();
+    let found = Store::inspect_ironic(&store_config).await?;
     let mut json = json!({
         "database": config.database.database_url.to_string(),
         "in_maintenance": found.in_maintenance,
@@ -134,15 +131,14 @@ async fn undo(config: &DatabaseOptions, dry_run: bool, format: Format) -> Result
                     reasons. First stop all servers and workers of Apelora.";
         return print(format, text, &json);
     }
-    let status = Store::status(&store_config).await.map_err(|e| Failure::because(&e))?;
+    let status = Store::status(&store_config).await?;
     if status.usable {
         say("Reconciling flags and entries…");
-        let store = Store::connect(&store_config).await.map_err(|e| Failure::because(&e))?;
-        db::run_backfill(&store, &db::host(config)).await?;
-        server::close(&store).await;
+        let store = Store::connect(&store_config).await?;
+        db::backfill_and_close(store, config).await?;
     }
     say("Removing Apelora's tables…");
-    let emptied = Store::remove_from_ironic(&store_config).await.map_err(|e| Failure::because(&e))?;
+    let emptied = Store::remove_from_ironic(&store_config).await?;
     json["faults_emptied"] = emptied.into();
     let mut text = "Everything that Apelora added is removed. Nodes stay in maintenance, with their reasons. To end that, run \
                     `openstack baremetal node maintenance unset`."

@@ -11,6 +11,7 @@ use crate::config::EnvVars;
 use crate::failure::Failure;
 use crate::output::{Format, columns, print, raw};
 use crate::printable::{printable, second};
+use crate::system::single_thread_runtime;
 use crate::table::{Fit, Table};
 
 pub(super) fn run(verb: Audit, environment: EnvVars) -> Result<(), Failure> {
@@ -52,7 +53,7 @@ fn stream(client: &Client, filter: &AuditFilter, form: AuditForm, limit: Option<
     let mut at = AuditPosition::default();
     let mut first = true;
     // All pages share a runtime, because a connection cannot outlive the runtime that created it.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = single_thread_runtime()?;
     loop {
         let page = runtime.block_on(client.audit_text(filter, form, &at, left))?;
         let (headings, body) = match form {
@@ -103,32 +104,20 @@ fn shown(text: &str) -> String {
 }
 
 fn table(rows: &[AuditRow]) -> String {
-    let mut table = Table::new(&[
-        ("When", Fit::Whole),
-        ("Action", Fit::Whole),
-        ("Outcome", Fit::Whole),
-        ("Reason", Fit::Whole),
-        ("Member or node", Fit::Whole),
-        ("Who", Fit::Cut),
-        ("Summary", Fit::Cut),
-    ]);
-    for Repeated { row, times, last } in folded(rows) {
-        let about = row.member.as_deref().or(row.node_name.as_deref()).or(row.node_uuid.as_deref());
-        let summary = match times {
+    Table::new(&folded(rows))
+        .column("When", Fit::Whole, |run| second(&run.row.at))
+        .column("Action", Fit::Whole, |run| &run.row.action)
+        .column("Outcome", Fit::Whole, |run| &run.row.outcome)
+        .optional("Reason", Fit::Whole, |run| run.row.reason_code.as_ref())
+        .optional("Member or node", Fit::Whole, |Repeated { row, .. }| {
+            row.member.as_ref().or(row.node_name.as_ref()).or(row.node_uuid.as_ref())
+        })
+        .column("Who", Fit::Cut, |run| &run.row.user)
+        .column("Summary", Fit::Cut, |Repeated { row, times, last }| match times {
             1 => row.summary.clone(),
             _ => format!("{times} times until {}: {}", second(&last.at), row.summary),
-        };
-        table.row([
-            Some(second(&row.at).as_str()),
-            Some(&row.action),
-            Some(&row.outcome),
-            row.reason_code.as_deref(),
-            about,
-            Some(&row.user),
-            Some(&summary),
-        ]);
-    }
-    table.text(columns())
+        })
+        .render(columns())
 }
 
 /// A run of repeated rows: the oldest row, the count and the newest row.

@@ -1,6 +1,5 @@
 //! `apelora bmc check`: checks the identity and power state of each BMC in the BMC map.
 
-use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +11,13 @@ use apelora_worker::check::{
 };
 use apelora_worker::{IncusConfig, Providers};
 use futures_util::{StreamExt as _, stream};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 
 use super::worker;
 use crate::cli::CheckBmc;
 use crate::config::{EnvVars, UsageError};
 use crate::failure::Failure;
-use crate::output::{columns, print, say};
+use crate::output::{columns, print, progress_bar, say};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
 use crate::{logging, system};
@@ -27,12 +26,11 @@ use crate::{logging, system};
 /// the worker does during a power-off.
 const BMC_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn check(options: CheckBmc, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn check(options: CheckBmc, environment: &EnvVars) -> Result<(), Failure> {
     let format = options.asked.output.format;
-    let lab = worker::provider_settings(&environment);
-    let (config, _) = options.asked.process.load(environment)?;
+    let (config, _) = options.asked.process.load(environment.clone())?;
     logging::start(&config.log);
-    let providers = Providers::new(lab(&config.bmcs), worker::secrets());
+    let providers = Providers::new(worker::provider_settings(&config.bmcs, environment), worker::secrets());
     let only = options.member.as_deref().map(MemberName::from);
     let runtime = tokio::runtime::Runtime::new()?;
     let incus = config.incus;
@@ -75,8 +73,7 @@ pub(super) async fn load(file: MapFile) -> Result<Arc<BmcMap>, Failure> {
     match loaded.state {
         MapState::Valid(map) => Ok(map),
         MapState::Invalid | MapState::Absent => {
-            let problem = loaded.problem.unwrap_or_else(|| "there is no BMC map".to_owned());
-            Err(Failure::Failed(printable(&problem).into_owned()))
+            Err(Failure::escaped(loaded.problem.as_deref().unwrap_or("there is no BMC map")))
         }
     }
 }
@@ -88,9 +85,9 @@ async fn check_all(
     map: &BmcMap,
     only: Option<MemberName>,
 ) -> Result<Vec<CheckRow>, Failure> {
-    let targets = targets(map, only.as_slice())
-        .map_err(|why| Failure::Failed(printable(&why.to_string()).into_owned()))?;
-    let bar = bar(targets.len());
+    let targets = targets(map, only.as_slice()).map_err(Failure::escaped)?;
+    let bar = progress_bar(Some(targets.len() as u64), "{bar:40} {pos}/{len} BMCs")
+        .unwrap_or_else(ProgressBar::hidden);
     let now = system::now().assume_utc();
     let mut rows: Vec<_> = stream::iter(targets.into_iter().enumerate())
         .map(|(place, target)| async move {
@@ -108,63 +105,34 @@ async fn check_all(
     Ok(rows)
 }
 
-/// Creates the progress bar. It is hidden if standard error is not a terminal.
-fn bar(members: usize) -> ProgressBar {
-    if !io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let bar = ProgressBar::with_draw_target(Some(members as u64), ProgressDrawTarget::stderr());
-    if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} BMCs") {
-        bar.set_style(style);
-    }
-    bar
-}
-
 fn text(rows: &[CheckRow]) -> String {
-    let mut table = Table::new(&[
-        ("Member", Fit::Whole),
-        ("Provider", Fit::Whole),
-        ("Result", Fit::Whole),
-        ("Power", Fit::Whole),
-        ("Round trip", Fit::Whole),
-        ("Certificate", Fit::Whole),
-        ("BMC", Fit::Cut),
-        ("Details", Fit::Cut),
-    ]);
+    let mut text = Table::new(rows)
+        .column("Member", Fit::Whole, |row| row.member.as_str())
+        .column("Provider", Fit::Whole, |row| row.provider.as_str())
+        .column("Result", Fit::Whole, |row| {
+            row.failure.as_ref().map_or("ok", |failure| failure.reason.as_str())
+        })
+        .optional("Power", Fit::Whole, |row| row.power.as_ref())
+        .optional("Round trip", Fit::Whole, |row| row.round_trip_ms.map(|ms| format!("{ms} ms")))
+        .optional("Certificate", Fit::Whole, |row| match row.certificate.as_ref()? {
+            // The dates of a pinned certificate do not matter. Some BMCs make one before their clock is set.
+            certificate if certificate.pinned => Some("pinned".to_owned()),
+            certificate => certificate.days_left.map(|days| format!("{days} days")),
+        })
+        .column("BMC", Fit::Cut, |row| row.target.as_str())
+        .column("Details", Fit::Cut, details)
+        .render(columns());
     for row in rows {
-        let result = row.failure.as_ref().map_or("ok", |failure| failure.reason.as_str());
-        let round_trip = row.round_trip_ms.map(|ms| format!("{ms} ms"));
-        // The dates of a pinned certificate do not matter. Some BMCs make one before their clock is set.
-        let certificate = row.certificate.as_ref().and_then(|certificate| match certificate.pinned {
-            true => Some("pinned".to_owned()),
-            false => certificate.days_left.map(|days| format!("{days} days")),
-        });
-        table.row([
-            Some(row.member.as_str()),
-            Some(row.provider.as_str()),
-            Some(result),
-            row.power.as_deref(),
-            round_trip.as_deref(),
-            certificate.as_deref(),
-            Some(row.target.as_str()),
-            Some(details(row).as_str()),
-        ]);
-    }
-    let mut text = table.text(columns());
-    for row in rows {
+        let member = printable(row.member.as_str());
         if let Some(failure) = &row.failure {
-            text.push_str(&format!(
-                "\n\n{}: {}",
-                printable(row.member.as_str()),
-                printable(&failure.sentence)
-            ));
+            text.push_str(&format!("\n\n{member}: {}", printable(&failure.sentence)));
             if !failure.detail.is_empty() {
                 text.push_str(&format!("\n    found: {}", printable(&failure.detail)));
             }
             text.push_str(&format!("\n    to do: {}", printable(&failure.remedy)));
         }
         for advice in &row.advice {
-            text.push_str(&format!("\n\n{}, advice: {}", printable(row.member.as_str()), printable(advice)));
+            text.push_str(&format!("\n\n{member}, advice: {}", printable(advice)));
         }
     }
     text

@@ -11,14 +11,13 @@ use apelora_worker::bmc_map::{MapFile, edit};
 use apelora_worker::{CertificateSummary, shown_certificate};
 use serde::Serialize;
 
-use super::{bmc, confirm_off};
+use super::bmc;
 use crate::cli::{BmcCertificate, ConfigArgs};
 use crate::config::{BmcCheckOptions, EnvVars};
 use crate::failure::Failure;
-use crate::logging;
 use crate::output::{columns, print, say};
-use crate::printable::printable;
 use crate::table::fields;
+use crate::{logging, prompt};
 
 /// Timeout for reading the certificate.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -49,11 +48,14 @@ pub(super) fn run(options: BmcCertificate, environment: EnvVars) -> Result<(), F
     let runtime = tokio::runtime::Runtime::new()?;
     let map = runtime.block_on(bmc::load(MapFile::new(Some(path.clone()), lab_vms.clone())))?;
     let name = MemberName::from(member.as_str());
-    let entry = map.get(&name).ok_or_else(|| failed(format!("the BMC map does not name {member}")))?;
+    let entry =
+        map.get(&name).ok_or_else(|| Failure::escaped(format!("the BMC map does not name {member}")))?;
     let (_, bmc) = redfish(entry).ok_or_else(|| {
-        failed(format!("{member} is not switched off over Redfish, and only Redfish has certificates"))
+        Failure::escaped(format!(
+            "{member} is not switched off over Redfish, and only Redfish has certificates"
+        ))
     })?;
-    let found = runtime.block_on(shown_certificate(bmc, TIMEOUT)).map_err(failed)?;
+    let found = runtime.block_on(shown_certificate(bmc, TIMEOUT)).map_err(Failure::escaped)?;
     let pins = pins(bmc);
     let shown = shown(&member, bmc, &found, pins);
     print(format, &text(&shown), &shown)?;
@@ -63,7 +65,7 @@ pub(super) fn run(options: BmcCertificate, environment: EnvVars) -> Result<(), F
         return Ok(());
     }
     if !pins.is_empty() && !replace {
-        return Err(failed(format!(
+        return Err(Failure::escaped(format!(
             "the BMC of {member} shows the certificate {}, and the BMC map pins {}. Find out why: a reset, a new board or \
              another device at this address. Only if the new one is right, repeat this with --replace",
             found.fingerprint(),
@@ -92,11 +94,6 @@ fn check_command(member: &str, args: &ConfigArgs<BmcCheckOptions>) -> String {
 fn shell_word(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-:,=".contains(c));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "map_err passes errors by value")]
-fn failed(why: impl ToString) -> Failure {
-    Failure::Failed(printable(&why.to_string()).into_owned())
 }
 
 /// Returns the first Redfish provider of a BMC map entry, with its index among the entry's providers.
@@ -147,15 +144,14 @@ fn is_confirmed(found: &CertificateSummary, yes: Option<&str>, path: &Path) -> R
     let plain = |text: &str| text.replace(':', "").to_ascii_uppercase();
     match yes {
         Some(compared) if plain(compared) == plain(&found.fingerprint()) => Ok(true),
-        Some(compared) => Err(failed(format!(
+        Some(compared) => Err(Failure::escaped(format!(
             "--yes {compared} is not the fingerprint of this certificate: another device may answer at this address. Nothing \
              was written"
         ))),
         None if io::stdin().is_terminal() => {
             say("\nCompare the SHA-256 fingerprint with the one on the BMC's own page or console.");
-            let answer =
-                confirm_off::ask(&format!("Is it the same? Type yes to pin it in {}:", path.display()))?;
-            if answer == "yes" { Ok(true) } else { Err(failed("nothing was written")) }
+            let answer = prompt::ask(&format!("Is it the same? Type yes to pin it in {}:", path.display()))?;
+            if answer == "yes" { Ok(true) } else { Err(Failure::escaped("nothing was written")) }
         }
         None => {
             say(
@@ -180,22 +176,25 @@ fn write(
     let place = redfish(entry).map_or(0, |(place, _)| place);
     edit::change_file(path, |before| {
         let parse = |text: &[u8]| {
-            BmcMap::parse(text, lab_vms).map_err(|why| failed(format!("nothing was written: {why}")))
+            BmcMap::parse(text, lab_vms)
+                .map_err(|why| Failure::escaped(format!("nothing was written: {why}")))
         };
         if parse(before)?.get(member) != Some(entry) {
-            return Err(failed(format!(
+            return Err(Failure::escaped(format!(
                 "nothing was written: the entry of {member} was changed just now; try again"
             )));
         }
-        let text = std::str::from_utf8(before).map_err(failed)?;
+        let text = std::str::from_utf8(before).map_err(Failure::escaped)?;
         let after = edit::with_pin(text, member, place > 0, &found.fingerprint())
-            .ok_or_else(|| failed("the BMC map has no such entry"))?;
+            .ok_or_else(|| Failure::escaped("the BMC map has no such entry"))?;
         let map = parse(after.as_bytes())?;
         let is_pinned = map.get(member).and_then(redfish).is_some_and(|(_, bmc)| pins(bmc) == [found.sha256]);
         if is_pinned {
             Ok(after.into_bytes())
         } else {
-            Err(failed("nothing was written: the entry could not be changed; write the line by hand"))
+            Err(Failure::escaped(
+                "nothing was written: the entry could not be changed; write the line by hand",
+            ))
         }
     })
 }
@@ -207,7 +206,7 @@ mod tests {
 
     #[test]
     fn the_suggested_check_reads_the_same_map() {
-        let mut args = ConfigArgs { config: None, settings: Flags::default() };
+        let mut args = ConfigArgs { config: None, settings: Flags::of(Vec::new()) };
         assert_eq!(check_command("s1", &args), "apelora bmc check s1");
         args.config = Some("a.toml".into());
         args.settings = Flags::of(vec![(BmcSettings::bmc_map(), "my map.json".to_owned())]);

@@ -5,10 +5,11 @@ use apelora_worker::check::ReportedHardware;
 use serde_json::{Value, json};
 
 use crate::cli::{GenerateMap, MapProvider};
-use crate::config::{EnvVars, UsageError};
+use crate::config::EnvVars;
 use crate::failure::Failure;
 use crate::output::{raw, say};
 use crate::printable::printable;
+use crate::system::single_thread_runtime;
 
 /// The part of `--address` that is replaced by the member's name.
 const MEMBER: &str = "{member}";
@@ -16,16 +17,15 @@ const MEMBER: &str = "{member}";
 pub(super) fn run(options: GenerateMap, environment: EnvVars) -> Result<(), Failure> {
     let GenerateMap { address, user, provider, process } = options;
     if !address.contains(MEMBER) {
-        return Err(UsageError::new(format_args!(
+        return Err(Failure::usage(format_args!(
             "--address {address}: must contain {MEMBER}, because each member has a BMC of its own"
-        ))
-        .into());
+        )));
     }
     let (incus, _) = process.load(environment)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = single_thread_runtime()?;
     let hardware = runtime
         .block_on(ReportedHardware::read(&incus))
-        .map_err(|why| Failure::Failed(format!("the cluster cannot be read: {}", printable(&why))))?;
+        .map_err(|why| Failure::escaped(format!("the cluster cannot be read: {why}")))?;
     let mut lines = Vec::new();
     for (member, uuid) in hardware.members() {
         let Some(uuid) = uuid else {
@@ -46,7 +46,7 @@ pub(super) fn run(options: GenerateMap, environment: EnvVars) -> Result<(), Fail
     }
     let map = format!("{{\"members\": {{\n{}\n}}}}\n", lines.join(",\n"));
     BmcMap::parse(map.as_bytes(), &[])
-        .map_err(|why| Failure::Failed(format!("no map can be made: {}", printable(&why.to_string()))))?;
+        .map_err(|why| Failure::escaped(format!("no map can be made: {why}")))?;
     raw(&map)
 }
 

@@ -1,6 +1,6 @@
 //! Changes the maintenance entries of many nodes, one node after the other.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
@@ -11,16 +11,32 @@ use serde::Serialize;
 
 use super::{node, remote};
 use crate::cli::{NodeFilter, NodeSelection};
-use crate::config::UsageError;
 use crate::failure::Failure;
 use crate::output::{Format, columns, print};
 use crate::table::{Fit, Table};
 
-const HELD: &str = "held";
-const RELEASED: &str = "released";
-const UNCHANGED: &str = "unchanged";
-const REFUSED: &str = "refused";
-const NOT_TRIED: &str = "not tried";
+/// The outcome of a change for one node. The summary line lists the outcomes in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(into = "&str")]
+enum NodeOutcome {
+    Held,
+    Released,
+    Unchanged,
+    Refused,
+    NotTried,
+}
+
+impl From<NodeOutcome> for &str {
+    fn from(outcome: NodeOutcome) -> Self {
+        match outcome {
+            NodeOutcome::Held => "held",
+            NodeOutcome::Released => "released",
+            NodeOutcome::Unchanged => "unchanged",
+            NodeOutcome::Refused => "refused",
+            NodeOutcome::NotTried => "not tried",
+        }
+    }
+}
 
 /// What a command does to each node.
 #[derive(Debug)]
@@ -37,8 +53,7 @@ pub(super) enum BulkChange {
 #[derive(Debug, Serialize)]
 struct NodeResult {
     node: String,
-    /// The outcome for this node: `held`, `released`, `unchanged`, `refused` or `not tried`.
-    result: &'static str,
+    result: NodeOutcome,
     /// The uuids of the entries.
     entries: Vec<String>,
     /// Why the change was refused, or an empty string if it was not refused.
@@ -57,7 +72,7 @@ pub(super) fn select(
         nodes.extend(read(file)?);
     }
     if filtered && (more.nodes_from.is_some() || !nodes.is_empty()) {
-        return Err(UsageError::new("name nodes, or select them with filters, not both").into());
+        return Err(Failure::usage("name nodes, or select them with filters, not both"));
     }
     if filtered {
         let found = remote::wait(client.nodes(&names(more.filter)))?;
@@ -69,7 +84,7 @@ pub(super) fn select(
     match nodes.is_empty() {
         false => Ok(nodes),
         true if filtered => Err(Failure::Failed("no node was found with these filters".to_owned())),
-        true => Err(UsageError::new("no node is given; name nodes, or use --nodes-from or a filter").into()),
+        true => Err(Failure::usage("no node is given; name nodes, or use --nodes-from or a filter")),
     }
 }
 
@@ -84,8 +99,7 @@ fn read(file: &Path) -> Result<Vec<String>, Failure> {
         true => io::read_to_string(io::stdin()),
         false => fs::read_to_string(file),
     };
-    let text =
-        text.map_err(|why| UsageError::new(format_args!("--nodes-from: {}: {why}", file.display())))?;
+    let text = text.map_err(|why| Failure::usage(format_args!("--nodes-from: {}: {why}", file.display())))?;
     let lines = text.lines().map(|line| line.split_once('#').map_or(line, |(node, _)| node).trim());
     Ok(lines.filter(|node| !node.is_empty()).map(str::to_owned).collect())
 }
@@ -107,24 +121,25 @@ pub(super) fn run(
     }
     let results = results?;
     print(format, &table(&results), &results)?;
-    match results.iter().any(|node| [REFUSED, NOT_TRIED].contains(&node.result)) {
+    match results.iter().any(|node| [NodeOutcome::Refused, NodeOutcome::NotTried].contains(&node.result)) {
         true => Err(Failure::Shown),
         false => Ok(()),
     }
 }
 
 fn table(results: &[NodeResult]) -> String {
-    let headings =
-        [("Node", Fit::Whole), ("Result", Fit::Whole), ("Entry", Fit::Whole), ("Details", Fit::Wrap)];
-    let mut table = Table::new(&headings);
-    for NodeResult { node, result, entries, details } in results {
-        table.row([Some(node.as_str()), Some(result), Some(&entries.join(" ")), Some(details)]);
+    let table = Table::new(results)
+        .column("Node", Fit::Whole, |row| &row.node)
+        .column("Result", Fit::Whole, |row| <&str>::from(row.result))
+        .column("Entry", Fit::Whole, |row| row.entries.join(" "))
+        .column("Details", Fit::Wrap, |row| &row.details);
+    let mut counts = BTreeMap::<_, usize>::new();
+    for row in results {
+        *counts.entry(row.result).or_default() += 1;
     }
-    let count = |wanted| (results.iter().filter(|node| node.result == wanted).count(), wanted);
-    let counts =
-        [HELD, RELEASED, UNCHANGED, REFUSED, NOT_TRIED].map(count).into_iter().filter(|(n, _)| *n > 0);
-    let counts: Vec<_> = counts.map(|(n, result)| format!("{n} {result}")).collect();
-    format!("{}\n\n{}", table.text(columns()), counts.join(", "))
+    let counts: Vec<_> =
+        counts.into_iter().map(|(outcome, n)| format!("{n} {}", <&str>::from(outcome))).collect();
+    format!("{}\n\n{}", table.render(columns()), counts.join(", "))
 }
 
 /// Applies `change` to the nodes one by one. Stops early at an error that would affect all remaining nodes,
@@ -146,7 +161,9 @@ async fn change_all(
         let (result, stops) = match change.apply(client, node).await {
             Ok(result) => (result, false),
             Err(why) if results.is_empty() && !concerns_one_node(&why) => return Err(why),
-            Err(why) => (NodeResult::new(node, REFUSED, why.to_string()), !concerns_one_node(&why)),
+            Err(why) => {
+                (NodeResult::new(node, NodeOutcome::Refused, why.to_string()), !concerns_one_node(&why))
+            }
         };
         results.push(result);
         if stops {
@@ -154,7 +171,7 @@ async fn change_all(
         }
     }
     let rest = nodes.iter().skip(results.len());
-    results.extend(rest.map(|node| NodeResult::new(node, NOT_TRIED, "")));
+    results.extend(rest.map(|node| NodeResult::new(node, NodeOutcome::NotTried, "")));
     Ok(results)
 }
 
@@ -175,7 +192,7 @@ fn concerns_one_node(error: &ClientError) -> bool {
 }
 
 impl NodeResult {
-    fn new(node: &str, result: &'static str, details: impl Into<String>) -> Self {
+    fn new(node: &str, result: NodeOutcome, details: impl Into<String>) -> Self {
         Self { node: node.to_owned(), result, entries: Vec::new(), details: details.into() }
     }
 }
@@ -186,10 +203,14 @@ impl BulkChange {
             Self::Add(new) => {
                 let (entry, is_new) = assert(client, node, new).await?;
                 let result = match is_new {
-                    true => NodeResult::new(node, HELD, ""),
+                    true => NodeResult::new(node, NodeOutcome::Held, ""),
                     false => {
                         let by = entry.asserted_by.as_deref().unwrap_or("(hidden)");
-                        NodeResult::new(node, UNCHANGED, format!("asserted at {} by {by}", entry.asserted_at))
+                        NodeResult::new(
+                            node,
+                            NodeOutcome::Unchanged,
+                            format!("asserted at {} by {by}", entry.asserted_at),
+                        )
                     }
                 };
                 return Ok(NodeResult { entries: vec![entry.uuid], ..result });
@@ -213,10 +234,10 @@ impl BulkChange {
             }
         };
         if released.is_empty() {
-            return Ok(NodeResult::new(node, UNCHANGED, "no such entry"));
+            return Ok(NodeResult::new(node, NodeOutcome::Unchanged, "no such entry"));
         }
         let entries = released.into_iter().map(|entry| entry.uuid).collect();
-        Ok(NodeResult { entries, ..NodeResult::new(node, RELEASED, "") })
+        Ok(NodeResult { entries, ..NodeResult::new(node, NodeOutcome::Released, "") })
     }
 }
 

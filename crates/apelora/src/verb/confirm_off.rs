@@ -1,6 +1,6 @@
 //! `apelora member confirm-off`: an operator confirms that a member is off.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 
 use apelora_client::api::{FenceRecord, Member, MemberDetail, Power};
 use apelora_fencing::proof::PowerState;
@@ -8,28 +8,27 @@ use apelora_fencing::proof::PowerState;
 use super::member::{ago, check, status};
 use super::remote;
 use crate::cli::ConfirmOff;
-use crate::config::{EnvVars, UsageError};
+use crate::config::EnvVars;
 use crate::failure::Failure;
 use crate::output::{columns, say};
 use crate::printable::{printable, second};
+use crate::prompt;
 use crate::table::fields;
 
 pub(super) fn run(options: ConfirmOff, environment: EnvVars) -> Result<(), Failure> {
     let ConfirmOff { member, reason: given, yes, incarnation, although_it_reads_on, remote } = options;
     if yes.is_none() && !io::stdin().is_terminal() {
-        return Err(UsageError::new(format_args!(
+        return Err(Failure::usage(format_args!(
             "standard input is not a terminal; repeat the member's name as --yes {member}"
-        ))
-        .into());
+        )));
     }
     if let Some(repeated) = yes.as_deref().filter(|repeated| *repeated != member) {
-        return Err(UsageError::new(format_args!(
+        return Err(Failure::usage(format_args!(
             "--yes {repeated}: is not {member}; repeat the name of the member that is off"
-        ))
-        .into());
+        )));
     }
     if given.is_none() && !io::stdin().is_terminal() {
-        return Err(no_reason());
+        return Err(prompt::no_reason());
     }
     let (client, format) = remote::client(remote, environment)?;
     let detail = remote::wait(client.member(&member))?;
@@ -41,8 +40,8 @@ pub(super) fn run(options: ConfirmOff, environment: EnvVars) -> Result<(), Failu
              off, repeat this with --although-it-reads-on"
         )));
     }
-    let reason = reason(given, "How do you know that it is off?")?;
-    if yes.is_none() && ask("Type the member's name to confirm:")? != member {
+    let reason = prompt::reason(given, "How do you know that it is off?")?;
+    if yes.is_none() && prompt::ask("Type the member's name to confirm:")? != member {
         return Err(Failure::Failed("not confirmed: that is not the member's name".to_owned()));
     }
     // The incarnation that was just shown, unless the caller named one.
@@ -117,27 +116,4 @@ fn last_power_off(record: &FenceRecord) -> String {
     let seen = record.evidence.iter().flatten().rev().find(|seen| seen.kind == "power");
     let power = seen.map(|seen| format!("; its last reading was {}", seen.outcome)).unwrap_or_default();
     format!("{} {reason}, begun {}{power}", record.status, second(&record.intent_at))
-}
-
-/// Returns the reason from the command line, or asks for it.
-pub(super) fn reason(given: Option<String>, question: &str) -> Result<String, Failure> {
-    match given {
-        Some(reason) => Ok(reason),
-        None if io::stdin().is_terminal() => Ok(ask(question)?),
-        None => Err(no_reason()),
-    }
-}
-
-fn no_reason() -> Failure {
-    UsageError::new("standard input is not a terminal; give the reason as --reason TEXT").into()
-}
-
-/// Asks a question and returns the answer.
-pub(super) fn ask(question: &str) -> Result<String, Failure> {
-    let mut out = io::stderr().lock();
-    write!(out, "{question} ")?;
-    out.flush()?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
 }

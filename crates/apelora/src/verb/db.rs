@@ -1,20 +1,16 @@
 //! `apelora db upgrade|status|backfill|restored`: database administration.
 
 use std::cmp::Ordering;
-use std::io::{self, IsTerminal as _};
 
 use apelora_fencing::Limits;
-use apelora_store::{
-    BackfillProgress, BackfillReport, Contradictions, NodeSample, SchemaStatus, Store, StoreConfig,
-};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use apelora_store::{BackfillProgress, BackfillReport, Contradictions, NodeSample, SchemaStatus, Store};
 use serde_json::{Value, json};
 
 use super::server;
 use crate::cli::{Db, DbArgs};
 use crate::config::{DatabaseOptions, EnvVars};
 use crate::failure::Failure;
-use crate::output::{Format, print, say};
+use crate::output::{Format, print, progress_bar, say};
 use crate::{logging, system};
 
 /// The number of nodes per backfill transaction, chosen to be efficient without blocking other requests for
@@ -22,41 +18,31 @@ use crate::{logging, system};
 pub(super) const BACKFILL_BATCH: u32 = 100;
 
 pub(super) fn run(verb: Db, environment: EnvVars) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     match verb {
-        Db::Upgrade(options) => {
-            let (config, format) = start(options, environment)?;
-            runtime.block_on(upgrade(&config, format))
-        }
-        Db::Status(options) => {
-            let (config, format) = start(options, environment)?;
-            runtime.block_on(status(&config, format))
-        }
-        Db::Backfill(options) => {
-            let (config, format) = start(options, environment)?;
-            runtime.block_on(backfill(&config, format))
-        }
-        Db::Restored(options) => {
-            let (config, format) = start(options, environment)?;
-            runtime.block_on(restored(&config, format))
-        }
+        Db::Upgrade(options) => execute(options, environment, upgrade),
+        Db::Status(options) => execute(options, environment, status),
+        Db::Backfill(options) => execute(options, environment, backfill),
+        Db::Restored(options) => execute(options, environment, restored),
     }
 }
 
-pub(super) fn start(options: DbArgs, environment: EnvVars) -> Result<(DatabaseOptions, Format), Failure> {
+/// Loads the settings, starts logging and runs `action` to completion.
+pub(super) fn execute(
+    options: DbArgs,
+    environment: EnvVars,
+    action: impl AsyncFnOnce(&DatabaseOptions, Format) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let (config, _) = options.process.load(environment)?;
     logging::start(&config.log);
-    Ok((config, options.output.format))
+    system::single_thread_runtime()?.block_on(action(&config, options.output.format))
 }
 
 async fn upgrade(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
-    let store_config = StoreConfig::new(config.database.database_url.clone());
+    let store_config = config.database.store_config();
     let before = Store::status(&store_config).await?;
     let mut after = Store::upgrade(&store_config).await?;
     let report = if after.backfill_due {
-        let store = Store::connect(&store_config).await?;
-        let report = run_backfill(&store, &host(config)).await?;
-        server::close(&store).await;
+        let report = backfill_and_close(Store::connect(&store_config).await?, config).await?;
         after = Store::status(&store_config).await?;
         Some(report)
     } else {
@@ -80,7 +66,7 @@ async fn upgrade(config: &DatabaseOptions, format: Format) -> Result<(), Failure
 }
 
 async fn status(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
-    let store_config = StoreConfig::new(config.database.database_url.clone());
+    let store_config = config.database.store_config();
     let status = Store::status(&store_config).await?;
     let database = config.database.database_url.to_string();
     let mut json = status_json(&status);
@@ -100,16 +86,15 @@ async fn status(config: &DatabaseOptions, format: Format) -> Result<(), Failure>
 }
 
 async fn backfill(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
-    let store = Store::connect(&StoreConfig::new(config.database.database_url.clone())).await?;
-    let report = run_backfill(&store, &host(config)).await?;
-    server::close(&store).await;
+    let store = Store::connect(&config.database.store_config()).await?;
+    let report = backfill_and_close(store, config).await?;
     print(format, &report_text(&report), &report_json(&report))
 }
 
 /// Records that the database was restored from a backup. This invalidates the stored proofs that members are
 /// off, because they may be outdated.
 async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
-    let store_config = StoreConfig::new(config.database.database_url.clone());
+    let store_config = config.database.store_config();
     let status = Store::status(&store_config).await?;
     if status.found == 0 {
         return Err(Failure::Failed(format!(
@@ -128,56 +113,30 @@ async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Failur
     print(format, &text, &json!({"members": members, "no_power_off_minutes": minutes}))
 }
 
-pub(super) fn host(config: &DatabaseOptions) -> String {
-    config.database.host.clone().unwrap_or_else(system::host_name)
-}
-
-pub(super) async fn run_backfill(store: &Store, host: &str) -> Result<BackfillReport, Failure> {
-    let mut shown = Progress::new();
-    let report = store
-        .backfill(BACKFILL_BATCH, &mut || system::stamp(host), &mut |progress| shown.at(progress))
-        .await?;
-    shown.end();
+/// Runs the backfill, then closes the database.
+///
+/// Progress is shown as a bar on a terminal, otherwise as one line for every 10 %.
+pub(super) async fn backfill_and_close(
+    store: Store,
+    config: &DatabaseOptions,
+) -> Result<BackfillReport, Failure> {
+    let host = config.database.host.clone().unwrap_or_else(system::host_name);
+    let bar = progress_bar(None, "{bar:40} {pos}/{len} nodes, {eta} left");
+    let mut tenths = Tenths::default();
+    let mut show_progress = |progress: BackfillProgress| {
+        if let Some(bar) = &bar {
+            bar.set_length(progress.total);
+            bar.set_position(progress.done);
+        } else if tenths.passed(progress) {
+            say(&format!("{} of {} nodes", progress.done, progress.total));
+        }
+    };
+    let report = store.backfill(BACKFILL_BATCH, &mut || system::stamp(&host), &mut show_progress).await?;
+    if let Some(bar) = bar {
+        bar.finish_and_clear();
+    }
+    server::close(&store).await;
     Ok(report)
-}
-
-/// Shows the progress of a backfill: a bar on a terminal, otherwise one line for every 10 %.
-enum Progress {
-    Bar(ProgressBar),
-    Lines(Tenths),
-}
-
-impl Progress {
-    fn new() -> Self {
-        if !io::stderr().is_terminal() {
-            return Self::Lines(Tenths::default());
-        }
-        let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-        if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} nodes, {eta} left") {
-            bar.set_style(style);
-        }
-        Self::Bar(bar)
-    }
-
-    fn at(&mut self, progress: BackfillProgress) {
-        match self {
-            Self::Bar(bar) => {
-                bar.set_length(progress.total);
-                bar.set_position(progress.done);
-            }
-            Self::Lines(tenths) => {
-                if tenths.passed(progress) {
-                    say(&format!("{} of {} nodes", progress.done, progress.total));
-                }
-            }
-        }
-    }
-
-    fn end(&self) {
-        if let Self::Bar(bar) = self {
-            bar.finish_and_clear();
-        }
-    }
 }
 
 /// Limits progress messages to one for every 10 %.

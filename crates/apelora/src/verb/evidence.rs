@@ -6,26 +6,22 @@ use crate::table::{Fit, Table};
 
 /// Formats the table. `columns` is the width of the terminal, if there is one.
 pub(super) fn table(of: &[Evidence], columns: Option<usize>) -> String {
-    let mut table = Table::new(&[
-        ("After", Fit::Whole),
-        ("What", Fit::Whole),
-        ("Outcome", Fit::Whole),
-        ("Detail", Fit::Wrap),
-    ]);
     let is_same =
         |a: &Evidence, b: &Evidence| (&a.kind, &a.outcome, &a.detail) == (&b.kind, &b.outcome, &b.detail);
-    for same in of.chunk_by(is_same) {
-        let (Some(first), Some(last)) = (same.first(), same.last()) else { continue };
-        let (after, outcome) = match same.len() {
-            1 => (format!("{:.1} s", first.offset_secs), first.outcome.clone()),
-            times => (
-                format!("{:.1} s to {:.1} s", first.offset_secs, last.offset_secs),
-                format!("{} ×{times}", first.outcome),
-            ),
-        };
-        table.row([Some(after.as_str()), Some(&first.kind), Some(&outcome), Some(&first.detail)]);
-    }
-    table.text(columns)
+    // Each run has at least one element.
+    let runs: Vec<_> = of.chunk_by(is_same).collect();
+    Table::new(&runs)
+        .column("After", Fit::Whole, |run| match run {
+            [first, .., last] => format!("{:.1} s to {:.1} s", first.offset_secs, last.offset_secs),
+            _ => format!("{:.1} s", run[0].offset_secs),
+        })
+        .column("What", Fit::Whole, |run| &run[0].kind)
+        .column("Outcome", Fit::Whole, |run| match run.len() {
+            1 => run[0].outcome.clone(),
+            times => format!("{} ×{times}", run[0].outcome),
+        })
+        .column("Detail", Fit::Wrap, |run| &run[0].detail)
+        .render(columns)
 }
 
 #[cfg(test)]

@@ -12,23 +12,12 @@ pub(super) fn run(verb: History, environment: EnvVars) -> Result<(), Failure> {
     let History::List(OneNode { node, remote }) = verb;
     let (client, format) = remote::client(remote, environment)?;
     let records = remote::wait(client.history(&node))?;
-    let mut table = Table::new(&[
-        ("When", Fit::Whole),
-        ("Severity", Fit::Whole),
-        ("Type", Fit::Whole),
-        ("User", Fit::Cut),
-        ("Project", Fit::Cut),
-        ("Event", Fit::Cut),
-    ]);
-    for record in &records {
-        table.row([
-            record.created_at.as_deref().map(second).as_deref(),
-            record.severity.as_deref(),
-            record.event_type.as_deref(),
-            record.user.as_deref(),
-            record.project.as_deref(),
-            record.event.as_deref(),
-        ]);
-    }
-    print(format, &table.text(columns()), &records)
+    let table = Table::new(&records)
+        .optional("When", Fit::Whole, |record| record.created_at.as_deref().map(second))
+        .optional("Severity", Fit::Whole, |record| record.severity.as_ref())
+        .optional("Type", Fit::Whole, |record| record.event_type.as_ref())
+        .optional("User", Fit::Cut, |record| record.user.as_ref())
+        .optional("Project", Fit::Cut, |record| record.project.as_ref())
+        .optional("Event", Fit::Cut, |record| record.event.as_ref());
+    print(format, &table.render(columns()), &records)
 }

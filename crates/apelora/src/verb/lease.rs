@@ -6,7 +6,7 @@ use std::time::Duration;
 use apelora_fencing::lease::{LeaseConfig, LeaseReportRow, LeaseWatch, ProofProgress, RecordedLease};
 use apelora_fencing::{Limits, MemberName};
 use apelora_store::{LeaderConfig, Store, StoreConfig};
-use apelora_worker::leases::{LeaseReadings, LeaseSource};
+use apelora_worker::leases::LeaseSource;
 use tokio::time::Instant;
 
 use super::{server, worker};
@@ -27,7 +27,7 @@ pub(super) fn run(verb: Lease, environment: EnvVars) -> Result<(), Failure> {
     let (config, _) = options.process.load(environment)?;
     logging::start(&config.log);
     let hosts = worker::lease_hosts(config.leases.sanlock_hosts.as_deref())?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = system::single_thread_runtime()?;
     let (rows, problems) = runtime.block_on(read_leases(&hosts, config.database))?;
     print(format, &text(&rows), &rows)?;
     if problems.is_empty() { Ok(()) } else { Err(Failure::Shown) }
@@ -40,8 +40,7 @@ async fn read_leases(
     database: Option<DatabaseSettings>,
 ) -> Result<(Vec<LeaseReportRow>, BTreeMap<String, String>), Failure> {
     let source = LeaseSource::Sanlock(apelora_sanlock::DEFAULT_SOCKET.into());
-    let look: LeaseReadings =
-        source.read_with_problems(&system::BootClock, Instant::now() + READ_TIMEOUT).await;
+    let look = source.read_with_problems(&system::BootClock, Instant::now() + READ_TIMEOUT).await;
     let problems = look.problems_of(hosts);
     let seen = match database {
         Some(database) => Some(stored_leases(database).await?),
@@ -66,44 +65,28 @@ async fn stored_leases(
 }
 
 fn text(rows: &[LeaseReportRow]) -> String {
-    let mut table = Table::new(&[
-        ("Lockspace", Fit::Whole),
-        ("Host", Fit::Whole),
-        ("Member", Fit::Whole),
-        ("State", Fit::Whole),
-        ("Looked", Fit::Whole),
-        ("Unchanged", Fit::Whole),
-        ("Prepared", Fit::Whole),
-        ("Proves", Fit::Whole),
-        ("Reasons", Fit::Cut),
-    ]);
-    let seconds = |seconds: Option<u64>| seconds.map(|seconds| format!("{seconds} s ago"));
-    for row in rows {
-        let unchanged = match (row.unchanged_s, row.dead_after_s) {
-            (Some(unchanged), Some(needed)) => Some(format!("{unchanged} of {needed} s")),
-            _ => None,
-        };
-        let codes: Vec<_> = row.reasons.iter().map(|reason| reason.code).collect();
-        table.row([
-            Some(row.lockspace.as_str()),
-            row.host_id.map(|id| id.to_string()).as_deref(),
-            row.member.as_ref().map(MemberName::as_str),
-            row.state.as_ref().map(|state| format!("{state:?}").to_uppercase()).as_deref(),
-            seconds(row.checked_s).as_deref(),
-            unchanged.as_deref(),
-            Some(if row.prepared { "yes" } else { "no" }),
-            Some(proves(row.proves)),
-            Some(codes.join(", ").as_str()),
-        ]);
-    }
-    let mut text = table.text(columns());
+    let mut text = Table::new(rows)
+        .column("Lockspace", Fit::Whole, |row| row.lockspace.as_str())
+        .optional("Host", Fit::Whole, |row| row.host_id)
+        .optional("Member", Fit::Whole, |row| row.member.as_ref().map(MemberName::as_str))
+        .optional("State", Fit::Whole, |row| Some(format!("{:?}", row.state.as_ref()?).to_uppercase()))
+        .optional("Looked", Fit::Whole, |row| Some(format!("{} s ago", row.checked_s?)))
+        .optional("Unchanged", Fit::Whole, |row| {
+            Some(format!("{} of {} s", row.unchanged_s?, row.dead_after_s?))
+        })
+        .column("Prepared", Fit::Whole, |row| if row.prepared { "yes" } else { "no" })
+        .column("Proves", Fit::Whole, |row| proves(row.proves))
+        .column("Reasons", Fit::Cut, |row| {
+            row.reasons.iter().map(|reason| reason.code).collect::<Vec<_>>().join(", ")
+        })
+        .render(columns());
     for row in rows {
         let whose = row.member.as_ref().map_or_else(
             || format!("host {} of {}", row.host_id.unwrap_or_default(), row.lockspace),
             |member| format!("{member} in {}", row.lockspace),
         );
-        for reason in row.reasons.iter().filter(|reason| reason.remedy.is_some()) {
-            let remedy = reason.remedy.unwrap_or_default();
+        for reason in &row.reasons {
+            let Some(remedy) = reason.remedy else { continue };
             let line = format!("{whose}, {}: {}", reason.code, reason.sentence);
             text.push_str(&format!("\n\n{}\n    to do: {}", printable(&line), printable(remedy)));
         }

@@ -13,7 +13,7 @@ use super::remote;
 use crate::cli::{
     self, AddEntry, ListEntries, NodeFilter, NodeSelection, OneNode, RemoveEntries, SetMaintenance,
 };
-use crate::config::{EnvVars, UsageError};
+use crate::config::EnvVars;
 use crate::failure::Failure;
 use crate::output::{Format, columns, print, say};
 use crate::printable::printable;
@@ -112,15 +112,14 @@ fn warn_of_power(client: &Client, nodes: &[String], format: Format) {
 }
 
 fn one(entry: &MaintenanceEntry) -> String {
-    let text = |value: Option<&str>| value.unwrap_or_default().to_owned();
     fields(
         [
             ("uuid", entry.uuid.clone()),
             ("type", entry.entry_type.clone()),
-            ("reason", text(entry.reason.as_deref())),
+            ("reason", entry.reason.clone().unwrap_or_default()),
             ("scope", entry.scope.to_string()),
-            ("asserted_by", text(who(entry.asserted_by.as_deref()))),
-            ("asserted_by_project", text(who(entry.asserted_by_project.as_deref()))),
+            ("asserted_by", entry.asserted_by.as_deref().unwrap_or(HIDDEN).to_owned()),
+            ("asserted_by_project", entry.asserted_by_project.as_deref().unwrap_or(HIDDEN).to_owned()),
             ("asserted_at", entry.asserted_at.clone()),
             ("extra", serde_json::Value::Object(entry.extra.clone()).to_string()),
         ],
@@ -147,61 +146,30 @@ fn list(options: ListEntries, environment: EnvVars) -> Result<(), Failure> {
 }
 
 fn table(entries: &[MaintenanceEntry]) -> String {
-    let mut table = Table::new(&[
-        ("UUID", Fit::Whole),
-        ("Type", Fit::Whole),
-        ("Scope", Fit::Whole),
-        ("Reason", Fit::Cut),
-        ("Asserted by", Fit::Cut),
-        ("Project", Fit::Cut),
-        ("Asserted at", Fit::Cut),
-    ]);
-    for entry in entries {
-        table.row([
-            Some(entry.uuid.as_str()),
-            Some(&entry.entry_type),
-            Some(&entry.scope.to_string()),
-            entry.reason.as_deref(),
-            who(entry.asserted_by.as_deref()),
-            who(entry.asserted_by_project.as_deref()),
-            Some(&entry.asserted_at),
-        ]);
-    }
-    table.text(columns())
+    Table::new(entries)
+        .column("UUID", Fit::Whole, |entry| &entry.uuid)
+        .column("Type", Fit::Whole, |entry| &entry.entry_type)
+        .column("Scope", Fit::Whole, |entry| &entry.scope)
+        .optional("Reason", Fit::Cut, |entry| entry.reason.as_ref())
+        .column("Asserted by", Fit::Cut, |entry| entry.asserted_by.as_deref().unwrap_or(HIDDEN))
+        .column("Project", Fit::Cut, |entry| entry.asserted_by_project.as_deref().unwrap_or(HIDDEN))
+        .column("Asserted at", Fit::Cut, |entry| &entry.asserted_at)
+        .render(columns())
 }
 
 fn table_of_all(entries: &[PlacedMaintenanceEntry]) -> String {
-    let mut table = Table::new(&[
-        ("Node", Fit::Whole),
-        ("UUID", Fit::Whole),
-        ("Type", Fit::Whole),
-        ("Scope", Fit::Whole),
-        ("Stale", Fit::Whole),
-        ("Project", Fit::Cut),
-        ("Owner", Fit::Cut),
-        ("Lessee", Fit::Cut),
-        ("Reason", Fit::Cut),
-        ("Asserted at", Fit::Cut),
-    ]);
-    for PlacedMaintenanceEntry { node, entry, stale, .. } in entries {
-        table.row([
-            Some(node.name.as_deref().unwrap_or(&node.uuid)),
-            Some(&entry.uuid),
-            Some(&entry.entry_type),
-            Some(&entry.scope.to_string()),
-            Some(if *stale { "yes" } else { "no" }),
-            who(entry.asserted_by_project.as_deref()),
-            node.owner.as_deref(),
-            node.lessee.as_deref(),
-            entry.reason.as_deref(),
-            Some(&entry.asserted_at),
-        ]);
-    }
-    table.text(columns())
-}
-
-fn who(known: Option<&str>) -> Option<&str> {
-    known.or(Some(HIDDEN))
+    Table::new(entries)
+        .column("Node", Fit::Whole, |row| row.node.name.as_deref().unwrap_or(&row.node.uuid))
+        .column("UUID", Fit::Whole, |row| &row.entry.uuid)
+        .column("Type", Fit::Whole, |row| &row.entry.entry_type)
+        .column("Scope", Fit::Whole, |row| &row.entry.scope)
+        .column("Stale", Fit::Whole, |row| if row.stale { "yes" } else { "no" })
+        .column("Project", Fit::Cut, |row| row.entry.asserted_by_project.as_deref().unwrap_or(HIDDEN))
+        .optional("Owner", Fit::Cut, |row| row.node.owner.as_ref())
+        .optional("Lessee", Fit::Cut, |row| row.node.lessee.as_ref())
+        .optional("Reason", Fit::Cut, |row| row.entry.reason.as_ref())
+        .column("Asserted at", Fit::Cut, |row| &row.entry.asserted_at)
+        .render(columns())
 }
 
 fn remove(options: RemoveEntries, environment: EnvVars) -> Result<(), Failure> {
@@ -230,7 +198,7 @@ fn remove(options: RemoveEntries, environment: EnvVars) -> Result<(), Failure> {
         }
         (None, _) => {
             let wanted = "give a node and the uuid of its entry, or nodes with --all or --reason";
-            return Err(UsageError::new(wanted).into());
+            return Err(Failure::usage(wanted));
         }
     };
     let nodes = bulk::select(&client, nodes, more)?;

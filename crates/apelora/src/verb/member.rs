@@ -6,14 +6,15 @@ use apelora_client::api::{
     Check, Condition, FenceRecord, Guard, Instance, Leader, MapEntry, Member, MemberDetail, StoredProof,
 };
 use apelora_fencing::time::in_words;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{confirm_off, evidence, member_list, member_work, remote};
 use crate::cli::{self, EndBoot, ExplainMember, ShowMember, TrustBmc};
 use crate::config::EnvVars;
 use crate::failure::Failure;
-use crate::output::{Format, columns, print, raw};
+use crate::output::{columns, print, raw};
 use crate::printable::{printable, printable_json, second};
+use crate::prompt;
 use crate::table::{Fit, Table, fields, hanging};
 
 pub(super) fn run(verb: cli::Member, environment: EnvVars) -> Result<(), Failure> {
@@ -106,25 +107,20 @@ fn show(options: ShowMember, environment: EnvVars) -> Result<(), Failure> {
 
 fn detail_text(of: &MemberDetail) -> String {
     let member = &of.member;
-    let yes = |holds: bool| if holds { "yes" } else { "no" }.to_owned();
+    let sentence = member.last_judged.as_ref().map(|judged| judged.sentence.clone());
+    let locks: Vec<_> = member.power_locks.iter().map(member_work::describe_lock).collect();
     let mut text = heading(&member.name, &member.condition, &of.leader);
     text.push_str(&fields(
         [
             ("member", member.name.clone()),
             ("status", status(member)),
             ("verdict", verdict(member)),
-            (
-                "sentence",
-                member.last_judged.as_ref().map(|judged| judged.sentence.clone()).unwrap_or_default(),
-            ),
+            ("sentence", sentence.unwrap_or_default()),
             ("incarnation", member.incarnation.to_string()),
             ("last Online", member.last_online_secs.map(ago).unwrap_or_default()),
             ("fenced", fenced(member)),
-            (
-                "power lock",
-                member.power_locks.iter().map(member_work::describe_lock).collect::<Vec<_>>().join("; "),
-            ),
-            ("distrusted", yes(member.distrusted)),
+            ("power lock", locks.join("; ")),
+            ("distrusted", if member.distrusted { "yes" } else { "no" }.to_owned()),
             ("BMC", of.mapped.as_ref().map(mapped).unwrap_or_default()),
             ("last check", member.check.as_ref().map(check_details).unwrap_or_default()),
             ("node", member.node_uuid.clone().unwrap_or_default()),
@@ -159,26 +155,15 @@ fn check_details(of: &Check) -> String {
 }
 
 fn proofs(of: &[StoredProof]) -> String {
-    let mut table = Table::new(&[
-        ("When", Fit::Whole),
-        ("Proof", Fit::Whole),
-        ("Incarnation", Fit::Whole),
-        ("Evidence", Fit::Wrap),
-    ]);
-    for proof in of {
-        let kind = match &proof.voided {
+    Table::new(of)
+        .column("When", Fit::Whole, |proof| second(&proof.at))
+        .column("Proof", Fit::Whole, |proof| match &proof.voided {
             None => proof.kind.to_string(),
-            Some(why) => format!("{} ({why})", proof.kind),
-        };
-        let evidence = proof.evidence.as_ref().map(one_line);
-        table.row([
-            Some(second(&proof.at).as_str()),
-            Some(&kind),
-            Some(&proof.incarnation.to_string()),
-            evidence.as_deref(),
-        ]);
-    }
-    table.text(columns())
+            Some(reason) => format!("{} ({reason})", proof.kind),
+        })
+        .column("Incarnation", Fit::Whole, |proof| proof.incarnation)
+        .optional("Evidence", Fit::Wrap, |proof| proof.evidence.as_ref().map(one_line))
+        .render(columns())
 }
 
 /// Formats a JSON document as one line of names and values.
@@ -203,19 +188,16 @@ fn record_text(of: &FenceRecord) -> String {
         let sentence = reason.sentence.as_deref().unwrap_or_default();
         format!("{}: {sentence} {}", reason.code, reason.remedy.as_deref().unwrap_or_default())
     });
+    let sent = match of.sent {
+        Some(true) => "a power-off was, or may have been, sent",
+        Some(false) => "nothing",
+        None => "",
+    };
     let mut text = fields(
         [
             ("status", of.status.to_string()),
             ("reason", reason.unwrap_or_default()),
-            (
-                "sent",
-                match of.sent {
-                    Some(true) => "a power-off was, or may have been, sent",
-                    Some(false) => "nothing",
-                    None => "",
-                }
-                .to_owned(),
-            ),
+            ("sent", sent.to_owned()),
             ("BMC", format!("{} at {}", of.provider, of.target)),
             ("began", second(&of.intent_at)),
             ("ended", of.final_at.as_deref().map(second).unwrap_or_default()),
@@ -230,34 +212,25 @@ fn record_text(of: &FenceRecord) -> String {
 }
 
 fn instance_table(of: &[Instance]) -> String {
-    let mut table = Table::new(&[
-        ("Project", Fit::Cut),
-        ("Instance", Fit::Whole),
-        ("Plan", Fit::Whole),
-        ("Target", Fit::Whole),
-        ("Restart", Fit::Whole),
-        ("Details", Fit::Wrap),
-    ]);
-    for instance in of {
-        let recovery = instance.recovery.as_ref();
-        let step = recovery.map(|recovery| recovery.step.to_string());
-        let words = recovery.map(|recovery| recovery.detail.as_str()).filter(|detail| !detail.is_empty());
-        table.row([
-            Some(instance.project.as_str()),
-            Some(&instance.name),
-            instance.plan.as_deref(),
-            recovery.and_then(|recovery| recovery.target.as_deref()).or(instance.target.as_deref()),
-            step.as_deref(),
-            Some(words.unwrap_or(&instance.sentence)),
-        ]);
-    }
-    table.text(columns())
+    Table::new(of)
+        .column("Project", Fit::Cut, |instance| &instance.project)
+        .column("Instance", Fit::Whole, |instance| &instance.name)
+        .optional("Plan", Fit::Whole, |instance| instance.plan.as_ref())
+        .optional("Target", Fit::Whole, |Instance { recovery, target, .. }| {
+            recovery.as_ref().and_then(|recovery| recovery.target.as_ref()).or(target.as_ref())
+        })
+        .optional("Restart", Fit::Whole, |instance| instance.recovery.as_ref().map(|recovery| &recovery.step))
+        .column("Details", Fit::Wrap, |instance| match &instance.recovery {
+            Some(recovery) if !recovery.detail.is_empty() => &recovery.detail,
+            _ => &instance.sentence,
+        })
+        .render(columns())
 }
 
 /// Runs `member end-boot`.
 fn end_boot(options: EndBoot, environment: EnvVars) -> Result<(), Failure> {
     let EndBoot { member, reason, remote } = options;
-    let reason = confirm_off::reason(reason, "How do you know that it hangs?")?;
+    let reason = prompt::reason(reason, "How do you know that it hangs?")?;
     let (client, format) = remote::client(remote, environment)?;
     let ended = remote::wait(client.end_boot(&member, &reason))?;
     let sentence = if ended.was_booting {
@@ -270,7 +243,7 @@ fn end_boot(options: EndBoot, environment: EnvVars) -> Result<(), Failure> {
 
 /// Runs `bmc trust`.
 pub(super) fn trust(options: TrustBmc, environment: EnvVars) -> Result<(), Failure> {
-    let reason = confirm_off::reason(options.reason, "What was wrong, and how was it put right?")?;
+    let reason = prompt::reason(options.reason, "What was wrong, and how was it put right?")?;
     let (client, format) = remote::client(options.remote, environment)?;
     let trusted = remote::wait(client.trust(&options.member, &reason))?;
     let sentence = if trusted.was_distrusted {
@@ -287,15 +260,9 @@ pub(super) fn explain(options: ExplainMember, environment: EnvVars) -> Result<()
     let known = remote::wait(client.explain(&options.member))?;
     if options.world {
         let Some(world) = &known.world else {
-            return Err(Failure::Failed(format!(
-                "no decision was made yet: {}",
-                printable(&known.leader.sentence)
-            )));
+            return Err(Failure::escaped(format!("no decision was made yet: {}", known.leader.sentence)));
         };
         return raw(&format!("{}\n", printable_json(&world.to_string())));
-    }
-    if format == Format::Json {
-        return print(format, "", &known);
     }
     let mut text = heading(&known.member, &known.condition, &known.leader);
     match &known.judged {
@@ -314,7 +281,7 @@ pub(super) fn explain(options: ExplainMember, environment: EnvVars) -> Result<()
     if !known.guards.is_empty() {
         section(&mut text, "Guards", &guards(&known.guards));
     }
-    print(format, &text, &json!(null))
+    print(format, &text, &known)
 }
 
 /// Formats every guard with its full explanation, reason code and remedy.

@@ -52,17 +52,16 @@ pub(super) fn text(of: &Members, columns: Option<usize>) -> String {
             text.push_str(&format!("\n{heading}\n{}\n", lines.join("\n")));
         }
     }
-    let locked: Vec<_> = of
-        .members
-        .iter()
-        .flat_map(|member| {
-            member
-                .power_locks
-                .iter()
-                .map(|lock| format!("{} {}", member.name, member_work::describe_lock(lock)))
-        })
-        .map(|line| hanging("  ", &printable(&line), columns))
-        .collect();
+    let mut locked = Vec::new();
+    for member in &of.members {
+        for lock in &member.power_locks {
+            locked.push(hanging(
+                "  ",
+                &format!("{} {}", member.name, member_work::describe_lock(lock)),
+                columns,
+            ));
+        }
+    }
     if !locked.is_empty() {
         text.push_str(&format!("\nLocked for planned work:\n{}\n", locked.join("\n")));
     }

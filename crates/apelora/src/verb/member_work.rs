@@ -10,7 +10,7 @@ use apelora_fencing::record::RecordStatus;
 use apelora_maintenance::json::iso;
 use apelora_maintenance::registry::POWER_LOCK;
 use apelora_worker::IncusConfig;
-use apelora_worker::evacuation::{Evacuated, Evacuation, EvacuationError, evacuate};
+use apelora_worker::evacuation::{Evacuated, Evacuation, evacuate};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
@@ -48,12 +48,10 @@ fn start(options: StartWork, environment: EnvVars) -> Result<(), Failure> {
     let StartWork { member, reason, until, evacuate, incus, remote } = options;
     if let Some(until) = until.filter(|until| *until <= system::now()) {
         let (until, now) = (iso(until), second(&iso(system::now())));
-        return Err(
-            UsageError::new(format_args!("--until: {until} is in the past; it is now {now} (UTC)")).into()
-        );
+        return Err(Failure::usage(format_args!("--until: {until} is in the past; it is now {now} (UTC)")));
     }
     if !reason.chars().any(char::is_alphanumeric) {
-        return Err(UsageError::new("--reason: describe the work; whoever is on call will read it").into());
+        return Err(Failure::usage("--reason: describe the work; whoever is on call will read it"));
     }
     // Validate the cluster settings before anything is changed.
     let file = remote.process.config.clone();
@@ -75,25 +73,21 @@ fn start(options: StartWork, environment: EnvVars) -> Result<(), Failure> {
         )));
     };
     let was_sent = now.in_progress.as_ref().is_some_and(|open| open.status == RecordStatus::Sent);
-    let emptied = match &incus {
-        None => false,
-        Some(incus) => {
-            say(&format!(
-                "The cluster evacuates {}. Moving virtual machines can take minutes.",
-                printable(&member)
-            ));
-            run_evacuation(incus, &member, Evacuation::Begin).map_err(|why| {
-                let why = printable(&why).into_owned();
+    if let Some(incus) = &incus {
+        say(&format!(
+            "The cluster evacuates {}. Moving virtual machines can take minutes.",
+            printable(&member)
+        ));
+        run_evacuation(incus, &member, Evacuation::Begin).map_err(|why| {
+                let why = printable(&why);
                 Failure::Failed(format!(
                     "{member} is locked, but was not evacuated: {why}\nThe lock stays. Repeat this command, or end it with \
                      `apelora member work stop {member}`"
                 ))
             })?;
-            true
-        }
-    };
+    }
     // An earlier evacuation may have failed.
-    let is_empty = emptied || (lock.evacuated && now.status.as_deref() == Some("Evacuated"));
+    let is_empty = evacuate || (lock.evacuated && now.status.as_deref() == Some("Evacuated"));
     let was_mine = before.member.power_locks.iter().any(|lock| lock.entry_uuid == entry.uuid);
     let since = if was_mine { format!(" (since {})", second(&entry.asserted_at)) } else { String::new() };
     let until = lock.until.as_deref().map(|until| format!(" Planned end: {}.", second(until)));
@@ -206,7 +200,7 @@ fn stop(options: StopWork, environment: EnvVars) -> Result<(), Failure> {
                 .map_err(|why| why.to_string())
                 .and_then(|incus| run_evacuation(&incus, &member, Evacuation::End));
             restored = done.map_err(|why| {
-                let why = printable(&why).into_owned();
+                let why = printable(&why);
                 Failure::Failed(format!(
                     "{text}\nIts instances were not brought back: {why}\nRepeat it with `apelora member work stop {member} \
                      --evacuate`, or on a member of the cluster with `incus cluster restore {member}`"
@@ -263,7 +257,7 @@ fn incus_config(
 fn run_evacuation(incus: &IncusConfig, member: &str, what: Evacuation) -> Result<Evacuated, String> {
     let runtime = tokio::runtime::Runtime::new().map_err(|why| why.to_string())?;
     let member = MemberName::from(member);
-    let changed: Result<_, EvacuationError> =
+    let result =
         runtime.block_on(async { evacuate(incus, &member, what, Instant::now() + EVACUATION_LIMIT).await });
-    changed.map_err(|why| why.to_string())
+    result.map_err(|why| why.to_string())
 }

@@ -35,15 +35,9 @@ use crate::failure::Failure;
 /// Runs a command. `environment` is the complete environment of the process.
 pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), Failure> {
     match cli.verb {
-        Verb::Server(process) => {
-            let (config, provenance) = process.load(environment)?;
-            server::run(config, &provenance)
-        }
-        Verb::Gateway(process) => {
-            let (config, provenance) = process.load(environment)?;
-            gateway::run(config, &provenance)
-        }
-        Verb::Worker(options) => worker::run(*options, environment),
+        Verb::Server(options) => server::run(options, environment),
+        Verb::Gateway(options) => gateway::run(options, environment),
+        Verb::Worker(options) => worker::run(*options, &environment),
         Verb::Db(verb) => db::run(verb, environment),
         Verb::Adopt(options) => adopt::run(options, environment),
         #[cfg(feature = "demo")]
@@ -57,7 +51,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), Failure> {
         Verb::Policy(verb) => policy::run(verb, environment),
         Verb::Member(verb) => member::run(*verb, environment),
         Verb::Bmc(verb) => match *verb {
-            Bmc::Check(options) => bmc::check(options, environment),
+            Bmc::Check(options) => bmc::check(options, &environment),
             Bmc::Certificate(options) => bmc_certificate::run(options, environment),
             Bmc::Map(options) => bmc_map::run(options, environment),
             Bmc::Trust(options) => member::trust(options, environment),

@@ -1,15 +1,17 @@
 //! `apelora node list|show|create|set|delete`: manages nodes.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 
 use apelora_client::{Node, NodeQuery, PatchOp};
 use serde_json::{Map, Value, json};
 
 use super::{maintenance, remote};
 use crate::cli::{self, CreateNode, DeleteNode, ListNodes, NodeFields, NodeFilter, OneNode, SetNode};
-use crate::config::{EnvVars, UsageError};
+use crate::config::EnvVars;
 use crate::failure::Failure;
 use crate::output::{Format, columns, print};
+use crate::printable::printable;
+use crate::prompt;
 use crate::table::{Fit, Table, fields};
 
 /// The fields that `node list` shows by default.
@@ -45,41 +47,26 @@ pub(super) fn query(filter: NodeFilter, fields: Vec<String>) -> NodeQuery {
 }
 
 fn usual_table(nodes: &[Node]) -> String {
-    let mut table = Table::new(&[
-        ("UUID", Fit::Whole),
-        ("Name", Fit::Whole),
-        ("State", Fit::Cut),
-        ("Maintenance", Fit::Cut),
-        ("Owner", Fit::Cut),
-        ("Lessee", Fit::Cut),
-    ]);
-    for node in nodes {
-        let maintenance = match (node.maintenance(), node.text("maintenance_reason")) {
-            (false, _) => None,
-            (true, Some(reason)) if !reason.is_empty() => Some(reason),
-            (true, _) => Some("(no reason given)"),
-        };
-        table.row([
-            node.text("uuid"),
-            node.text("name"),
-            node.text("provision_state"),
-            maintenance,
-            node.text("owner"),
-            node.text("lessee"),
-        ]);
-    }
-    table.text(columns())
+    Table::new(nodes)
+        .optional("UUID", Fit::Whole, |node| node.text("uuid"))
+        .optional("Name", Fit::Whole, |node| node.text("name"))
+        .optional("State", Fit::Cut, |node| node.text("provision_state"))
+        .optional("Maintenance", Fit::Cut, |node| {
+            let reason = node.text("maintenance_reason").filter(|reason| !reason.is_empty());
+            node.maintenance().then_some(reason.unwrap_or("(no reason given)"))
+        })
+        .optional("Owner", Fit::Cut, |node| node.text("owner"))
+        .optional("Lessee", Fit::Cut, |node| node.text("lessee"))
+        .render(columns())
 }
 
 fn table_of(nodes: &[Node], names: &[String]) -> String {
-    let headings =
-        names.iter().map(|name| (name.as_str(), if name == "uuid" { Fit::Whole } else { Fit::Cut }));
-    let mut table = Table::new(&headings.collect::<Vec<_>>());
-    for node in nodes {
-        let cells: Vec<_> = names.iter().map(|name| node.field(name).map(shown)).collect();
-        table.row(cells.iter().map(Option::as_deref));
+    let mut table = Table::new(nodes);
+    for name in names {
+        let fit = if name == "uuid" { Fit::Whole } else { Fit::Cut };
+        table = table.optional(name, fit, |node| node.field(name).map(shown));
     }
-    table.text(columns())
+    table.render(columns())
 }
 
 /// Formats a value for one cell: strings unchanged, everything else as JSON.
@@ -140,10 +127,9 @@ fn set(options: SetNode, environment: EnvVars) -> Result<(), Failure> {
         patch.push(PatchOp::Remove { path: format!("/{}", field.trim_start_matches('/')) });
     }
     if patch.is_empty() {
-        return Err(UsageError::new(
+        return Err(Failure::usage(
             "nothing to change; give a field, as in --owner PROJECT or --unset owner",
-        )
-        .into());
+        ));
     }
     let (client, format) = remote::client(options.remote, environment)?;
     one(format, &remote::wait(client.update_node(&options.node, &patch))?)
@@ -184,14 +170,6 @@ fn delete(options: DeleteNode, environment: EnvVars) -> Result<(), Failure> {
 }
 
 fn confirmed(node: &str) -> Result<bool, Failure> {
-    let mut asked = io::stderr().lock();
-    write!(
-        asked,
-        "Delete node {} with its entries and its history? [y/N] ",
-        crate::printable::printable(node)
-    )?;
-    asked.flush()?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    let question = format!("Delete node {} with its entries and its history? [y/N]", printable(node));
+    Ok(matches!(prompt::ask(&question)?.trim(), "y" | "Y" | "yes"))
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use apelora_client::Client;
 use apelora_policy::{
     Creds, EntryTarget, Identity, PolicyExplanation, PolicyTarget, Rank, Rules, authority, sample,
 };
@@ -27,12 +28,6 @@ pub(super) fn run(verb: Policy, environment: EnvVars) -> Result<(), Failure> {
     }
 }
 
-/// The owner and lessee of the node against which policy rules are evaluated.
-struct Ownership {
-    owner: Option<String>,
-    lessee: Option<String>,
-}
-
 fn check(options: CheckPolicy, environment: EnvVars) -> Result<(), Failure> {
     let variables = openstack(&environment);
     let (config, _) = options.asked.process.load(environment)?;
@@ -40,17 +35,17 @@ fn check(options: CheckPolicy, environment: EnvVars) -> Result<(), Failure> {
     if let Some(unknown) = options.rules.iter().find(|name| rules.rule(name).is_none()) {
         return Err(no_rule(unknown, &rules).into());
     }
-    let place = match &options.node {
-        None => Ownership { owner: options.owner, lessee: options.lessee },
+    let (owner, lessee) = match &options.node {
+        None => (options.owner, options.lessee),
         Some(node) => {
-            let client = remote::of(config.client, variables?)?;
+            let client = Client::new(config.client.with(variables?))?;
             let node = remote::wait(client.node(node))?;
             let text = |name| node.text(name).map(str::to_owned);
-            Ownership { owner: text("owner"), lessee: text("lessee") }
+            (text("owner"), text("lessee"))
         }
     };
     let creds = creds(options.persona, &config.policy);
-    let mut target = PolicyTarget::node(&creds, place.owner.as_deref(), place.lessee.as_deref());
+    let mut target = PolicyTarget::node(&creds, owner.as_deref(), lessee.as_deref());
     if let Some(kind) = &options.entry_type {
         target = target.with_entry(EntryTarget {
             uuid: "",
@@ -60,8 +55,7 @@ fn check(options: CheckPolicy, environment: EnvVars) -> Result<(), Failure> {
             asserted_by_project: options.entry_project.as_deref().unwrap_or_default(),
         });
     }
-    let standing =
-        authority(&creds, place.owner.as_deref(), place.lessee.as_deref(), &config.policy.authority);
+    let standing = authority(&creds, owner.as_deref(), lessee.as_deref(), &config.policy.authority);
     let explained: Vec<_> = options.rules.iter().map(|rule| rules.explain(rule, &creds, &target)).collect();
     let allowed = explained.iter().all(|one| one.allowed);
     let json = json!({

@@ -3,24 +3,25 @@
 use std::time::Duration;
 
 use apelora_fencing::status::SettingStatus;
-use apelora_server::{ClockAndIds, Server, ServerConfig, StartError};
+use apelora_server::{ClockAndIds, Server, ServerConfig};
 use apelora_store::{BackfillProgress, Store, StoreConfig};
 
 use super::db::{BACKFILL_BATCH, Tenths};
-use crate::config::{Provenance, ServerOptions, UsageError};
+use crate::cli::ConfigArgs;
+use crate::config::{EnvVars, ServerOptions};
 use crate::failure::Failure;
-use crate::systemd::{self, NotifyState};
-use crate::{cleanup, filesystem, logging, repair, signals, system};
+use crate::{cleanup, filesystem, logging, repair, signals, system, systemd};
 
-pub(super) fn run(config: ServerOptions, provenance: &Provenance) -> Result<(), Failure> {
+pub(super) fn run(options: ConfigArgs<ServerOptions>, environment: EnvVars) -> Result<(), Failure> {
+    let (config, provenance) = options.load(environment)?;
     let warning = filesystem::check(&config.database.database_url)?;
     logging::start(&config.log);
-    logging::provenance(provenance);
-    logging::warn_about_secrets(provenance);
+    logging::provenance(&provenance);
+    logging::warn_about_secrets(&provenance);
     if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
-    tokio::runtime::Runtime::new()?.block_on(serve(config, provenance.effective.clone()))
+    tokio::runtime::Runtime::new()?.block_on(serve(config, provenance.effective))
 }
 
 async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<(), Failure> {
@@ -62,12 +63,7 @@ async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<()
         tasks.spawn(repair::run(store.clone(), host));
     }
     tracing::info!("the Bare Metal API is at {}", server.url());
-    systemd::notify(NotifyState::Ready);
-    let stop = async {
-        stop.await;
-        systemd::notify(NotifyState::Stopping);
-    };
-    server.serve(stop).await;
+    server.serve(systemd::ready_until(stop)).await;
     drop(tasks);
     close(&store).await;
     Ok(())
@@ -101,10 +97,5 @@ async fn backfill(store: &Store, host: &str) -> Result<(), Failure> {
 
 /// Creates the API server, with the system clock and random ids, and binds its listening socket.
 pub(super) async fn bind(config: ServerConfig, store: Store) -> Result<Server, Failure> {
-    Server::bind(config, store, ClockAndIds::new(system::now, system::new_id)).await.map_err(|error| {
-        match error {
-            StartError::Listen { .. } => Failure::Failed(error.to_string()),
-            setting => Failure::Usage(UsageError::new(setting)),
-        }
-    })
+    Ok(Server::bind(config, store, ClockAndIds::new(system::now, system::new_id)).await?)
 }

@@ -29,31 +29,21 @@ fn text(of: &Settings) -> String {
         }
     }
     if !of.map_entries.is_empty() {
-        let mut table = Table::new(&[
-            ("Member", Fit::Whole),
-            ("Provider", Fit::Whole),
-            ("Target", Fit::Cut),
-            ("UUID", Fit::Whole),
-            ("Secrets", Fit::Cut),
-        ]);
-        for entry in &of.map_entries {
-            table.row([
-                Some(entry.member.as_str()),
-                Some(&entry.provider),
-                Some(&entry.target),
-                entry.uuid.as_deref(),
-                Some(&entry.secrets.join(", ")),
-            ]);
-        }
-        text.push_str(&format!("\n{}", table.text(columns())));
+        let table = Table::new(&of.map_entries)
+            .column("Member", Fit::Whole, |entry| &entry.member)
+            .column("Provider", Fit::Whole, |entry| &entry.provider)
+            .column("Target", Fit::Cut, |entry| &entry.target)
+            .optional("UUID", Fit::Whole, |entry| entry.uuid.as_ref())
+            .column("Secrets", Fit::Cut, |entry| entry.secrets.join(", "));
+        text.push_str(&format!("\n{}", table.render(columns())));
     }
     text
 }
 
 fn table(of: &[Setting]) -> String {
-    let mut table = Table::new(&[("Setting", Fit::Whole), ("Value", Fit::Cut), ("Source", Fit::Whole)]);
-    for setting in of {
-        table.row([Some(setting.name.as_str()), Some(&setting.value), Some(&setting.source)]);
-    }
-    table.text(columns())
+    Table::new(of)
+        .column("Setting", Fit::Whole, |setting| &setting.name)
+        .column("Value", Fit::Cut, |setting| &setting.value)
+        .column("Source", Fit::Whole, |setting| &setting.source)
+        .render(columns())
 }

@@ -1,6 +1,5 @@
 //! `apelora worker`: watches the cluster and switches failed servers off.
 
-use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,12 +16,10 @@ use super::server;
 use crate::cli;
 use crate::config::{BmcSettings, EnvVars, Provenance, UsageError, WorkerOptions};
 use crate::failure::Failure;
-use crate::systemd::{self, NotifyState};
-use crate::{filesystem, logging, signals, system};
+use crate::{filesystem, logging, signals, system, systemd};
 
-pub(super) fn run(options: cli::Worker, environment: EnvVars) -> Result<(), Failure> {
-    let lab = provider_settings(&environment);
-    let (settings, provenance) = options.process.load(environment)?;
+pub(super) fn run(options: cli::Worker, environment: &EnvVars) -> Result<(), Failure> {
+    let (settings, provenance) = options.process.load(environment.clone())?;
     let warning = filesystem::check(&settings.database.database_url)?;
     let leases = lease_hosts(settings.leases.sanlock_hosts.as_deref())?;
     logging::start(&settings.log);
@@ -30,7 +27,7 @@ pub(super) fn run(options: cli::Worker, environment: EnvVars) -> Result<(), Fail
     if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
-    let providers = lab(&settings.bmcs);
+    let providers = provider_settings(&settings.bmcs, environment);
     let runtime = tokio::runtime::Runtime::new()?;
     let served = runtime.block_on(async {
         let stop = signals::stop_requested()?;
@@ -39,11 +36,10 @@ pub(super) fn run(options: cli::Worker, environment: EnvVars) -> Result<(), Fail
         let config = worker_config(settings, providers, leases, options.dry_run, provenance);
         let worker = bind(config, store.clone(), secrets(), None).await?;
         tracing::info!("the worker's health and metrics are at {}", worker.url());
-        systemd::notify(NotifyState::Ready);
+        let stop = systemd::ready_until(stop);
         let mut was_requested = false;
         let stop = async {
             stop.await;
-            systemd::notify(NotifyState::Stopping);
             was_requested = true;
         };
         worker.serve(stop).await;
@@ -94,19 +90,16 @@ async fn log_warnings(settings: &WorkerOptions, provenance: &Provenance) {
     }
 }
 
-/// Returns a function that builds the BMC provider settings.
+/// Builds the BMC provider settings.
 ///
-/// It captures `PATH` and `HOME` from `environment`, because the `lima` provider runs an external command.
-pub(super) fn provider_settings(
-    environment: &[(OsString, OsString)],
-) -> impl Fn(&BmcSettings) -> ProviderSettings + use<> {
+/// They include `PATH` and `HOME` from `environment`, because the `lima` provider runs an external command.
+pub(super) fn provider_settings(bmcs: &BmcSettings, environment: &EnvVars) -> ProviderSettings {
     let get = |name: &str| environment.iter().find(|(n, _)| n == name).map(|(_, value)| value.clone());
-    let (path, home) = (get("PATH"), get("HOME"));
-    move |bmcs| ProviderSettings {
+    ProviderSettings {
         allow_lab: bmcs.bmc_allow_lab,
         lab_san_vms: bmcs.lab_san_vms.clone(),
-        path: path.clone(),
-        home: home.clone(),
+        path: get("PATH"),
+        home: get("HOME"),
         ..ProviderSettings::default()
     }
 }
@@ -162,6 +155,6 @@ pub(super) async fn bind(
     };
     apelora_worker::bind(config, dependencies).await.map_err(|error| match error {
         WorkerError::Listen { .. } => Failure::Failed(error.to_string()),
-        setting => Failure::Usage(UsageError::new(setting)),
+        _ => Failure::usage(error),
     })
 }

@@ -18,6 +18,6 @@ pub(super) fn run(verb: DemoVerb, environment: &[(OsString, OsString)]) -> Resul
     let folder = socket_folder(environment, &std::env::temp_dir());
     match send(&folder, demo, &Request { event, member }).map_err(|e| Failure::because(&e))? {
         Response::Done(sentence) => raw(&format!("{}\n", printable(&sentence))),
-        Response::Refused(why) => Err(Failure::Failed(printable(&why).into_owned())),
+        Response::Refused(why) => Err(Failure::escaped(why)),
     }
 }

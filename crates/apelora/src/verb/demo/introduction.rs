@@ -1,21 +1,18 @@
 //! The introduction that the demo prints first.
 
 use std::ffi::OsStr;
-use std::io::{self, Write as _};
 use std::path::Path;
 
 use crate::failure::Failure;
+use crate::output::raw;
 
 /// Prints the introduction. If `needs_endpoint` is set, the example commands include the API's non-default
 /// address.
 ///
 /// `variables` is the file with the worker's environment.
 pub(super) fn introduce(url: &str, needs_endpoint: bool, variables: &Path) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
     let program = program(std::env::args_os().next().as_deref());
-    out.write_all(text(url, needs_endpoint, &program, variables).as_bytes())?;
-    out.flush()?;
-    Ok(())
+    raw(&text(url, needs_endpoint, &program, variables))
 }
 
 /// Returns the program name for example commands: `argv[0]` if it includes a directory, otherwise `apelora`.

@@ -20,7 +20,10 @@ use tokio::sync::watch;
 
 use super::{server, worker};
 use crate::cli::Demo;
-use crate::config::{Flags, LogFormat, LogSettings, ServerOptions, Sources, WorkerOptions, load};
+use crate::config::{
+    Configuration, EnvVars, Flags, LogFormat, LogSettings, Provenance, ServerOptions, Sources, WorkerOptions,
+    load,
+};
 use crate::demo::control::{Control, socket_folder};
 use crate::demo::{DemoCluster, event_log, populate};
 use crate::failure::Failure;
@@ -79,10 +82,6 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, place: &Path) -> Resul
         let _ = stopped.wait_for(|stop| *stop).await;
     };
     let handler = cluster.clone();
-    let handle = move |request| {
-        let cluster = handler.clone();
-        async move { cluster.handle(&request) }
-    };
     let processes = async {
         tokio::join!(
             server.serve(until_stopped(stopped.clone())),
@@ -95,7 +94,7 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, place: &Path) -> Resul
     };
     tokio::select! {
         _ = async { tokio::join!(processes, stop) } => {}
-        () = control.serve(handle) => {}
+        () = control.serve(move |request| handler.handle(&request)) => {}
     }
     // Print the worker's last messages.
     let _ = tokio::time::timeout(Duration::from_secs(1), printer).await;
@@ -105,9 +104,7 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, place: &Path) -> Resul
 
 /// Configures a worker for the simulated cluster, with the same settings as any other worker.
 fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, Failure> {
-    let environment = cluster.environment().into_iter().chain(shared_settings(url)).collect();
-    let (settings, provenance) =
-        load(&Sources::<WorkerOptions> { file: None, environment, flags: Flags::default() })?;
+    let (settings, provenance) = load_settings::<WorkerOptions>(url, cluster.environment())?;
     let lab = ProviderSettings::default();
     let config = worker::worker_config(settings, lab, LeaseConfig::default(), false, provenance);
     let intervals = Intervals { inventory: INVENTORY_EVERY, ..config.intervals };
@@ -115,9 +112,10 @@ fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, Failu
     Ok(WorkerConfig { node_name: None, intervals, ..config })
 }
 
-/// Returns the settings shared by the demo's server and worker.
-fn shared_settings(url: &str) -> [(OsString, OsString); 2] {
-    [("APELORA_DATABASE_URL".into(), url.into()), ("APELORA_HOST".into(), HOST.into())]
+/// Loads the settings of the demo's server or worker from `environment`, with `url` as the database.
+fn load_settings<C: Configuration>(url: &str, mut environment: EnvVars) -> Result<(C, Provenance), Failure> {
+    environment.extend([("APELORA_DATABASE_URL".into(), url.into()), ("APELORA_HOST".into(), HOST.into())]);
+    Ok(load(&Sources { file: None, environment, flags: Flags::of(Vec::new()) })?)
 }
 
 /// Creates the ids and the timestamp for a change made `hours` hours ago.
@@ -135,10 +133,8 @@ async fn bind(
     cluster: &DemoCluster,
 ) -> Result<Server, Failure> {
     let at = async |address: SocketAddr| {
-        let listen = [("APELORA_LISTEN".into(), address.to_string().into())];
-        let environment = shared_settings(url).into_iter().chain(listen).collect();
-        let (_, provenance) =
-            load(&Sources::<ServerOptions> { file: None, environment, flags: Flags::default() })?;
+        let environment = vec![("APELORA_LISTEN".into(), address.to_string().into())];
+        let (_, provenance) = load_settings::<ServerOptions>(url, environment)?;
         let config = ServerConfig {
             settings: provenance.effective,
             simulation: Some(Arc::new(cluster.clone())),

@@ -1,0 +1,29 @@
+//! Asks the user for input on the terminal.
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use crate::failure::Failure;
+
+/// Returns the reason from the command line, or asks for it.
+pub(crate) fn reason(given: Option<String>, question: &str) -> Result<String, Failure> {
+    match given {
+        Some(reason) => Ok(reason),
+        None if io::stdin().is_terminal() => ask(question),
+        None => Err(no_reason()),
+    }
+}
+
+/// The error for a missing `--reason` when there is no terminal to ask for it.
+pub(crate) fn no_reason() -> Failure {
+    Failure::usage("standard input is not a terminal; give the reason as --reason TEXT")
+}
+
+/// Asks a question and returns the answer.
+pub(crate) fn ask(question: &str) -> Result<String, Failure> {
+    let mut out = io::stderr().lock();
+    write!(out, "{question} ")?;
+    out.flush()?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
+}
