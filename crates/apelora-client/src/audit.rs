@@ -4,17 +4,17 @@ use apelora_api::{AuditRow, AuditTrail};
 use apelora_http::Method;
 use apelora_http::header::{HeaderMap, HeaderName};
 
-use crate::client::{Call, Query, decode};
+use crate::client::{ApiCall, Query, decode};
 use crate::{Client, ClientError};
 
 const LINK: HeaderName = HeaderName::from_static("link");
 const PATH: &str = "/apelora/v1/audit";
 /// Maximum number of rows in a page.
-const PAGE_MAX: u32 = 1_000;
+const MAX_PAGE_SIZE: u32 = 1_000;
 
 /// Selects rows of the audit trail. All given conditions must match.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AuditFilter {
+pub struct AuditSearch {
     /// The cluster member.
     pub member: Option<String>,
     /// The node's uuid, or its name at the time of the event.
@@ -35,7 +35,7 @@ pub struct AuditFilter {
 
 /// The text format of a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AuditForm {
+pub enum AuditTextFormat {
     /// JSON lines: one object on each line.
     Lines,
     /// CSV with a header line.
@@ -44,7 +44,7 @@ pub enum AuditForm {
 
 /// The pagination cursor at which a page starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AuditPosition(Option<String>);
+pub struct AuditCursor(Option<String>);
 
 /// A page of rows, with the position of the next page.
 #[derive(Debug, Clone, PartialEq)]
@@ -52,54 +52,54 @@ pub struct AuditPage<T> {
     /// The rows.
     pub rows: T,
     /// The start of the next page, if there may be more rows.
-    pub next: Option<AuditPosition>,
+    pub next: Option<AuditCursor>,
 }
 
 impl Client {
-    /// Reads at most `limit` audit rows that match `filter`, starting at the position `from`.
+    /// Reads at most `limit` audit rows that match `filter`, starting at `cursor`.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
     /// server does not expose its audit trail.
     pub async fn audit(
         &self,
-        filter: &AuditFilter,
-        from: &AuditPosition,
+        filter: &AuditSearch,
+        cursor: &AuditCursor,
         limit: Option<u32>,
     ) -> Result<AuditPage<Vec<AuditRow>>, ClientError> {
-        let AuditTrail { audit, next } = decode(&self.page(filter, from, limit, None).await?)?;
+        let AuditTrail { audit, next } = decode(&self.audit_page(filter, cursor, limit, None).await?)?;
         let last = audit.last().map(|row| row.seq.to_string()).filter(|_| next.is_some());
-        let next = last.map(|last| AuditPosition(Some(last))).filter(|next| next != from);
+        let next = last.map(|last| AuditCursor(Some(last))).filter(|next| next != cursor);
         Ok(AuditPage { rows: audit, next })
     }
 
     /// Like [`audit`](Self::audit), but returns the rows as text in the given format.
     pub async fn audit_text(
         &self,
-        filter: &AuditFilter,
-        form: AuditForm,
-        from: &AuditPosition,
+        filter: &AuditSearch,
+        format: AuditTextFormat,
+        cursor: &AuditCursor,
         limit: Option<u32>,
     ) -> Result<AuditPage<String>, ClientError> {
-        let form = match form {
-            AuditForm::Lines => "jsonl",
-            AuditForm::Csv => "csv",
+        let format = match format {
+            AuditTextFormat::Lines => "jsonl",
+            AuditTextFormat::Csv => "csv",
         };
-        let answer = self.page(filter, from, limit, Some(form)).await?;
-        let next = next_marker(&answer.headers).map(|marker| AuditPosition(Some(marker)));
+        let answer = self.audit_page(filter, cursor, limit, Some(format)).await?;
+        let next = next_marker(&answer.headers).map(|marker| AuditCursor(Some(marker)));
         let rows = String::from_utf8(answer.body.to_vec())
             .map_err(|_| ClientError::Answer("text that is not UTF-8".to_owned()))?;
-        Ok(AuditPage { rows, next: next.filter(|next| next != from) })
+        Ok(AuditPage { rows, next: next.filter(|next| next != cursor) })
     }
 
-    async fn page(
+    async fn audit_page(
         &self,
-        filter: &AuditFilter,
-        from: &AuditPosition,
+        filter: &AuditSearch,
+        cursor: &AuditCursor,
         limit: Option<u32>,
-        form: Option<&str>,
+        format: Option<&str>,
     ) -> Result<apelora_http::Answer, ClientError> {
-        let limit = limit.unwrap_or(PAGE_MAX).min(PAGE_MAX).to_string();
+        let limit = limit.unwrap_or(MAX_PAGE_SIZE).min(MAX_PAGE_SIZE).to_string();
         let query = Query::new([
             ("member", filter.member.as_deref()),
             ("node", filter.node.as_deref()),
@@ -109,12 +109,12 @@ impl Client {
             ("from", filter.from.as_deref()),
             ("until", filter.until.as_deref()),
             ("sort_dir", filter.newest_first.then_some("desc")),
-            ("marker", from.0.as_deref()),
+            ("marker", cursor.0.as_deref()),
             ("limit", Some(limit.as_str())),
-            ("format", form),
+            ("format", format),
         ]);
-        let call = Call::new(Method::Get, format!("{PATH}{}", query.text()));
-        self.call(&call).await.map_err(|why| why.unsupported_if_404("an audit trail to be read"))
+        let call = ApiCall::new(Method::Get, format!("{PATH}{}", query.as_str()));
+        self.call(&call).await.map_err(|error| error.unsupported_if_404("an audit trail to be read"))
     }
 }
 
@@ -133,19 +133,22 @@ mod tests {
 
     #[test]
     fn the_next_page_is_found_in_its_header() {
-        let of = |link: &str| {
+        let marker_in = |link: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(LINK, link.parse().unwrap());
             next_marker(&headers)
         };
-        assert_eq!(of("<http://h/apelora/v1/audit?limit=2&marker=17>; rel=\"next\""), Some("17".to_owned()));
+        assert_eq!(
+            marker_in("<http://h/apelora/v1/audit?limit=2&marker=17>; rel=\"next\""),
+            Some("17".to_owned())
+        );
         for other in [
             "<http://h/apelora/v1/audit?marker=17>; rel=\"prev\"",
             "<http://h/apelora/v1/audit?limit=2>; rel=\"next\"",
             "<http://h/x?marker=a%20b>; rel=\"next\"",
             "http://h/x?marker=1",
         ] {
-            assert_eq!(of(other), None, "{other}");
+            assert_eq!(marker_in(other), None, "{other}");
         }
         assert_eq!(next_marker(&HeaderMap::new()), None);
     }

@@ -27,16 +27,16 @@ pub enum Auth {
     /// With an existing Keystone token.
     Token(SecretString),
     /// With a login at Keystone.
-    Keystone(Box<LogIn>),
+    Keystone(Box<Login>),
 }
 
 /// A login at Keystone: `POST /v3/auth/tokens` (Identity API v3).
 #[derive(Debug, Clone)]
-pub struct LogIn {
+pub struct Login {
     /// Keystone's URL, with or without `/v3`.
     pub url: String,
     /// The credentials.
-    pub proof: Credentials,
+    pub credentials: LoginCredentials,
     /// The scope of the token.
     pub scope: RequestedScope,
     /// The endpoint interface to pick from Keystone's catalogue when no endpoint is configured.
@@ -47,11 +47,11 @@ pub struct LogIn {
 
 /// The credentials for Keystone.
 #[derive(Debug, Clone)]
-pub enum Credentials {
+pub enum LoginCredentials {
     /// A user with a password.
     Password {
         /// The user.
-        user: Named,
+        user: IdOrName,
         /// The password.
         password: SecretString,
     },
@@ -68,7 +68,7 @@ pub enum Credentials {
 
 /// A user or project, identified by its id, or by its name and domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Named {
+pub enum IdOrName {
     /// Its id.
     Id(String),
     /// Its name.
@@ -93,7 +93,7 @@ pub enum Domain {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestedScope {
     /// A project.
-    Project(Named),
+    Project(IdOrName),
     /// The whole deployment (`system: all`).
     System,
     /// No scope is requested. Keystone uses the application credential's project or the user's default
@@ -126,9 +126,9 @@ impl EndpointInterface {
 
     /// Parses `public`, `internal` and `admin`, and the older `publicURL`, `internalURL` and `adminURL`.
     #[must_use]
-    pub fn read(text: &str) -> Option<Self> {
-        let word = text.strip_suffix("URL").unwrap_or(text);
-        [Self::Public, Self::Internal, Self::Admin].into_iter().find(|known| known.as_str() == word)
+    pub fn parse(text: &str) -> Option<Self> {
+        let name = text.strip_suffix("URL").unwrap_or(text);
+        [Self::Public, Self::Internal, Self::Admin].into_iter().find(|interface| interface.as_str() == name)
     }
 }
 
@@ -194,9 +194,12 @@ mod tests {
 
     #[test]
     fn nothing_secret_is_printed() {
-        let login = LogIn {
+        let login = Login {
             url: "https://keystone".into(),
-            proof: Credentials::Password { user: Named::Id("u".into()), password: "hunter2".into() },
+            credentials: LoginCredentials::Password {
+                user: IdOrName::Id("u".into()),
+                password: "hunter2".into(),
+            },
             scope: RequestedScope::System,
             interface: EndpointInterface::Public,
             region: None,
@@ -204,7 +207,10 @@ mod tests {
         for auth in [
             Auth::HttpBasic { user: "a".into(), password: "hunter2".into() },
             Auth::Token("hunter2".into()),
-            Auth::Keystone(Box::new(LogIn { proof: Credentials::Token("hunter2".into()), ..login.clone() })),
+            Auth::Keystone(Box::new(Login {
+                credentials: LoginCredentials::Token("hunter2".into()),
+                ..login.clone()
+            })),
             Auth::Keystone(Box::new(login)),
         ] {
             assert!(!format!("{auth:?}").contains("hunter2"));

@@ -17,16 +17,16 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::{Instant, sleep};
 
-use crate::address::BaseUrl;
-use crate::auth::{LogIn, basic_header, token_header};
-use crate::{Auth, ClientError, Refusal, Retry, Version, keystone};
+use crate::auth::{Login, basic_header, token_header};
+use crate::base_url::BaseUrl;
+use crate::{Auth, ClientError, Refusal, RetryPolicy, Version, keystone};
 
 /// The name of the generic OpenStack microversion header, used to request the typed maintenance API.
-const SHARED_VERSION: HeaderName = HeaderName::from_static("openstack-api-version");
+const OPENSTACK_API_VERSION: HeaderName = HeaderName::from_static("openstack-api-version");
 const TYPED_MAINTENANCE: HeaderValue = HeaderValue::from_static("baremetal-maintenance 1.0");
 const VERSION: HeaderName = HeaderName::from_static("x-openstack-ironic-api-version");
-const MINIMUM: HeaderName = HeaderName::from_static("x-openstack-ironic-api-minimum-version");
-const MAXIMUM: HeaderName = HeaderName::from_static("x-openstack-ironic-api-maximum-version");
+const MIN_VERSION: HeaderName = HeaderName::from_static("x-openstack-ironic-api-minimum-version");
+const MAX_VERSION: HeaderName = HeaderName::from_static("x-openstack-ironic-api-maximum-version");
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("apelora/", env!("CARGO_PKG_VERSION")));
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -41,11 +41,11 @@ const LIMITS: ConnectionLimits =
     ConnectionLimits { connect: Duration::from_secs(10), head: 64 << 10, body: 64 << 20 };
 
 /// Maximum number of items in a page. The server's own limit may be lower.
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 
 /// The configuration of a client.
 #[derive(Debug, Clone)]
-pub struct Config {
+pub struct ClientConfig {
     /// The address of the API.
     ///
     /// If `None`, the address comes from Keystone's catalogue. If Keystone is not used either, the client
@@ -60,10 +60,10 @@ pub struct Config {
     /// The timeout of a request, including authentication and version negotiation.
     pub timeout: Duration,
     /// The retry policy for requests that the server refuses temporarily.
-    pub retry: Retry,
+    pub retry: RetryPolicy,
 }
 
-impl Default for Config {
+impl Default for ClientConfig {
     /// Returns a configuration with the default address on this host, no authentication, and a timeout of one
     /// minute.
     fn default() -> Self {
@@ -73,7 +73,7 @@ impl Default for Config {
             trust: Trust::SystemRoots,
             plain_http: false,
             timeout: Duration::from_secs(60),
-            retry: Retry::default(),
+            retry: RetryPolicy::default(),
         }
     }
 }
@@ -81,52 +81,52 @@ impl Default for Config {
 /// A client for one server.
 #[derive(Debug)]
 pub struct Client {
-    config: Config,
+    config: ClientConfig,
     /// The configured address.
-    configured: Option<BaseUrl>,
+    configured_address: Option<BaseUrl>,
     session: Mutex<Option<Arc<ResolvedServer>>>,
     /// The minor number of the API version in requests.
     version: AtomicU16,
     /// Whether the client requests typed maintenance with the `baremetal-maintenance` version header.
     ///
     /// The header replaces the Bare Metal microversion for that feature when Ironic serves the other routes.
-    beside_ironic: OnceCell<bool>,
+    has_maintenance_version: OnceCell<bool>,
 }
 
 /// The API's address and the credentials, which the client determines before its first request.
 #[derive(Debug)]
 struct ResolvedServer {
     address: BaseUrl,
-    connection: ConnectionPool,
+    pool: ConnectionPool,
     credential: Option<(HeaderName, HeaderValue)>,
 }
 
 /// A request.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub(crate) struct ApiCall {
     method: Method,
     /// The path and query, relative to the address.
     path: String,
     body: Bytes,
-    needs: Option<&'static str>,
+    typed_feature: Option<&'static str>,
 }
 
-impl Call {
+impl ApiCall {
     pub(crate) fn new(method: Method, path: String) -> Self {
-        Self { method, path, body: Bytes::new(), needs: None }
+        Self { method, path, body: Bytes::new(), typed_feature: None }
     }
 
     /// Sets a JSON body.
     pub(crate) fn json(mut self, body: &impl Serialize) -> Result<Self, ClientError> {
         self.body = serde_json::to_vec(body)
-            .map_err(|why| ClientError::Input(format!("the request cannot be written: {why}")))?
+            .map_err(|error| ClientError::Input(format!("the request cannot be written: {error}")))?
             .into();
         Ok(self)
     }
 
-    /// Marks the request as requiring typed maintenance. `what` names the feature in the error message.
-    pub(crate) fn needs_entries(mut self, what: &'static str) -> Self {
-        self.needs = Some(what);
+    /// Marks the request as requiring typed maintenance. `feature` names the feature in the error message.
+    pub(crate) fn requires_typed_maintenance(mut self, feature: &'static str) -> Self {
+        self.typed_feature = Some(feature);
         self
     }
 
@@ -159,7 +159,7 @@ impl Query {
     }
 
     /// Returns the query string including its leading `?`, or an empty string if there are no parameters.
-    pub(crate) fn text(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
@@ -181,22 +181,22 @@ impl Client {
     ///
     /// # Errors
     /// Fails if an address is invalid.
-    pub fn new(config: Config) -> Result<Self, ClientError> {
+    pub fn new(config: ClientConfig) -> Result<Self, ClientError> {
         if let Auth::Keystone(login) = &config.auth {
             // Report an invalid address now, not at the first request.
             keystone::address(login, config.plain_http)?;
         }
-        let configured = match (config.endpoint.as_deref(), &config.auth) {
+        let configured_address = match (config.endpoint.as_deref(), &config.auth) {
             (Some(url), _) => Some(api_address("endpoint", url, config.plain_http)?),
             (None, Auth::Keystone(_)) => None,
             (None, _) => Some(api_address("endpoint", DEFAULT_ENDPOINT, false)?),
         };
         Ok(Self {
             config,
-            configured,
+            configured_address,
             session: Mutex::new(None),
             version: AtomicU16::new(Version::MAX.minor()),
-            beside_ironic: OnceCell::new(),
+            has_maintenance_version: OnceCell::new(),
         })
     }
 
@@ -211,21 +211,22 @@ impl Client {
         let mut items: Vec<P::Item> = Vec::new();
         loop {
             let mut query = query.clone();
-            query.push("limit", &PAGE.to_string());
+            query.push("limit", &PAGE_SIZE.to_string());
             if let Some(last) = items.last() {
                 let marker =
                     P::marker(last).ok_or_else(|| ClientError::Answer("an item without uuid".to_owned()))?;
                 query.push("marker", marker);
             }
-            let (more, follow) = self.get_json::<P>(format!("{path}{}", query.text())).await?.into_parts();
+            let (page, has_next) =
+                self.get_json::<P>(format!("{path}{}", query.as_str())).await?.into_parts();
             // Stops if the server ignores the marker. Otherwise the loop would never end.
-            if let (Some(before), Some(now)) = (items.last(), more.last())
-                && P::marker(before) == P::marker(now)
+            if let (Some(previous), Some(current)) = (items.last(), page.last())
+                && P::marker(previous) == P::marker(current)
             {
                 return Err(ClientError::Answer("the same page twice".to_owned()));
             }
-            let done = more.is_empty() || !follow;
-            items.extend(more);
+            let done = page.is_empty() || !has_next;
+            items.extend(page);
             if done {
                 return Ok(items);
             }
@@ -234,37 +235,40 @@ impl Client {
 
     /// Sends a GET request and parses the JSON answer.
     pub(crate) async fn get_json<T: DeserializeOwned>(&self, path: String) -> Result<T, ClientError> {
-        self.call_json(&Call::new(Method::Get, path)).await
+        self.call_json(&ApiCall::new(Method::Get, path)).await
     }
 
     /// Like [`call`](Self::call), but parses the answer as JSON.
-    pub(crate) async fn call_json<T: DeserializeOwned>(&self, call: &Call) -> Result<T, ClientError> {
+    pub(crate) async fn call_json<T: DeserializeOwned>(&self, call: &ApiCall) -> Result<T, ClientError> {
         decode(&self.call(call).await?)
     }
 
     /// Sends a request and retries it where appropriate. Any status except 2xx is an error.
-    pub(crate) async fn call(&self, call: &Call) -> Result<Answer, ClientError> {
-        let began = Instant::now();
-        let mut made = 0;
+    pub(crate) async fn call(&self, call: &ApiCall) -> Result<Answer, ClientError> {
+        let started = Instant::now();
+        let mut attempts = 0;
         let mut renewed = false;
         loop {
             let session = self.session().await?;
             let version = Version::new(self.version.load(Ordering::Relaxed));
-            if let Some(what) = call.needs
+            if let Some(feature) = call.typed_feature
                 && version < Version::TYPED_MAINTENANCE
-                && !*self.beside_ironic.get_or_try_init(|| self.offers_own_version(&session, version)).await?
+                && !*self
+                    .has_maintenance_version
+                    .get_or_try_init(|| self.probe_maintenance_version(&session, version))
+                    .await?
             {
                 return Err(ClientError::Version {
-                    what,
+                    feature,
                     needed: Version::TYPED_MAINTENANCE,
-                    served: version,
+                    server_max: version,
                 });
             }
             let answer = self.exchange(&session, call, version).await?;
-            made += 1;
+            attempts += 1;
             match answer.status {
                 200..=299 => return Ok(answer),
-                406 if self.lower(&answer, version)? => continue,
+                406 if self.downgrade_version(&answer, version)? => continue,
                 // The token has expired or was revoked.
                 401 if matches!(self.config.auth, Auth::Keystone(_)) && !renewed => {
                     renewed = true;
@@ -273,22 +277,27 @@ impl Client {
                 }
                 _ => {}
             }
-            let refusal = Refusal::of(&answer);
-            let again = refusal.is_lock() || refusal.status == 503 && nothing_done(call, &refusal);
-            let pause = self.config.retry.next(made, began.elapsed(), refusal.retry_after).filter(|_| again);
+            let refusal = Refusal::from_answer(&answer);
+            let is_retryable =
+                refusal.is_node_locked() || refusal.status == 503 && had_no_effect(call, &refusal);
+            let pause = self
+                .config
+                .retry
+                .next_pause(attempts, started.elapsed(), refusal.retry_after)
+                .filter(|_| is_retryable);
             let Some(pause) = pause else { return Err(ClientError::Refused(refusal)) };
             sleep(pause).await;
         }
     }
 
     /// Asks the server whether it offers typed maintenance under a separate API version.
-    async fn offers_own_version(
+    async fn probe_maintenance_version(
         &self,
         session: &ResolvedServer,
         version: Version,
     ) -> Result<bool, ClientError> {
-        let about = Call::new(Method::Get, "/apelora/v1".to_owned());
-        let answer = self.exchange(session, &about, version).await?;
+        let call = ApiCall::new(Method::Get, "/apelora/v1".to_owned());
+        let answer = self.exchange(session, &call, version).await?;
         // A plain Ironic does not serve this route.
         let service = serde_json::from_slice::<Service>(&answer.body).ok().filter(|_| answer.status == 200);
         Ok(service.and_then(|service| service.maintenance).is_some())
@@ -297,17 +306,17 @@ impl Client {
     async fn exchange(
         &self,
         session: &ResolvedServer,
-        call: &Call,
+        call: &ApiCall,
         version: Version,
     ) -> Result<Answer, ClientError> {
-        let path = format!("{}{}", session.address.base, call.path);
+        let path = format!("{}{}", session.address.prefix, call.path);
         let mut request = Request::new(call.method, &path)
             .header(ACCEPT, JSON)
             .header(USER_AGENT, AGENT)
             .header(VERSION, version.header()?)
             .body(call.body.clone());
-        if call.needs.is_some() {
-            request = request.header(SHARED_VERSION, TYPED_MAINTENANCE);
+        if call.typed_feature.is_some() {
+            request = request.header(OPENSTACK_API_VERSION, TYPED_MAINTENANCE);
         }
         if !call.body.is_empty() {
             request = request.header(CONTENT_TYPE, JSON);
@@ -315,21 +324,23 @@ impl Client {
         if let Some((name, value)) = &session.credential {
             request = request.header(name.clone(), value.clone());
         }
-        let by = Instant::now() + self.config.timeout;
-        let answer = session.connection.send(request, by).await;
-        answer.map_err(|why| no_answer(&session.address, call.is_read(), why))
+        let deadline = Instant::now() + self.config.timeout;
+        let answer = session.pool.send(request, deadline).await;
+        answer.map_err(|error| transport_error(&session.address, call.is_read(), error))
     }
 
     /// Falls back to the server's highest API version. Returns false if the refused request already used that
     /// version.
-    fn lower(&self, answer: &Answer, asked: Version) -> Result<bool, ClientError> {
-        let told = |name| {
-            answer.headers.get(name).and_then(|value: &HeaderValue| Version::read(value.to_str().ok()?))
+    fn downgrade_version(&self, answer: &Answer, requested: Version) -> Result<bool, ClientError> {
+        let header_version = |name| {
+            answer.headers.get(name).and_then(|value: &HeaderValue| Version::parse(value.to_str().ok()?))
         };
-        if let Some(lowest) = told(MINIMUM).filter(|lowest| *lowest > Version::MAX) {
-            return Err(ClientError::TooNew { lowest });
+        if let Some(lowest) = header_version(MIN_VERSION).filter(|lowest| *lowest > Version::MAX) {
+            return Err(ClientError::ServerTooNew { lowest });
         }
-        let Some(highest) = told(MAXIMUM).filter(|highest| *highest < asked) else { return Ok(false) };
+        let Some(highest) = header_version(MAX_VERSION).filter(|highest| *highest < requested) else {
+            return Ok(false);
+        };
         self.version.store(highest.minor(), Ordering::Relaxed);
         Ok(true)
     }
@@ -340,32 +351,32 @@ impl Client {
         if let Some(session) = &*session {
             return Ok(Arc::clone(session));
         }
-        let mut address = self.configured.clone();
+        let mut address = self.configured_address.clone();
         let credential = match &self.config.auth {
             Auth::None => None,
             Auth::HttpBasic { user, password } => Some(basic_header(user, password)?),
             Auth::Token(token) => Some(token_header(token.expose_secret().as_bytes())?),
             Auth::Keystone(login) => {
-                let logged_in = self.log_in(login).await?;
+                let result = self.log_in(login).await?;
                 if address.is_none() {
                     let source = "the address of `baremetal` in Keystone's catalogue";
-                    address = Some(api_address(source, logged_in.endpoint(login)?, self.config.plain_http)?);
+                    address = Some(api_address(source, result.endpoint(login)?, self.config.plain_http)?);
                 }
-                Some(logged_in.credential)
+                Some(result.credential)
             }
         };
         let address =
             address.ok_or_else(|| ClientError::Setting("endpoint: not set; give --endpoint".to_owned()))?;
-        let connection = self.connection(&address);
-        let new = Arc::new(ResolvedServer { address, connection, credential });
+        let pool = self.new_pool(&address);
+        let new = Arc::new(ResolvedServer { address, pool, credential });
         *session = Some(Arc::clone(&new));
         Ok(new)
     }
 
-    fn connection(&self, to: &BaseUrl) -> ConnectionPool {
+    fn new_pool(&self, address: &BaseUrl) -> ConnectionPool {
         let peer = Peer {
             dial: Arc::new(Network),
-            endpoint: to.endpoint.clone(),
+            endpoint: address.endpoint.clone(),
             trust: self.config.trust.clone(),
             identity: None,
             limits: LIMITS,
@@ -373,41 +384,41 @@ impl Client {
         ConnectionPool::new(peer, 1)
     }
 
-    async fn log_in(&self, login: &LogIn) -> Result<keystone::LoggedIn, ClientError> {
-        let at = keystone::address(login, self.config.plain_http)?;
-        let request = keystone::request(&at, login)?.header(USER_AGENT, AGENT).repeatable();
-        let by = Instant::now() + self.config.timeout;
-        let answer = self.connection(&at).send(request, by).await;
+    async fn log_in(&self, login: &Login) -> Result<keystone::LoginResult, ClientError> {
+        let address = keystone::address(login, self.config.plain_http)?;
+        let request = keystone::login_request(&address, login)?.header(USER_AGENT, AGENT).repeatable();
+        let deadline = Instant::now() + self.config.timeout;
+        let answer = self.new_pool(&address).send(request, deadline).await;
         // Treat the login as a read: repeating it only creates a second token, which is harmless.
-        let answer = answer.map_err(|why| no_answer(&at, true, why))?;
-        keystone::read(&answer, &at)
+        let answer = answer.map_err(|error| transport_error(&address, true, error))?;
+        keystone::parse_login_answer(&answer, &address)
     }
 }
 
 fn api_address(setting: &str, url: &str, plain_http: bool) -> Result<BaseUrl, ClientError> {
-    Ok(BaseUrl::read(setting, url, plain_http)?.without("v1"))
+    Ok(BaseUrl::parse(setting, url, plain_http)?.without_version("v1"))
 }
 
 /// Whether a temporarily refused request is known to have had no effect.
 ///
 /// A read never has an effect, and neither has a write that the server refused with `Retry-After`. In other
 /// cases the error may come from a proxy, after the server has made the change.
-fn nothing_done(call: &Call, refusal: &Refusal) -> bool {
+fn had_no_effect(call: &ApiCall, refusal: &Refusal) -> bool {
     call.is_read() || refusal.retry_after.is_some()
 }
 
-fn no_answer(from: &BaseUrl, is_read: bool, why: HttpError) -> ClientError {
-    let url = from.to_string();
+fn transport_error(address: &BaseUrl, is_read: bool, error: HttpError) -> ClientError {
+    let url = address.to_string();
     match is_read {
-        _ if !why.may_have_been_sent() => ClientError::NotReached { url, why },
-        true => ClientError::Unanswered { url, why },
-        false => ClientError::Unknown { url, why },
+        _ if !error.may_have_been_sent() => ClientError::Unreachable { url, error },
+        true => ClientError::Unanswered { url, error },
+        false => ClientError::OutcomeUnknown { url, error },
     }
 }
 
 /// Parses the body of an answer.
 pub(crate) fn decode<T: DeserializeOwned>(answer: &Answer) -> Result<T, ClientError> {
-    serde_json::from_slice(&answer.body).map_err(|why| ClientError::Answer(why.to_string()))
+    serde_json::from_slice(&answer.body).map_err(|error| ClientError::Answer(error.to_string()))
 }
 
 /// Returns the path of a node by its name or uuid.
@@ -416,9 +427,9 @@ pub(crate) fn node_path(node: &str) -> Result<String, ClientError> {
 }
 
 /// Percent-encodes `text` as one path segment. Rejects values that would change the meaning of the path.
-pub(crate) fn segment(what: &str, text: &str) -> Result<String, ClientError> {
+pub(crate) fn segment(label: &str, text: &str) -> Result<String, ClientError> {
     match text {
-        "" | "." | ".." => Err(ClientError::Input(format!("{what}: `{text}` is neither a name nor a uuid"))),
+        "" | "." | ".." => Err(ClientError::Input(format!("{label}: `{text}` is neither a name nor a uuid"))),
         _ => Ok(utf8_percent_encode(text, SEGMENT).to_string()),
     }
 }

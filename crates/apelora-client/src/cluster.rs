@@ -10,7 +10,7 @@ use apelora_http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{Call, segment};
+use crate::client::{ApiCall, segment};
 use crate::{Client, ClientError};
 
 const MEMBERS: &str = "/apelora/v1/members";
@@ -24,7 +24,7 @@ impl Client {
     pub async fn members(&self) -> Result<Members, ClientError> {
         self.get_json(MEMBERS.to_owned())
             .await
-            .map_err(|why| why.unsupported_if_404("a list of the cluster's members"))
+            .map_err(|error| error.unsupported_if_404("a list of the cluster's members"))
     }
 
     /// Reads a member with all details.
@@ -78,7 +78,7 @@ impl Client {
     /// server does not expose its settings.
     pub async fn settings(&self) -> Result<Settings, ClientError> {
         let path = "/apelora/v1/settings".to_owned();
-        self.get_json(path).await.map_err(|why| why.unsupported_if_404("an account of its settings"))
+        self.get_json(path).await.map_err(|error| error.unsupported_if_404("an account of its settings"))
     }
 
     async fn post_action<T: DeserializeOwned>(
@@ -88,7 +88,7 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
         let path = format!("{}/{action}", member_path(member)?);
-        self.call_json(&Call::new(Method::Post, path).json(body)?).await
+        self.call_json(&ApiCall::new(Method::Post, path).json(body)?).await
     }
 }
 

@@ -9,7 +9,7 @@ use apelora_api::{
 use apelora_http::Method;
 use serde_json::json;
 
-use crate::client::{Call, Page, Query, node_path, segment};
+use crate::client::{ApiCall, Page, Query, node_path, segment};
 use crate::{Client, ClientError};
 
 /// The feature name used in the error message when the server is too old for typed entries.
@@ -30,7 +30,7 @@ impl Page for PlacedMaintenanceEntries {
 impl Client {
     /// Reads the active maintenance entries of a node, oldest first. `node` is the node's name or uuid.
     pub async fn entries(&self, node: &str) -> Result<Vec<MaintenanceEntry>, ClientError> {
-        let call = Call::new(Method::Get, path(node)?).needs_entries(ENTRIES);
+        let call = ApiCall::new(Method::Get, maintenance_path(node)?).requires_typed_maintenance(ENTRIES);
         Ok(self.call_json::<MaintenanceEntries>(&call).await?.maintenance)
     }
 
@@ -48,13 +48,13 @@ impl Client {
     ) -> Result<Vec<PlacedMaintenanceEntry>, ClientError> {
         let query = Query::new([("stale", stale_only.then_some("true"))]);
         let entries = self.pages::<PlacedMaintenanceEntries>("/apelora/v1/maintenance", &query).await;
-        entries.map_err(|why| why.unsupported_if_404("a list of the entries of all nodes"))
+        entries.map_err(|error| error.unsupported_if_404("a list of the entries of all nodes"))
     }
 
-    /// Creates the maintenance entry `new` on `node`.
+    /// Creates the maintenance entry `entry` on `node`.
     ///
-    /// If `new` is a power lock and the caller already has one on the node, the server updates that lock
-    /// instead. Fields that `new` omits then keep their values.
+    /// If `entry` is a power lock and the caller already has one on the node, the server updates that lock
+    /// instead. Fields that `entry` omits then keep their values.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the request fails. The status is 409 if the caller's project already has
@@ -62,9 +62,11 @@ impl Client {
     pub async fn add_entry(
         &self,
         node: &str,
-        new: &NewMaintenanceEntry,
+        entry: &NewMaintenanceEntry,
     ) -> Result<MaintenanceEntry, ClientError> {
-        let call = Call::new(Method::Post, path(node)?).json(new)?.needs_entries("a typed maintenance entry");
+        let call = ApiCall::new(Method::Post, maintenance_path(node)?)
+            .json(entry)?
+            .requires_typed_maintenance("a typed maintenance entry");
         self.call_json(&call).await
     }
 
@@ -77,8 +79,9 @@ impl Client {
     /// entry, or if a required note is missing.
     pub async fn remove_entry(&self, node: &str, entry: &str, note: Option<&str>) -> Result<(), ClientError> {
         let query = Query::new([("note", note)]);
-        let path = format!("{}/{}{}", path(node)?, segment("the entry", entry)?, query.text());
-        let call = Call::new(Method::Delete, path).needs_entries("the release of one maintenance entry");
+        let path = format!("{}/{}{}", maintenance_path(node)?, segment("the entry", entry)?, query.as_str());
+        let call = ApiCall::new(Method::Delete, path)
+            .requires_typed_maintenance("the release of one maintenance entry");
         self.call(&call).await.map(drop)
     }
 
@@ -89,18 +92,18 @@ impl Client {
     /// Returns a [`ClientError`] if the request fails. A 403 error names all entries that the caller may not
     /// release.
     pub async fn clear_maintenance(&self, node: &str) -> Result<(), ClientError> {
-        self.call(&Call::new(Method::Delete, path(node)?)).await.map(drop)
+        self.call(&ApiCall::new(Method::Delete, maintenance_path(node)?)).await.map(drop)
     }
 
     /// Sets the maintenance flag of a node. This call works with every API version and server.
     ///
     /// Apelora creates a `legacy` entry for the node, or updates the reason of the existing one.
     pub async fn set_maintenance(&self, node: &str, reason: Option<&str>) -> Result<(), ClientError> {
-        let call = Call::new(Method::Put, path(node)?).json(&json!({"reason": reason}))?;
+        let call = ApiCall::new(Method::Put, maintenance_path(node)?).json(&json!({"reason": reason}))?;
         self.call(&call).await.map(drop)
     }
 }
 
-fn path(node: &str) -> Result<String, ClientError> {
+fn maintenance_path(node: &str) -> Result<String, ClientError> {
     Ok(format!("{}/maintenance", node_path(node)?))
 }

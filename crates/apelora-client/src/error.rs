@@ -24,66 +24,70 @@ pub enum ClientError {
     #[error("{0}")]
     Refused(Refusal),
     /// The server was not reached. No request was sent.
-    #[error("{url} was not reached: {why}")]
-    NotReached {
+    #[error("{url} was not reached: {error}")]
+    Unreachable {
         /// The server's address.
         url: String,
         /// The reason.
         #[source]
-        why: HttpError,
+        error: HttpError,
     },
     /// A read request got no complete answer. Nothing was changed.
-    #[error("{url} did not answer: {why}")]
+    #[error("{url} did not answer: {error}")]
     Unanswered {
         /// The server's address.
         url: String,
         /// The reason.
         #[source]
-        why: HttpError,
+        error: HttpError,
     },
     /// A write request got no complete answer. The server may or may not have made the change.
-    #[error("{url} did not confirm the change, which may have been made: look before you try again ({why})")]
-    Unknown {
+    #[error(
+        "{url} did not confirm the change, which may have been made: look before you try again ({error})"
+    )]
+    OutcomeUnknown {
         /// The server's address.
         url: String,
         /// The reason.
         #[source]
-        why: HttpError,
+        error: HttpError,
     },
     /// The client did not send the request, because it needs a newer API version than the server offers.
     #[error(
-        "{what} needs version {needed} of the Bare Metal API, and this server has {served} at most; upgrade it, or remove \
+        "{feature} needs version {needed} of the Bare Metal API, and this server has {server_max} at most; upgrade it, or remove \
          its APELORA_PIN_MAX_MICROVERSION"
     )]
     Version {
         /// The requested feature.
-        what: &'static str,
+        feature: &'static str,
         /// The first version that has it.
         needed: Version,
         /// The highest API version that the server supports.
-        served: Version,
+        server_max: Version,
     },
     /// Client and server have no common API version.
     #[error(
         "this client supports the Bare Metal API up to version {max}, and the server only from {lowest} on",
         max = Version::MAX
     )]
-    TooNew {
+    ServerTooNew {
         /// The lowest API version that the server supports.
         lowest: Version,
     },
     /// The server does not have this resource in any version.
-    #[error("this server does not have {what}; upgrade it, or check that the endpoint is an Apelora server")]
+    #[error(
+        "this server does not have {feature}; upgrade it, or check that the endpoint is an Apelora server"
+    )]
     Unsupported {
         /// The requested resource.
-        what: &'static str,
+        feature: &'static str,
     },
     /// The answer does not match the Bare Metal API.
     #[error("the answer is not as expected ({0}); check that the endpoint is a Bare Metal API")]
     Answer(String),
     /// The login at Keystone failed.
     #[error("{0}")]
-    LogIn(String),
+    Login(String),
     /// An argument is invalid, so no request could be created.
     #[error("{0}")]
     Input(String),
@@ -94,9 +98,9 @@ pub enum ClientError {
 
 impl ClientError {
     /// Converts a 404 to [`Self::Unsupported`]. Other errors are returned unchanged.
-    pub(crate) fn unsupported_if_404(self, what: &'static str) -> Self {
+    pub(crate) fn unsupported_if_404(self, feature: &'static str) -> Self {
         match self {
-            Self::Refused(Refusal { status: 404, .. }) => Self::Unsupported { what },
+            Self::Refused(Refusal { status: 404, .. }) => Self::Unsupported { feature },
             other => other,
         }
     }
@@ -117,10 +121,10 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn of(answer: &Answer) -> Self {
+    pub(crate) fn from_answer(answer: &Answer) -> Self {
         Self {
             status: answer.status,
-            message: message(answer),
+            message: extract_message(answer),
             request_id: request_id(&answer.headers),
             retry_after: answer
                 .headers
@@ -135,7 +139,7 @@ impl Refusal {
     /// This case is recognized by its error message, which is the same in all Bare Metal services. Other
     /// conflicts, such as a duplicate, are permanent.
     #[must_use]
-    pub fn is_lock(&self) -> bool {
+    pub fn is_node_locked(&self) -> bool {
         self.status == 409 && self.message.contains(" is locked by host ")
     }
 }
@@ -160,46 +164,48 @@ pub(crate) fn request_id(headers: &HeaderMap) -> Option<String> {
 ///
 /// `error_message` can be a JSON object, a string that encodes such an object, or plain text. Authentication
 /// middleware and proxies use other formats. Source: tests/data/ironic/README.md section 1.3.
-fn message(answer: &Answer) -> String {
+fn extract_message(answer: &Answer) -> String {
     let text = match serde_json::from_slice::<Value>(&answer.body) {
-        Ok(body) => words(&body),
+        Ok(body) => json_message(&body),
         Err(_) if is_text(&answer.headers) => Some(String::from_utf8_lossy(&answer.body).trim().to_owned()),
         Err(_) => None,
     };
-    let text = text.filter(|text| !text.is_empty()).unwrap_or_else(|| by_status(answer.status).to_owned());
+    let text =
+        text.filter(|text| !text.is_empty()).unwrap_or_else(|| default_message(answer.status).to_owned());
     match text.char_indices().nth(MESSAGE_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }
 }
 
-fn words(body: &Value) -> Option<String> {
-    let found = [&body["error_message"], &body["error"], body].into_iter().find_map(|place| match place {
-        Value::String(text) => Some(match serde_json::from_str::<Value>(text) {
-            Ok(inner) if inner.is_object() => fault(&inner).unwrap_or_default(),
-            _ => text.clone(),
-        }),
-        Value::Object(_) => fault(place),
-        _ => None,
-    });
+fn json_message(body: &Value) -> Option<String> {
+    let found =
+        [&body["error_message"], &body["error"], body].into_iter().find_map(|candidate| match candidate {
+            Value::String(text) => Some(match serde_json::from_str::<Value>(text) {
+                Ok(inner) if inner.is_object() => fault_text(&inner).unwrap_or_default(),
+                _ => text.clone(),
+            }),
+            Value::Object(_) => fault_text(candidate),
+            _ => None,
+        });
     found.map(|text| text.trim().to_owned())
 }
 
-fn fault(of: &Value) -> Option<String> {
+fn fault_text(value: &Value) -> Option<String> {
     ["faultstring", "message", "description", "title"]
         .iter()
-        .filter_map(|name| of[name].as_str())
+        .filter_map(|name| value[name].as_str())
         .find(|text| !text.trim().is_empty())
         .map(str::to_owned)
 }
 
 fn is_text(headers: &HeaderMap) -> bool {
-    let of = headers.get(apelora_http::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    of.is_some_and(|of| of.starts_with("text/plain"))
+    let value = headers.get(apelora_http::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    value.is_some_and(|value| value.starts_with("text/plain"))
 }
 
 /// Returns a fallback message for `status`, for responses that contain no message.
-const fn by_status(status: u16) -> &'static str {
+const fn default_message(status: u16) -> &'static str {
     match status {
         401 => "The server could not authenticate you; check user, password or token",
         403 => "The server does not allow this",
@@ -215,17 +221,17 @@ const fn by_status(status: u16) -> &'static str {
 mod tests {
     use super::*;
 
-    fn of(status: u16, content_type: &str, body: &str) -> Refusal {
+    fn refusal(status: u16, content_type: &str, body: &str) -> Refusal {
         let mut headers = HeaderMap::new();
         headers.insert(apelora_http::header::CONTENT_TYPE, content_type.parse().unwrap());
         headers.insert(REQUEST_ID, "req-1".parse().unwrap());
         let connection = apelora_http::ConnectionId::default();
-        Refusal::of(&Answer { status, headers, body: body.to_owned().into(), connection })
+        Refusal::from_answer(&Answer { status, headers, body: body.to_owned().into(), connection })
     }
 
     #[test]
     fn the_servers_words_are_found_in_every_shape() {
-        for (body, wanted) in [
+        for (body, expected) in [
             (
                 r#"{"error_message": "{\"faultcode\": \"Client\", \"faultstring\": \"Node x is bad.\", \"debuginfo\": null}"}"#,
                 "Node x is bad.",
@@ -243,19 +249,19 @@ mod tests {
             ("[1]", "The server refused this without a reason"),
             ("", "The server refused this without a reason"),
         ] {
-            assert_eq!(of(400, "application/json", body).message, wanted, "{body}");
+            assert_eq!(refusal(400, "application/json", body).message, expected, "{body}");
         }
-        assert_eq!(of(503, "text/plain", "busy\n").message, "busy");
-        assert_eq!(of(502, "text/html", "<html>bad gateway").message, "The server is not available");
-        assert_eq!(of(403, "text/plain", "no").to_string(), "no (HTTP 403) (request req-1)");
-        assert!(of(400, "text/plain", &"ä".repeat(20_000)).message.chars().count() <= MESSAGE_MAX + 1);
+        assert_eq!(refusal(503, "text/plain", "busy\n").message, "busy");
+        assert_eq!(refusal(502, "text/html", "<html>bad gateway").message, "The server is not available");
+        assert_eq!(refusal(403, "text/plain", "no").to_string(), "no (HTTP 403) (request req-1)");
+        assert!(refusal(400, "text/plain", &"ä".repeat(20_000)).message.chars().count() <= MESSAGE_MAX + 1);
     }
 
     #[test]
     fn a_lock_is_not_a_duplicate() {
         let lock = "Node 1 is locked by host c1, please retry after the current operation is completed.";
-        assert!(of(409, "text/plain", lock).is_lock());
-        assert!(!of(400, "text/plain", lock).is_lock());
-        assert!(!of(409, "text/plain", "A node with name n1 already exists.").is_lock());
+        assert!(refusal(409, "text/plain", lock).is_node_locked());
+        assert!(!refusal(400, "text/plain", lock).is_node_locked());
+        assert!(!refusal(409, "text/plain", "A node with name n1 already exists.").is_node_locked());
     }
 }

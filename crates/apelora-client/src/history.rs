@@ -29,12 +29,12 @@ pub struct HistoryRecord {
 }
 
 #[derive(Deserialize)]
-struct HistoryPage {
+struct HistoryAnswer {
     history: Vec<HistoryRecord>,
     next: Option<String>,
 }
 
-impl Page for HistoryPage {
+impl Page for HistoryAnswer {
     type Item = HistoryRecord;
 
     fn into_parts(self) -> (Vec<HistoryRecord>, bool) {
@@ -50,6 +50,6 @@ impl Client {
     /// Reads the whole history of a node, oldest record first.
     pub async fn history(&self, node: &str) -> Result<Vec<HistoryRecord>, ClientError> {
         let query = Query::new([("detail", Some("True"))]);
-        self.pages::<HistoryPage>(&format!("{}/history", node_path(node)?), &query).await
+        self.pages::<HistoryAnswer>(&format!("{}/history", node_path(node)?), &query).await
     }
 }

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::ClientError;
-use crate::address::BaseUrl;
-use crate::auth::{Credentials, Domain, LogIn, Named, RequestedScope, token_header};
+use crate::auth::{Domain, IdOrName, Login, LoginCredentials, RequestedScope, token_header};
+use crate::base_url::BaseUrl;
 use crate::error::request_id;
 
 const X_SUBJECT_TOKEN: HeaderName = HeaderName::from_static("x-subject-token");
@@ -22,43 +22,43 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const SERVICE_TYPES: [&str; 2] = ["baremetal", "bare-metal"];
 
 /// The result of a login.
-pub(crate) struct LoggedIn {
+pub(crate) struct LoginResult {
     /// The header that authenticates requests.
     pub(crate) credential: (HeaderName, HeaderValue),
-    catalogue: Vec<Service>,
+    catalogue: Vec<CatalogueService>,
 }
 
 /// Parses Keystone's address.
-pub(crate) fn address(login: &LogIn, plain_http: bool) -> Result<BaseUrl, ClientError> {
-    Ok(BaseUrl::read("OS_AUTH_URL", &login.url, plain_http)?.without("v3"))
+pub(crate) fn address(login: &Login, plain_http: bool) -> Result<BaseUrl, ClientError> {
+    Ok(BaseUrl::parse("OS_AUTH_URL", &login.url, plain_http)?.without_version("v3"))
 }
 
 /// Creates the login request. Its body is zeroized when it is dropped.
-pub(crate) fn request(at: &BaseUrl, login: &LogIn) -> Result<Request, ClientError> {
-    let body = login_body(&login.proof, &login.scope);
-    let secret = match &login.proof {
-        Credentials::Password { password, .. } => password.expose_secret(),
-        Credentials::Token(token) => token.expose_secret(),
-        Credentials::ApplicationCredential { secret, .. } => secret.expose_secret(),
+pub(crate) fn login_request(address: &BaseUrl, login: &Login) -> Result<Request, ClientError> {
+    let body = login_body(&login.credentials, &login.scope);
+    let secret = match &login.credentials {
+        LoginCredentials::Password { password, .. } => password.expose_secret(),
+        LoginCredentials::Token(token) => token.expose_secret(),
+        LoginCredentials::ApplicationCredential { secret, .. } => secret.expose_secret(),
     };
     // Reserve room for the worst-case escaping. Reallocating would leave a copy of the secret in memory.
-    let mut written = Zeroizing::new(Vec::with_capacity(6 * secret.len() + 16 * 1024));
-    serde_json::to_writer(&mut *written, &body)
-        .map_err(|_| ClientError::LogIn("the login request cannot be encoded".to_owned()))?;
-    let path = format!("{}/v3/auth/tokens", at.base);
+    let mut buffer = Zeroizing::new(Vec::with_capacity(6 * secret.len() + 16 * 1024));
+    serde_json::to_writer(&mut *buffer, &body)
+        .map_err(|_| ClientError::Login("the login request cannot be encoded".to_owned()))?;
+    let path = format!("{}/v3/auth/tokens", address.prefix);
     Ok(Request::new(Method::Post, &path)
         .header(CONTENT_TYPE, JSON)
         .header(ACCEPT, JSON)
-        .body(Bytes::from_owner(written)))
+        .body(Bytes::from_owner(buffer)))
 }
 
 /// Parses Keystone's response. Keystone's error messages are discarded, because some of them repeat the login
 /// request.
-pub(crate) fn read(answer: &Answer, at: &BaseUrl) -> Result<LoggedIn, ClientError> {
+pub(crate) fn parse_login_answer(answer: &Answer, address: &BaseUrl) -> Result<LoginResult, ClientError> {
     let id = request_id(&answer.headers).map(|id| format!(" (request {id})")).unwrap_or_default();
     let status = answer.status;
-    let not_keystone = format!("{at} does not answer like Keystone; check OS_AUTH_URL");
-    let refused = |why: &str| Err(ClientError::LogIn(format!("{why} (HTTP {status}){id}")));
+    let not_keystone = format!("{address} does not answer like Keystone; check OS_AUTH_URL");
+    let refused = |error: &str| Err(ClientError::Login(format!("{error} (HTTP {status}){id}")));
     match status {
         201 => {}
         401 => {
@@ -67,7 +67,7 @@ pub(crate) fn read(answer: &Answer, at: &BaseUrl) -> Result<LoggedIn, ClientErro
                  the user has a role in OS_PROJECT_NAME or OS_SYSTEM_SCOPE",
             );
         }
-        404 if is_keystones(answer) => {
+        404 if is_keystone_error(answer) => {
             return refused(
                 "Keystone does not know the application credential; check OS_APPLICATION_CREDENTIAL_ID",
             );
@@ -76,22 +76,22 @@ pub(crate) fn read(answer: &Answer, at: &BaseUrl) -> Result<LoggedIn, ClientErro
         500..=599 => return refused("Keystone is not available; try again later"),
         _ => return refused(&not_keystone),
     }
-    let invalid = || ClientError::LogIn(not_keystone.clone());
+    let invalid = || ClientError::Login(not_keystone.clone());
     let token = answer.headers.get(X_SUBJECT_TOKEN).ok_or_else(invalid)?;
     let credential = token_header(token.as_bytes()).map_err(|_| invalid())?;
-    let body: LogInAnswer = serde_json::from_slice(&answer.body).map_err(|_| invalid())?;
-    Ok(LoggedIn { credential, catalogue: body.token.catalog })
+    let body: LoginAnswer = serde_json::from_slice(&answer.body).map_err(|_| invalid())?;
+    Ok(LoginResult { credential, catalogue: body.token.catalog })
 }
 
 /// Whether an error response really comes from Keystone, rather than from some other kind of server.
-fn is_keystones(answer: &Answer) -> bool {
+fn is_keystone_error(answer: &Answer) -> bool {
     let body = serde_json::from_slice::<serde_json::Value>(&answer.body).unwrap_or_default();
     body["error"]["code"] == u64::from(answer.status)
 }
 
-impl LoggedIn {
+impl LoginResult {
     /// Finds the address of the Bare Metal API in the catalogue.
-    pub(crate) fn endpoint(&self, login: &LogIn) -> Result<&str, ClientError> {
+    pub(crate) fn endpoint(&self, login: &Login) -> Result<&str, ClientError> {
         let interface = login.interface.as_str();
         let endpoints = self
             .catalogue
@@ -108,7 +108,7 @@ impl LoggedIn {
         let found = endpoints.filter(in_region).find(|endpoint| endpoint.interface == interface);
         found.map(|endpoint| endpoint.url.as_str()).ok_or_else(|| {
             let region = login.region.as_ref().map(|region| format!(" in region {region}")).unwrap_or_default();
-            ClientError::LogIn(format!(
+            ClientError::Login(format!(
                 "Keystone's catalogue has no {interface} address of the service `baremetal`{region}; give it with \
                  --endpoint, or correct OS_INTERFACE or OS_REGION_NAME"
             ))
@@ -117,18 +117,18 @@ impl LoggedIn {
 }
 
 #[derive(Deserialize)]
-struct LogInAnswer {
+struct LoginAnswer {
     token: TokenAnswer,
 }
 
 #[derive(Deserialize)]
 struct TokenAnswer {
     #[serde(default)]
-    catalog: Vec<Service>,
+    catalog: Vec<CatalogueService>,
 }
 
 #[derive(Deserialize)]
-struct Service {
+struct CatalogueService {
     #[serde(rename = "type")]
     service_type: String,
     endpoints: Vec<CatalogueEndpoint>,
@@ -157,22 +157,26 @@ fn object<'a, const N: usize>(members: [(&'static str, BorrowedJson<'a>); N]) ->
 }
 
 /// The body of the login request.
-fn login_body<'a>(proof: &'a Credentials, scope: &'a RequestedScope) -> BorrowedJson<'a> {
-    let (method, details) = match proof {
-        Credentials::Password { user, password } => {
-            let mut user = named(user);
+fn login_body<'a>(credentials: &'a LoginCredentials, scope: &'a RequestedScope) -> BorrowedJson<'a> {
+    let (method, details) = match credentials {
+        LoginCredentials::Password { user, password } => {
+            let mut user = id_or_name_json(user);
             user.insert("password", BorrowedJson::Text(password.expose_secret()));
             ("password", object([("user", BorrowedJson::Object(user))]))
         }
-        Credentials::Token(token) => ("token", object([("id", BorrowedJson::Text(token.expose_secret()))])),
-        Credentials::ApplicationCredential { id, secret } => (
+        LoginCredentials::Token(token) => {
+            ("token", object([("id", BorrowedJson::Text(token.expose_secret()))]))
+        }
+        LoginCredentials::ApplicationCredential { id, secret } => (
             "application_credential",
             object([("id", BorrowedJson::Text(id)), ("secret", BorrowedJson::Text(secret.expose_secret()))]),
         ),
     };
     let identity = object([("methods", BorrowedJson::List([method])), (method, details)]);
     let scope = match scope {
-        RequestedScope::Project(project) => object([("project", BorrowedJson::Object(named(project)))]),
+        RequestedScope::Project(project) => {
+            object([("project", BorrowedJson::Object(id_or_name_json(project)))])
+        }
         RequestedScope::System => object([("system", object([("all", BorrowedJson::Flag(true))]))]),
         RequestedScope::Implicit => return object([("auth", object([("identity", identity)]))]),
     };
@@ -180,10 +184,10 @@ fn login_body<'a>(proof: &'a Credentials, scope: &'a RequestedScope) -> Borrowed
 }
 
 /// Builds the JSON that identifies a user or project in a login request.
-fn named(of: &Named) -> BTreeMap<&'static str, BorrowedJson<'_>> {
-    match of {
-        Named::Id(id) => BTreeMap::from([("id", BorrowedJson::Text(id))]),
-        Named::Name { name, domain } => {
+fn id_or_name_json(target: &IdOrName) -> BTreeMap<&'static str, BorrowedJson<'_>> {
+    match target {
+        IdOrName::Id(id) => BTreeMap::from([("id", BorrowedJson::Text(id))]),
+        IdOrName::Name { name, domain } => {
             let domain = match domain {
                 Domain::Id(id) => ("id", BorrowedJson::Text(id)),
                 Domain::Name(name) => ("name", BorrowedJson::Text(name)),
@@ -200,14 +204,14 @@ mod tests {
     use super::*;
     use crate::EndpointInterface;
 
-    fn body(proof: &Credentials, of: &RequestedScope) -> Value {
-        serde_json::to_value(login_body(proof, of)).unwrap()
+    fn body(credentials: &LoginCredentials, target: &RequestedScope) -> Value {
+        serde_json::to_value(login_body(credentials, target)).unwrap()
     }
 
     #[test]
     fn every_form_of_log_in_is_as_the_api_wants_it() {
-        let user = Named::Name { name: "alice".into(), domain: Domain::Name("Default".into()) };
-        let by_password = Credentials::Password { user, password: "s\"cret".into() };
+        let user = IdOrName::Name { name: "alice".into(), domain: Domain::Name("Default".into()) };
+        let by_password = LoginCredentials::Password { user, password: "s\"cret".into() };
         assert_eq!(
             body(&by_password, &RequestedScope::System),
             json!({"auth": {
@@ -215,8 +219,8 @@ mod tests {
                     "name": "alice", "domain": {"name": "Default"}, "password": "s\"cret"}}},
                 "scope": {"system": {"all": true}}}})
         );
-        let by_id = Credentials::Password { user: Named::Id("u1".into()), password: "p".into() };
-        let project = Named::Name { name: "rack".into(), domain: Domain::Id("default".into()) };
+        let by_id = LoginCredentials::Password { user: IdOrName::Id("u1".into()), password: "p".into() };
+        let project = IdOrName::Name { name: "rack".into(), domain: Domain::Id("default".into()) };
         assert_eq!(
             body(&by_id, &RequestedScope::Project(project)),
             json!({"auth": {
@@ -224,7 +228,7 @@ mod tests {
                 "scope": {"project": {"name": "rack", "domain": {"id": "default"}}}}})
         );
         assert_eq!(
-            body(&Credentials::Token("t1".into()), &RequestedScope::Project(Named::Id("p1".into()))),
+            body(&LoginCredentials::Token("t1".into()), &RequestedScope::Project(IdOrName::Id("p1".into()))),
             json!({"auth": {
                 "identity": {"methods": ["token"], "token": {"id": "t1"}},
                 "scope": {"project": {"id": "p1"}}}})
@@ -240,16 +244,16 @@ mod tests {
                 {"interface": "public", "url": "http://outer-a", "region": "a", "region_id": "a"},
                 {"interface": "public", "url": "http://outer-b", "region_id": "b"}]}]}))
         .unwrap();
-        let found = LoggedIn { credential: token_header(b"t").unwrap(), catalogue: answer.catalog };
-        let login = |interface, region: Option<&str>| LogIn {
+        let found = LoginResult { credential: token_header(b"t").unwrap(), catalogue: answer.catalog };
+        let login = |interface, region: Option<&str>| Login {
             url: "https://k".into(),
-            proof: Credentials::Token("t".into()),
+            credentials: LoginCredentials::Token("t".into()),
             scope: RequestedScope::System,
             interface,
             region: region.map(str::to_owned),
         };
         let endpoint =
-            |interface, region| found.endpoint(&login(interface, region)).map_err(|why| why.to_string());
+            |interface, region| found.endpoint(&login(interface, region)).map_err(|error| error.to_string());
         assert_eq!(endpoint(EndpointInterface::Public, None), Ok("http://outer-a"));
         assert_eq!(endpoint(EndpointInterface::Public, Some("b")), Ok("http://outer-b"));
         assert_eq!(endpoint(EndpointInterface::Internal, None), Ok("http://inner"));

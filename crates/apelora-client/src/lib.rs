@@ -4,20 +4,20 @@
 //! trail and the settings.
 //!
 //! * **Authentication** ([`Auth`]): none, a user with a password, a token, or a login at Keystone. Keystone's
-//!   catalogue then gives the API's address. [`from_variables`] reads the `OS_*` variables of the `openstack`
+//!   catalogue then gives the API's address. [`parse_openstack_env`] reads the `OS_*` variables of the `openstack`
 //!   command.
 //! * **Versions** are negotiated. Requests use [`Version::MAX`] or the server's highest version. If a request
 //!   needs a newer server, it is not sent, and the error names both versions.
-//! * **Retries** are limited in number and time ([`Retry`]). The client retries only if the request certainly
+//! * **Retries** are limited in number and time ([`RetryPolicy`]). The client retries only if the request certainly
 //!   had no effect: another operation has locked the node (409), or the server asks for a retry (503). A
 //!   duplicate (409) is not retried.
 //! * **Errors** ([`ClientError`]) contain the server's message with status and request id, or say that a
 //!   change may have been made.
 //! * **Secrets** are never printed. Their memory is overwritten when they are dropped.
 
-mod address;
 mod audit;
 mod auth;
+mod base_url;
 mod client;
 mod cluster;
 mod entry;
@@ -25,19 +25,19 @@ mod error;
 mod history;
 mod keystone;
 mod node;
-mod openstack;
+mod openstack_env;
 mod retry;
 mod version;
 
-pub use address::BaseUrl;
 pub use apelora_api as api;
 pub use apelora_http::Trust;
-pub use audit::{AuditFilter, AuditForm, AuditPage, AuditPosition};
-pub use auth::{Auth, Credentials, Domain, EndpointInterface, LogIn, Named, RequestedScope};
-pub use client::{Client, Config};
+pub use audit::{AuditCursor, AuditPage, AuditSearch, AuditTextFormat};
+pub use auth::{Auth, Domain, EndpointInterface, IdOrName, Login, LoginCredentials, RequestedScope};
+pub use base_url::BaseUrl;
+pub use client::{Client, ClientConfig};
 pub use error::{ClientError, Refusal};
 pub use history::HistoryRecord;
-pub use node::{Node, NodeQuery, PatchOp};
-pub use openstack::{Variables, from_variables};
-pub use retry::Retry;
+pub use node::{Node, NodeSearch, PatchOp};
+pub use openstack_env::{OpenStackEnv, parse_openstack_env};
+pub use retry::RetryPolicy;
 pub use version::Version;

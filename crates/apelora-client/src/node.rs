@@ -4,7 +4,7 @@ use apelora_http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::client::{Call, Page, Query, node_path};
+use crate::client::{ApiCall, Page, Query, node_path};
 use crate::{Client, ClientError};
 
 /// A node as returned by the server.
@@ -36,7 +36,7 @@ impl Node {
 
 /// Selects nodes and their fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NodeQuery {
+pub struct NodeSearch {
     /// If set, selects only nodes whose maintenance flag has this value.
     pub maintenance: Option<bool>,
     /// If set, selects only nodes with the given owner.
@@ -87,8 +87,8 @@ impl Page for NodesPage {
 
 impl Client {
     /// Reads the nodes that the caller may see.
-    pub async fn nodes(&self, wanted: &NodeQuery) -> Result<Vec<Node>, ClientError> {
-        let mut fields = wanted.fields.clone();
+    pub async fn nodes(&self, search: &NodeSearch) -> Result<Vec<Node>, ClientError> {
+        let mut fields = search.fields.clone();
         let all_fields = fields.is_empty();
         // The uuid is the marker for the next page.
         if !fields.iter().any(|name| name == "uuid") {
@@ -97,10 +97,10 @@ impl Client {
         let fields = fields.join(",");
         let query = Query::new([
             if all_fields { ("detail", Some("True")) } else { ("fields", Some(fields.as_str())) },
-            ("maintenance", wanted.maintenance.map(|flag| if flag { "True" } else { "False" })),
-            ("owner", wanted.owner.as_deref()),
-            ("lessee", wanted.lessee.as_deref()),
-            ("fault", wanted.fault.as_deref()),
+            ("maintenance", search.maintenance.map(|flag| if flag { "True" } else { "False" })),
+            ("owner", search.owner.as_deref()),
+            ("lessee", search.lessee.as_deref()),
+            ("fault", search.fault.as_deref()),
         ]);
         self.pages::<NodesPage>("/v1/nodes", &query).await
     }
@@ -112,12 +112,12 @@ impl Client {
 
     /// Creates a node from `fields`, which must include `driver`.
     pub async fn create_node(&self, fields: &Map<String, Value>) -> Result<Node, ClientError> {
-        self.call_json(&Call::new(Method::Post, "/v1/nodes".to_owned()).json(fields)?).await
+        self.call_json(&ApiCall::new(Method::Post, "/v1/nodes".to_owned()).json(fields)?).await
     }
 
     /// Applies `patch` to a node atomically.
     pub async fn update_node(&self, node: &str, patch: &[PatchOp]) -> Result<Node, ClientError> {
-        self.call_json(&Call::new(Method::Patch, node_path(node)?).json(&patch)?).await
+        self.call_json(&ApiCall::new(Method::Patch, node_path(node)?).json(&patch)?).await
     }
 
     /// Deletes a node with its maintenance entries and history.
@@ -126,6 +126,6 @@ impl Client {
     /// Returns a [`ClientError`] if the request fails. A 403 error names the entries that the caller may not
     /// release.
     pub async fn delete_node(&self, node: &str) -> Result<(), ClientError> {
-        self.call(&Call::new(Method::Delete, node_path(node)?)).await.map(drop)
+        self.call(&ApiCall::new(Method::Delete, node_path(node)?)).await.map(drop)
     }
 }

@@ -30,11 +30,11 @@ impl Version {
 
     /// The value for the version header.
     pub(crate) fn header(self) -> Result<HeaderValue, ClientError> {
-        HeaderValue::try_from(self.to_string()).map_err(|why| ClientError::Input(why.to_string()))
+        HeaderValue::try_from(self.to_string()).map_err(|error| ClientError::Input(error.to_string()))
     }
 
     /// Parses `1.N`.
-    pub(crate) fn read(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let digits = text.trim().strip_prefix("1.")?;
         digits.bytes().all(|b| b.is_ascii_digit()).then(|| digits.parse().ok().map(Self))?
     }
@@ -52,9 +52,9 @@ mod tests {
 
     #[test]
     fn only_versions_of_the_first_major_are_read() {
-        assert_eq!(Version::read(" 1.115 "), Some(Version::new(115)));
+        assert_eq!(Version::parse(" 1.115 "), Some(Version::new(115)));
         for text in ["", "1.", "2.1", "1.x", "1.-1", "1.+1", "1.99999999", "latest"] {
-            assert_eq!(Version::read(text), None, "{text}");
+            assert_eq!(Version::parse(text), None, "{text}");
         }
         assert_eq!(Version::MAX.to_string(), "1.116");
     }

@@ -14,12 +14,12 @@ use crate::config::ServerSettings;
 
 /// How long change ids are kept. The store looks up such an id to find out whether an unanswered COMMIT took
 /// effect.
-const CHANGES_KEPT: time::Duration = time::Duration::minutes(10);
+const CHANGE_RETENTION: time::Duration = time::Duration::minutes(10);
 /// How often old change ids are deleted.
-const PRUNE_EVERY: Duration = Duration::from_secs(60);
+const CHANGE_PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 /// How often the audit trail and the records of finished instance restarts are pruned.
-const AUDIT_EVERY: Duration = DAY;
+const AUDIT_PRUNE_INTERVAL: Duration = DAY;
 
 /// Starts the cleanup tasks, which run until the returned set is dropped. `now` returns the current time.
 pub(crate) fn start(store: &Store, settings: &ServerSettings, now: fn() -> PrimitiveDateTime) -> JoinSet<()> {
@@ -43,54 +43,54 @@ pub(crate) fn start(store: &Store, settings: &ServerSettings, now: fn() -> Primi
 }
 
 async fn clean_history(store: Store, retention: Retention, period: Duration, now: fn() -> PrimitiveDateTime) {
-    let mut due = every(period);
+    let mut ticker = interval(period);
     loop {
-        due.tick().await;
+        ticker.tick().await;
         match store.clean_history(&retention, now()).await {
             Ok(0) => {}
             Ok(records) => tracing::info!(records, "history cleaned up"),
-            Err(error) => failed("history clean-up", &error),
+            Err(error) => log_failure("history clean-up", &error),
         }
     }
 }
 
 async fn prune_changes(store: Store, now: fn() -> PrimitiveDateTime) {
-    let mut due = every(PRUNE_EVERY);
+    let mut ticker = interval(CHANGE_PRUNE_INTERVAL);
     loop {
-        due.tick().await;
-        match store.prune_changes(now() - CHANGES_KEPT).await {
+        ticker.tick().await;
+        match store.prune_changes(now() - CHANGE_RETENTION).await {
             Ok(rows) => tracing::debug!(rows, "change table pruned"),
-            Err(error) => failed("pruning of the change table", &error),
+            Err(error) => log_failure("pruning of the change table", &error),
         }
     }
 }
 
 async fn prune_audit(store: Store, days: u32, now: fn() -> PrimitiveDateTime) {
-    let mut due = every(AUDIT_EVERY);
+    let mut ticker = interval(AUDIT_PRUNE_INTERVAL);
     loop {
-        due.tick().await;
+        ticker.tick().await;
         match store.prune_audit(now() - time::Duration::days(days.into())).await {
             Ok(0) => {}
             Ok(rows) => tracing::info!(rows, "audit trail pruned"),
-            Err(error) => failed("pruning of the audit trail", &error),
+            Err(error) => log_failure("pruning of the audit trail", &error),
         }
         match store.prune_recoveries(DAY * days).await {
             Ok(0) => {}
             Ok(rows) => tracing::info!(rows, "finished restarts pruned"),
-            Err(error) => failed("pruning of finished restarts", &error),
+            Err(error) => log_failure("pruning of finished restarts", &error),
         }
     }
 }
 
 /// Returns an interval that fires immediately, then once per period. Missed ticks are not caught up.
-pub(crate) fn every(period: Duration) -> tokio::time::Interval {
-    let mut due = tokio::time::interval(period);
-    due.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    due
+pub(crate) fn interval(period: Duration) -> tokio::time::Interval {
+    let mut ticker = tokio::time::interval(period);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticker
 }
 
 /// Logs the error of a cleanup task. The task tries again at its next scheduled run.
-fn failed(task: &str, error: &apelora_store::StoreError) {
+fn log_failure(task: &str, error: &apelora_store::StoreError) {
     let cause = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
     tracing::warn!(%error, cause, "{task} failed; it will be tried again");
 }

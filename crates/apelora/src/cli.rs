@@ -1,11 +1,11 @@
 //! The command line.
 
 mod audit;
+mod common_args;
 #[cfg(feature = "demo")]
 mod demo;
 mod member;
 mod node;
-mod options;
 mod policy;
 mod worker;
 
@@ -13,20 +13,23 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-pub(crate) use audit::{Audit, AuditFormat, ListAudit};
+pub(crate) use audit::{AuditCommand, AuditListArgs, AuditOutputFormat};
+pub(crate) use common_args::{ClientArgs, ConfigArgs, DbArgs, OutputArgs};
 #[cfg(feature = "demo")]
-pub(crate) use demo::{Demo, DemoVerb, OneMember};
+pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
 pub(crate) use member::{
-    Bmc, ConfirmOff, EndBoot, ExplainMember, Member, Settings, ShowMember, StartWork, StopWork, TrustBmc,
-    Work,
+    BmcCommand, BmcTrustArgs, ConfirmOffArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs,
+    SettingsCommand, WorkCommand, WorkStartArgs, WorkStopArgs,
 };
 pub(crate) use node::{
-    AddEntry, CreateNode, DeleteNode, ListEntries, ListNodes, Maintenance, Node, NodeFields, NodeFilter,
-    NodeSelection, OneNode, RemoveEntries, SetMaintenance, SetNode,
+    MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceRemoveArgs, MaintenanceSetArgs,
+    NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs, NodeFieldArgs, NodeFilterArgs, NodeListArgs,
+    NodeSelectionArgs, NodeSetArgs,
 };
-pub(crate) use options::{ConfigArgs, DbArgs, Output, Remote};
-pub(crate) use policy::{CheckPolicy, Persona, Policy};
-pub(crate) use worker::{BmcCertificate, CheckBmc, GenerateMap, Lease, MapProvider, Worker};
+pub(crate) use policy::{CallerArgs, PolicyCheckArgs, PolicyCommand};
+pub(crate) use worker::{
+    BmcCertificateArgs, BmcCheckArgs, BmcMapArgs, LeaseCommand, MapProvider, WorkerArgs,
+};
 
 use crate::config::{GatewayOptions, ServerOptions};
 
@@ -35,26 +38,26 @@ use crate::config::{GatewayOptions, ServerOptions};
 #[command(name = "apelora", version, disable_help_subcommand = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) command: Command,
 }
 
 /// The commands.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum Command {
     /// Serve the Bare Metal API and the cluster API.
     Server(ConfigArgs<ServerOptions>),
     /// Add typed maintenance to the API of a running Ironic, as a proxy in front of it.
     Gateway(ConfigArgs<GatewayOptions>),
     /// Watch the cluster: switch failed servers off and restart their instances on other servers.
-    Worker(Box<Worker>),
+    Worker(Box<WorkerArgs>),
     /// Manage the database: its schema, and nodes that older services changed.
     #[command(subcommand)]
-    Db(Db),
+    Db(DbCommand),
     /// Add typed maintenance to the database of a running Ironic, or remove it again.
-    Adopt(Adopt),
+    Adopt(AdoptArgs),
     /// Try Apelora with simulated servers and a simulated cluster. Nothing real is touched.
     #[cfg(feature = "demo")]
-    Demo(Demo),
+    Demo(DemoArgs),
     /// Print that this program was built without the demo.
     #[cfg(not(feature = "demo"))]
     #[command(hide = true)]
@@ -65,35 +68,35 @@ pub(crate) enum Verb {
     },
     /// Manage nodes and their maintenance.
     #[command(subcommand)]
-    Node(Box<Node>),
+    Node(Box<NodeCommand>),
     /// Show the history of a node.
     #[command(subcommand)]
-    History(History),
+    History(HistoryCommand),
     /// Check policy files, and explain who may do what.
     #[command(subcommand)]
-    Policy(Policy),
+    Policy(PolicyCommand),
     /// Show the cluster's members, lock them for planned work, and confirm that one is off.
     #[command(subcommand)]
-    Member(Box<Member>),
+    Member(Box<MemberCommand>),
     /// Check the management controllers (BMCs) of the servers.
     #[command(subcommand)]
-    Bmc(Box<Bmc>),
+    Bmc(Box<BmcCommand>),
     /// Explain and repeat decisions about switching servers off.
     #[command(subcommand)]
-    Fence(Box<Fence>),
+    Fence(Box<FenceCommand>),
     /// Show storage leases.
     #[command(subcommand)]
-    Lease(Box<Lease>),
+    Lease(Box<LeaseCommand>),
     /// Read the audit trail.
     #[command(subcommand)]
-    Audit(Audit),
+    Audit(AuditCommand),
     /// Show the effective settings.
     #[command(subcommand)]
-    Settings(Box<Settings>),
+    Settings(Box<SettingsCommand>),
     /// Print the versions of the program and of its API.
     Version {
         #[command(flatten)]
-        output: Output,
+        output: OutputArgs,
     },
     /// Write the other files of a package: sample configuration, manual pages and shell completions.
     #[command(hide = true)]
@@ -105,7 +108,7 @@ pub(crate) enum Verb {
 
 /// Manage the database.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Db {
+pub(crate) enum DbCommand {
     /// Upgrade the schema to this version, and run the backfill if it is due.
     Upgrade(DbArgs),
     /// Show the schema version, and whether a backfill is due.
@@ -119,7 +122,7 @@ pub(crate) enum Db {
 
 /// Options of `adopt`.
 #[derive(Debug, Args)]
-pub(crate) struct Adopt {
+pub(crate) struct AdoptArgs {
     /// URL of Ironic's API. From then on, nodes can only be created there
     #[arg(long, value_name = "URL", required_unless_present = "undo")]
     pub(crate) ironic_url: Option<String>,
@@ -139,18 +142,18 @@ pub(crate) struct Adopt {
 
 /// Explain and repeat decisions about switching servers off.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Fence {
+pub(crate) enum FenceCommand {
     /// Repeat decisions from their stored inputs. Reads JSON lines and prints one JSON line for each.
     Replay,
     /// Explain the latest decision about a member, with all guards and the values they checked.
-    Explain(ExplainMember),
+    Explain(FenceExplainArgs),
 }
 
 /// Show the history of a node.
 #[derive(Debug, Subcommand)]
-pub(crate) enum History {
+pub(crate) enum HistoryCommand {
     /// List the history of a node, oldest first.
-    List(OneNode),
+    List(NodeArgs),
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub(crate) enum Failure {
     Failed(String),
     /// The command was refused, and its output already says so: exit code 1.
     #[error("refused")]
-    Shown,
+    AlreadyReported,
     /// Standard output was closed early, for example by `head`. The process exits with code 1 and prints no
     /// message.
     #[error("the output was closed")]
@@ -31,7 +31,7 @@ pub(crate) enum Failure {
 
 impl Failure {
     /// Creates a failure from an error and its causes.
-    pub(crate) fn because(error: &(dyn Error + 'static)) -> Self {
+    pub(crate) fn from_error(error: &(dyn Error + 'static)) -> Self {
         Self::Failed(error_chain(error))
     }
 
@@ -49,7 +49,7 @@ impl Failure {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) => ExitCode::from(2),
-            Self::Failed(_) | Self::Shown | Self::OutputClosed => ExitCode::FAILURE,
+            Self::Failed(_) | Self::AlreadyReported | Self::OutputClosed => ExitCode::FAILURE,
         }
     }
 }
@@ -87,13 +87,13 @@ impl From<StartError> for Failure {
 
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
-        Self::because(&error)
+        Self::from_error(&error)
     }
 }
 
 impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
-        Self::because(&error)
+        Self::from_error(&error)
     }
 }
 
@@ -102,7 +102,7 @@ impl From<std::io::Error> for Failure {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
             Self::OutputClosed
         } else {
-            Self::because(&error)
+            Self::from_error(&error)
         }
     }
 }

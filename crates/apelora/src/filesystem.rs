@@ -20,7 +20,7 @@ pub(crate) enum FileSystem {
     /// A network file system of the given type.
     Network(String),
     /// A file system whose type, given here, does not reveal whether it is local.
-    Unclear(String),
+    Unknown(String),
 }
 
 /// Network file systems, by magic number. Source: `statfs(2)` and `linux/magic.h`.
@@ -63,7 +63,7 @@ pub(crate) fn check(url: &DatabaseUrl) -> Result<Option<String>, UsageError> {
              lead; put the file on a disk of this host, or use PostgreSQL or MariaDB",
             DatabaseSettings::database_url()
         ))),
-        Ok(FileSystem::Unclear(kind)) => Ok(Some(format!(
+        Ok(FileSystem::Unknown(kind)) => Ok(Some(format!(
             "{url} is on a file system of the type {kind}: if other hosts can access it too, put the file on a disk of \
              this host, or use PostgreSQL or MariaDB"
         ))),
@@ -76,26 +76,26 @@ fn file_system(folder: &Path) -> io::Result<FileSystem> {
     let kind = if magic == FUSE {
         let device = stat(folder)?.st_dev;
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        kind_of(&mounts, major(device), minor(device)).map(str::to_owned)
+        mount_type(&mounts, major(device), minor(device)).map(str::to_owned)
     } else {
         None
     };
-    Ok(judge(magic, kind.as_deref()))
+    Ok(classify(magic, kind.as_deref()))
 }
 
-fn judge(magic: u64, fuse: Option<&str>) -> FileSystem {
+fn classify(magic: u64, fuse: Option<&str>) -> FileSystem {
     if let Some((_, kind)) = NETWORK.iter().find(|(number, _)| *number == magic) {
         return FileSystem::Network((*kind).to_owned());
     }
     match magic {
-        NINE_P => FileSystem::Unclear("9p".to_owned()),
+        NINE_P => FileSystem::Unknown("9p".to_owned()),
         FUSE => {
             let kind = fuse.unwrap_or("fuse");
             let program = kind.strip_prefix("fuse.").unwrap_or(kind);
             if FUSE_NETWORK.contains(&program) {
                 FileSystem::Network(kind.to_owned())
             } else {
-                FileSystem::Unclear(kind.to_owned())
+                FileSystem::Unknown(kind.to_owned())
             }
         }
         _ => FileSystem::Local,
@@ -105,7 +105,7 @@ fn judge(magic: u64, fuse: Option<&str>) -> FileSystem {
 /// Finds a device's file system type in the text of `/proc/self/mountinfo`.
 ///
 /// The third field is the device, and the type follows the separator. Source: proc(5).
-fn kind_of(mounts: &str, major: u32, minor: u32) -> Option<&str> {
+fn mount_type(mounts: &str, major: u32, minor: u32) -> Option<&str> {
     let device = format!("{major}:{minor}");
     let line = mounts.lines().rfind(|line| line.split(' ').nth(2) == Some(&device))?;
     line.split_once(" - ")?.1.split(' ').next()
@@ -117,14 +117,14 @@ mod tests {
 
     #[test]
     fn what_another_host_reaches_is_known_by_its_number_or_its_name() {
-        assert_eq!(judge(0xef53, None), FileSystem::Local);
-        assert_eq!(judge(0x6969, None), FileSystem::Network("NFS".to_owned()));
-        assert_eq!(judge(0xff53_4d42, None), FileSystem::Network("CIFS".to_owned()));
-        assert_eq!(judge(FUSE, Some("fuse.sshfs")), FileSystem::Network("fuse.sshfs".to_owned()));
-        assert_eq!(judge(FUSE, Some("fuse.bindfs")), FileSystem::Unclear("fuse.bindfs".to_owned()));
-        assert_eq!(judge(FUSE, Some("virtiofs")), FileSystem::Unclear("virtiofs".to_owned()));
-        assert_eq!(judge(FUSE, None), FileSystem::Unclear("fuse".to_owned()));
-        assert_eq!(judge(NINE_P, None), FileSystem::Unclear("9p".to_owned()));
+        assert_eq!(classify(0xef53, None), FileSystem::Local);
+        assert_eq!(classify(0x6969, None), FileSystem::Network("NFS".to_owned()));
+        assert_eq!(classify(0xff53_4d42, None), FileSystem::Network("CIFS".to_owned()));
+        assert_eq!(classify(FUSE, Some("fuse.sshfs")), FileSystem::Network("fuse.sshfs".to_owned()));
+        assert_eq!(classify(FUSE, Some("fuse.bindfs")), FileSystem::Unknown("fuse.bindfs".to_owned()));
+        assert_eq!(classify(FUSE, Some("virtiofs")), FileSystem::Unknown("virtiofs".to_owned()));
+        assert_eq!(classify(FUSE, None), FileSystem::Unknown("fuse".to_owned()));
+        assert_eq!(classify(NINE_P, None), FileSystem::Unknown("9p".to_owned()));
     }
 
     #[test]
@@ -132,9 +132,9 @@ mod tests {
         let mounts = "22 27 0:21 / /proc rw,relatime - proc proc rw\n\
                       30 27 0:45 / /mnt/a\\040b rw shared:1 master:2 - fuse.sshfs u@h:/ rw\n\
                       31 27 8:1 / / rw - ext4 /dev/sda1 rw\n";
-        assert_eq!(kind_of(mounts, 0, 45), Some("fuse.sshfs"));
-        assert_eq!(kind_of(mounts, 8, 1), Some("ext4"));
-        assert_eq!(kind_of(mounts, 0, 4), None);
+        assert_eq!(mount_type(mounts, 0, 45), Some("fuse.sshfs"));
+        assert_eq!(mount_type(mounts, 8, 1), Some("ext4"));
+        assert_eq!(mount_type(mounts, 0, 4), None);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::{env, fs};
 /// With `APELORA_TEST_WRITE=1` in the environment, it replaces the table in the document instead.
 pub(crate) fn check(document: &str, table: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(document);
-    let text = fs::read_to_string(&path).unwrap_or_else(|why| panic!("{document}: {why}"));
+    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{document}: {error}"));
     if text.contains(table) {
         return;
     }
@@ -19,5 +19,6 @@ pub(crate) fn check(document: &str, table: &str) {
     let (before, rest) =
         text.split_once(heading).unwrap_or_else(|| panic!("{document} has no line {heading}"));
     let after = rest.split_once("\n\n").map_or("", |(_, after)| after);
-    fs::write(&path, format!("{before}{table}\n{after}")).unwrap_or_else(|why| panic!("{document}: {why}"));
+    fs::write(&path, format!("{before}{table}\n{after}"))
+        .unwrap_or_else(|error| panic!("{document}: {error}"));
 }

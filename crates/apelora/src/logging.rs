@@ -7,20 +7,20 @@ use tracing_subscriber::EnvFilter;
 use crate::config::{LogFormat, LogSettings, Provenance};
 
 /// Initializes logging. Call it only once per process.
-pub(crate) fn start(config: &LogSettings) {
-    let lines = tracing_subscriber::fmt()
+pub(crate) fn init(config: &LogSettings) {
+    let subscriber = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&config.log))
         .with_writer(io::stderr)
         .with_ansi(io::stderr().is_terminal());
     match config.log_format {
-        LogFormat::Text => lines.init(),
-        LogFormat::Json => lines.json().flatten_event(true).init(),
+        LogFormat::Text => subscriber.init(),
+        LogFormat::Json => subscriber.json().flatten_event(true).init(),
     }
 }
 
 /// Logs all settings that the user has set, with their sources.
-pub(crate) fn provenance(provenance: &Provenance) {
-    for (setting, value, origin) in &provenance.chosen {
+pub(crate) fn log_settings(provenance: &Provenance) {
+    for (setting, value, origin) in &provenance.explicit {
         tracing::info!(%setting, %value, %origin, "setting");
     }
 }

@@ -5,6 +5,7 @@
 
 mod cleanup;
 mod cli;
+mod commands;
 mod config;
 #[cfg(feature = "demo")]
 mod demo;
@@ -21,7 +22,6 @@ mod signals;
 mod system;
 mod systemd;
 mod table;
-mod verb;
 
 use std::process::ExitCode;
 
@@ -29,7 +29,7 @@ use clap::Parser as _;
 
 fn main() -> ExitCode {
     let cli = cli::Cli::parse();
-    match verb::run(cli, system::environment()) {
+    match commands::run(cli, system::environment()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output::print_error(&failure);

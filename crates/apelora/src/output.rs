@@ -26,7 +26,7 @@ pub(crate) fn print(format: Format, text: &str, json: &impl Serialize) -> Result
     match format {
         Format::Text => writeln!(out, "{text}")?,
         Format::Json => {
-            let json = serde_json::to_string_pretty(json).map_err(|why| Failure::because(&why))?;
+            let json = serde_json::to_string_pretty(json).map_err(|error| Failure::from_error(&error))?;
             writeln!(out, "{}", printable_json(&json))?;
         }
     }
@@ -38,7 +38,7 @@ pub(crate) fn print(format: Format, text: &str, json: &impl Serialize) -> Result
 ///
 /// # Errors
 /// Fails if the output cannot be written.
-pub(crate) fn raw(text: &str) -> Result<(), Failure> {
+pub(crate) fn print_raw(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;
     out.flush()?;
@@ -46,7 +46,7 @@ pub(crate) fn raw(text: &str) -> Result<(), Failure> {
 }
 
 /// Returns the width of the terminal in columns, or `None` if standard output is not a terminal.
-pub(crate) fn columns() -> Option<usize> {
+pub(crate) fn terminal_width() -> Option<usize> {
     let out = io::stdout();
     if !out.is_terminal() {
         return None;
@@ -56,15 +56,15 @@ pub(crate) fn columns() -> Option<usize> {
 }
 
 /// Prints a message to standard error.
-pub(crate) fn say(words: &str) {
+pub(crate) fn print_message(message: &str) {
     // If standard error is closed, the message is lost.
-    let _ = writeln!(io::stderr().lock(), "{words}");
+    let _ = writeln!(io::stderr().lock(), "{message}");
 }
 
 /// Prints the error of a command that failed.
 pub(crate) fn print_error(failure: &Failure) {
-    if !matches!(failure, Failure::OutputClosed | Failure::Shown) {
-        say(&format!("apelora: {failure}"));
+    if !matches!(failure, Failure::OutputClosed | Failure::AlreadyReported) {
+        print_message(&format!("apelora: {failure}"));
     }
 }
 

@@ -6,14 +6,14 @@ use std::borrow::Cow;
 ///
 /// These are control characters, line breaks and invisible characters that change the writing direction.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
-    if !text.chars().any(is_hidden) {
+    if !text.chars().any(needs_escape) {
         return Cow::Borrowed(text);
     }
-    let mut shown = String::with_capacity(text.len() + 16);
+    let mut escaped = String::with_capacity(text.len() + 16);
     for c in text.chars() {
-        if is_hidden(c) { shown.extend(c.escape_default()) } else { shown.push(c) }
+        if needs_escape(c) { escaped.extend(c.escape_default()) } else { escaped.push(c) }
     }
-    Cow::Owned(shown)
+    Cow::Owned(escaped)
 }
 
 /// Escapes the same characters as [`printable`] in JSON text, without changing its meaning.
@@ -21,22 +21,22 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
 /// These characters occur only inside JSON strings, where escapes are allowed. Line breaks between values are
 /// kept.
 pub(crate) fn printable_json(json: &str) -> String {
-    let mut shown = String::with_capacity(json.len());
+    let mut escaped = String::with_capacity(json.len());
     for c in json.chars() {
-        if c != '\n' && is_hidden(c) {
+        if c != '\n' && needs_escape(c) {
             let mut units = [0; 2];
             for unit in c.encode_utf16(&mut units) {
-                shown.push_str(&format!("\\u{unit:04x}"));
+                escaped.push_str(&format!("\\u{unit:04x}"));
             }
         } else {
-            shown.push(c);
+            escaped.push(c);
         }
     }
-    shown
+    escaped
 }
 
 /// Strips the fractional seconds from an API timestamp, for text output.
-pub(crate) fn second(time: &str) -> String {
+pub(crate) fn whole_seconds(time: &str) -> String {
     match time.split_once('.') {
         Some((whole, rest)) => {
             format!("{whole}{}", rest.trim_start_matches(|c: char| c.is_ascii_digit()))
@@ -45,7 +45,7 @@ pub(crate) fn second(time: &str) -> String {
     }
 }
 
-fn is_hidden(c: char) -> bool {
+fn needs_escape(c: char) -> bool {
     // Unicode's bidirectional controls, line and paragraph separators, and zero-width characters that can hide text.
     // Source: Unicode Technical Report 36, section 2.
     c.is_control()
@@ -67,14 +67,14 @@ mod tests {
     #[test]
     fn json_stays_the_same_json() {
         let value = serde_json::json!({"a\u{202e}": ["\u{1b}[2J\n\u{7f}\u{9b}", "\u{e0041}"]});
-        let shown = printable_json(&format!("{value:#}"));
-        assert!(shown.chars().all(|c| c == '\n' || !is_hidden(c)), "{shown}");
-        assert_eq!(serde_json::from_str::<serde_json::Value>(&shown).unwrap(), value);
+        let escaped = printable_json(&format!("{value:#}"));
+        assert!(escaped.chars().all(|c| c == '\n' || !needs_escape(c)), "{escaped}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&escaped).unwrap(), value);
     }
 
     #[test]
     fn times_are_shown_to_the_second() {
-        assert_eq!(second("2026-11-30T10:11:52.785000+00:00"), "2026-11-30T10:11:52+00:00");
-        assert_eq!(second("2026-11-30T10:11:52+00:00"), "2026-11-30T10:11:52+00:00");
+        assert_eq!(whole_seconds("2026-11-30T10:11:52.785000+00:00"), "2026-11-30T10:11:52+00:00");
+        assert_eq!(whole_seconds("2026-11-30T10:11:52+00:00"), "2026-11-30T10:11:52+00:00");
     }
 }

@@ -5,16 +5,16 @@ use std::io::{self, IsTerminal as _, Write as _};
 use crate::failure::Failure;
 
 /// Returns the reason from the command line, or asks for it.
-pub(crate) fn reason(given: Option<String>, question: &str) -> Result<String, Failure> {
-    match given {
+pub(crate) fn reason(argument: Option<String>, question: &str) -> Result<String, Failure> {
+    match argument {
         Some(reason) => Ok(reason),
         None if io::stdin().is_terminal() => ask(question),
-        None => Err(no_reason()),
+        None => Err(missing_reason_error()),
     }
 }
 
 /// The error for a missing `--reason` when there is no terminal to ask for it.
-pub(crate) fn no_reason() -> Failure {
+pub(crate) fn missing_reason_error() -> Failure {
     Failure::usage("standard input is not a terminal; give the reason as --reason TEXT")
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_store::Store;
 
-use crate::cleanup::every;
+use crate::cleanup::interval;
 use crate::config::{Reconcile, ServerSettings};
 use crate::system;
 
@@ -17,7 +17,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 ///
 /// In the default mode, `auto`, it does so if the database is shared with Ironic, except during a rolling
 /// upgrade. Until such an upgrade is complete, the flag takes precedence over the entries.
-pub(crate) fn is_on(store: &Store, settings: &ServerSettings) -> bool {
+pub(crate) fn is_enabled(store: &Store, settings: &ServerSettings) -> bool {
     match settings.reconcile {
         Reconcile::On => true,
         Reconcile::Off => false,
@@ -27,20 +27,20 @@ pub(crate) fn is_on(store: &Store, settings: &ServerSettings) -> bool {
 
 /// Reconciles nodes once per second. Never returns.
 pub(crate) async fn run(store: Store, host: String) {
-    let mut due = every(PERIOD);
-    let mut fails = false;
+    let mut ticker = interval(PERIOD);
+    let mut is_failing = false;
     loop {
-        due.tick().await;
+        ticker.tick().await;
         match store.repair(&mut || system::stamp(&host)).await {
-            Ok(_) if fails => {
+            Ok(_) if is_failing => {
                 tracing::info!("repairing nodes that another service changed works again");
-                fails = false;
+                is_failing = false;
             }
             Ok(_) => {}
-            Err(error) if !fails => {
+            Err(error) if !is_failing => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
                 tracing::warn!(%error, cause, "cannot repair nodes that another service changed; trying again every second");
-                fails = true;
+                is_failing = true;
             }
             Err(_) => {}
         }

@@ -8,14 +8,14 @@ use tokio::signal::unix::{SignalKind, signal};
 ///
 /// # Errors
 /// Fails if the signal handlers cannot be installed.
-pub(crate) fn stop_requested() -> io::Result<impl Future<Output = ()> + Send + 'static> {
+pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()> + Send + 'static> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
-        let by = tokio::select! {
+        let name = tokio::select! {
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
-        tracing::info!(signal = by, "asked to stop");
+        tracing::info!(signal = name, "asked to stop");
     })
 }

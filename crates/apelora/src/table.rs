@@ -7,15 +7,15 @@ use crate::printable::printable;
 /// The number of spaces between two columns.
 const GAP: u16 = 2;
 /// Minimum width of a column that is shortened to fit the terminal.
-const NARROWEST: u16 = 8;
+const MIN_COLUMN_WIDTH: u16 = 8;
 
 /// What happens to a column if the terminal is too narrow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fit {
     /// Never shorten the column. Use this for values that users copy into another command.
-    Whole,
+    Full,
     /// Truncate the column, or wrap it if the table also has a `Wrap` column.
-    Cut,
+    Truncate,
     /// Wrap the column. Use this for text that must be shown in full.
     Wrap,
 }
@@ -54,32 +54,35 @@ impl<'a, T> Table<'a, T> {
         self.column(heading, fit, |item| value(item).as_ref().map(V::to_string).unwrap_or_default())
     }
 
-    /// Formats the table. `columns` is the width of the terminal, if there is one.
-    pub(crate) fn render(mut self, columns: Option<usize>) -> String {
+    /// Formats the table. `terminal_width` is the width of the terminal, if there is one.
+    pub(crate) fn render(mut self, max_width: Option<usize>) -> String {
         self.header.max_height(1);
         let mut table = comfy_table::Table::new();
         table.set_header(self.header).add_rows(self.rows.into_iter().map(|(_, cells)| cells));
-        format(table, &self.fits, GAP, columns)
+        layout(table, &self.fits, GAP, max_width)
     }
 }
 
-/// Formats names and values, one pair per line. `columns` is the width of the terminal, if there is one.
-pub(crate) fn fields<'a>(of: impl IntoIterator<Item = (&'a str, String)>, columns: Option<usize>) -> String {
+/// Formats names and values, one pair per line. `terminal_width` is the width of the terminal, if there is one.
+pub(crate) fn render_fields<'a>(
+    pairs: impl IntoIterator<Item = (&'a str, String)>,
+    max_width: Option<usize>,
+) -> String {
     let mut table = comfy_table::Table::new();
-    table.add_rows(of.into_iter().map(|(name, value)| [cell(name), cell(&value)]));
-    format(table, &[Fit::Whole, Fit::Wrap], GAP, columns)
+    table.add_rows(pairs.into_iter().map(|(name, value)| [cell(name), cell(&value)]));
+    layout(table, &[Fit::Full, Fit::Wrap], GAP, max_width)
 }
 
-/// Formats `text` after the prefix `first`, wrapped with a hanging indent as wide as the prefix.
-pub(crate) fn hanging(first: &str, text: &str, columns: Option<usize>) -> String {
+/// Formats `text` after the prefix `prefix`, wrapped with a hanging indent as wide as the prefix.
+pub(crate) fn hanging_indent(prefix: &str, text: &str, max_width: Option<usize>) -> String {
     let mut table = comfy_table::Table::new();
     let text = printable(text);
-    if first.is_empty() {
+    if prefix.is_empty() {
         table.add_row([text]);
-        return format(table, &[Fit::Wrap], 0, columns);
+        return layout(table, &[Fit::Wrap], 0, max_width);
     }
-    table.add_row([first, &text]);
-    format(table, &[Fit::Whole, Fit::Wrap], 0, columns)
+    table.add_row([prefix, &text]);
+    layout(table, &[Fit::Full, Fit::Wrap], 0, max_width)
 }
 
 /// Escapes the text of a cell. An empty cell is shown as a dash.
@@ -88,22 +91,22 @@ fn cell(text: &str) -> String {
 }
 
 /// Formats a table without borders. `gap` is the number of spaces between two columns.
-fn format(mut table: comfy_table::Table, fits: &[Fit], gap: u16, columns: Option<usize>) -> String {
+fn layout(mut table: comfy_table::Table, fits: &[Fit], gap: u16, max_width: Option<usize>) -> String {
     table.load_style(presets::NOTHING);
     let widths = table.column_max_content_widths();
-    let mut narrowest = 0_u16;
+    let mut min_table_width = 0_u16;
     for ((column, fit), width) in table.column_iter_mut().zip(fits).zip(widths) {
         let gap = if column.index == 0 { 0 } else { gap };
         column.set_padding((gap, 0));
-        let least = if *fit == Fit::Whole { width } else { width.min(NARROWEST) };
-        narrowest = narrowest.saturating_add(least).saturating_add(gap);
-        if *fit == Fit::Whole {
+        let min_width = if *fit == Fit::Full { width } else { width.min(MIN_COLUMN_WIDTH) };
+        min_table_width = min_table_width.saturating_add(min_width).saturating_add(gap);
+        if *fit == Fit::Full {
             column.set_constraint(ColumnConstraint::ContentWidth);
         }
     }
-    if let Some(columns) = columns {
+    if let Some(max_width) = max_width {
         table.set_content_arrangement(ContentArrangement::Dynamic);
-        table.set_width(u16::try_from(columns).unwrap_or(u16::MAX).max(narrowest));
+        table.set_width(u16::try_from(max_width).unwrap_or(u16::MAX).max(min_table_width));
         if !fits.contains(&Fit::Wrap) {
             table.row_iter_mut().for_each(|row| _ = row.max_height(1));
         }
@@ -121,9 +124,9 @@ mod tests {
             ("3c1a7b90", "日本", Some("Row C power work, change window CHG-2211")),
         ];
         Table::new(rows)
-            .column("UUID", Fit::Whole, |row| row.0)
-            .column("Type", Fit::Whole, |row| row.1)
-            .optional("Reason", Fit::Cut, |row| row.2)
+            .column("UUID", Fit::Full, |row| row.0)
+            .column("Type", Fit::Full, |row| row.1)
+            .optional("Reason", Fit::Truncate, |row| row.2)
     }
 
     #[test]
@@ -138,17 +141,17 @@ mod tests {
     fn a_narrow_terminal_cuts_what_may_be_cut() {
         let text = table().render(Some(30));
         assert_eq!(text.lines().last(), Some("3c1a7b90  日本    Row C power…"), "{text}");
-        let least = table().render(Some(1));
-        assert_eq!(least.lines().last(), Some("3c1a7b90  日本    Row C…"), "{least}");
+        let min_width = table().render(Some(1));
+        assert_eq!(min_width.lines().last(), Some("3c1a7b90  日本    Row C…"), "{min_width}");
         assert_eq!(table().render(Some(200)), table().render(None));
     }
 
     #[test]
     fn a_cell_is_one_line_that_steers_nothing() {
-        let table = Table::new(&["a\n\u{1b}[2Jb"]).column("Reason", Fit::Cut, |reason| reason);
+        let table = Table::new(&["a\n\u{1b}[2Jb"]).column("Reason", Fit::Truncate, |reason| reason);
         assert_eq!(table.render(None), "Reason\na\\n\\u{1b}[2Jb");
         assert_eq!(
-            fields([("name", "a\tb".to_owned()), ("id", String::new())], None),
+            render_fields([("name", "a\tb".to_owned()), ("id", String::new())], None),
             "name  a\\tb\nid    -"
         );
     }
@@ -156,9 +159,9 @@ mod tests {
     #[test]
     fn what_must_be_read_whole_goes_on_below_itself() {
         let table = Table::new(&[("loop", "a power-off was sent", "wait")])
-            .column("Guard", Fit::Whole, |row| row.0)
+            .column("Guard", Fit::Full, |row| row.0)
             .column("Found", Fit::Wrap, |row| row.1)
-            .column("Do", Fit::Whole, |row| row.2);
+            .column("Do", Fit::Full, |row| row.2);
         assert_eq!(
             table.clone().render(Some(24)),
             "Guard  Found        Do\nloop   a power-off  wait\n       was sent"
@@ -166,7 +169,7 @@ mod tests {
         assert_eq!(table.render(None), "Guard  Found                 Do\nloop   a power-off was sent  wait");
         let value = "The member is proven off.".to_owned();
         assert_eq!(
-            fields([("because", value), ("id", "1".to_owned())], Some(24)),
+            render_fields([("because", value), ("id", "1".to_owned())], Some(24)),
             "because  The member is\n         proven off.\nid       1"
         );
     }

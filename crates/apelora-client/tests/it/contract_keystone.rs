@@ -4,15 +4,16 @@
 use std::path::{Path, PathBuf};
 
 use apelora_client::{
-    Auth, Client, ClientError, Config, Credentials, EndpointInterface, LogIn, Named, RequestedScope,
+    Auth, Client, ClientConfig, ClientError, EndpointInterface, IdOrName, Login, LoginCredentials,
+    RequestedScope,
 };
 use apelora_lab::redfish::{FullResponse, HttpReply};
 use serde_json::{Value, json};
 
-use crate::lab::{Scripted, config};
+use crate::lab::{StubServer, config};
 
 /// Returns the directory of the recordings. `APELORA_TEST_DATA` overrides the location in the workspace.
-fn data() -> PathBuf {
+fn recordings_dir() -> PathBuf {
     let above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|folder| folder.join("tests/data"));
     let mut places = variable("APELORA_TEST_DATA").map(PathBuf::from).into_iter().chain(above);
     let found = places.find(|folder| folder.join("policy/keystone").is_dir());
@@ -25,33 +26,33 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 }
 
 /// Converts a recorded request into the equivalent login configuration.
-fn log_in(auth: &Value, url: String, region: &str) -> Option<LogIn> {
+fn log_in(auth: &Value, url: String, region: &str) -> Option<Login> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let user = &auth["identity"]["password"]["user"];
     let credential = &auth["identity"]["application_credential"];
-    let proof = if let Some(id) = text(&credential["id"]) {
+    let credentials = if let Some(id) = text(&credential["id"]) {
         let secret = text(&credential["secret"])?.into();
-        Credentials::ApplicationCredential { id, secret }
+        LoginCredentials::ApplicationCredential { id, secret }
     } else {
-        Credentials::Password {
-            user: Named::Id(text(&user["id"])?),
+        LoginCredentials::Password {
+            user: IdOrName::Id(text(&user["id"])?),
             password: text(&user["password"])?.into(),
         }
     };
     let scope = match (&auth["scope"], text(&auth["scope"]["project"]["id"])) {
         (Value::Null, _) => RequestedScope::Implicit,
-        (_, Some(project)) => RequestedScope::Project(Named::Id(project)),
+        (_, Some(project)) => RequestedScope::Project(IdOrName::Id(project)),
         (scope, None) if scope["system"]["all"] == true => RequestedScope::System,
         _ => return None,
     };
-    Some(LogIn { url, proof, scope, interface: EndpointInterface::Public, region: Some(region.into()) })
+    Some(Login { url, credentials, scope, interface: EndpointInterface::Public, region: Some(region.into()) })
 }
 
 #[tokio::test]
 async fn contract_keystone_log_ins() {
     let mut cases = 0;
     let mut left_out = Vec::new();
-    for file in std::fs::read_dir(data()).unwrap() {
+    for file in std::fs::read_dir(recordings_dir()).unwrap() {
         let path = file.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if !name.starts_with("token-") {
@@ -62,27 +63,35 @@ async fn contract_keystone_log_ins() {
         let status = u16::try_from(response["status"].as_u64().unwrap()).unwrap();
         let answer =
             FullResponse::json(status, &response["body"]).with_header("X-Subject-Token", "recorded-token");
-        let keystone = Scripted::start([HttpReply::Whole(answer)]).await;
-        let api = Scripted::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
+        let keystone = StubServer::start([HttpReply::Whole(answer)]).await;
+        let api =
+            StubServer::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
         let client = |region: &str, endpoint: Option<String>| {
             let login = log_in(&request["body"]["auth"], keystone.url(), region)?;
-            Some(Client::new(Config { endpoint, auth: Auth::Keystone(Box::new(login)), ..config() }).unwrap())
+            Some(
+                Client::new(ClientConfig { endpoint, auth: Auth::Keystone(Box::new(login)), ..config() })
+                    .unwrap(),
+            )
         };
         let Some(asking) = client("RegionOne", Some(api.url())) else {
             left_out.push(name);
             continue;
         };
-        asking.node("n1").await.unwrap_or_else(|why| panic!("{name}: {why}"));
-        assert_eq!(api.seen()[0].header("x-auth-token"), Some("recorded-token"), "{name}");
-        let seen = keystone.seen();
-        assert_eq!((seen[0].method.as_str(), seen[0].path.as_str()), ("POST", "/v3/auth/tokens"), "{name}");
-        let sent: Value = serde_json::from_slice(&seen[0].body).unwrap();
+        asking.node("n1").await.unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert_eq!(api.requests()[0].header("x-auth-token"), Some("recorded-token"), "{name}");
+        let requests = keystone.requests();
+        assert_eq!(
+            (requests[0].method.as_str(), requests[0].path.as_str()),
+            ("POST", "/v3/auth/tokens"),
+            "{name}"
+        );
+        let sent: Value = serde_json::from_slice(&requests[0].body).unwrap();
         assert_eq!(sent, request["body"], "{name}");
 
         // The error for an unknown region shows that the client read the catalogue.
         let outcome = client("nowhere", None).unwrap().node("n1").await;
         assert!(
-            matches!(&outcome, Err(ClientError::LogIn(why)) if why.contains("in region nowhere")),
+            matches!(&outcome, Err(ClientError::Login(error)) if error.contains("in region nowhere")),
             "{name}: {outcome:?}"
         );
         cases += 1;

@@ -6,7 +6,7 @@ use apelora_lab::redfish::{FullResponse, HttpReply};
 use apelora_maintenance::Scope;
 use serde_json::{Value, json};
 
-use crate::lab::{ControlPlane, Scripted, fault, node, refused};
+use crate::lab::{StubServer, TestServer, expect_refusal, fault, node};
 
 /// JSON with a fraction and an integer that does not fit in 64 bits.
 const NUMBERS: &str = r#"{"load":1.5,"big":12345678901234567890123}"#;
@@ -21,7 +21,7 @@ fn new(entry_type: &str, reason: Option<&str>) -> NewMaintenanceEntry {
 
 #[tokio::test]
 async fn entries_come_and_go_one_at_a_time() {
-    let server = ControlPlane::start().await;
+    let server = TestServer::start().await;
     let client = server.client();
     node(&client, "n1").await;
     assert!(client.entries("n1").await.unwrap().is_empty());
@@ -39,7 +39,7 @@ async fn entries_come_and_go_one_at_a_time() {
 
     client.remove_entry("n1", &row.uuid, None).await.unwrap();
     assert_eq!(client.entries("n1").await.unwrap(), [disk]);
-    let gone = refused(client.remove_entry("n1", &row.uuid, None).await);
+    let gone = expect_refusal(client.remove_entry("n1", &row.uuid, None).await);
     assert_eq!(gone.status, 404);
     // Asserting one's own power lock again updates the existing entry.
     let lock = client.add_entry("n1", &new("power_lock", Some("new disk"))).await.unwrap();
@@ -60,24 +60,24 @@ async fn entries_come_and_go_one_at_a_time() {
 
 #[tokio::test]
 async fn the_servers_refusals_are_told_in_its_words() {
-    let server = ControlPlane::start().await;
+    let server = TestServer::start().await;
     let client = server.client();
     node(&client, "n1").await;
     let first = client.add_entry("n1", &new("operator_hold", None)).await.unwrap();
-    let again = refused(client.add_entry("n1", &new("operator_hold", None)).await);
+    let again = expect_refusal(client.add_entry("n1", &new("operator_hold", None)).await);
     assert!(again.status == 409 && again.message.contains(&first.uuid), "{again}");
     for reserved in ["legacy", "fault", "no_such_type"] {
-        let refusal = refused(client.add_entry("n1", &new(reserved, None)).await);
+        let refusal = expect_refusal(client.add_entry("n1", &new(reserved, None)).await);
         assert!(refusal.status == 400 && refusal.message.contains(reserved), "{refusal}");
     }
-    assert_eq!(refused(client.entries("n2").await).status, 404);
+    assert_eq!(expect_refusal(client.entries("n2").await).status, 404);
     assert!(matches!(client.entries("").await, Err(ClientError::Input(_))));
     assert!(matches!(client.remove_entry("n1", "..", None).await, Err(ClientError::Input(_))));
     assert_eq!(client.entries("n1").await.unwrap(), [first], "nothing else was done");
 }
 
 /// Builds an item of the response that lists the entries of all nodes.
-fn placed(number: usize, stale: bool) -> Value {
+fn entry_with_node(number: usize, stale: bool) -> Value {
     json!({
         "node": {"uuid": format!("node-{number}"), "name": null, "owner": "p1", "lessee": null},
         "entry": {
@@ -91,12 +91,12 @@ fn placed(number: usize, stale: bool) -> Value {
 
 #[tokio::test]
 async fn the_entries_of_all_nodes_come_page_by_page() {
-    let first: Vec<_> = (0..1_000).map(|number| placed(number, true)).collect();
+    let first: Vec<_> = (0..1_000).map(|number| entry_with_node(number, true)).collect();
     let pages = [
         json!({"maintenance": first, "next": "https://elsewhere.example.org/never-followed"}),
-        json!({"maintenance": [placed(1_000, false)]}),
+        json!({"maintenance": [entry_with_node(1_000, false)]}),
     ];
-    let server = Scripted::start(pages.map(|page| HttpReply::Whole(FullResponse::json(200, &page)))).await;
+    let server = StubServer::start(pages.map(|page| HttpReply::Whole(FullResponse::json(200, &page)))).await;
     let entries = server.client().entries_of_all_nodes(true).await.unwrap();
     assert_eq!(entries.len(), 1_001);
     assert!(entries[0].stale && !entries[1_000].stale);
@@ -104,8 +104,8 @@ async fn the_entries_of_all_nodes_come_page_by_page() {
         (entries[0].entry.asserted_by.as_deref(), entries[0].node.owner.as_deref()),
         (None, Some("p1"))
     );
-    assert_eq!(serde_json::to_value(&entries[5]).unwrap(), placed(5, true));
-    let asked: Vec<_> = server.seen().into_iter().map(|seen| seen.path).collect();
+    assert_eq!(serde_json::to_value(&entries[5]).unwrap(), entry_with_node(5, true));
+    let asked: Vec<_> = server.requests().into_iter().map(|requests| requests.path).collect();
     assert_eq!(
         asked,
         [
@@ -117,19 +117,19 @@ async fn the_entries_of_all_nodes_come_page_by_page() {
 
 #[tokio::test]
 async fn a_server_that_repeats_a_page_is_not_asked_for_ever() {
-    let page = json!({"maintenance": [placed(1, false)], "next": "x"});
-    let server = Scripted::start([HttpReply::Whole(FullResponse::json(200, &page))]).await;
+    let page = json!({"maintenance": [entry_with_node(1, false)], "next": "x"});
+    let server = StubServer::start([HttpReply::Whole(FullResponse::json(200, &page))]).await;
     let outcome = server.client().entries_of_all_nodes(false).await;
     assert!(matches!(outcome, Err(ClientError::Answer(_))), "{outcome:?}");
-    assert_eq!(server.seen().len(), 2);
+    assert_eq!(server.requests().len(), 2);
 }
 
 #[tokio::test]
 async fn a_server_without_the_list_of_all_nodes_is_said_to_lack_it() {
-    let server = Scripted::start([HttpReply::Whole(fault(404, "Not Found"))]).await;
+    let server = StubServer::start([HttpReply::Whole(fault(404, "Not Found"))]).await;
     let outcome = server.client().entries_of_all_nodes(true).await;
     assert!(
-        matches!(&outcome, Err(why @ ClientError::Unsupported { .. }) if why.to_string().contains("upgrade")),
+        matches!(&outcome, Err(error @ ClientError::Unsupported { .. }) if error.to_string().contains("upgrade")),
         "{outcome:?}"
     );
 }

@@ -1,14 +1,15 @@
 //! Tests how the client authenticates.
 
 use apelora_client::{
-    Auth, Client, ClientError, Config, Credentials, Domain, EndpointInterface, LogIn, Named, RequestedScope,
+    Auth, Client, ClientConfig, ClientError, Domain, EndpointInterface, IdOrName, Login, LoginCredentials,
+    RequestedScope,
 };
 use apelora_lab::keystone::{Keystone, KeystoneCall};
 use apelora_lab::redfish::{FullResponse, HttpReply, HttpsServer, ListenerHandle};
 use apelora_server::AuthStrategy;
 use serde_json::json;
 
-use crate::lab::{ControlPlane, Scripted, config, fault, https, node, refused};
+use crate::lab::{StubServer, TestServer, config, expect_refusal, fault, https, node};
 
 const PASSWORD: &str = "S3cr3t-\"marker\"";
 
@@ -16,7 +17,7 @@ const PASSWORD: &str = "S3cr3t-\"marker\"";
 async fn a_basic_user_is_who_asserts() {
     // The password is `secret`.
     let users = "admin:$2b$05$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq\n";
-    let server = ControlPlane::configured(|config, folder| {
+    let server = TestServer::start_with(|config, folder| {
         let user_file = folder.join("users");
         std::fs::write(&user_file, users).unwrap();
         config.auth = AuthStrategy::HttpBasic { user_file };
@@ -30,37 +31,37 @@ async fn a_basic_user_is_who_asserts() {
         apelora_client::api::NewMaintenanceEntry { entry_type: "operator_hold".into(), ..Default::default() };
     assert_eq!(client.add_entry("n1", &hold).await.unwrap().asserted_by.as_deref(), Some("admin"));
     for wrong in [basic("wrong"), Auth::None, Auth::Token("secret".into())] {
-        assert_eq!(refused(server.client_as(wrong).node("n1").await).status, 401);
+        assert_eq!(expect_refusal(server.client_as(wrong).node("n1").await).status, 401);
     }
 }
 
 /// A simulated Keystone with one user and one project. Its catalogue points to the API under test.
-struct Cloud {
+struct TestKeystone {
     keystone: std::sync::Arc<HttpsServer<Keystone>>,
-    listening: ListenerHandle,
+    listener: ListenerHandle,
 }
 
-impl Cloud {
+impl TestKeystone {
     async fn start(api: &str) -> Self {
         let keystone = https(Keystone::new(Keystone::account("alice", PASSWORD, "rack", "Default")));
-        let listening = keystone.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
-        let cloud = Self { keystone, listening };
-        cloud.lead_to(api, "token-1");
+        let listener = keystone.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let cloud = Self { keystone, listener };
+        cloud.set_login_answer(api, "token-1");
         cloud
     }
 
-    fn lead_to(&self, api: &str, token: &str) {
+    fn set_login_answer(&self, api: &str, token: &str) {
         let body = json!({"token": {"catalog": [{"type": "baremetal", "endpoints": [
             {"interface": "public", "region": "RegionOne", "url": format!("{api}/v1")}]}]}});
         let reply = HttpReply::Whole(FullResponse::json(201, &body).with_header("X-Subject-Token", token));
         self.keystone.service().set_instead(KeystoneCall::LogIn, Some(reply));
     }
 
-    fn log_in(&self) -> LogIn {
-        let name = |name: &str| Named::Name { name: name.into(), domain: Domain::Name("Default".into()) };
-        LogIn {
-            url: format!("https://{}/v3", self.listening.address()),
-            proof: Credentials::Password { user: name("alice"), password: PASSWORD.into() },
+    fn log_in(&self) -> Login {
+        let name = |name: &str| IdOrName::Name { name: name.into(), domain: Domain::Name("Default".into()) };
+        Login {
+            url: format!("https://{}/v3", self.listener.address()),
+            credentials: LoginCredentials::Password { user: name("alice"), password: PASSWORD.into() },
             scope: RequestedScope::Project(name("rack")),
             interface: EndpointInterface::Public,
             region: None,
@@ -68,21 +69,22 @@ impl Cloud {
     }
 
     fn client(&self, endpoint: Option<String>) -> Client {
-        Client::new(Config { endpoint, auth: Auth::Keystone(Box::new(self.log_in())), ..config() }).unwrap()
+        Client::new(ClientConfig { endpoint, auth: Auth::Keystone(Box::new(self.log_in())), ..config() })
+            .unwrap()
     }
 }
 
 #[tokio::test]
 async fn a_log_in_gives_token_and_address() {
-    let api = Scripted::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
-    let cloud = Cloud::start(&api.url()).await;
+    let api = StubServer::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
+    let cloud = TestKeystone::start(&api.url()).await;
     let client = cloud.client(None);
     client.node("n1").await.unwrap();
     client.node("n2").await.unwrap();
     let tokens: Vec<_> =
-        api.seen().iter().map(|seen| seen.header("x-auth-token").unwrap().to_owned()).collect();
+        api.requests().iter().map(|requests| requests.header("x-auth-token").unwrap().to_owned()).collect();
     assert_eq!(tokens, ["token-1", "token-1"]);
-    assert_eq!(api.seen()[0].path, "/v1/nodes/n1");
+    assert_eq!(api.requests()[0].path, "/v1/nodes/n1");
     assert_eq!(cloud.keystone.service().count(KeystoneCall::LogIn), 1, "once for all requests");
     let body: serde_json::Value =
         serde_json::from_slice(&cloud.keystone.service().last(KeystoneCall::LogIn).unwrap().body).unwrap();
@@ -90,32 +92,32 @@ async fn a_log_in_gives_token_and_address() {
     assert!(!format!("{client:?}").contains("S3cr3t") && !format!("{client:?}").contains("token-1"));
 
     // A configured address takes precedence over the catalogue.
-    let other = Scripted::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
+    let other = StubServer::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
     cloud.client(Some(other.url())).node("n3").await.unwrap();
-    assert_eq!((api.seen().len(), other.seen().len()), (2, 1));
+    assert_eq!((api.requests().len(), other.requests().len()), (2, 1));
 }
 
 #[tokio::test]
 async fn a_token_that_has_ended_is_replaced_once() {
     let unknown = || HttpReply::Whole(fault(401, "who?"));
-    let api = Scripted::start([
+    let api = StubServer::start([
         unknown(),
         HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"}))),
         unknown(),
     ])
     .await;
-    let cloud = Cloud::start(&api.url()).await;
+    let cloud = TestKeystone::start(&api.url()).await;
     let client = cloud.client(None);
     client.node("n1").await.unwrap();
     assert_eq!(cloud.keystone.service().count(KeystoneCall::LogIn), 2);
-    assert_eq!(refused(client.node("n1").await).status, 401);
-    assert_eq!((cloud.keystone.service().count(KeystoneCall::LogIn), api.seen().len()), (3, 4));
+    assert_eq!(expect_refusal(client.node("n1").await).status, 401);
+    assert_eq!((cloud.keystone.service().count(KeystoneCall::LogIn), api.requests().len()), (3, 4));
 }
 
 #[tokio::test]
 async fn a_refused_log_in_says_what_to_check_and_repeats_nothing() {
-    let api = Scripted::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
-    let cloud = Cloud::start(&api.url()).await;
+    let api = StubServer::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
+    let cloud = TestKeystone::start(&api.url()).await;
     for (reply, wanted) in [
         (
             HttpReply::Whole(FullResponse::json(401, &json!({"error": {"code": 401, "message": PASSWORD}}))),
@@ -138,17 +140,20 @@ async fn a_refused_log_in_says_what_to_check_and_repeats_nothing() {
     ] {
         cloud.keystone.service().set_instead(KeystoneCall::LogIn, Some(reply));
         let outcome = cloud.client(None).node("n1").await;
-        let Err(why @ ClientError::LogIn(_)) = outcome else { panic!("{wanted}: {outcome:?}") };
-        assert!(why.to_string().contains(wanted) && !why.to_string().contains("S3cr3t"), "{why}");
+        let Err(error @ ClientError::Login(_)) = outcome else { panic!("{wanted}: {outcome:?}") };
+        assert!(error.to_string().contains(wanted) && !error.to_string().contains("S3cr3t"), "{error}");
     }
-    assert!(api.seen().is_empty(), "nobody is told anything without a token");
+    assert!(api.requests().is_empty(), "nobody is told anything without a token");
 }
 
 #[tokio::test]
 async fn a_catalogue_that_leads_away_from_tls_is_not_followed() {
-    let api = Scripted::start([HttpReply::Whole(FullResponse::empty(200))]).await;
-    let cloud = Cloud::start(&api.url()).await;
-    cloud.lead_to("http://ironic.example.org:6385", "token-1");
+    let api = StubServer::start([HttpReply::Whole(FullResponse::empty(200))]).await;
+    let cloud = TestKeystone::start(&api.url()).await;
+    cloud.set_login_answer("http://ironic.example.org:6385", "token-1");
     let outcome = cloud.client(None).node("n1").await;
-    assert!(matches!(&outcome, Err(ClientError::Setting(why)) if why.contains("catalogue")), "{outcome:?}");
+    assert!(
+        matches!(&outcome, Err(ClientError::Setting(error)) if error.contains("catalogue")),
+        "{outcome:?}"
+    );
 }

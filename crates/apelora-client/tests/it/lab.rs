@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use apelora_client::{Auth, Client, ClientError, Config, Refusal, Retry, Trust};
+use apelora_client::{Auth, Client, ClientConfig, ClientError, Refusal, RetryPolicy, Trust};
 use apelora_lab::redfish::{
     CertificateAuthority, CertificatePlan, FullResponse, Handler, HttpReply, HttpsServer, ListenerHandle,
     ReceivedRequest, TlsVersion,
@@ -19,19 +19,19 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 /// A real Apelora server backed by SQLite. It stops with the test's runtime.
-pub(crate) struct ControlPlane {
+pub(crate) struct TestServer {
     pub(crate) url: String,
     pub(crate) folder: tempfile::TempDir,
     _stop: oneshot::Sender<()>,
 }
 
-impl ControlPlane {
+impl TestServer {
     pub(crate) async fn start() -> Self {
-        Self::configured(|_, _| {}).await
+        Self::start_with(|_, _| {}).await
     }
 
     /// Starts a server after `change` has edited its configuration. `change` also gets a directory for files.
-    pub(crate) async fn configured(change: impl FnOnce(&mut ServerConfig, &Path)) -> Self {
+    pub(crate) async fn start_with(change: impl FnOnce(&mut ServerConfig, &Path)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let database = format!("sqlite://{}", folder.path().join("a.db").display());
         let store = Store::connect(&StoreConfig::new(DatabaseUrl::parse(&database).unwrap())).await.unwrap();
@@ -57,7 +57,7 @@ impl ControlPlane {
     }
 
     pub(crate) fn client_as(&self, auth: Auth) -> Client {
-        Client::new(Config { endpoint: Some(self.url.clone()), auth, ..config() }).unwrap()
+        Client::new(ClientConfig { endpoint: Some(self.url.clone()), auth, ..config() }).unwrap()
     }
 }
 
@@ -67,11 +67,11 @@ fn new_id() -> Uuid {
 }
 
 /// A client configuration that retries without delay.
-pub(crate) fn config() -> Config {
-    Config {
+pub(crate) fn config() -> ClientConfig {
+    ClientConfig {
         trust: Trust::OnlyFile(ca_file()),
-        retry: Retry { pause: Duration::ZERO, ..Retry::default() },
-        ..Config::default()
+        retry: RetryPolicy { pause: Duration::ZERO, ..RetryPolicy::default() },
+        ..ClientConfig::default()
     }
 }
 
@@ -81,12 +81,12 @@ pub(crate) async fn node(client: &Client, name: &str) -> String {
     node.text("uuid").unwrap().to_owned()
 }
 
-pub(crate) fn fields(of: &Value) -> Map<String, Value> {
-    of.as_object().unwrap().clone()
+pub(crate) fn fields(value: &Value) -> Map<String, Value> {
+    value.as_object().unwrap().clone()
 }
 
 #[track_caller]
-pub(crate) fn refused<T: std::fmt::Debug>(outcome: Result<T, ClientError>) -> Refusal {
+pub(crate) fn expect_refusal<T: std::fmt::Debug>(outcome: Result<T, ClientError>) -> Refusal {
     match outcome {
         Err(ClientError::Refused(refusal)) => refusal,
         other => panic!("not refused: {other:?}"),
@@ -96,40 +96,41 @@ pub(crate) fn refused<T: std::fmt::Debug>(outcome: Result<T, ClientError>) -> Re
 /// A stub server that sends the given responses in order, then repeats the last one.
 pub(crate) struct Script {
     replies: Mutex<VecDeque<HttpReply>>,
-    seen: Mutex<Vec<ReceivedRequest>>,
+    requests: Mutex<Vec<ReceivedRequest>>,
 }
 
 impl Handler for Script {
     fn answer(&self, request: &ReceivedRequest) -> HttpReply {
-        self.seen.lock().unwrap().push(request.clone());
+        self.requests.lock().unwrap().push(request.clone());
         let mut replies = self.replies.lock().unwrap();
         if replies.len() > 1 { replies.pop_front().unwrap() } else { replies[0].clone() }
     }
 }
 
-pub(crate) struct Scripted {
+pub(crate) struct StubServer {
     server: Arc<HttpsServer<Script>>,
-    listening: ListenerHandle,
+    listener: ListenerHandle,
 }
 
-impl Scripted {
+impl StubServer {
     pub(crate) async fn start(replies: impl IntoIterator<Item = HttpReply>) -> Self {
-        let script = Script { replies: Mutex::new(replies.into_iter().collect()), seen: Mutex::default() };
+        let script =
+            Script { replies: Mutex::new(replies.into_iter().collect()), requests: Mutex::default() };
         let server = https(script);
-        let listening = server.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
-        Self { server, listening }
+        let listener = server.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        Self { server, listener }
     }
 
     pub(crate) fn url(&self) -> String {
-        format!("https://{}", self.listening.address())
+        format!("https://{}", self.listener.address())
     }
 
     pub(crate) fn client(&self) -> Client {
-        Client::new(Config { endpoint: Some(self.url()), ..config() }).unwrap()
+        Client::new(ClientConfig { endpoint: Some(self.url()), ..config() }).unwrap()
     }
 
-    pub(crate) fn seen(&self) -> Vec<ReceivedRequest> {
-        self.server.service().seen.lock().unwrap().clone()
+    pub(crate) fn requests(&self) -> Vec<ReceivedRequest> {
+        self.server.service().requests.lock().unwrap().clone()
     }
 }
 

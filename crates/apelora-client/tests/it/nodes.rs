@@ -1,13 +1,13 @@
 //! Tests the client's methods for nodes and their history.
 
-use apelora_client::{NodeQuery, PatchOp};
+use apelora_client::{NodeSearch, PatchOp};
 use serde_json::{Value, json};
 
-use crate::lab::{ControlPlane, fields, node, refused};
+use crate::lab::{TestServer, expect_refusal, fields, node};
 
 #[tokio::test]
 async fn a_node_from_its_making_to_its_end() {
-    let server = ControlPlane::start().await;
+    let server = TestServer::start().await;
     let client = server.client();
     let made = client
         .create_node(&fields(&json!({
@@ -32,18 +32,19 @@ async fn a_node_from_its_making_to_its_end() {
     assert_eq!(shown.field("extra").unwrap()["row"], "c");
     assert_eq!(client.node(made.text("uuid").unwrap()).await.unwrap(), shown);
 
-    let taken =
-        refused(client.create_node(&fields(&json!({"driver": "fake-hardware", "name": "rack1-n1"}))).await);
+    let taken = expect_refusal(
+        client.create_node(&fields(&json!({"driver": "fake-hardware", "name": "rack1-n1"}))).await,
+    );
     assert_eq!((taken.status, taken.message.as_str()), (409, "A node with name rack1-n1 already exists."));
     client.delete_node("rack1-n1").await.unwrap();
-    let gone = refused(client.node("rack1-n1").await);
+    let gone = expect_refusal(client.node("rack1-n1").await);
     assert_eq!((gone.status, gone.message.as_str()), (404, "Node rack1-n1 could not be found."));
     assert!(gone.request_id.as_deref().is_some_and(|id| id.starts_with("req-")), "{gone:?}");
 }
 
 #[tokio::test]
 async fn a_list_keeps_its_filters_over_its_pages() {
-    let server = ControlPlane::start().await;
+    let server = TestServer::start().await;
     let client = server.client();
     // Create more than one page of nodes. As in Ironic, the link to the next page omits the lessee filter.
     for i in 0..1_005 {
@@ -51,12 +52,13 @@ async fn a_list_keeps_its_filters_over_its_pages() {
         let new = json!({"driver": "fake-hardware", "name": format!("n{i}"), "lessee": lessee});
         client.create_node(&fields(&new)).await.unwrap();
     }
-    let leased = |lessee: &str| NodeQuery {
+    let leased = |lessee: &str| NodeSearch {
         lessee: Some(lessee.to_owned()),
         fields: vec!["name".to_owned()],
-        ..NodeQuery::default()
+        ..NodeSearch::default()
     };
-    let all = client.nodes(&NodeQuery { fields: vec!["name".into()], ..NodeQuery::default() }).await.unwrap();
+    let all =
+        client.nodes(&NodeSearch { fields: vec!["name".into()], ..NodeSearch::default() }).await.unwrap();
     assert_eq!(all.len(), 1_005);
     assert_eq!(client.nodes(&leased("p1")).await.unwrap().len(), 999);
     let few = client.nodes(&leased("p2")).await.unwrap();
@@ -67,7 +69,7 @@ async fn a_list_keeps_its_filters_over_its_pages() {
     assert!(client.nodes(&leased("a&lessee=p2")).await.unwrap().is_empty(), "a value is a value");
 
     client.set_maintenance("n7", Some("disk")).await.unwrap();
-    let held = NodeQuery { maintenance: Some(true), ..NodeQuery::default() };
+    let held = NodeSearch { maintenance: Some(true), ..NodeSearch::default() };
     let held = client.nodes(&held).await.unwrap();
     assert_eq!(held.len(), 1);
     assert_eq!((held[0].text("name"), held[0].text("maintenance_reason")), (Some("n7"), Some("disk")));
@@ -79,7 +81,7 @@ async fn a_list_keeps_its_filters_over_its_pages() {
 
 #[tokio::test]
 async fn the_history_tells_who_did_what() {
-    let server = ControlPlane::start().await;
+    let server = TestServer::start().await;
     let client = server.client();
     node(&client, "n1").await;
     client.set_maintenance("n1", Some("rebalancing rack")).await.unwrap();
@@ -92,5 +94,5 @@ async fn the_history_tells_who_did_what() {
         assert!(record.event.as_deref().unwrap().contains("rebalancing rack"), "{record:?}");
         assert!(record.created_at.as_deref().unwrap().starts_with("2026-07-01T09:"), "{record:?}");
     }
-    assert_eq!(refused(client.history("n2").await).status, 404);
+    assert_eq!(expect_refusal(client.history("n2").await).status, 404);
 }

@@ -3,20 +3,20 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use apelora_client::{Auth, Client, ClientError, Config, from_variables};
+use apelora_client::{Auth, Client, ClientConfig, ClientError, parse_openstack_env};
 use serde_json::Value;
 
 use crate::contract_keystone::variable;
-use crate::lab::{ControlPlane, config};
+use crate::lab::{TestServer, config};
 
 /// Returns the environment variables that the lab's shell script sets for a test user.
 fn variables(folder: &Path, persona: &str) -> Vec<(String, String)> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/labs/keystone.sh");
     let shell = r#"eval "$("$0" env "$1" "$2")"; unset PWD SHLVL _; env -0"#;
-    let done =
+    let output =
         Command::new("bash").args(["-c", shell]).arg(script).arg(folder).arg(persona).output().unwrap();
-    assert!(done.status.success(), "{persona}: {done:?}");
-    let text = String::from_utf8(done.stdout).unwrap();
+    assert!(output.status.success(), "{persona}: {output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
     let pairs = text.split('\0').filter_map(|pair| pair.split_once('='));
     pairs
         .filter(|(name, _)| name.starts_with("OS_"))
@@ -27,7 +27,7 @@ fn variables(folder: &Path, persona: &str) -> Vec<(String, String)> {
 fn auth(variables: &[(String, String)]) -> Result<Auth, ClientError> {
     let get =
         |wanted: &str| variables.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.clone());
-    Ok(from_variables(&get)?.auth)
+    Ok(parse_openstack_env(&get)?.auth)
 }
 
 #[tokio::test]
@@ -38,7 +38,7 @@ async fn real_every_persona_logs_in_by_its_variables() {
     );
     let personas: Value =
         serde_json::from_slice(&std::fs::read(folder.join("personas.json")).unwrap()).unwrap();
-    let server = ControlPlane::start().await;
+    let server = TestServer::start().await;
     let mut logged_in = 0;
     let mut left_out = Vec::new();
     for persona in personas["personas"].as_array().unwrap() {
@@ -48,9 +48,10 @@ async fn real_every_persona_logs_in_by_its_variables() {
             left_out.push(name);
             continue;
         };
-        let client =
-            |auth| Client::new(Config { endpoint: Some(server.url.clone()), auth, ..config() }).unwrap();
-        client(login).nodes(&Default::default()).await.unwrap_or_else(|why| panic!("{name}: {why}"));
+        let client = |auth| {
+            Client::new(ClientConfig { endpoint: Some(server.url.clone()), auth, ..config() }).unwrap()
+        };
+        client(login).nodes(&Default::default()).await.unwrap_or_else(|error| panic!("{name}: {error}"));
         logged_in += 1;
 
         for (variable, value) in &mut variables {
@@ -60,7 +61,7 @@ async fn real_every_persona_logs_in_by_its_variables() {
         }
         let refused = client(auth(&variables).unwrap()).nodes(&Default::default()).await;
         assert!(
-            matches!(&refused, Err(ClientError::LogIn(why)) if why.contains("(HTTP 401)") && !why.contains("wr0ng")),
+            matches!(&refused, Err(ClientError::Login(error)) if error.contains("(HTTP 401)") && !error.contains("wr0ng")),
             "{name}: {refused:?}"
         );
     }

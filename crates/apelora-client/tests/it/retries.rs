@@ -1,11 +1,11 @@
 //! Tests which requests are retried.
 
 use apelora_client::api::NewMaintenanceEntry;
-use apelora_client::{Client, ClientError, Config, Retry};
+use apelora_client::{Client, ClientConfig, ClientError, RetryPolicy};
 use apelora_lab::redfish::{AfterResponse, FullResponse, HttpReply};
 use serde_json::json;
 
-use crate::lab::{Scripted, config, fault, refused};
+use crate::lab::{StubServer, config, expect_refusal, fault};
 
 const LOCKED: &str = "Node n1 is locked by host c1, please retry after the current operation is completed.";
 
@@ -19,30 +19,30 @@ fn hold() -> NewMaintenanceEntry {
 
 #[tokio::test]
 async fn a_locked_node_is_tried_again_until_it_is_free() {
-    let server = Scripted::start([
+    let server = StubServer::start([
         reply(fault(409, LOCKED)),
         reply(fault(409, LOCKED)),
         reply(FullResponse::empty(204)),
     ])
     .await;
     server.client().clear_maintenance("n1").await.unwrap();
-    assert_eq!(server.seen().len(), 3);
+    assert_eq!(server.requests().len(), 3);
 }
 
 #[tokio::test]
 async fn tries_come_to_an_end() {
-    let server = Scripted::start([reply(fault(409, LOCKED))]).await;
-    let refusal = refused(server.client().clear_maintenance("n1").await);
-    assert!(refusal.is_lock(), "{refusal}");
-    assert_eq!(server.seen().len(), 5);
+    let server = StubServer::start([reply(fault(409, LOCKED))]).await;
+    let refusal = expect_refusal(server.client().clear_maintenance("n1").await);
+    assert!(refusal.is_node_locked(), "{refusal}");
+    assert_eq!(server.requests().len(), 5);
 
-    let patient = Config {
+    let patient = ClientConfig {
         endpoint: Some(server.url()),
-        retry: Retry { within: std::time::Duration::ZERO, ..config().retry },
+        retry: RetryPolicy { max_elapsed: std::time::Duration::ZERO, ..config().retry },
         ..config()
     };
-    refused(Client::new(patient).unwrap().clear_maintenance("n1").await);
-    assert!((6..=7).contains(&server.seen().len()), "no time, at most one more try");
+    expect_refusal(Client::new(patient).unwrap().clear_maintenance("n1").await);
+    assert!((6..=7).contains(&server.requests().len()), "no time, at most one more try");
 }
 
 #[tokio::test]
@@ -55,11 +55,11 @@ async fn a_duplicate_and_other_refusals_are_not_tried_again() {
         (404, "no"),
         (500, "no"),
     ] {
-        let server = Scripted::start([reply(fault(status, text))]).await;
-        let refusal = refused(server.client().add_entry("n1", &hold()).await);
+        let server = StubServer::start([reply(fault(status, text))]).await;
+        let refusal = expect_refusal(server.client().add_entry("n1", &hold()).await);
         assert_eq!((refusal.status, refusal.message.as_str()), (status, text));
         assert_eq!(refusal.to_string(), format!("{text} (HTTP {status}) (request req-8d8d9a25)"));
-        assert_eq!(server.seen().len(), 1, "{status} {text}");
+        assert_eq!(server.requests().len(), 1, "{status} {text}");
     }
 }
 
@@ -68,42 +68,42 @@ async fn an_unavailable_server_is_tried_again_where_it_did_nothing() {
     let busy = || fault(503, "busy").with_header("Retry-After", "0");
     let entries = || reply(FullResponse::json(200, &json!({"maintenance": []})));
     // Retried: the server says that it changed nothing.
-    let server = Scripted::start([reply(busy()), reply(FullResponse::empty(204))]).await;
+    let server = StubServer::start([reply(busy()), reply(FullResponse::empty(204))]).await;
     server.client().clear_maintenance("n1").await.unwrap();
     // Retried: the request is a read.
-    let server = Scripted::start([reply(fault(503, "away")), entries()]).await;
+    let server = StubServer::start([reply(fault(503, "away")), entries()]).await;
     assert!(server.client().entries("n1").await.unwrap().is_empty());
     // Not retried: the change may have been made.
-    let server = Scripted::start([reply(fault(503, "The database did not confirm the change."))]).await;
-    assert_eq!(refused(server.client().clear_maintenance("n1").await).status, 503);
-    assert_eq!(server.seen().len(), 1);
+    let server = StubServer::start([reply(fault(503, "The database did not confirm the change."))]).await;
+    assert_eq!(expect_refusal(server.client().clear_maintenance("n1").await).status, 503);
+    assert_eq!(server.requests().len(), 1);
     // Not retried: the server asks for a delay beyond the retry deadline.
     let server =
-        Scripted::start([reply(fault(503, "later").with_header("Retry-After", "3600")), entries()]).await;
-    assert_eq!(refused(server.client().entries("n1").await).status, 503);
-    assert_eq!(server.seen().len(), 1);
+        StubServer::start([reply(fault(503, "later").with_header("Retry-After", "3600")), entries()]).await;
+    assert_eq!(expect_refusal(server.client().entries("n1").await).status, 503);
+    assert_eq!(server.requests().len(), 1);
 }
 
 #[tokio::test]
 async fn a_change_without_an_answer_may_have_been_made_and_is_not_sent_twice() {
-    let server = Scripted::start([HttpReply::Drop]).await;
+    let server = StubServer::start([HttpReply::Drop]).await;
     let outcome = server.client().add_entry("n1", &hold()).await;
-    let Err(why @ ClientError::Unknown { .. }) = outcome else { panic!("{outcome:?}") };
-    assert!(why.to_string().contains("may have been made"), "{why}");
-    assert_eq!(server.seen().len(), 1);
+    let Err(error @ ClientError::OutcomeUnknown { .. }) = outcome else { panic!("{outcome:?}") };
+    assert!(error.to_string().contains("may have been made"), "{error}");
+    assert_eq!(server.requests().len(), 1);
     let outcome = server.client().entries("n1").await;
     assert!(matches!(outcome, Err(ClientError::Unanswered { .. })), "{outcome:?}");
 
-    let nobody = Config { endpoint: Some("https://127.0.0.1:1".into()), ..config() };
+    let nobody = ClientConfig { endpoint: Some("https://127.0.0.1:1".into()), ..config() };
     let outcome = Client::new(nobody).unwrap().add_entry("n1", &hold()).await;
-    assert!(matches!(outcome, Err(ClientError::NotReached { .. })), "{outcome:?}");
+    assert!(matches!(outcome, Err(ClientError::Unreachable { .. })), "{outcome:?}");
 }
 
 #[tokio::test]
 async fn a_connection_is_used_again_and_replaced_when_it_was_closed() {
     let entries = || FullResponse::json(200, &json!({"maintenance": []}));
     let closing = |after| reply(FullResponse { after, ..entries() });
-    let server = Scripted::start([
+    let server = StubServer::start([
         closing(AfterResponse::Keep),
         closing(AfterResponse::Close),
         closing(AfterResponse::Vanish),
@@ -114,6 +114,6 @@ async fn a_connection_is_used_again_and_replaced_when_it_was_closed() {
     for _ in 0..4 {
         client.entries("n1").await.unwrap();
     }
-    let connections: Vec<_> = server.seen().iter().map(|seen| seen.connection).collect();
+    let connections: Vec<_> = server.requests().iter().map(|requests| requests.connection).collect();
     assert_eq!(connections, [1, 1, 2, 3]);
 }

@@ -5,11 +5,11 @@ use apelora_client::{ClientError, Version};
 use apelora_lab::redfish::HttpReply;
 use apelora_server::Microversion;
 
-use crate::lab::{ControlPlane, Scripted, fault, node, refused};
+use crate::lab::{StubServer, TestServer, expect_refusal, fault, node};
 
 #[tokio::test]
 async fn an_older_server_is_spoken_to_at_its_version() {
-    let server = ControlPlane::configured(|config, _| {
+    let server = TestServer::start_with(|config, _| {
         config.max_microversion = Microversion::new(115);
         config.typed_maintenance = false;
     })
@@ -29,9 +29,11 @@ async fn an_older_server_is_spoken_to_at_its_version() {
             .map(drop),
         client.remove_entry("n1", "8d8d9a25-c1d0-4d4c-93a6-2a4a7e2bf7d8", None).await,
     ] {
-        let Err(why @ ClientError::Version { needed, served, .. }) = outcome else { panic!("{outcome:?}") };
-        assert_eq!((needed, served), (Version::TYPED_MAINTENANCE, Version::new(115)));
-        let text = why.to_string();
+        let Err(error @ ClientError::Version { needed, server_max, .. }) = outcome else {
+            panic!("{outcome:?}")
+        };
+        assert_eq!((needed, server_max), (Version::TYPED_MAINTENANCE, Version::new(115)));
+        let text = error.to_string();
         assert!(text.contains("needs version 1.116") && text.contains("has 1.115 at most"), "{text}");
     }
     client.clear_maintenance("n1").await.unwrap();
@@ -43,7 +45,7 @@ async fn an_older_server_is_spoken_to_at_its_version() {
 
 #[tokio::test]
 async fn beside_an_ironic_entries_are_requested_by_their_own_version() {
-    let server = ControlPlane::configured(|config, _| config.max_microversion = Microversion::new(115)).await;
+    let server = TestServer::start_with(|config, _| config.max_microversion = Microversion::new(115)).await;
     let client = server.client();
     // This lowers the client's version.
     node(&client, "n1").await;
@@ -63,18 +65,21 @@ async fn a_refusal_that_lowers_nothing_is_told() {
             .with_header("X-OpenStack-Ironic-API-Maximum-Version", high);
         HttpReply::Whole(whole)
     };
-    let same = Scripted::start([range("1.1", "1.116")]).await;
-    assert_eq!(refused(same.client().node("n1").await).status, 406);
-    assert_eq!(same.seen().len(), 1);
-    let newer = Scripted::start([range("1.200", "1.300")]).await;
+    let same = StubServer::start([range("1.1", "1.116")]).await;
+    assert_eq!(expect_refusal(same.client().node("n1").await).status, 406);
+    assert_eq!(same.requests().len(), 1);
+    let newer = StubServer::start([range("1.200", "1.300")]).await;
     let outcome = newer.client().node("n1").await;
     assert!(
-        matches!(&outcome, Err(ClientError::TooNew { lowest }) if *lowest == Version::new(200)),
+        matches!(&outcome, Err(ClientError::ServerTooNew { lowest }) if *lowest == Version::new(200)),
         "{outcome:?}"
     );
-    let older = Scripted::start([range("1.1", "1.30"), HttpReply::Whole(fault(404, "none"))]).await;
-    assert_eq!(refused(older.client().node("n1").await).status, 404);
-    let asked: Vec<_> =
-        older.seen().iter().map(|s| s.header("x-openstack-ironic-api-version").unwrap().to_owned()).collect();
+    let older = StubServer::start([range("1.1", "1.30"), HttpReply::Whole(fault(404, "none"))]).await;
+    assert_eq!(expect_refusal(older.client().node("n1").await).status, 404);
+    let asked: Vec<_> = older
+        .requests()
+        .iter()
+        .map(|s| s.header("x-openstack-ironic-api-version").unwrap().to_owned())
+        .collect();
     assert_eq!(asked, ["1.116", "1.30"]);
 }

@@ -2,19 +2,19 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::options::ConfigArgs;
+use super::common_args::ConfigArgs;
 use crate::config::ClientSettings;
 
 /// Read the audit trail.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Audit {
+pub(crate) enum AuditCommand {
     /// List rows of the audit trail, oldest first.
-    List(Box<ListAudit>),
+    List(Box<AuditListArgs>),
 }
 
 /// Options of `audit list`.
 #[derive(Debug, Args)]
-pub(crate) struct ListAudit {
+pub(crate) struct AuditListArgs {
     /// Only rows about this cluster member
     #[arg(long, value_name = "MEMBER")]
     pub(crate) member: Option<String>,
@@ -43,15 +43,15 @@ pub(crate) struct ListAudit {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: Option<u32>,
     /// Output format
-    #[arg(long, value_enum, default_value_t = AuditFormat::Text)]
-    pub(crate) format: AuditFormat,
+    #[arg(long, value_enum, default_value_t = AuditOutputFormat::Text)]
+    pub(crate) format: AuditOutputFormat,
     #[command(flatten)]
-    pub(crate) process: ConfigArgs<ClientSettings>,
+    pub(crate) config: ConfigArgs<ClientSettings>,
 }
 
 /// The output format of audit rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum AuditFormat {
+pub(crate) enum AuditOutputFormat {
     /// A table for people.
     Text,
     /// One JSON array.

@@ -7,36 +7,36 @@ use clap::{Args, Subcommand};
 /// Options of `demo`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Demo {
+pub(crate) struct DemoArgs {
     #[command(subcommand)]
-    pub(crate) verb: Option<DemoVerb>,
+    pub(crate) command: Option<DemoCommand>,
     /// Loopback address of the API [default: 127.0.0.1:6385, or a free port if that one is taken]
-    #[arg(long, value_name = "ADDRESS:PORT", value_parser = loopback)]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_loopback)]
     pub(crate) listen: Option<SocketAddr>,
 }
 
 /// Subcommands that break or repair a server of the running demo.
 #[derive(Debug, Subcommand)]
-pub(crate) enum DemoVerb {
+pub(crate) enum DemoCommand {
     /// Crash a server of the running demo.
     ///
     /// Its power stays on. Until it is switched off, nobody can know whether it still writes to storage.
-    Break(BreakMember),
+    Break(DemoBreakArgs),
     /// Freeze a server of the running demo.
     ///
     /// It does not answer, but it could continue at any moment.
-    Hang(OneMember),
+    Hang(DemoMemberArgs),
     /// Disconnect a server of the running demo from the cluster's network.
     ///
     /// Its instances still run and write. Restarting them elsewhere before it is off would destroy data.
-    Cut(OneMember),
+    Cut(DemoMemberArgs),
     /// Repair a server of the running demo.
-    Heal(OneMember),
+    Heal(DemoMemberArgs),
 }
 
 /// A member of a running demo.
 #[derive(Debug, Args)]
-pub(crate) struct OneMember {
+pub(crate) struct DemoMemberArgs {
     /// Name of the server: s1, s2, s3 or s4
     pub(crate) member: String,
     /// Port of the demo's API [default: the demo that was started last]
@@ -46,15 +46,15 @@ pub(crate) struct OneMember {
 
 /// Options of `demo break`.
 #[derive(Debug, Args)]
-pub(crate) struct BreakMember {
+pub(crate) struct DemoBreakArgs {
     #[command(flatten)]
-    pub(crate) whom: OneMember,
+    pub(crate) target: DemoMemberArgs,
     /// The server also loses its power, but its management controller still answers and reads Off
     #[arg(long)]
     pub(crate) lose_power: bool,
 }
 
-fn loopback(text: &str) -> Result<SocketAddr, String> {
+fn parse_loopback(text: &str) -> Result<SocketAddr, String> {
     let address: SocketAddr = text
         .parse()
         .map_err(|_| "give ADDRESS:PORT with a numeric address, such as 127.0.0.1:0".to_owned())?;

@@ -5,57 +5,57 @@ use apelora_worker::IncusConfig;
 use clap::{Args, Subcommand};
 use time::PrimitiveDateTime;
 
-use super::options::Remote;
-use super::worker::{BmcCertificate, CheckBmc, GenerateMap};
+use super::common_args::ClientArgs;
+use super::worker::{BmcCertificateArgs, BmcCheckArgs, BmcMapArgs};
 use crate::config::Flags;
 
 /// Show the cluster's members, lock them for planned work, and confirm that one is off.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Member {
+pub(crate) enum MemberCommand {
     /// List the members with their state. Those that need a person come first.
-    List(Remote),
+    List(ClientArgs),
     /// Show all details of a member: guards, proofs, power-offs and instances.
-    Show(ShowMember),
+    Show(MemberShowArgs),
     /// Start and end planned work on a member's server.
     #[command(subcommand)]
-    Work(Box<Work>),
+    Work(Box<WorkCommand>),
     /// Confirm that a member is off. Its instances then start on other members.
-    ConfirmOff(ConfirmOff),
+    ConfirmOff(ConfirmOffArgs),
     /// Confirm that a member hangs and is not booting. It may then be switched off.
-    EndBoot(EndBoot),
+    EndBoot(EndBootArgs),
 }
 
 /// Options of `member show`.
 #[derive(Debug, Args)]
-pub(crate) struct ShowMember {
+pub(crate) struct MemberShowArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Start and end planned work on a member's server.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Work {
+pub(crate) enum WorkCommand {
     /// Lock a member's power, so that it is not switched off while you work on it.
     ///
     /// Run it again to change the reason or the planned end. The lock stays until `member work stop`, even after the planned
     /// end.
-    Start(StartWork),
+    Start(WorkStartArgs),
     /// Release the power lock, and move evacuated instances back.
-    Stop(StopWork),
+    Stop(WorkStopArgs),
 }
 
 /// Options of `member work start`.
 #[derive(Debug, Args)]
-pub(crate) struct StartWork {
+pub(crate) struct WorkStartArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
     /// Description of the work, shown in lists and in the audit trail
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: String,
     /// Planned end: ISO 8601, in UTC if it has no offset. After that the work is shown as overdue
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) until: Option<PrimitiveDateTime>,
     /// Move the member's instances away first. Run it on the worker's host, with the worker's environment
     #[arg(long)]
@@ -63,12 +63,12 @@ pub(crate) struct StartWork {
     #[command(flatten)]
     pub(crate) incus: Flags<IncusConfig>,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Options of `member work stop`.
 #[derive(Debug, Args)]
-pub(crate) struct StopWork {
+pub(crate) struct WorkStopArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
     /// Why it is safe to release another person's lock. It is written to the audit trail
@@ -83,17 +83,17 @@ pub(crate) struct StopWork {
     #[command(flatten)]
     pub(crate) incus: Flags<IncusConfig>,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
-/// Parses a time.
-fn time(text: &str) -> Result<PrimitiveDateTime, String> {
+/// Parses an ISO 8601 time, which is in UTC if it has no offset.
+fn parse_time(text: &str) -> Result<PrimitiveDateTime, String> {
     json::read_iso(text).ok_or_else(|| "give a time in ISO 8601, such as 2026-11-30T16:00:00Z".to_owned())
 }
 
 /// Options of `member confirm-off`.
 #[derive(Debug, Args)]
-pub(crate) struct ConfirmOff {
+pub(crate) struct ConfirmOffArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
     /// How you know that the member is off, for the audit trail. Prompted for on a terminal if omitted
@@ -110,68 +110,68 @@ pub(crate) struct ConfirmOff {
     #[arg(long)]
     pub(crate) although_it_reads_on: bool,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Options of `member end-boot`.
 #[derive(Debug, Args)]
-pub(crate) struct EndBoot {
+pub(crate) struct EndBootArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
     /// How you know that the member hangs, for the audit trail. Prompted for on a terminal if omitted
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Check the management controllers (BMCs) of the servers.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Bmc {
+pub(crate) enum BmcCommand {
     /// Connect to each BMC in the BMC map, and check its UUID and power state. Changes nothing.
     ///
     /// Run it on the worker's host, with the worker's environment. The exit code is 1 if a BMC would be
     /// unable to switch its server off.
-    Check(CheckBmc),
+    Check(BmcCheckArgs),
     /// Show the certificate of a member's BMC, and pin it in the BMC map once you confirm it.
     ///
     /// No password is sent. Compare the fingerprint with the one on the BMC's own page or console.
-    Certificate(BmcCertificate),
+    Certificate(BmcCertificateArgs),
     /// Print an initial BMC map, with the members of the cluster and their hardware UUIDs.
     ///
     /// Correct the addresses, then run `bmc check`.
-    Map(GenerateMap),
+    Map(BmcMapArgs),
     /// Trust a member's BMC again. Refused while it still contradicts the cluster.
-    Trust(TrustBmc),
+    Trust(BmcTrustArgs),
 }
 
 /// Options of `bmc trust`.
 #[derive(Debug, Args)]
-pub(crate) struct TrustBmc {
+pub(crate) struct BmcTrustArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
     /// What was wrong and how it was corrected, for the audit trail. Prompted for on a terminal if omitted
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Options of `fence explain`.
 #[derive(Debug, Args)]
-pub(crate) struct ExplainMember {
+pub(crate) struct FenceExplainArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
     /// Print only the decision's input, for `apelora fence replay`
     #[arg(long)]
     pub(crate) world: bool,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Show the effective settings.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Settings {
+pub(crate) enum SettingsCommand {
     /// Show the effective settings of the server and the leading worker, and the BMC map. Secrets are hidden.
-    Show(Remote),
+    Show(ClientArgs),
 }

@@ -7,44 +7,44 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
-use super::Remote;
+use super::ClientArgs;
 
 /// Manage nodes and their maintenance.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Node {
+pub(crate) enum NodeCommand {
     /// List the nodes that you may see.
-    List(ListNodes),
+    List(NodeListArgs),
     /// Show everything about a node.
-    Show(OneNode),
+    Show(NodeArgs),
     /// Create a node.
-    Create(CreateNode),
+    Create(NodeCreateArgs),
     /// Change fields of a node.
-    Set(SetNode),
+    Set(NodeSetArgs),
     /// Delete a node with its entries and its history.
-    Delete(DeleteNode),
+    Delete(NodeDeleteArgs),
     /// Take a node out of service and bring it back.
     #[command(subcommand)]
-    Maintenance(Maintenance),
+    Maintenance(MaintenanceCommand),
 }
 
 /// Take a node out of service and bring it back.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Maintenance {
+pub(crate) enum MaintenanceCommand {
     /// Set the maintenance flag, as older clients do. This creates the node's legacy entry or changes its reason.
-    Set(SetMaintenance),
+    Set(MaintenanceSetArgs),
     /// Release all entries of a node, as older clients do. If one cannot be released, all stay.
-    Unset(OneNode),
+    Unset(NodeArgs),
     /// Add an entry, which is one reason why a node is out of service.
-    Add(AddEntry),
+    Add(MaintenanceAddArgs),
     /// List the active entries of a node, or of all nodes.
-    List(ListEntries),
+    List(MaintenanceListArgs),
     /// Release one entry of a node, or entries of many nodes.
-    Remove(RemoveEntries),
+    Remove(MaintenanceRemoveArgs),
 }
 
 /// Selects nodes by their fields.
 #[derive(Debug, Default, PartialEq, Args)]
-pub(crate) struct NodeFilter {
+pub(crate) struct NodeFilterArgs {
     /// Only nodes that are out of service
     #[arg(long, conflicts_with = "no_maintenance")]
     pub(crate) maintenance: bool,
@@ -64,28 +64,28 @@ pub(crate) struct NodeFilter {
 
 /// Options of `node list`.
 #[derive(Debug, Args)]
-pub(crate) struct ListNodes {
+pub(crate) struct NodeListArgs {
     #[command(flatten)]
-    pub(crate) filter: NodeFilter,
+    pub(crate) filter: NodeFilterArgs,
     /// Fields to show, separated by commas
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) fields: Vec<String>,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Options of commands that only need a node.
 #[derive(Debug, Args)]
-pub(crate) struct OneNode {
+pub(crate) struct NodeArgs {
     /// Name or UUID of the node
     pub(crate) node: String,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// The options for the fields of a node.
 #[derive(Debug, Args)]
-pub(crate) struct NodeFields {
+pub(crate) struct NodeFieldArgs {
     /// Name of the node
     #[arg(long)]
     pub(crate) name: Option<String>,
@@ -102,19 +102,19 @@ pub(crate) struct NodeFields {
     #[arg(long, value_name = "CLASS")]
     pub(crate) resource_class: Option<String>,
     /// Physical properties: KEY=VALUE, where VALUE may be JSON, or a JSON object. Can be repeated
-    #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = pairs)]
-    pub(crate) property: Vec<Extra>,
+    #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = parse_key_values)]
+    pub(crate) property: Vec<KeyValues>,
     /// Settings of the driver, in the same format as --property
-    #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = pairs)]
-    pub(crate) driver_info: Vec<Extra>,
+    #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = parse_key_values)]
+    pub(crate) driver_info: Vec<KeyValues>,
     /// Additional data, in the same format as --property
-    #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = pairs)]
-    pub(crate) extra: Vec<Extra>,
+    #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = parse_key_values)]
+    pub(crate) extra: Vec<KeyValues>,
 }
 
 /// Options of `node create`.
 #[derive(Debug, Args)]
-pub(crate) struct CreateNode {
+pub(crate) struct NodeCreateArgs {
     /// Hardware type of the node, such as fake-hardware
     #[arg(long)]
     pub(crate) driver: String,
@@ -122,80 +122,80 @@ pub(crate) struct CreateNode {
     #[arg(long)]
     pub(crate) uuid: Option<String>,
     #[command(flatten)]
-    pub(crate) fields: NodeFields,
+    pub(crate) fields: NodeFieldArgs,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Options of `node set`.
 #[derive(Debug, Args)]
-pub(crate) struct SetNode {
+pub(crate) struct NodeSetArgs {
     /// Name or UUID of the node
     pub(crate) node: String,
     /// Hardware type of the node, such as fake-hardware
     #[arg(long)]
     pub(crate) driver: Option<String>,
     #[command(flatten)]
-    pub(crate) fields: NodeFields,
+    pub(crate) fields: NodeFieldArgs,
     /// Field to clear, such as `owner` or `extra/rack`. Can be repeated
     #[arg(long, value_name = "FIELD")]
     pub(crate) unset: Vec<String>,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Options of `node delete`.
 #[derive(Debug, Args)]
-pub(crate) struct DeleteNode {
+pub(crate) struct NodeDeleteArgs {
     /// Name or UUID of the node
     pub(crate) node: String,
     /// Do not ask for a confirmation
     #[arg(long, short)]
     pub(crate) yes: bool,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Options of `node maintenance set`.
 #[derive(Debug, Args)]
-pub(crate) struct SetMaintenance {
+pub(crate) struct MaintenanceSetArgs {
     /// Name or UUID of the node
     pub(crate) node: String,
     /// Why the node is out of service
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Selects nodes by a file or by their fields.
 #[derive(Debug, Default, PartialEq, Args)]
-pub(crate) struct NodeSelection {
+pub(crate) struct NodeSelectionArgs {
     /// Read more nodes from this file (- is standard input): one name or UUID in each line, comments after #
     #[arg(long, value_name = "FILE")]
     pub(crate) nodes_from: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) filter: NodeFilter,
+    pub(crate) filter: NodeFilterArgs,
 }
 
 /// Options of `node maintenance add`.
 #[derive(Debug, Args)]
-pub(crate) struct AddEntry {
+pub(crate) struct MaintenanceAddArgs {
     /// Names or UUIDs of the nodes
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]
-    pub(crate) more: NodeSelection,
+    pub(crate) selection: NodeSelectionArgs,
     #[arg(long = "type", value_name = "TYPE", help = type_help())]
     pub(crate) entry_type: String,
     /// Why the node is out of service
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
     /// Additional data: KEY=VALUE, where VALUE may be JSON, or a JSON object. Can be repeated
-    #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = pairs)]
-    pub(crate) extra: Vec<Extra>,
+    #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = parse_key_values)]
+    pub(crate) extra: Vec<KeyValues>,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 fn type_help() -> String {
@@ -205,7 +205,7 @@ fn type_help() -> String {
 
 /// Options of `node maintenance list`.
 #[derive(Debug, Args)]
-pub(crate) struct ListEntries {
+pub(crate) struct MaintenanceListArgs {
     /// Name or UUID of the node
     #[arg(required_unless_present = "all_nodes", conflicts_with = "all_nodes")]
     pub(crate) node: Option<String>,
@@ -216,17 +216,17 @@ pub(crate) struct ListEntries {
     #[arg(long, requires = "all_nodes", conflicts_with = "node")]
     pub(crate) stale: bool,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// Options of `node maintenance remove`.
 #[derive(Debug, Args)]
-pub(crate) struct RemoveEntries {
+pub(crate) struct MaintenanceRemoveArgs {
     /// Names or UUIDs of the nodes. Without --all and --reason: one node and the UUID of its entry
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]
-    pub(crate) more: NodeSelection,
+    pub(crate) selection: NodeSelectionArgs,
     /// Release all entries of each node. If one cannot be released, all entries of that node stay
     #[arg(long)]
     pub(crate) all: bool,
@@ -240,22 +240,24 @@ pub(crate) struct RemoveEntries {
     #[arg(long, value_name = "TEXT", conflicts_with = "all")]
     pub(crate) note: Option<String>,
     #[command(flatten)]
-    pub(crate) remote: Remote,
+    pub(crate) common: ClientArgs,
 }
 
 /// The key-value pairs from one argument such as `--extra`.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Extra(pub(crate) Map<String, Value>);
+pub(crate) struct KeyValues(pub(crate) Map<String, Value>);
 
 /// Reads `KEY=VALUE`, or a JSON object.
-fn pairs(text: &str) -> Result<Extra, String> {
+fn parse_key_values(text: &str) -> Result<KeyValues, String> {
     if text.trim_start().starts_with('{') {
-        return serde_json::from_str(text).map(Extra).map_err(|why| format!("is not a JSON object: {why}"));
+        return serde_json::from_str(text)
+            .map(KeyValues)
+            .map_err(|error| format!("is not a JSON object: {error}"));
     }
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => {
             let value = serde_json::from_str(value).unwrap_or_else(|_| Value::from(value));
-            Ok(Extra(Map::from_iter([(key.to_owned(), value)])))
+            Ok(KeyValues(Map::from_iter([(key.to_owned(), value)])))
         }
         _ => Err("give KEY=VALUE or a JSON object".to_owned()),
     }
@@ -269,7 +271,7 @@ mod tests {
 
     #[test]
     fn pairs_are_json_where_they_can_be() {
-        for (text, wanted) in [
+        for (text, expected) in [
             ("rack=r1", json!({"rack": "r1"})),
             ("rack=", json!({"rack": ""})),
             ("a=b=c", json!({"a": "b=c"})),
@@ -278,10 +280,10 @@ mod tests {
             ("tags=[1, \"x\"]", json!({"tags": [1, "x"]})),
             ("{\"a\": {\"b\": null}, \"c\": \"d=e\"}", json!({"a": {"b": null}, "c": "d=e"})),
         ] {
-            assert_eq!(Value::Object(pairs(text).unwrap().0), wanted, "{text}");
+            assert_eq!(Value::Object(parse_key_values(text).unwrap().0), expected, "{text}");
         }
         for text in ["", "rack", "=r1", "{", "{\"a\"}"] {
-            assert!(pairs(text).is_err(), "{text}");
+            assert!(parse_key_values(text).is_err(), "{text}");
         }
     }
 }

@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 
-use super::options::CommandArgs;
+use super::common_args::CommonArgs;
 use crate::config::PolicyOptions;
 
 /// Check policy files, and explain who may do what.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Policy {
+pub(crate) enum PolicyCommand {
     /// Check the policy files. If rules are given, explain whether they allow a caller to use a node.
-    Check(Box<CheckPolicy>),
+    Check(Box<PolicyCheckArgs>),
     /// Print all built-in rules with their descriptions, as a policy file.
     Sample,
     /// Evaluate rules from JSON lines.
@@ -23,12 +23,12 @@ pub(crate) enum Policy {
 
 /// Options of `policy check`.
 #[derive(Debug, Args)]
-pub(crate) struct CheckPolicy {
+pub(crate) struct PolicyCheckArgs {
     /// Rules to evaluate, such as baremetal:node:maintenance:add. Without rules, only the files are checked
     #[arg(value_name = "RULE")]
     pub(crate) rules: Vec<String>,
     #[command(flatten)]
-    pub(crate) persona: Persona,
+    pub(crate) caller: CallerArgs,
     /// Evaluate for this node, by name or UUID. It is read from the server
     #[arg(long, value_name = "NODE", help_heading = "Node", conflicts_with_all = ["owner", "lessee"])]
     pub(crate) node: Option<String>,
@@ -51,13 +51,13 @@ pub(crate) struct CheckPolicy {
     #[arg(long, value_name = "PROJECT", help_heading = "Entry", requires = "entry_type")]
     pub(crate) entry_project: Option<String>,
     #[command(flatten)]
-    pub(crate) asked: CommandArgs<PolicyOptions>,
+    pub(crate) common: CommonArgs<PolicyOptions>,
 }
 
 /// The caller that the rules are evaluated for.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Caller")]
-pub(crate) struct Persona {
+pub(crate) struct CallerArgs {
     /// Role of the caller. Can be repeated
     #[arg(long, value_name = "ROLE")]
     pub(crate) role: Vec<String>,

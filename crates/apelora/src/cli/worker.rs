@@ -3,31 +3,31 @@
 use apelora_worker::IncusConfig;
 use clap::{Args, Subcommand};
 
-use super::options::{CommandArgs, ConfigArgs};
+use super::common_args::{CommonArgs, ConfigArgs};
 use crate::config::{BmcCheckOptions, LeaseCheckOptions, WorkerOptions};
 
 /// Options of `worker`.
 #[derive(Debug, Args)]
-pub(crate) struct Worker {
+pub(crate) struct WorkerArgs {
     /// Only decide and write the audit trail: nothing is switched off and nothing is restarted
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
-    pub(crate) process: ConfigArgs<WorkerOptions>,
+    pub(crate) config: ConfigArgs<WorkerOptions>,
 }
 
 /// Options of `bmc check`.
 #[derive(Debug, Args)]
-pub(crate) struct CheckBmc {
+pub(crate) struct BmcCheckArgs {
     /// Check only this member
     pub(crate) member: Option<String>,
     #[command(flatten)]
-    pub(crate) asked: CommandArgs<BmcCheckOptions>,
+    pub(crate) common: CommonArgs<BmcCheckOptions>,
 }
 
 /// Options of `bmc certificate`.
 #[derive(Debug, Args)]
-pub(crate) struct BmcCertificate {
+pub(crate) struct BmcCertificateArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
     /// The fingerprint shown in the BMC's web interface. Skips the confirmation prompt
@@ -37,12 +37,12 @@ pub(crate) struct BmcCertificate {
     #[arg(long)]
     pub(crate) replace: bool,
     #[command(flatten)]
-    pub(crate) asked: CommandArgs<BmcCheckOptions>,
+    pub(crate) common: CommonArgs<BmcCheckOptions>,
 }
 
 /// Options of `bmc map`.
 #[derive(Debug, Args)]
-pub(crate) struct GenerateMap {
+pub(crate) struct BmcMapArgs {
     /// Addresses of the BMCs; {member} stands for the member's name
     #[arg(long, value_name = "PATTERN", default_value = "bmc-{member}")]
     pub(crate) address: String,
@@ -53,7 +53,7 @@ pub(crate) struct GenerateMap {
     #[arg(long, value_enum, default_value_t = MapProvider::Redfish)]
     pub(crate) provider: MapProvider,
     #[command(flatten)]
-    pub(crate) process: ConfigArgs<IncusConfig>,
+    pub(crate) config: ConfigArgs<IncusConfig>,
 }
 
 /// The protocols that `bmc map` can write.
@@ -67,9 +67,9 @@ pub(crate) enum MapProvider {
 
 /// Show storage leases.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Lease {
+pub(crate) enum LeaseCommand {
     /// Show the storage leases of all members, and whether they could prove a member off. Changes nothing.
     ///
     /// Run it on the worker's host. The exit code is 1 if a lockspace cannot be read.
-    Check(CommandArgs<LeaseCheckOptions>),
+    Check(CommonArgs<LeaseCheckOptions>),
 }

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apelora_client::{Config, Trust, Variables, from_variables};
+use apelora_client::{ClientConfig, OpenStackEnv, Trust, parse_openstack_env};
 
 use super::error::UsageError;
 use super::parse::number;
-use super::resolve::Resolved;
+use super::resolve::RawValues;
 use super::setting::settings;
 
 settings! {
@@ -16,13 +16,13 @@ settings! {
     struct ClientSettings {
         /// Address of the API (default: OS_ENDPOINT, else the address in Keystone's catalog; without Keystone
         /// http://127.0.0.1:6385)
-        endpoint: Option<String> = Example("https://apelora.example.org:6385"), "URL", Resolved::optional;
+        endpoint: Option<String> = Example("https://apelora.example.org:6385"), "URL", RawValues::optional;
         /// PEM file with the only certificates to trust for the API and Keystone, and for the services behind the gateway
         /// (default: OS_CACERT for commands, else the system's)
-        ca_file: Option<String> = Example("/etc/apelora/ca.pem"), "FILE", Resolved::optional;
+        ca_file: Option<String> = Example("/etc/apelora/ca.pem"), "FILE", RawValues::optional;
         /// The value 1 allows http to other hosts: anybody on the network path can then read passwords and tokens, and change
         /// responses
-        plain_http: bool = Default("0"), "0|1", Resolved::flag;
+        plain_http: bool = Default("0"), "0|1", RawValues::flag;
         /// Timeout of a request in seconds (1 to 3600)
         request_timeout_secs: u32 = Default("60"), "SECONDS", number(1..=3_600);
     }
@@ -30,15 +30,15 @@ settings! {
 
 impl ClientSettings {
     /// Combines the settings with the user's `OS_*` variables.
-    pub(crate) fn with(self, variables: Variables) -> Config {
+    pub(crate) fn into_config(self, variables: OpenStackEnv) -> ClientConfig {
         let ca_file = self.ca_file.map(PathBuf::from).or(variables.ca_file);
-        Config {
+        ClientConfig {
             endpoint: self.endpoint.or(variables.endpoint),
             auth: variables.auth,
             trust: ca_file.map_or(Trust::SystemRoots, Trust::OnlyFile),
             plain_http: self.plain_http,
             timeout: Duration::from_secs(self.request_timeout_secs.into()),
-            ..Config::default()
+            ..ClientConfig::default()
         }
     }
 }
@@ -47,18 +47,18 @@ impl ClientSettings {
 ///
 /// # Errors
 /// Fails if a variable is missing, contradicts another one, or is not UTF-8.
-pub(crate) fn openstack(environment: &[(OsString, OsString)]) -> Result<Variables, UsageError> {
-    let ours =
+pub(crate) fn openstack_env(environment: &[(OsString, OsString)]) -> Result<OpenStackEnv, UsageError> {
+    let os_vars =
         || environment.iter().filter(|(name, _)| name.to_str().is_some_and(|name| name.starts_with("OS_")));
-    if let Some((name, _)) = ours().find(|(_, value)| value.to_str().is_none()) {
+    if let Some((name, _)) = os_vars().find(|(_, value)| value.to_str().is_none()) {
         return Err(UsageError::new(format_args!(
             "{} (environment): not valid UTF-8; set it to plain text or unset it",
             name.to_string_lossy()
         )));
     }
-    let get = |wanted: &str| {
-        let (_, value) = ours().find(|(name, _)| name == wanted)?;
+    let get = |key: &str| {
+        let (_, value) = os_vars().find(|(name, _)| name == key)?;
         value.to_str().map(str::to_owned)
     };
-    from_variables(&get).map_err(UsageError::new)
+    parse_openstack_env(&get).map_err(UsageError::new)
 }

@@ -4,8 +4,8 @@ use apelora_store::{DatabaseUrl, StoreConfig};
 
 use super::error::UsageError;
 use super::parse::choice;
-use super::resolve::{Configuration, Resolved};
-use super::setting::{Setting, settings};
+use super::resolve::{Configuration, RawValues};
+use super::setting::{SettingSpec, settings};
 
 settings! {
     /// Settings of all processes that use the database.
@@ -51,19 +51,19 @@ pub(crate) struct DatabaseOptions {
 }
 
 impl Configuration for DatabaseOptions {
-    fn settings() -> Vec<&'static Setting> {
+    fn settings() -> Vec<&'static SettingSpec> {
         [DatabaseSettings::settings(), LogSettings::settings()].concat()
     }
 
-    fn build(values: &Resolved) -> Result<Self, UsageError> {
+    fn build(values: &RawValues) -> Result<Self, UsageError> {
         Ok(Self { database: DatabaseSettings::build(values)?, log: LogSettings::build(values)? })
     }
 }
 
-fn database_url(values: &Resolved, setting: &Setting) -> Result<DatabaseUrl, UsageError> {
+fn database_url(values: &RawValues, setting: &SettingSpec) -> Result<DatabaseUrl, UsageError> {
     // The message omits the URL, which may contain a password.
     DatabaseUrl::parse(&values.text(setting)?).map_err(|problem| {
-        values.refuse(
+        values.invalid(
             setting,
             &problem.to_string(),
             "give sqlite://PATH, postgresql://USER:PASSWORD@HOST/NAME or mysql://USER:PASSWORD@HOST/NAME",
@@ -71,13 +71,13 @@ fn database_url(values: &Resolved, setting: &Setting) -> Result<DatabaseUrl, Usa
     })
 }
 
-fn host(values: &Resolved, setting: &Setting) -> Result<Option<String>, UsageError> {
+fn host(values: &RawValues, setting: &SettingSpec) -> Result<Option<String>, UsageError> {
     let name = values.optional(setting)?;
     let is_bad = |name: &String| {
         name.chars().count() > 255 || name.chars().any(|c| c.is_control() || c.is_whitespace())
     };
     if name.as_ref().is_some_and(is_bad) {
-        return Err(values.refuse(
+        return Err(values.invalid(
             setting,
             "is longer than 255 characters or contains spaces",
             "give the name of this host",
@@ -86,11 +86,11 @@ fn host(values: &Resolved, setting: &Setting) -> Result<Option<String>, UsageErr
     Ok(name)
 }
 
-fn filter(values: &Resolved, setting: &Setting) -> Result<String, UsageError> {
+fn filter(values: &RawValues, setting: &SettingSpec) -> Result<String, UsageError> {
     let filter = values.text(setting)?;
     match tracing_subscriber::EnvFilter::builder().parse(&filter) {
         Ok(_) => Ok(filter),
-        Err(problem) => Err(values.refuse(
+        Err(problem) => Err(values.invalid(
             setting,
             &format!("'{filter}' is not a log filter ({problem})"),
             "give error, warn, info, debug or trace, or PART=LEVEL, separated by commas",

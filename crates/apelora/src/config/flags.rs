@@ -5,32 +5,32 @@ use std::marker::PhantomData;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
 use super::resolve::Configuration;
-use super::setting::Setting;
+use super::setting::SettingSpec;
 
 /// The command-line flags that were given for the configuration type `C`.
 #[derive(Debug, Clone)]
 pub(crate) struct Flags<C> {
-    given: Vec<(&'static Setting, String)>,
-    process: PhantomData<fn() -> C>,
+    values: Vec<(&'static SettingSpec, String)>,
+    marker: PhantomData<fn() -> C>,
 }
 
 impl<C> Flags<C> {
-    pub(crate) fn given(&self) -> &[(&'static Setting, String)] {
-        &self.given
+    pub(crate) fn values(&self) -> &[(&'static SettingSpec, String)] {
+        &self.values
     }
 
-    pub(crate) fn of(given: Vec<(&'static Setting, String)>) -> Self {
-        Self { given, process: PhantomData }
+    pub(crate) fn new(values: Vec<(&'static SettingSpec, String)>) -> Self {
+        Self { values, marker: PhantomData }
     }
 }
 
 impl<C: Configuration> FromArgMatches for Flags<C> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = C::settings()
+        let values = C::settings()
             .into_iter()
             .filter_map(|s| Some((s, matches.get_one::<String>(s.name)?.clone())))
             .collect();
-        Ok(Self::of(given))
+        Ok(Self::new(values))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -8,15 +8,15 @@ use apelora_server::{GatewayConfig, ServerLimits, ServiceAddress};
 use super::client::ClientSettings;
 use super::database::LogSettings;
 use super::error::UsageError;
-use super::resolve::{Configuration, Resolved};
+use super::resolve::{Configuration, RawValues};
 use super::server::TlsSettings;
-use super::setting::{Setting, settings};
+use super::setting::{SettingSpec, settings};
 
 settings! {
     /// Settings that only the gateway reads.
     struct GatewaySettings {
         /// Address and port of the gateway. Port 0 takes a free port
-        gateway_listen: SocketAddr = Default("127.0.0.1:6384"), "ADDRESS:PORT", Resolved::address;
+        gateway_listen: SocketAddr = Default("127.0.0.1:6384"), "ADDRESS:PORT", RawValues::address;
         /// Address of Ironic's API
         gateway_ironic_url: ServiceAddress = Default("http://127.0.0.1:6385"), "URL", service;
         /// Address of `apelora server` for the gateway
@@ -32,15 +32,15 @@ pub(crate) struct GatewayOptions {
 }
 
 impl Configuration for GatewayOptions {
-    fn settings() -> Vec<&'static Setting> {
+    fn settings() -> Vec<&'static SettingSpec> {
         let services = vec![ClientSettings::ca_file(), ClientSettings::plain_http()];
         [GatewaySettings::settings(), TlsSettings::settings(), services, LogSettings::settings()].concat()
     }
 
-    fn build(values: &Resolved) -> Result<Self, UsageError> {
+    fn build(values: &RawValues) -> Result<Self, UsageError> {
         let GatewaySettings { gateway_listen, gateway_ironic_url, gateway_apelora_url } =
             GatewaySettings::build(values)?;
-        let ca_file = values.readable(ClientSettings::ca_file())?;
+        let ca_file = values.readable_file(ClientSettings::ca_file())?;
         let gateway = GatewayConfig {
             listen: gateway_listen,
             tls: TlsSettings::files(values)?,
@@ -53,10 +53,11 @@ impl Configuration for GatewayOptions {
     }
 }
 
-fn service(values: &Resolved, setting: &Setting) -> Result<ServiceAddress, UsageError> {
+fn service(values: &RawValues, setting: &SettingSpec) -> Result<ServiceAddress, UsageError> {
     let plain_http = values.flag(ClientSettings::plain_http())?;
     let url = values.text(setting)?;
-    let address =
-        BaseUrl::read(&values.label(setting), &url, plain_http).map_err(UsageError::new)?.without("v1");
-    Ok(ServiceAddress { endpoint: address.endpoint, prefix: address.base })
+    let address = BaseUrl::parse(&values.label(setting), &url, plain_http)
+        .map_err(UsageError::new)?
+        .without_version("v1");
+    Ok(ServiceAddress { endpoint: address.endpoint, prefix: address.prefix })
 }

@@ -9,8 +9,8 @@ use secrecy::SecretString;
 
 use super::error::UsageError;
 use super::parse::number;
-use super::resolve::{Configuration as _, Resolved};
-use super::setting::{Setting, settings};
+use super::resolve::{Configuration as _, RawValues};
+use super::setting::{SettingSpec, settings};
 
 /// This service's type in Keystone's catalog.
 const SERVICE_TYPE: &str = "baremetal";
@@ -21,25 +21,25 @@ settings! {
     /// How the server uses Keystone.
     struct KeystoneSettings {
         /// Address of Keystone for checking tokens, such as https://HOST:5000/v3; a missing /v3 is added
-        keystone_url: Option<String> = Example("https://keystone.example.org:5000/v3"), "URL", Resolved::optional;
+        keystone_url: Option<String> = Example("https://keystone.example.org:5000/v3"), "URL", RawValues::optional;
         /// Address of Keystone for clients, sent with each 401 response (default: keystone_url)
         keystone_public_url: Option<String> = Example("https://keystone.example.org:5000/v3"), "URL", public_url;
         /// This service's user in Keystone. It needs the role `service` in keystone_project_name
-        keystone_username: Option<String> = Example("apelora"), "NAME", Resolved::optional;
+        keystone_username: Option<String> = Example("apelora"), "NAME", RawValues::optional;
         /// Password of keystone_username. It is never shown. Set it in the file or the environment, not on the command
         /// line
         keystone_password: Option<SecretString> = Example("the service's password"), "PASSWORD", secret, Hidden;
         /// Project of this service's token
-        keystone_project_name: String = Default("service"), "NAME", Resolved::text;
+        keystone_project_name: String = Default("service"), "NAME", RawValues::text;
         /// Domain of keystone_username
-        keystone_user_domain_name: String = Default("Default"), "NAME", Resolved::text;
+        keystone_user_domain_name: String = Default("Default"), "NAME", RawValues::text;
         /// Domain of keystone_project_name
-        keystone_project_domain_name: String = Default("Default"), "NAME", Resolved::text;
+        keystone_project_domain_name: String = Default("Default"), "NAME", RawValues::text;
         /// PEM file with the only certificates to trust for Keystone (default: the system's)
-        keystone_ca_file: Option<PathBuf> = Example("/etc/apelora/keystone-ca.pem"), "FILE", Resolved::readable;
+        keystone_ca_file: Option<PathBuf> = Example("/etc/apelora/keystone-ca.pem"), "FILE", RawValues::readable_file;
         /// The value 1 allows http to a Keystone on another host: anybody on the network path can then read the password and all
         /// tokens
-        keystone_plain_http: bool = Default("0"), "0|1", Resolved::flag;
+        keystone_plain_http: bool = Default("0"), "0|1", RawValues::flag;
         /// Seconds for which a valid token is cached. A revoked token can remain usable for that long (0 to
         /// 3600; 0 disables the cache)
         keystone_cache_secs: u32 = Default("300"), "SECONDS", number(0..=3_600);
@@ -48,11 +48,13 @@ settings! {
 
 impl KeystoneSettings {
     /// Returns an error if Keystone settings are given although Keystone authentication is not enabled.
-    pub(super) fn refuse_unused(values: &Resolved) -> Result<(), UsageError> {
-        match Self::settings().iter().find(|setting| values.is_chosen(setting) && setting.default().is_none())
+    pub(super) fn reject_if_set(values: &RawValues) -> Result<(), UsageError> {
+        match Self::settings()
+            .iter()
+            .find(|setting| values.is_explicit(setting) && setting.default().is_none())
         {
             None => Ok(()),
-            Some(setting) => Err(values.refuse(
+            Some(setting) => Err(values.invalid(
                 setting,
                 "has no effect without auth_strategy keystone",
                 "set auth_strategy to keystone, or remove this setting",
@@ -65,9 +67,9 @@ impl KeystoneSettings {
     ///
     /// # Errors
     /// Fails if a setting is missing or invalid.
-    pub(super) fn auth(self, values: &Resolved, strategy: &Setting) -> Result<KeystoneAuth, UsageError> {
-        let missing = |setting: &Setting| {
-            values.refuse(
+    pub(super) fn auth(self, values: &RawValues, strategy: &SettingSpec) -> Result<KeystoneAuth, UsageError> {
+        let missing = |setting: &SettingSpec| {
+            values.invalid(
                 strategy,
                 &format!("keystone needs {setting}"),
                 &format!("set {setting} ({})", setting.env()),
@@ -92,21 +94,22 @@ impl KeystoneSettings {
             },
         };
         // Check the address here, so that the error can name the setting.
-        Validator::new(validation.clone())
-            .map_err(|why| UsageError::new(format_args!("{}: {why}", values.label(Self::keystone_url()))))?;
+        Validator::new(validation.clone()).map_err(|error| {
+            UsageError::new(format_args!("{}: {error}", values.label(Self::keystone_url())))
+        })?;
         Ok(KeystoneAuth { validation, public_url: self.keystone_public_url })
     }
 }
 
-fn secret(values: &Resolved, setting: &Setting) -> Result<Option<SecretString>, UsageError> {
+fn secret(values: &RawValues, setting: &SettingSpec) -> Result<Option<SecretString>, UsageError> {
     Ok(values.optional(setting)?.map(SecretString::from))
 }
 
-fn public_url(values: &Resolved, setting: &Setting) -> Result<Option<String>, UsageError> {
+fn public_url(values: &RawValues, setting: &SettingSpec) -> Result<Option<String>, UsageError> {
     let url = values.optional(setting)?;
     let fits_header = |url: &String| url.chars().all(|c| c.is_ascii_graphic() && c != '"' && c != '\\');
     if url.as_ref().is_some_and(|url| !fits_header(url)) {
-        return Err(values.refuse(
+        return Err(values.invalid(
             setting,
             "contains characters that are not allowed in an HTTP header",
             "write https://HOST:5000/v3",

@@ -28,9 +28,9 @@ use std::sync::LazyLock;
 
 use apelora_worker::IncusConfig;
 
-use resolve::Resolved;
+use resolve::RawValues;
 
-pub(crate) use client::{ClientSettings, openstack};
+pub(crate) use client::{ClientSettings, openstack_env};
 pub(crate) use database::{DatabaseOptions, DatabaseSettings, LogFormat, LogSettings};
 pub(crate) use error::UsageError;
 pub(crate) use flags::Flags;
@@ -39,7 +39,7 @@ pub(crate) use policy::PolicyOptions;
 pub(crate) use resolve::{Configuration, Provenance};
 pub(crate) use sample::sample;
 pub(crate) use server::{Reconcile, ServerOptions, ServerSettings};
-pub(crate) use setting::{BMC_SECRET_PREFIX, Setting};
+pub(crate) use setting::{BMC_SECRET_PREFIX, SettingSpec};
 pub(crate) use worker::{BmcCheckOptions, BmcSettings, LeaseCheckOptions, WorkerOptions};
 
 /// Environment variables: names and values.
@@ -56,7 +56,7 @@ pub(crate) struct Sources<C> {
 }
 
 /// A group of commands: its display name, and a function that lists the settings it reads.
-type Reader = (&'static str, fn() -> Vec<&'static Setting>);
+type Reader = (&'static str, fn() -> Vec<&'static SettingSpec>);
 
 /// All commands that read settings.
 static READERS: [Reader; 9] = [
@@ -72,7 +72,7 @@ static READERS: [Reader; 9] = [
 ];
 
 /// All settings, in the order in which the documentation lists them.
-static SETTINGS: LazyLock<Vec<&'static Setting>> = LazyLock::new(|| {
+static SETTINGS: LazyLock<Vec<&'static SettingSpec>> = LazyLock::new(|| {
     let mut all = Vec::new();
     for setting in READERS.iter().flat_map(|(_, settings)| settings()) {
         if !all.contains(&setting) {
@@ -89,7 +89,7 @@ static SETTINGS: LazyLock<Vec<&'static Setting>> = LazyLock::new(|| {
 /// line.
 pub(crate) fn load<C: Configuration>(sources: &Sources<C>) -> Result<(C, Provenance), UsageError> {
     let Sources { file, environment, flags } = sources;
-    let values = Resolved::new(&SETTINGS, file.as_deref(), environment, flags.given())?;
+    let values = RawValues::new(&SETTINGS, file.as_deref(), environment, flags.values())?;
     let config = C::build(&values)?;
     Ok((config, values.into_provenance(&C::settings())))
 }

@@ -8,61 +8,65 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::PathBuf;
 
 use super::error::UsageError;
-use super::resolve::Resolved;
-use super::setting::Setting;
+use super::resolve::RawValues;
+use super::setting::SettingSpec;
 
-impl Resolved {
+impl RawValues {
     /// Builds the error for an invalid setting from a description of the problem and its remedy.
-    pub(crate) fn refuse(&self, setting: &Setting, problem: &str, remedy: &str) -> UsageError {
+    pub(crate) fn invalid(&self, setting: &SettingSpec, problem: &str, remedy: &str) -> UsageError {
         UsageError::new(format_args!("{}: {problem}; {remedy}", self.label(setting)))
     }
 
     /// Returns the string value of a setting that is either mandatory or has a default.
-    pub(crate) fn text(&self, setting: &Setting) -> Result<String, UsageError> {
+    pub(crate) fn text(&self, setting: &SettingSpec) -> Result<String, UsageError> {
         match self.get(setting).map(|v| v.text.as_str()) {
             None => Err(UsageError::new(format_args!(
                 "{setting}: not set; set {} or --{}",
                 setting.env(),
                 setting.flag()
             ))),
-            Some("") => Err(self.refuse(setting, "is empty", "give a value, or do not set it")),
+            Some("") => Err(self.invalid(setting, "is empty", "give a value, or do not set it")),
             Some(text) => Ok(text.to_owned()),
         }
     }
 
     /// Returns the text of an optional setting.
-    pub(crate) fn optional(&self, setting: &Setting) -> Result<Option<String>, UsageError> {
+    pub(crate) fn optional(&self, setting: &SettingSpec) -> Result<Option<String>, UsageError> {
         self.get(setting).map(|_| self.text(setting)).transpose()
     }
 
     /// Returns the items of a comma-separated list. It is empty if the setting is not set.
-    pub(crate) fn list(&self, setting: &Setting) -> Result<Vec<String>, UsageError> {
+    pub(crate) fn list(&self, setting: &SettingSpec) -> Result<Vec<String>, UsageError> {
         let Some(text) = self.optional(setting)? else { return Ok(Vec::new()) };
         let items: Vec<String> = text.split(',').map(|item| item.trim().to_owned()).collect();
         if items.iter().any(String::is_empty) {
-            return Err(self.refuse(
+            return Err(self.invalid(
                 setting,
                 &format!("'{text}' has an empty item"),
                 "separate items with one comma",
             ));
         }
-        if let Some(twice) =
+        if let Some(duplicate) =
             items.iter().enumerate().find_map(|(i, item)| items[..i].contains(item).then_some(item))
         {
-            return Err(self.refuse(setting, &format!("'{twice}' is given twice"), "give each item once"));
+            return Err(self.invalid(
+                setting,
+                &format!("'{duplicate}' is given twice"),
+                "give each item once",
+            ));
         }
         Ok(items)
     }
 
     /// Parses a boolean setting, written as 0 or 1.
-    pub(crate) fn flag(&self, setting: &Setting) -> Result<bool, UsageError> {
+    pub(crate) fn flag(&self, setting: &SettingSpec) -> Result<bool, UsageError> {
         choice(&[("0", false), ("1", true)])(self, setting)
     }
 
-    pub(crate) fn address(&self, setting: &Setting) -> Result<SocketAddr, UsageError> {
+    pub(crate) fn address(&self, setting: &SettingSpec) -> Result<SocketAddr, UsageError> {
         let text = self.text(setting)?;
         text.parse().map_err(|_| {
-            self.refuse(
+            self.invalid(
                 setting,
                 &format!("'{text}' is not an address and a port"),
                 "give ADDRESS:PORT with a numeric address, such as 127.0.0.1:6385 or [::1]:6385",
@@ -72,16 +76,16 @@ impl Resolved {
 
     /// Returns a file path setting, after checking that the file is readable so that mistakes show up at
     /// startup.
-    pub(crate) fn readable(&self, setting: &Setting) -> Result<Option<PathBuf>, UsageError> {
+    pub(crate) fn readable_file(&self, setting: &SettingSpec) -> Result<Option<PathBuf>, UsageError> {
         let Some(path) = self.optional(setting)?.map(PathBuf::from) else { return Ok(None) };
         // Opening a pipe would block until it has a writer.
-        let opened = fs::metadata(&path).and_then(|about| {
+        let opened = fs::metadata(&path).and_then(|metadata| {
             let pipe = || io::Error::new(io::ErrorKind::InvalidInput, "it is a pipe");
-            if about.file_type().is_fifo() { Err(pipe()) } else { File::open(&path) }
+            if metadata.file_type().is_fifo() { Err(pipe()) } else { File::open(&path) }
         });
         match opened {
             Ok(_) => Ok(Some(path)),
-            Err(e) => Err(self.refuse(
+            Err(e) => Err(self.invalid(
                 setting,
                 &format!("cannot read {}: {e}", path.display()),
                 "give the path of a file that this user can read",
@@ -91,11 +95,13 @@ impl Resolved {
 }
 
 /// Returns a parser for a whole number in `range`.
-pub(super) fn number(range: RangeInclusive<u32>) -> impl Fn(&Resolved, &Setting) -> Result<u32, UsageError> {
+pub(super) fn number(
+    range: RangeInclusive<u32>,
+) -> impl Fn(&RawValues, &SettingSpec) -> Result<u32, UsageError> {
     move |values, setting| {
         let text = values.text(setting)?;
         text.parse().ok().filter(|n| range.contains(n)).ok_or_else(|| {
-            values.refuse(
+            values.invalid(
                 setting,
                 &format!("'{text}' is out of range"),
                 &format!("give a whole number from {} to {}", range.start(), range.end()),
@@ -107,12 +113,12 @@ pub(super) fn number(range: RangeInclusive<u32>) -> impl Fn(&Resolved, &Setting)
 /// Returns a parser that accepts only the given keywords.
 pub(super) fn choice<T: Copy>(
     choices: &[(&str, T)],
-) -> impl Fn(&Resolved, &Setting) -> Result<T, UsageError> {
+) -> impl Fn(&RawValues, &SettingSpec) -> Result<T, UsageError> {
     move |values, setting| {
         let text = values.text(setting)?;
-        choices.iter().find(|(word, _)| *word == text).map(|(_, value)| *value).ok_or_else(|| {
-            let words = choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(" or ");
-            values.refuse(setting, &format!("'{text}' is not a valid value"), &format!("give {words}"))
+        choices.iter().find(|(keyword, _)| *keyword == text).map(|(_, value)| *value).ok_or_else(|| {
+            let keywords = choices.iter().map(|(keyword, _)| *keyword).collect::<Vec<_>>().join(" or ");
+            values.invalid(setting, &format!("'{text}' is not a valid value"), &format!("give {keywords}"))
         })
     }
 }

@@ -7,25 +7,25 @@ use apelora_server::PolicyFiles;
 
 use super::client::ClientSettings;
 use super::error::UsageError;
-use super::resolve::{Configuration, Resolved};
-use super::setting::{Setting, settings};
+use super::resolve::{Configuration, RawValues};
+use super::setting::{SettingSpec, settings};
 
 settings! {
     /// The settings of the authorization policy.
     struct PolicySettings {
         /// Policy file: YAML, from rule names to rules. Files in the directory `policy.d` next to it are applied after it
-        policy_file: Option<PathBuf> = Example("/etc/apelora/policy.yaml"), "FILE", Resolved::readable;
+        policy_file: Option<PathBuf> = Example("/etc/apelora/policy.yaml"), "FILE", RawValues::readable_file;
         /// The value 0 also accepts callers that the older default rules accept, and treats project administrators as operators
-        enforce_new_defaults: bool = Default("1"), "0|1", Resolved::flag;
+        enforce_new_defaults: bool = Default("1"), "0|1", RawValues::flag;
         /// The value 0 gives project administrators the authority of operators, as in older deployments
-        enforce_scope: bool = Default("1"), "0|1", Resolved::flag;
+        enforce_scope: bool = Default("1"), "0|1", RawValues::flag;
         /// The value 1 treats callers with the role `service` in the project service_project as operators
-        service_role_elevated: bool = Default("0"), "0|1", Resolved::flag;
+        service_role_elevated: bool = Default("0"), "0|1", RawValues::flag;
         /// Name of the project for service_role_elevated
-        service_project: String = Default("service"), "NAME", Resolved::text;
+        service_project: String = Default("service"), "NAME", RawValues::text;
         /// Users that are programs, separated by commas: user names with http_basic, user ids with keystone. They can
         /// release only legacy entries, not the holds of people
-        machine_accounts: Vec<String> = Example("metal3"), "USER,…", Resolved::list;
+        machine_accounts: Vec<String> = Example("metal3"), "USER,…", RawValues::list;
     }
 }
 
@@ -55,11 +55,11 @@ pub(crate) struct PolicyOptions {
 }
 
 impl Configuration for PolicyOptions {
-    fn settings() -> Vec<&'static Setting> {
+    fn settings() -> Vec<&'static SettingSpec> {
         [PolicySettings::settings(), ClientSettings::settings()].concat()
     }
 
-    fn build(values: &Resolved) -> Result<Self, UsageError> {
+    fn build(values: &RawValues) -> Result<Self, UsageError> {
         Ok(Self { policy: PolicySettings::build(values)?.into(), client: ClientSettings::build(values)? })
     }
 }

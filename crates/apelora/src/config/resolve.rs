@@ -9,23 +9,23 @@ use apelora_fencing::status::SettingStatus;
 use apelora_store::DatabaseUrl;
 
 use super::error::UsageError;
-use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, Setting};
+use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, SettingSpec};
 
 /// The configuration of a process, or a part of it.
 pub(crate) trait Configuration: Sized {
     /// The settings that are read, in the order of the command help.
-    fn settings() -> Vec<&'static Setting>;
+    fn settings() -> Vec<&'static SettingSpec>;
 
     /// Builds the typed configuration from the resolved values.
     ///
     /// # Errors
     /// Fails on the first value that is out of range or contradicts another one.
-    fn build(values: &Resolved) -> Result<Self, UsageError>;
+    fn build(values: &RawValues) -> Result<Self, UsageError>;
 }
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum ValueSource {
     /// The built-in default.
     Default,
     /// The TOML file at the given path.
@@ -40,11 +40,11 @@ pub(crate) enum Origin {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Value {
     pub(crate) text: String,
-    pub(crate) origin: Origin,
+    pub(crate) origin: ValueSource,
 }
 
 /// The resolved values, after later sources have overridden earlier ones.
-pub(crate) struct Resolved {
+pub(crate) struct RawValues {
     values: BTreeMap<&'static str, Value>,
     bmc_secrets: Vec<String>,
 }
@@ -52,31 +52,31 @@ pub(crate) struct Resolved {
 /// The effective settings and their sources, for the log and the API.
 pub(crate) struct Provenance {
     /// The settings that the user set explicitly, each as name, printable value and source.
-    pub(crate) chosen: Vec<(&'static str, String, String)>,
+    pub(crate) explicit: Vec<(&'static str, String, String)>,
     /// All settings of the process as the API shows them. An empty value means that the setting is not set.
     pub(crate) effective: Vec<SettingStatus>,
     /// The names of the BMC secrets in the environment.
     pub(crate) bmc_secrets: Vec<String>,
 }
 
-impl Resolved {
+impl RawValues {
     /// Resolves the values of all settings. If `file` is `None`, `APELORA_CONFIG` may name the configuration
     /// file.
     pub(crate) fn new(
-        all: &[&'static Setting],
+        specs: &[&'static SettingSpec],
         file: Option<&Path>,
         environment: &[(OsString, OsString)],
-        flags: &[(&'static Setting, String)],
+        flags: &[(&'static SettingSpec, String)],
     ) -> Result<Self, UsageError> {
         let mut this = Self { values: BTreeMap::new(), bmc_secrets: Vec::new() };
-        for setting in all {
+        for setting in specs {
             if let Some(default) = setting.default() {
-                this.put(setting, default.to_owned(), Origin::Default);
+                this.insert(setting, default.to_owned(), ValueSource::Default);
             }
         }
         let mut from_environment = Vec::new();
         let mut file = file.map(Path::to_owned);
-        let is_given = file.is_some();
+        let has_config_flag = file.is_some();
         for (name, value) in environment {
             let name = name.to_string_lossy();
             if !name.starts_with(ENV_PREFIX) {
@@ -92,31 +92,31 @@ impl Resolved {
                 ))
             })?;
             if name == CONFIG_FILE_ENV {
-                if !is_given {
+                if !has_config_flag {
                     file = Some(PathBuf::from(text));
                 }
                 continue;
             }
-            let setting = all.iter().copied().find(|s| s.env() == name).ok_or_else(|| {
+            let setting = specs.iter().copied().find(|s| s.env() == name).ok_or_else(|| {
                 let key = name[ENV_PREFIX.len()..].to_ascii_lowercase();
-                let near = nearest(all, &key, Setting::env);
-                UsageError::new(format_args!("{name} (environment): no such setting; {near}, or unset it"))
+                let hint = suggestion(specs, &key, SettingSpec::env);
+                UsageError::new(format_args!("{name} (environment): no such setting; {hint}, or unset it"))
             })?;
             from_environment.push((setting, text.to_owned()));
         }
         if let Some(path) = &file {
-            this.read_file(all, path)?;
+            this.read_file(specs, path)?;
         }
         for (setting, text) in from_environment {
-            this.put(setting, text, Origin::Environment);
+            this.insert(setting, text, ValueSource::Environment);
         }
         for (setting, text) in flags {
-            this.put(setting, text.clone(), Origin::Flag);
+            this.insert(setting, text.clone(), ValueSource::Flag);
         }
         Ok(this)
     }
 
-    fn read_file(&mut self, all: &[&'static Setting], path: &Path) -> Result<(), UsageError> {
+    fn read_file(&mut self, specs: &[&'static SettingSpec], path: &Path) -> Result<(), UsageError> {
         let path_name = path.display();
         let text = std::fs::read_to_string(path).map_err(|e| {
             UsageError::new(format_args!(
@@ -136,17 +136,17 @@ impl Resolved {
                 return Err(UsageError::new(format_args!(
                     "{key} ({path_name}): BMC passwords are not allowed in files; remove it, change the password, and set {} in the \
                      environment of `apelora worker`",
-                    as_variable(&key)
+                    env_name(&key)
                 )));
             }
-            let setting = find(all, &key).ok_or_else(|| {
-                let near = nearest(all, &key, |s| s.name.to_owned());
-                UsageError::new(format_args!("{key} ({path_name}): no such setting; {near}, or remove it"))
+            let setting = find(specs, &key).ok_or_else(|| {
+                let hint = suggestion(specs, &key, |s| s.name.to_owned());
+                UsageError::new(format_args!("{key} ({path_name}): no such setting; {hint}, or remove it"))
             })?;
             let text = match value {
                 toml::Value::String(text) => text,
                 toml::Value::Integer(number) => number.to_string(),
-                toml::Value::Boolean(yes) => u8::from(yes).to_string(),
+                toml::Value::Boolean(flag) => u8::from(flag).to_string(),
                 other => {
                     return Err(UsageError::new(format_args!(
                         "{key} ({path_name}): is {}; use a string, an integer, true or false",
@@ -159,41 +159,41 @@ impl Resolved {
                     )));
                 }
             };
-            self.put(setting, text, Origin::File(path.to_owned()));
+            self.insert(setting, text, ValueSource::File(path.to_owned()));
         }
         Ok(())
     }
 
-    fn put(&mut self, setting: &'static Setting, text: String, origin: Origin) {
+    fn insert(&mut self, setting: &'static SettingSpec, text: String, origin: ValueSource) {
         self.values.insert(setting.name, Value { text, origin });
     }
 
     /// Returns the value of a setting, if there is one.
-    pub(crate) fn get(&self, setting: &Setting) -> Option<&Value> {
+    pub(crate) fn get(&self, setting: &SettingSpec) -> Option<&Value> {
         self.values.get(setting.name)
     }
 
     /// Whether the user set `setting` explicitly, in the file, the environment or a flag.
-    pub(crate) fn is_chosen(&self, setting: &Setting) -> bool {
-        self.get(setting).is_some_and(|value| value.origin != Origin::Default)
+    pub(crate) fn is_explicit(&self, setting: &SettingSpec) -> bool {
+        self.get(setting).is_some_and(|value| value.origin != ValueSource::Default)
     }
 
     /// Returns the setting's name as spelled in its source: file key, environment variable or flag.
-    pub(crate) fn label(&self, setting: &Setting) -> String {
+    pub(crate) fn label(&self, setting: &SettingSpec) -> String {
         match self.get(setting).map(|v| &v.origin) {
-            None | Some(Origin::Default) => format!("{setting} (built-in default)"),
-            Some(Origin::File(path)) => format!("{setting} ({})", path.display()),
-            Some(Origin::Environment) => format!("{} (environment)", setting.env()),
-            Some(Origin::Flag) => format!("--{} (flag)", setting.flag()),
+            None | Some(ValueSource::Default) => format!("{setting} (built-in default)"),
+            Some(ValueSource::File(path)) => format!("{setting} ({})", path.display()),
+            Some(ValueSource::Environment) => format!("{} (environment)", setting.env()),
+            Some(ValueSource::Flag) => format!("--{} (flag)", setting.flag()),
         }
     }
 
-    pub(crate) fn into_provenance(self, settings: &[&'static Setting]) -> Provenance {
-        let chosen = settings
+    pub(crate) fn into_provenance(self, settings: &[&'static SettingSpec]) -> Provenance {
+        let explicit = settings
             .iter()
             .filter_map(|setting| {
-                let value = self.get(setting).filter(|value| value.origin != Origin::Default)?;
-                Some((setting.name, shown(setting, value), value.origin.to_string()))
+                let value = self.get(setting).filter(|value| value.origin != ValueSource::Default)?;
+                Some((setting.name, display_value(setting, value), value.origin.to_string()))
             })
             .collect();
         let mut effective: Vec<_> = settings.iter().map(|setting| self.effective(setting)).collect();
@@ -201,24 +201,24 @@ impl Resolved {
         effective.extend(self.bmc_secrets.iter().map(|name| SettingStatus {
             name: name.clone(),
             value: HIDDEN.to_owned(),
-            source: Origin::Environment.word().to_owned(),
+            source: ValueSource::Environment.kind().to_owned(),
         }));
-        Provenance { chosen, effective, bmc_secrets: self.bmc_secrets }
+        Provenance { explicit, effective, bmc_secrets: self.bmc_secrets }
     }
 
-    fn effective(&self, setting: &Setting) -> SettingStatus {
+    fn effective(&self, setting: &SettingSpec) -> SettingStatus {
         let value = self.get(setting);
         SettingStatus {
             name: setting.env(),
-            value: value.map_or_else(String::new, |value| shown(setting, value)),
-            source: value.map_or(&Origin::Default, |value| &value.origin).word().to_owned(),
+            value: value.map_or_else(String::new, |value| display_value(setting, value)),
+            source: value.map_or(&ValueSource::Default, |value| &value.origin).kind().to_owned(),
         }
     }
 }
 
-impl Origin {
+impl ValueSource {
     /// Returns the kind of source.
-    const fn word(&self) -> &'static str {
+    const fn kind(&self) -> &'static str {
         match self {
             Self::Default => "default",
             Self::File(_) => "file",
@@ -229,15 +229,15 @@ impl Origin {
 }
 
 /// Returns a printable value, without passwords.
-fn shown(setting: &Setting, value: &Value) -> String {
+fn display_value(setting: &SettingSpec, value: &Value) -> String {
     match setting.exposure {
-        Exposure::Shown => value.text.clone(),
+        Exposure::Visible => value.text.clone(),
         Exposure::WithoutPassword => without_password(&value.text),
         Exposure::Hidden => HIDDEN.to_owned(),
     }
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for ValueSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("built-in default"),
@@ -257,26 +257,28 @@ fn without_password(url: &str) -> String {
 }
 
 /// Finds a setting by its file key.
-pub(super) fn find(all: &[&'static Setting], name: &str) -> Option<&'static Setting> {
-    all.iter().copied().find(|setting| setting.name == name)
+pub(super) fn find(specs: &[&'static SettingSpec], name: &str) -> Option<&'static SettingSpec> {
+    specs.iter().copied().find(|setting| setting.name == name)
 }
 
 /// Whether a key in the file names a BMC secret, in any spelling.
 fn is_bmc_secret(key: &str) -> bool {
-    as_variable(key).starts_with(BMC_SECRET_PREFIX)
+    env_name(key).starts_with(BMC_SECRET_PREFIX)
 }
 
 /// Converts a configuration file key to the name of the corresponding environment variable.
-fn as_variable(key: &str) -> String {
+fn env_name(key: &str) -> String {
     let key = key.to_ascii_uppercase();
     if key.starts_with(ENV_PREFIX) { key } else { format!("{ENV_PREFIX}{key}") }
 }
 
 /// Suggests the setting most similar to an unknown key. `name` formats the suggested setting's name.
-fn nearest(all: &[&Setting], key: &str, name: fn(&Setting) -> String) -> String {
-    let rated = all.iter().map(|s| (strsim::normalized_damerau_levenshtein(key, s.name), s));
-    match rated.max_by(|a, b| a.0.total_cmp(&b.0)) {
-        Some((nearness, setting)) if nearness > 0.7 => format!("did you mean {}? Correct it", name(setting)),
+fn suggestion(specs: &[&SettingSpec], key: &str, name: fn(&SettingSpec) -> String) -> String {
+    let scored = specs.iter().map(|s| (strsim::normalized_damerau_levenshtein(key, s.name), s));
+    match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
+        Some((similarity, setting)) if similarity > 0.7 => {
+            format!("did you mean {}? Correct it", name(setting))
+        }
         _ => "see docs/settings.md for the settings; correct it".to_owned(),
     }
 }

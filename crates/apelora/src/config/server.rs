@@ -10,26 +10,26 @@ use super::error::UsageError;
 use super::keystone::KeystoneSettings;
 use super::parse::{choice, number};
 use super::policy::PolicySettings;
-use super::resolve::{Configuration, Resolved};
-use super::setting::{Setting, settings};
+use super::resolve::{Configuration, RawValues};
+use super::setting::{SettingSpec, settings};
 
 settings! {
     /// Settings that only the server reads.
     struct ServerSettings {
         /// Address and port of the API. With auth_strategy noauth it must be a loopback address. Port 0 takes a free port
-        listen: SocketAddr = Default("127.0.0.1:6385"), "ADDRESS:PORT", Resolved::address;
+        listen: SocketAddr = Default("127.0.0.1:6385"), "ADDRESS:PORT", RawValues::address;
         /// How callers are authenticated: noauth (not at all), http_basic or keystone
         auth_strategy: Strategy = Default("noauth"), "STRATEGY", choice(&[
             ("noauth", Strategy::NoAuth), ("http_basic", Strategy::HttpBasic), ("keystone", Strategy::Keystone),
         ]);
         /// Users for http_basic: an htpasswd file with bcrypt hashes, one USER:HASH per line
-        http_basic_user_file: Option<PathBuf> = Example("/etc/apelora/users.htpasswd"), "FILE", Resolved::readable;
+        http_basic_user_file: Option<PathBuf> = Example("/etc/apelora/users.htpasswd"), "FILE", RawValues::readable_file;
         /// Address of the API for links in responses, with the path prefix if a proxy adds one (default: the address that the
         /// client used)
         public_endpoint: Option<String> = Example("https://cloud.example.org/baremetal"), "URL", public_endpoint;
         /// The value 1 takes the address for links from the headers Forwarded or X-Forwarded-Proto, -Host and -Prefix. Set it
         /// only behind a proxy that sets these headers itself
-        proxy_headers: bool = Default("0"), "0|1", Resolved::flag;
+        proxy_headers: bool = Default("0"), "0|1", RawValues::flag;
         /// Highest API version to serve while older services use the same database, 1.1 to 1.115. The first start without
         /// it runs the backfill again
         pin_max_microversion: Option<Microversion> = Example("1.115"), "VERSION", pin;
@@ -62,21 +62,21 @@ settings! {
     struct TlsSettings {
         /// Certificate for HTTPS: a PEM file with the server's certificate, then its issuers'. It is read again when it
         /// changes
-        tls_cert: Option<PathBuf> = Example("/etc/apelora/tls.crt"), "FILE", Resolved::readable;
+        tls_cert: Option<PathBuf> = Example("/etc/apelora/tls.crt"), "FILE", RawValues::readable_file;
         /// Private key of tls_cert, as PEM. It is read again when it changes
-        tls_key: Option<PathBuf> = Example("/etc/apelora/tls.key"), "FILE", Resolved::readable;
+        tls_key: Option<PathBuf> = Example("/etc/apelora/tls.key"), "FILE", RawValues::readable_file;
     }
 }
 
 impl TlsSettings {
     /// Returns the certificate and key files, or `None` for plain HTTP.
-    pub(super) fn files(values: &Resolved) -> Result<Option<TlsFiles>, UsageError> {
+    pub(super) fn files(values: &RawValues) -> Result<Option<TlsFiles>, UsageError> {
         let Self { tls_cert, tls_key } = Self::build(values)?;
         match (tls_cert, tls_key) {
             (None, None) => Ok(None),
             (Some(cert), Some(key)) => Ok(Some(TlsFiles { cert, key })),
-            (Some(_), None) => Err(values.refuse(Self::tls_cert(), "has no private key", "set tls_key too")),
-            (None, Some(_)) => Err(values.refuse(Self::tls_key(), "has no certificate", "set tls_cert too")),
+            (Some(_), None) => Err(values.invalid(Self::tls_cert(), "has no private key", "set tls_key too")),
+            (None, Some(_)) => Err(values.invalid(Self::tls_key(), "has no certificate", "set tls_cert too")),
         }
     }
 }
@@ -125,17 +125,17 @@ impl ServerSettings {
 }
 
 impl Configuration for ServerOptions {
-    fn settings() -> Vec<&'static Setting> {
+    fn settings() -> Vec<&'static SettingSpec> {
         let shared = [PolicySettings::settings(), LogSettings::settings()].concat();
         let server = [ServerSettings::settings(), TlsSettings::settings()].concat();
         [DatabaseSettings::settings(), server, KeystoneSettings::settings(), shared].concat()
     }
 
-    fn build(values: &Resolved) -> Result<Self, UsageError> {
+    fn build(values: &RawValues) -> Result<Self, UsageError> {
         let server = ServerSettings::build(values)?;
         let auth = auth(values, &server)?;
         if matches!(auth, AuthStrategy::NoAuth) && !server.listen.ip().is_loopback() {
-            return Err(values.refuse(
+            return Err(values.invalid(
                 ServerSettings::listen(),
                 &format!(
                     "{} is not a loopback address, and with auth_strategy noauth anybody could use the API",
@@ -155,11 +155,11 @@ impl Configuration for ServerOptions {
     }
 }
 
-fn auth(values: &Resolved, server: &ServerSettings) -> Result<AuthStrategy, UsageError> {
+fn auth(values: &RawValues, server: &ServerSettings) -> Result<AuthStrategy, UsageError> {
     // Validate the Keystone settings that have defaults under every auth strategy, to catch errors early.
     let keystone = KeystoneSettings::build(values)?;
     if server.auth_strategy != Strategy::HttpBasic && server.http_basic_user_file.is_some() {
-        return Err(values.refuse(
+        return Err(values.invalid(
             ServerSettings::http_basic_user_file(),
             "has no effect without auth_strategy http_basic",
             "set auth_strategy to http_basic, or remove this setting",
@@ -168,10 +168,10 @@ fn auth(values: &Resolved, server: &ServerSettings) -> Result<AuthStrategy, Usag
     if server.auth_strategy == Strategy::Keystone {
         return Ok(AuthStrategy::Keystone(Box::new(keystone.auth(values, ServerSettings::auth_strategy())?)));
     }
-    KeystoneSettings::refuse_unused(values)?;
+    KeystoneSettings::reject_if_set(values)?;
     match (server.auth_strategy, server.http_basic_user_file.clone()) {
         (Strategy::HttpBasic, Some(user_file)) => Ok(AuthStrategy::HttpBasic { user_file }),
-        (Strategy::HttpBasic, None) => Err(values.refuse(
+        (Strategy::HttpBasic, None) => Err(values.invalid(
             ServerSettings::auth_strategy(),
             "http_basic needs a file with users",
             "set http_basic_user_file to an htpasswd file with bcrypt hashes",
@@ -180,13 +180,13 @@ fn auth(values: &Resolved, server: &ServerSettings) -> Result<AuthStrategy, Usag
     }
 }
 
-fn public_endpoint(values: &Resolved, setting: &Setting) -> Result<Option<String>, UsageError> {
+fn public_endpoint(values: &RawValues, setting: &SettingSpec) -> Result<Option<String>, UsageError> {
     let Some(url) = values.optional(setting)? else { return Ok(None) };
     let is_plain =
         url.chars().all(|c| c.is_ascii_graphic()) && !url.contains(['?', '#', '@', '"', '<', '>', '\\']);
     let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
     if !is_plain || host.is_none_or(|host| host.is_empty() || host.starts_with('/')) {
-        return Err(values.refuse(
+        return Err(values.invalid(
             setting,
             &format!("'{url}' is not the address of an API"),
             "give https://HOST:PORT, with a path prefix if there is one",
@@ -196,12 +196,12 @@ fn public_endpoint(values: &Resolved, setting: &Setting) -> Result<Option<String
     Ok(Some(url.strip_suffix("/v1").unwrap_or(url).to_owned()))
 }
 
-fn pin(values: &Resolved, setting: &Setting) -> Result<Option<Microversion>, UsageError> {
+fn pin(values: &RawValues, setting: &SettingSpec) -> Result<Option<Microversion>, UsageError> {
     let Some(text) = values.optional(setting)? else { return Ok(None) };
     let minor = text.strip_prefix("1.").and_then(|minor| minor.parse().ok());
     match minor.filter(|minor| (1..=HIGHEST_PIN).contains(minor)) {
         Some(minor) => Ok(Some(Microversion::new(minor))),
-        None => Err(values.refuse(
+        None => Err(values.invalid(
             setting,
             &format!("'{text}' is not an API version of older services"),
             &format!("give 1.1 to 1.{HIGHEST_PIN}, or remove this setting to serve all versions"),

@@ -1,10 +1,10 @@
-//! The [`Setting`] type, and the macro that declares settings.
+//! The [`SettingSpec`] type, and the macro that declares settings.
 
 use std::fmt;
 
 /// The definition of a setting. Each one is declared exactly once, with [`settings!`].
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Setting {
+pub(crate) struct SettingSpec {
     /// The key in the TOML file. The names of the environment variable and the flag are derived from it.
     pub(crate) name: &'static str,
     /// The placeholder for the value in the command help.
@@ -25,13 +25,13 @@ pub(crate) enum Preset {
 /// How much of a value appears in logs and in the table of effective settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exposure {
-    Shown,
+    Visible,
     /// The value is a URL that is shown without its password.
     WithoutPassword,
     Hidden,
 }
 
-impl Setting {
+impl SettingSpec {
     /// Returns the built-in default, if there is one.
     pub(crate) const fn default(&self) -> Option<&'static str> {
         match self.preset {
@@ -51,7 +51,7 @@ impl Setting {
     }
 }
 
-impl fmt::Display for Setting {
+impl fmt::Display for SettingSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name)
     }
@@ -67,8 +67,8 @@ pub(crate) const BMC_SECRET_PREFIX: &str = "APELORA_BMC_SECRET_";
 /// Declares a struct whose fields are settings.
 ///
 /// Each field is declared as `name: Type = Preset, "PLACEHOLDER", parser;` below its help text. An optional
-/// [`Exposure`] may follow the parser; the default is `Shown`. The struct implements `Configuration`, and for
-/// each field there is a function of the same name that returns its [`Setting`], for error messages.
+/// [`Exposure`] may follow the parser; the default is `Visible`. The struct implements `Configuration`, and for
+/// each field there is a function of the same name that returns its [`SettingSpec`], for error messages.
 macro_rules! settings {
     ($(#[$about:meta])* struct $Group:ident { $(
         $(#[doc = $help:literal])+
@@ -79,25 +79,25 @@ macro_rules! settings {
         pub(crate) struct $Group { $($(#[doc = $help])+ pub(crate) $name: $type,)+ }
 
         impl $Group { $(
-            pub(crate) fn $name() -> &'static $crate::config::Setting {
-                use $crate::config::setting::{Exposure, Preset, Setting};
-                static SETTING: Setting = Setting {
+            pub(crate) fn $name() -> &'static $crate::config::SettingSpec {
+                use $crate::config::setting::{Exposure, Preset, SettingSpec};
+                static SETTING: SettingSpec = SettingSpec {
                     name: stringify!($name),
                     placeholder: $placeholder,
                     preset: Preset::$preset($value),
                     help: concat!($($help),+).trim_ascii_start(),
-                    exposure: [$(Exposure::$exposure,)? Exposure::Shown][0],
+                    exposure: [$(Exposure::$exposure,)? Exposure::Visible][0],
                 };
                 &SETTING
             }
         )+ }
 
         impl $crate::config::resolve::Configuration for $Group {
-            fn settings() -> Vec<&'static $crate::config::Setting> {
+            fn settings() -> Vec<&'static $crate::config::SettingSpec> {
                 vec![$(Self::$name()),+]
             }
 
-            fn build(values: &$crate::config::resolve::Resolved) -> Result<Self, $crate::config::error::UsageError> {
+            fn build(values: &$crate::config::resolve::RawValues) -> Result<Self, $crate::config::error::UsageError> {
                 Ok(Self { $($name: $parse(values, Self::$name())?,)+ })
             }
         }

@@ -7,8 +7,8 @@ use apelora_server::AuthStrategy;
 
 use super::resolve;
 use super::{
-    Configuration, Flags, GatewayOptions, PolicyOptions, READERS, SETTINGS, ServerOptions, Setting, Sources,
-    WorkerOptions, load,
+    Configuration, Flags, GatewayOptions, PolicyOptions, READERS, SETTINGS, ServerOptions, SettingSpec,
+    Sources, WorkerOptions, load,
 };
 
 mod sample;
@@ -19,7 +19,7 @@ thread_local! {
 }
 
 /// Finds a setting by its file key.
-pub(super) fn find(name: &str) -> Option<&'static Setting> {
+pub(super) fn find(name: &str) -> Option<&'static SettingSpec> {
     resolve::find(&SETTINGS, name)
 }
 
@@ -33,15 +33,15 @@ fn sources<C>(file: Option<&str>, environment: &[(&str, &str)], flags: &[(&str, 
     Sources {
         file,
         environment: environment.iter().map(|(k, v)| (k.into(), v.into())).collect(),
-        flags: Flags::of(flags.iter().map(|(k, v)| (find(k).unwrap(), (*v).to_owned())).collect()),
+        flags: Flags::new(flags.iter().map(|(k, v)| (find(k).unwrap(), (*v).to_owned())).collect()),
     }
 }
 
-fn refused(file: Option<&str>, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> String {
-    refused_by::<ServerOptions>(file, environment, flags)
+fn load_error(file: Option<&str>, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> String {
+    load_error_for::<ServerOptions>(file, environment, flags)
 }
 
-fn refused_by<C: Configuration + Debug>(
+fn load_error_for<C: Configuration + Debug>(
     file: Option<&str>,
     environment: &[(&str, &str)],
     flags: &[(&str, &str)],
@@ -62,8 +62,11 @@ fn each_source_beats_the_one_before() {
     assert_eq!(config.server.history_max_entries, 3);
     assert_eq!(config.server.history_min_days, 4);
     assert_eq!(config.server.history_cleanup_batch, 1000);
-    let origins: Vec<_> =
-        provenance.chosen.iter().map(|(name, value, from)| (*name, value.as_str(), from.as_str())).collect();
+    let origins: Vec<_> = provenance
+        .explicit
+        .iter()
+        .map(|(name, value, from)| (*name, value.as_str(), from.as_str()))
+        .collect();
     assert!(origins.contains(&("history_max_entries", "3", "environment")), "{origins:?}");
     assert!(origins.contains(&("history_min_days", "4", "flag")), "{origins:?}");
     assert!(
@@ -91,7 +94,7 @@ fn every_default_is_accepted_and_every_name_is_unique() {
         load(&sources::<ServerOptions>(None, &[("PATH", "/bin"), ("APELOR", "x")], &[])).unwrap();
     assert_eq!(config.server.listen.to_string(), "127.0.0.1:6385");
     assert!(matches!(config.auth, AuthStrategy::NoAuth));
-    assert!(provenance.chosen.is_empty());
+    assert!(provenance.explicit.is_empty());
     for setting in SETTINGS.iter() {
         assert_eq!(SETTINGS.iter().filter(|s| s.name == setting.name).count(), 1, "{setting} twice");
     }
@@ -153,18 +156,18 @@ fn every_setting_refuses_nonsense_by_name_origin_and_remedy() {
     let all = SETTINGS.iter().map(|setting| (setting.name, "")).chain(nonsense);
     for (name, value) in all {
         let setting = &find(name).expect(name);
-        let refused = if ServerOptions::settings().contains(setting) {
-            refused_by::<ServerOptions>
+        let load_error = if ServerOptions::settings().contains(setting) {
+            load_error_for::<ServerOptions>
         } else if GatewayOptions::settings().contains(setting) {
-            refused_by::<GatewayOptions>
+            load_error_for::<GatewayOptions>
         } else if WorkerOptions::settings().contains(setting) {
-            refused_by::<WorkerOptions>
+            load_error_for::<WorkerOptions>
         } else {
-            refused_by::<PolicyOptions>
+            load_error_for::<PolicyOptions>
         };
-        let by_env = refused(None, &[(&setting.env(), value)], &[]);
-        let by_flag = refused(None, &[], &[(name, value)]);
-        let by_file = refused(Some(&format!("{name} = '{value}'")), &[], &[]);
+        let by_env = load_error(None, &[(&setting.env(), value)], &[]);
+        let by_flag = load_error(None, &[], &[(name, value)]);
+        let by_file = load_error(Some(&format!("{name} = '{value}'")), &[], &[]);
         assert!(by_env.starts_with(&format!("{} (environment): ", setting.env())), "{by_env}");
         assert!(by_flag.starts_with(&format!("--{} (flag): ", setting.flag())), "{by_flag}");
         assert!(by_file.starts_with(&format!("{name} (/")) && by_file.contains(".toml): "), "{by_file}");
@@ -177,14 +180,14 @@ fn every_setting_refuses_nonsense_by_name_origin_and_remedy() {
 #[test]
 fn unknown_settings_stop_the_start_with_a_guess() {
     assert_eq!(
-        refused(None, &[("APELORA_DATABSE_URL", "x")], &[]),
+        load_error(None, &[("APELORA_DATABSE_URL", "x")], &[]),
         "APELORA_DATABSE_URL (environment): no such setting; did you mean APELORA_DATABASE_URL? Correct it, or unset it"
     );
     assert_eq!(
-        refused(None, &[("APELORA_ZZZ", "x")], &[]),
+        load_error(None, &[("APELORA_ZZZ", "x")], &[]),
         "APELORA_ZZZ (environment): no such setting; see docs/settings.md for the settings; correct it, or unset it"
     );
-    let line = refused(Some("listn = 'x'\n"), &[], &[]);
+    let line = load_error(Some("listn = 'x'\n"), &[], &[]);
     assert!(
         line.starts_with("listn (/") && line.ends_with("did you mean listen? Correct it, or remove it"),
         "{line}"
@@ -202,8 +205,8 @@ fn a_bmc_secret_is_no_error_but_is_reported_by_name_only() {
 fn a_bmc_secret_in_a_file_is_refused_and_not_repeated() {
     for key in ["bmc_secret_s1", "APELORA_BMC_SECRET_S1", "apelora_bmc_secret_s1"] {
         for line in [
-            refused(Some(&format!("{key} = 'calvin'")), &[], &[]),
-            refused_by::<WorkerOptions>(Some(&format!("{key} = 'calvin'")), &[], &[]),
+            load_error(Some(&format!("{key} = 'calvin'")), &[], &[]),
+            load_error_for::<WorkerOptions>(Some(&format!("{key} = 'calvin'")), &[], &[]),
         ] {
             assert!(
                 line.starts_with(&format!("{key} (/")) && line.contains("not allowed in files"),
@@ -224,7 +227,7 @@ fn files_that_cannot_be_used_are_named() {
     missing.file = Some("/nonexistent/apelora.toml".into());
     let line = load(&missing).map(|_| ()).unwrap_err().to_string();
     assert!(line.starts_with("configuration file /nonexistent/apelora.toml: "), "{line}");
-    let line = refused(Some("log = 'info'\nlisten = [\n"), &[], &[]);
+    let line = load_error(Some("log = 'info'\nlisten = [\n"), &[], &[]);
     assert!(line.contains(".toml, line 2: ") || line.contains(".toml, line 3: "), "{line}");
     for (text, what) in [
         ("listen = ['x']", "a list"),
@@ -232,9 +235,9 @@ fn files_that_cannot_be_used_are_named() {
         ("listen = 1.5", "a fraction"),
         ("listen = 2026-01-01", "a date"),
     ] {
-        assert!(refused(Some(text), &[], &[]).contains(&format!("is {what}; use")), "{text}");
+        assert!(load_error(Some(text), &[], &[]).contains(&format!("is {what}; use")), "{text}");
     }
-    let line = refused(Some("log = 'info'\nlog = 'warn'\n"), &[], &[]);
+    let line = load_error(Some("log = 'info'\nlog = 'warn'\n"), &[], &[]);
     assert!(line.contains("duplicate key"), "{line}");
 }
 
@@ -250,22 +253,22 @@ fn an_environment_that_is_not_text_is_refused_only_under_our_prefix() {
 
 #[test]
 fn contradictions_are_refused() {
-    let line = refused(None, &[("APELORA_LISTEN", "0.0.0.0:6385")], &[]);
+    let line = load_error(None, &[("APELORA_LISTEN", "0.0.0.0:6385")], &[]);
     assert!(line.contains("not a loopback address") && line.starts_with("APELORA_LISTEN"), "{line}");
-    assert!(refused(None, &[], &[("listen", "[::]:1")]).contains("not a loopback address"));
-    let line = refused(None, &[("APELORA_AUTH_STRATEGY", "http_basic")], &[]);
+    assert!(load_error(None, &[], &[("listen", "[::]:1")]).contains("not a loopback address"));
+    let line = load_error(None, &[("APELORA_AUTH_STRATEGY", "http_basic")], &[]);
     assert!(
         line.starts_with("APELORA_AUTH_STRATEGY (environment): http_basic needs a file with users"),
         "{line}"
     );
-    let line = refused(None, &[], &[("http_basic_user_file", "/dev/null")]);
+    let line = load_error(None, &[], &[("http_basic_user_file", "/dev/null")]);
     assert!(
         line.starts_with("--http-basic-user-file (flag): has no effect without auth_strategy http_basic"),
         "{line}"
     );
-    let line = refused(None, &[], &[("tls_cert", "/dev/null")]);
+    let line = load_error(None, &[], &[("tls_cert", "/dev/null")]);
     assert_eq!(line, "--tls-cert (flag): has no private key; set tls_key too");
-    let line = refused(None, &[], &[("tls_key", "/dev/null")]);
+    let line = load_error(None, &[], &[("tls_key", "/dev/null")]);
     assert_eq!(line, "--tls-key (flag): has no certificate; set tls_cert too");
     let basic =
         [("auth_strategy", "http_basic"), ("http_basic_user_file", "/dev/null"), ("listen", "0.0.0.0:1")];
@@ -286,16 +289,16 @@ fn keystone_needs_an_address_and_an_account() {
     let AuthStrategy::Keystone(auth) = config.auth else { panic!("{:?}", config.auth) };
     assert_eq!(auth.validation.credentials.project_name, "service");
     assert_eq!(auth.validation.limits.cache.as_secs(), 300);
-    let shown = format!("{:?} {:?}", auth, provenance.chosen);
+    let shown = format!("{:?} {:?}", auth, provenance.explicit);
     assert!(!shown.contains("s3cret") && shown.contains("***"), "{shown}");
 
     for needed in &KEYSTONE[1..] {
         let some: Vec<_> = KEYSTONE.iter().copied().filter(|(name, _)| *name != needed.0).collect();
-        let line = refused(None, &[], &some);
+        let line = load_error(None, &[], &some);
         assert!(line.contains(&format!("keystone needs {}", needed.0)), "{line}");
-        assert!(refused(None, &[], &[*needed]).contains("without auth_strategy keystone"));
+        assert!(load_error(None, &[], &[*needed]).contains("without auth_strategy keystone"));
     }
-    for (name, value, words) in [
+    for (name, value, expected) in [
         ("keystone_url", "http://keystone.example.org:5000", "without TLS"),
         ("keystone_url", "keystone", "write https://host:5000/v3"),
         ("keystone_cache_secs", "3601", "0 to 3600"),
@@ -305,8 +308,8 @@ fn keystone_needs_an_address_and_an_account() {
     ] {
         let mut changed: Vec<_> = KEYSTONE.iter().copied().filter(|(known, _)| *known != name).collect();
         changed.push((name, value));
-        let line = refused(None, &[], &changed);
-        assert!(line.contains(name.replace('_', "-").as_str()) && line.contains(words), "{line}");
+        let line = load_error(None, &[], &changed);
+        assert!(line.contains(name.replace('_', "-").as_str()) && line.contains(expected), "{line}");
     }
     let mut plain = KEYSTONE.to_vec();
     plain[1].1 = "http://keystone.example.org:5000";
@@ -330,7 +333,7 @@ fn what_makes_an_operator() {
 
 #[test]
 fn users_of_another_strategy_are_refused() {
-    let line = refused(None, &[], &[("auth_strategy", "keystone"), ("http_basic_user_file", "/dev/null")]);
+    let line = load_error(None, &[], &[("auth_strategy", "keystone"), ("http_basic_user_file", "/dev/null")]);
     assert!(line.contains("without auth_strategy http_basic"), "{line}");
 }
 
@@ -338,13 +341,13 @@ fn users_of_another_strategy_are_refused() {
 fn a_password_is_neither_shown_nor_repeated_in_an_error() {
     let environment = [("APELORA_DATABASE_URL", "mysql://a:s3cret@db/x")];
     let (_, provenance) = load(&sources::<ServerOptions>(None, &environment, &[])).unwrap();
-    assert_eq!(provenance.chosen[0].1, "mysql://a@db/x");
-    assert!(!refused(None, &[], &[("database_url", "mysqll://a:s3cret@db/x")]).contains("s3cret"));
+    assert_eq!(provenance.explicit[0].1, "mysql://a@db/x");
+    assert!(!load_error(None, &[], &[("database_url", "mysqll://a:s3cret@db/x")]).contains("s3cret"));
 }
 
 #[test]
 fn a_message_stays_one_line() {
-    let line = refused(None, &[("APELORA_LISTEN", "a\nb\r\u{1b}[31m")], &[]);
+    let line = load_error(None, &[("APELORA_LISTEN", "a\nb\r\u{1b}[31m")], &[]);
     assert!(line.contains(r"a\nb\r\u{1b}[31m") && !line.chars().any(char::is_control), "{line}");
 }
 

@@ -11,24 +11,24 @@ use apelora_worker::{IncusConfig, incus_endpoint};
 use super::database::{DatabaseSettings, LogSettings};
 use super::error::UsageError;
 use super::parse::number;
-use super::resolve::{Configuration, Resolved};
-use super::setting::{Setting, settings};
+use super::resolve::{Configuration, RawValues};
+use super::setting::{SettingSpec, settings};
 
 settings! {
     /// Settings that only the worker reads.
     struct WorkerSettings {
         /// Address and port of the worker's metrics and health checks. They need no authentication. Port 0 takes a free
         /// port
-        worker_listen: SocketAddr = Default("127.0.0.1:9642"), "ADDRESS:PORT", Resolved::address;
+        worker_listen: SocketAddr = Default("127.0.0.1:9642"), "ADDRESS:PORT", RawValues::address;
         /// Seconds for which a member must be Offline without interruption before it is switched off (20 to 3600)
         bmc_fence_after_secs: u32 = Default("30"), "SECONDS", number(SHORTEST_FENCE_AFTER..=3_600);
         /// Longest boot time of a server in seconds. A server whose power came back by itself is not switched off before
         /// that time has passed (60 to 3600)
         bmc_boot_secs: u32 = Default("1200"), "SECONDS", number(60..=3_600);
         /// The value 1 switches off only members whose own hardware UUID was compared with the BMC map
-        bmc_require_verified: bool = Default("0"), "0|1", Resolved::flag;
+        bmc_require_verified: bool = Default("0"), "0|1", RawValues::flag;
         /// The value 1 sends no power-off while all members of a failure domain with two or more members are Offline
-        failure_domain_rule: bool = Default("0"), "0|1", Resolved::flag;
+        failure_domain_rule: bool = Default("0"), "0|1", RawValues::flag;
         /// Seconds between two polls of the cluster (1 to 10). After a gap of more than two intervals, the
         /// grace period of an Offline member restarts from zero
         pass_interval_secs: u32 = Default("5"), "SECONDS", number(1..=10);
@@ -42,9 +42,9 @@ settings! {
         /// each other's view
         incus_url: Vec<String> = Default("unix:///var/lib/incus/unix.socket"), "URL,...", incus_urls;
         /// PEM file with the worker's certificate for Incus over HTTPS
-        incus_client_cert: Option<PathBuf> = Example("/etc/apelora/incus-client.crt"), "FILE", Resolved::readable;
+        incus_client_cert: Option<PathBuf> = Example("/etc/apelora/incus-client.crt"), "FILE", RawValues::readable_file;
         /// Private key of incus_client_cert, as PEM
-        incus_client_key: Option<PathBuf> = Example("/etc/apelora/incus-client.key"), "FILE", Resolved::readable;
+        incus_client_key: Option<PathBuf> = Example("/etc/apelora/incus-client.key"), "FILE", RawValues::readable_file;
         /// PEM file with the only server certificate to trust for Incus over HTTPS (`cluster.crt`), or with both
         /// certificates during a change. The word `system` trusts the system's authorities instead
         incus_server_cert: Option<PathBuf> = Example("/etc/apelora/incus-cluster.crt"), "FILE", server_cert;
@@ -55,13 +55,13 @@ settings! {
     /// Facts about the cluster that the operator vouches for.
     struct IncusAttestations {
         /// The value 1 attests that one endpoint is enough: no second member confirms that a member has failed
-        incus_single_view: bool = Default("0"), "0|1", Resolved::flag;
+        incus_single_view: bool = Default("0"), "0|1", RawValues::flag;
         /// The value 1 attests that cluster.healing_threshold is 0. Used only if the worker's certificate is not
         /// allowed to read that value
-        incus_healing_off: bool = Default("0"), "0|1", Resolved::flag;
+        incus_healing_off: bool = Default("0"), "0|1", RawValues::flag;
         /// Attests that all members can access these storage pools. Used only if the worker's certificate is
         /// not allowed to read their drivers
-        incus_shared_pools: Vec<String> = Example("shared"), "POOL,...", Resolved::list;
+        incus_shared_pools: Vec<String> = Example("shared"), "POOL,...", RawValues::list;
     }
 }
 
@@ -71,11 +71,11 @@ settings! {
     struct BmcSettings {
         /// BMC map (JSON): which members may be switched off, and through which BMC. Without it, nothing is ever switched
         /// off
-        bmc_map: Option<PathBuf> = Example("/etc/apelora/bmc.json"), "FILE", Resolved::readable;
+        bmc_map: Option<PathBuf> = Example("/etc/apelora/bmc.json"), "FILE", RawValues::readable_file;
         /// The value 1 allows the provider `lima`, which stops virtual machines of this host. For labs, never in production
-        bmc_allow_lab: bool = Default("0"), "0|1", Resolved::flag;
+        bmc_allow_lab: bool = Default("0"), "0|1", RawValues::flag;
         /// Virtual machines that the provider `lima` never stops, separated by commas
-        lab_san_vms: Vec<String> = Default("apelora-san"), "NAME,...", Resolved::list;
+        lab_san_vms: Vec<String> = Default("apelora-san"), "NAME,...", RawValues::list;
     }
 }
 
@@ -84,7 +84,7 @@ settings! {
     struct LeaseSettings {
         /// Storage leases (JSON): the lockspaces, and for each member its host ids and whether its watchdog is attested.
         /// Without it, no lease is read
-        sanlock_hosts: Option<PathBuf> = Example("/etc/apelora/sanlock-hosts.json"), "FILE", Resolved::readable;
+        sanlock_hosts: Option<PathBuf> = Example("/etc/apelora/sanlock-hosts.json"), "FILE", RawValues::readable_file;
     }
 }
 
@@ -105,13 +105,13 @@ pub(crate) struct WorkerOptions {
 }
 
 impl Configuration for WorkerOptions {
-    fn settings() -> Vec<&'static Setting> {
+    fn settings() -> Vec<&'static SettingSpec> {
         let files = [BmcSettings::settings(), LeaseSettings::settings(), LogSettings::settings()].concat();
         let incus = [IncusSettings::settings(), IncusAttestations::settings()].concat();
         [DatabaseSettings::settings(), WorkerSettings::settings(), incus, files].concat()
     }
 
-    fn build(values: &Resolved) -> Result<Self, UsageError> {
+    fn build(values: &RawValues) -> Result<Self, UsageError> {
         let worker = WorkerSettings::build(values)?;
         let [fence_after, pass_interval, boot_time] =
             [worker.bmc_fence_after_secs, worker.pass_interval_secs, worker.bmc_boot_secs].map(Into::into);
@@ -130,15 +130,15 @@ impl Configuration for WorkerOptions {
 /// Loads only the Incus connection settings, without the [`IncusAttestations`]. That is all that `apelora
 /// member work` and `apelora bmc check` need.
 impl Configuration for IncusConfig {
-    fn settings() -> Vec<&'static Setting> {
+    fn settings() -> Vec<&'static SettingSpec> {
         IncusSettings::settings()
     }
 
-    fn build(values: &Resolved) -> Result<Self, UsageError> {
+    fn build(values: &RawValues) -> Result<Self, UsageError> {
         let settings = IncusSettings::build(values)?;
         let attested = IncusAttestations::build(values)?;
         if attested.incus_single_view && settings.incus_url.len() > 1 {
-            return Err(values.refuse(
+            return Err(values.invalid(
                 IncusAttestations::incus_single_view(),
                 "has no effect with several endpoints in incus_url, because they confirm each other",
                 "remove this setting, or all endpoints but one",
@@ -159,40 +159,44 @@ impl Configuration for IncusConfig {
 }
 
 /// Validates the endpoints.
-fn incus_urls(values: &Resolved, setting: &Setting) -> Result<Vec<String>, UsageError> {
+fn incus_urls(values: &RawValues, setting: &SettingSpec) -> Result<Vec<String>, UsageError> {
     let urls = values.list(setting)?;
-    let mut found = Vec::new();
+    let mut endpoints = Vec::new();
     for url in &urls {
-        let endpoint = incus_endpoint(url).map_err(|why| {
-            values.refuse(setting, &why.to_string(), "separate several endpoints with commas")
+        let endpoint = incus_endpoint(url).map_err(|error| {
+            values.invalid(setting, &error.to_string(), "separate several endpoints with commas")
         })?;
-        if found.contains(&endpoint) {
-            return Err(values.refuse(
+        if endpoints.contains(&endpoint) {
+            return Err(values.invalid(
                 setting,
                 &format!("{endpoint} is given twice, but a member cannot confirm its own view"),
                 "give each member once",
             ));
         }
-        found.push(endpoint);
+        endpoints.push(endpoint);
     }
     Ok(urls)
 }
 
 /// Returns the file of trusted certificates, or `None` if the value `system` selects the system's CAs.
-fn server_cert(values: &Resolved, setting: &Setting) -> Result<Option<PathBuf>, UsageError> {
-    if values.optional(setting)?.as_deref() == Some("system") { Ok(None) } else { values.readable(setting) }
+fn server_cert(values: &RawValues, setting: &SettingSpec) -> Result<Option<PathBuf>, UsageError> {
+    if values.optional(setting)?.as_deref() == Some("system") {
+        Ok(None)
+    } else {
+        values.readable_file(setting)
+    }
 }
 
 /// Validates the certificate settings. HTTPS needs both a client and a server certificate; other connections
 /// use neither.
-fn check_certificates(values: &Resolved, settings: &IncusSettings, https: bool) -> Result<(), UsageError> {
+fn check_certificates(values: &RawValues, settings: &IncusSettings, https: bool) -> Result<(), UsageError> {
     type Names = IncusSettings;
     let (cert, key) = (Names::incus_client_cert(), Names::incus_client_key());
     let all = [cert, key, Names::incus_server_cert()];
     if !https {
-        return match all.into_iter().find(|setting| values.is_chosen(setting)) {
+        return match all.into_iter().find(|setting| values.is_explicit(setting)) {
             None => Ok(()),
-            Some(setting) => Err(values.refuse(
+            Some(setting) => Err(values.invalid(
                 setting,
                 "has no effect without an https endpoint in incus_url",
                 "use https in incus_url, or remove this setting",
@@ -200,26 +204,30 @@ fn check_certificates(values: &Resolved, settings: &IncusSettings, https: bool) 
         };
     }
     let (client_cert, client_key) = match (&settings.incus_client_cert, &settings.incus_client_key) {
-        (Some(_), None) => return Err(values.refuse(cert, "has no private key", "set incus_client_key too")),
-        (None, Some(_)) => return Err(values.refuse(key, "has no certificate", "set incus_client_cert too")),
-        (Some(client_cert), Some(client_key)) if values.is_chosen(all[2]) => (client_cert, client_key),
+        (Some(_), None) => {
+            return Err(values.invalid(cert, "has no private key", "set incus_client_key too"));
+        }
+        (None, Some(_)) => {
+            return Err(values.invalid(key, "has no certificate", "set incus_client_cert too"));
+        }
+        (Some(client_cert), Some(client_key)) if values.is_explicit(all[2]) => (client_cert, client_key),
         (client_cert, _) => {
-            let (setting, why) = match client_cert {
+            let (setting, hint) = match client_cert {
                 None => (cert, "without it, Incus does not show the cluster"),
                 Some(_) => (all[2], "its cluster.crt, or the word `system` for the system's authorities"),
             };
-            return Err(values.refuse(
+            return Err(values.invalid(
                 Names::incus_url(),
-                &format!("an https Incus needs {setting}: {why}"),
+                &format!("an https Incus needs {setting}: {hint}"),
                 &format!("set {setting} ({})", setting.env()),
             ));
         }
     };
-    let about =
-        |setting, why: &dyn Display| UsageError::new(format_args!("{}: {why}", values.label(setting)));
-    ClientIdentity::from_files(client_cert, client_key).map_err(|why| about(cert, &why))?;
+    let file_error =
+        |setting, error: &dyn Display| UsageError::new(format_args!("{}: {error}", values.label(setting)));
+    ClientIdentity::from_files(client_cert, client_key).map_err(|error| file_error(cert, &error))?;
     if let Some(path) = &settings.incus_server_cert {
-        Trust::pinned_leaf_file(path).map_err(|why| about(all[2], &why))?;
+        Trust::pinned_leaf_file(path).map_err(|error| file_error(all[2], &error))?;
     }
     Ok(())
 }
@@ -236,11 +244,11 @@ pub(crate) struct BmcCheckOptions {
 }
 
 impl Configuration for BmcCheckOptions {
-    fn settings() -> Vec<&'static Setting> {
+    fn settings() -> Vec<&'static SettingSpec> {
         [BmcSettings::settings(), IncusConfig::settings(), LogSettings::settings()].concat()
     }
 
-    fn build(values: &Resolved) -> Result<Self, UsageError> {
+    fn build(values: &RawValues) -> Result<Self, UsageError> {
         values.text(BmcSettings::bmc_map())?;
         let bmcs = BmcSettings::build(values)?;
         Ok(Self { bmcs, incus: IncusConfig::build(values), log: LogSettings::build(values)? })
@@ -258,16 +266,16 @@ pub(crate) struct LeaseCheckOptions {
 }
 
 impl Configuration for LeaseCheckOptions {
-    fn settings() -> Vec<&'static Setting> {
+    fn settings() -> Vec<&'static SettingSpec> {
         [LeaseSettings::settings(), DatabaseSettings::settings(), LogSettings::settings()].concat()
     }
 
-    fn build(values: &Resolved) -> Result<Self, UsageError> {
+    fn build(values: &RawValues) -> Result<Self, UsageError> {
         values.text(LeaseSettings::sanlock_hosts())?;
         let database = DatabaseSettings::build(values)?;
         Ok(Self {
             leases: LeaseSettings::build(values)?,
-            database: values.is_chosen(DatabaseSettings::database_url()).then_some(database),
+            database: values.is_explicit(DatabaseSettings::database_url()).then_some(database),
             log: LogSettings::build(values)?,
         })
     }

@@ -13,7 +13,7 @@ use apelora_lab::site::{BmcKind, MemberPlan, Site, SiteError, SitePlan};
 use apelora_server::{SimulatedServer, Simulation};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::control::{Event, Request, Response};
+use super::control::{ControlRequest, ControlResponse, DemoEvent};
 use super::nodes::MEMBERS;
 use crate::config::EnvVars;
 
@@ -25,7 +25,7 @@ const WITH_FACTORY_CERTIFICATE: &str = "s3";
 pub(crate) struct DemoCluster {
     site: Arc<Site>,
     /// The current simulated failure of each broken member.
-    broken: Arc<Mutex<BTreeMap<String, Event>>>,
+    broken: Arc<Mutex<BTreeMap<String, DemoEvent>>>,
     /// The channel on which each simulated failure and repair is announced to the user.
     events: UnboundedSender<String>,
 }
@@ -106,44 +106,44 @@ impl DemoCluster {
     }
 
     /// Handles a request from the control socket to break or repair a member.
-    pub(crate) fn handle(&self, request: &Request) -> Response {
+    pub(crate) fn handle(&self, request: &ControlRequest) -> ControlResponse {
         let member = request.member.as_str();
         if !MEMBERS.contains(&member) {
-            return Response::Refused(format!(
+            return ControlResponse::Refused(format!(
                 "the demo's cluster has no server `{member}`: its servers are {}",
                 MEMBERS.join(", ")
             ));
         }
         let mut broken = self.broken.lock().unwrap_or_else(PoisonError::into_inner);
-        let already = broken.get(member).copied();
-        let done = match (request.event, already) {
-            (Event::Heal, None) => return Response::Refused(format!("{member} is not broken")),
-            (Event::Heal, Some(_)) => self.site.heal(member),
+        let current = broken.get(member).copied();
+        let result = match (request.event, current) {
+            (DemoEvent::Heal, None) => return ControlResponse::Refused(format!("{member} is not broken")),
+            (DemoEvent::Heal, Some(_)) => self.site.heal(member),
             // A member that has already failed in another way can still lose power.
-            (Event::LosePower, None | Some(Event::Break | Event::Hang | Event::Cut)) => {
+            (DemoEvent::LosePower, None | Some(DemoEvent::Break | DemoEvent::Hang | DemoEvent::Cut)) => {
                 self.site.lose_power(member)
             }
-            (_, Some(already)) => {
-                return Response::Refused(format!(
+            (_, Some(current)) => {
+                return ControlResponse::Refused(format!(
                     "{member} {} already; `apelora demo heal {member}` brings it back",
-                    describe_state(already)
+                    describe_state(current)
                 ));
             }
-            (Event::Break, None) => self.site.cluster().crash(member).map_err(SiteError::from),
-            (Event::Hang, None) => self.site.cluster().hang(member).map_err(SiteError::from),
-            (Event::Cut, None) => self.site.cluster().cut(member).map_err(SiteError::from),
+            (DemoEvent::Break, None) => self.site.cluster().crash(member).map_err(SiteError::from),
+            (DemoEvent::Hang, None) => self.site.cluster().hang(member).map_err(SiteError::from),
+            (DemoEvent::Cut, None) => self.site.cluster().cut(member).map_err(SiteError::from),
         };
-        if let Err(error) = done {
-            return Response::Refused(error.to_string());
+        if let Err(error) = result {
+            return ControlResponse::Refused(error.to_string());
         }
         match request.event {
-            Event::Heal => broken.remove(member),
+            DemoEvent::Heal => broken.remove(member),
             event => broken.insert(member.to_owned(), event),
         };
         let sentence = describe(request.event, member);
         // The receiver may already be gone.
         let _ = self.events.send(format!("Your command: {sentence}"));
-        Response::Done(format!("{sentence} The demo's terminal shows what happens next."))
+        ControlResponse::Done(format!("{sentence} The demo's terminal shows what happens next."))
     }
 }
 
@@ -164,31 +164,31 @@ impl Simulation for DemoCluster {
     fn play(&self, event: &str, server: &str) -> Result<(), String> {
         let event =
             serde_json::from_value(event.into()).map_err(|_| format!("the demo has no failure `{event}`"))?;
-        match self.handle(&Request { event, member: server.to_owned() }) {
-            Response::Done(_) => Ok(()),
-            Response::Refused(why) => Err(why),
+        match self.handle(&ControlRequest { event, member: server.to_owned() }) {
+            ControlResponse::Done(_) => Ok(()),
+            ControlResponse::Refused(error) => Err(error),
         }
     }
 }
 
 /// Returns a phrase that describes a member's state after `event`. Callers put the member's name in front.
-const fn describe_state(event: Event) -> &'static str {
+const fn describe_state(event: DemoEvent) -> &'static str {
     match event {
-        Event::Break => "has crashed",
-        Event::LosePower => "has lost its power",
-        Event::Hang => "is frozen",
-        Event::Cut => "is cut off",
-        Event::Heal => "is back",
+        DemoEvent::Break => "has crashed",
+        DemoEvent::LosePower => "has lost its power",
+        DemoEvent::Hang => "is frozen",
+        DemoEvent::Cut => "is cut off",
+        DemoEvent::Heal => "is back",
     }
 }
 
-fn describe(event: Event, member: &str) -> String {
+fn describe(event: DemoEvent, member: &str) -> String {
     let rest = match event {
-        Event::Break => ", and its power is still on.",
-        Event::LosePower => "; its BMC still has power and reads Off.",
-        Event::Hang => ": it does not answer, but could continue at any moment.",
-        Event::Cut => " from the cluster's network, but still runs, with its instances.",
-        Event::Heal => "; if it was off or had crashed, it boots first.",
+        DemoEvent::Break => ", and its power is still on.",
+        DemoEvent::LosePower => "; its BMC still has power and reads Off.",
+        DemoEvent::Hang => ": it does not answer, but could continue at any moment.",
+        DemoEvent::Cut => " from the cluster's network, but still runs, with its instances.",
+        DemoEvent::Heal => "; if it was off or had crashed, it boots first.",
     };
     format!("{member} {}{rest}", describe_state(event))
 }
@@ -199,10 +199,10 @@ mod tests {
 
     use super::*;
 
-    fn text(response: Response) -> Result<String, String> {
+    fn text(response: ControlResponse) -> Result<String, String> {
         match response {
-            Response::Done(text) => Ok(text),
-            Response::Refused(text) => Err(text),
+            ControlResponse::Done(text) => Ok(text),
+            ControlResponse::Refused(text) => Err(text),
         }
     }
 
@@ -215,26 +215,28 @@ mod tests {
                 .await
                 .unwrap();
         let request =
-            |event, member: &str| text(cluster.handle(&Request { event, member: member.to_owned() }));
+            |event, member: &str| text(cluster.handle(&ControlRequest { event, member: member.to_owned() }));
 
-        let unknown = request(Event::Break, "s5").unwrap_err();
+        let unknown = request(DemoEvent::Break, "s5").unwrap_err();
         assert_eq!(unknown, "the demo's cluster has no server `s5`: its servers are s1, s2, s3, s4");
-        assert_eq!(request(Event::Heal, "s3").unwrap_err(), "s3 is not broken");
+        assert_eq!(request(DemoEvent::Heal, "s3").unwrap_err(), "s3 is not broken");
         assert!(cluster.site.cluster().is_alive("s3").unwrap());
 
         assert!(
-            request(Event::Break, "s3").unwrap().starts_with("s3 has crashed, and its power is still on.")
+            request(DemoEvent::Break, "s3")
+                .unwrap()
+                .starts_with("s3 has crashed, and its power is still on.")
         );
         assert!(
             !cluster.site.cluster().is_alive("s3").unwrap()
                 && cluster.site.cluster().has_power("s3").unwrap()
         );
-        let again = request(Event::Hang, "s3").unwrap_err();
+        let again = request(DemoEvent::Hang, "s3").unwrap_err();
         assert_eq!(again, "s3 has crashed already; `apelora demo heal s3` brings it back");
 
-        assert!(request(Event::LosePower, "s3").unwrap().contains("reads Off"));
+        assert!(request(DemoEvent::LosePower, "s3").unwrap().contains("reads Off"));
         assert!(!cluster.site.cluster().has_power("s3").unwrap());
-        assert!(request(Event::LosePower, "s3").unwrap_err().contains("has lost its power already"));
+        assert!(request(DemoEvent::LosePower, "s3").unwrap_err().contains("has lost its power already"));
 
         for (word, _) in apelora_server::FAILURES {
             cluster.play(word, "s1").unwrap();
@@ -244,12 +246,12 @@ mod tests {
         assert!(cluster.play("explode", "s1").unwrap_err().contains("no failure"));
         assert!(cluster.play("break", "s5").unwrap_err().contains("no server"));
 
-        for (event, words) in [(Event::Hang, "is frozen"), (Event::Cut, "is cut off")] {
+        for (event, words) in [(DemoEvent::Hang, "is frozen"), (DemoEvent::Cut, "is cut off")] {
             assert!(request(event, "s4").unwrap().contains(words));
             assert!(cluster.site.cluster().has_power("s4").unwrap());
-            assert!(request(Event::Heal, "s4").unwrap().starts_with("s4 is back"));
+            assert!(request(DemoEvent::Heal, "s4").unwrap().starts_with("s4 is back"));
         }
-        request(Event::Heal, "s3").unwrap();
+        request(DemoEvent::Heal, "s3").unwrap();
         assert!(cluster.site.cluster().has_power("s3").unwrap());
 
         let first = sentences.recv().await.unwrap();

@@ -27,7 +27,7 @@ const MAX_CONNECTIONS: usize = 8;
 /// A failure or repair that the user can apply to a member of the demo's cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Event {
+pub(crate) enum DemoEvent {
     /// The machine crashes. Its power stays on.
     Break,
     /// The server loses its power.
@@ -42,9 +42,9 @@ pub(crate) enum Event {
 
 /// A request to the demo.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Request {
+pub(crate) struct ControlRequest {
     /// What to do.
-    pub(crate) event: Event,
+    pub(crate) event: DemoEvent,
     /// The member.
     pub(crate) member: String,
 }
@@ -52,7 +52,7 @@ pub(crate) struct Request {
 /// The demo's response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Response {
+pub(crate) enum ControlResponse {
     /// The request succeeded. The string is a message for the user.
     Done(String),
     /// The request was refused. The string gives the reason and the remedy.
@@ -95,13 +95,13 @@ pub(crate) fn socket_folder(environment: &[(OsString, OsString)], temporary: &Pa
 }
 
 /// The socket of a running demo. Dropping this value removes the socket file.
-pub(crate) struct Control {
+pub(crate) struct ControlSocket {
     folder: PathBuf,
     socket: PathBuf,
     listener: UnixListener,
 }
 
-impl Control {
+impl ControlSocket {
     /// Creates a control socket in `folder` for the demo whose API listens on `port`.
     ///
     /// # Errors
@@ -113,7 +113,7 @@ impl Control {
         let listener = loop {
             make_private(folder)?;
             // No other demo can have this port, so an existing socket belongs to a demo that was killed.
-            remove(&socket).map_err(|error| ControlError::Io(socket.clone(), error))?;
+            remove_if_exists(&socket).map_err(|error| ControlError::Io(socket.clone(), error))?;
             match UnixListener::bind(&socket) {
                 Ok(listener) => break listener,
                 Err(error) if error.kind() == io::ErrorKind::NotFound && tries < 3 => tries += 1,
@@ -126,7 +126,10 @@ impl Control {
     }
 
     /// Serves requests until the future is dropped.
-    pub(crate) async fn serve(&self, handle: impl Fn(Request) -> Response + Clone + Send + 'static) {
+    pub(crate) async fn serve(
+        &self,
+        handle: impl Fn(ControlRequest) -> ControlResponse + Clone + Send + 'static,
+    ) {
         let mut connections = JoinSet::new();
         loop {
             while connections.len() >= MAX_CONNECTIONS {
@@ -144,16 +147,19 @@ impl Control {
 }
 
 /// Handles the request of one connection.
-async fn serve_connection(mut stream: tokio::net::UnixStream, handle: impl Fn(Request) -> Response) {
+async fn serve_connection(
+    mut stream: tokio::net::UnixStream,
+    handle: impl Fn(ControlRequest) -> ControlResponse,
+) {
     let mut line = String::new();
     let (reader, mut writer) = stream.split();
     let mut reader = tokio::io::BufReader::new(reader.take(MAX_MESSAGE));
     let Ok(Ok(_)) = tokio::time::timeout(REQUEST_TIMEOUT, reader.read_line(&mut line)).await else { return };
     let response = match serde_json::from_str(&line) {
         Ok(request) => handle(request),
-        Err(_) => {
-            Response::Refused("invalid request; use the version of apelora that runs the demo".to_owned())
-        }
+        Err(_) => ControlResponse::Refused(
+            "invalid request; use the version of apelora that runs the demo".to_owned(),
+        ),
     };
     let mut text = serde_json::to_string(&response).unwrap_or_default();
     text.push('\n');
@@ -161,17 +167,21 @@ async fn serve_connection(mut stream: tokio::net::UnixStream, handle: impl Fn(Re
     let _ = writer.write_all(text.as_bytes()).await;
 }
 
-impl Drop for Control {
+impl Drop for ControlSocket {
     fn drop(&mut self) {
         // If this fails, the next demo at this port replaces the socket.
-        let _ = remove(&self.socket);
+        let _ = remove_if_exists(&self.socket);
         let _ = fs::remove_dir(&self.folder);
     }
 }
 
 /// Sends a request to the demo whose API listens on `port`. If `port` is `None`, the request goes to the most
 /// recently started demo.
-pub(crate) fn send(folder: &Path, port: Option<u16>, request: &Request) -> Result<Response, ControlError> {
+pub(crate) fn send(
+    folder: &Path,
+    port: Option<u16>,
+    request: &ControlRequest,
+) -> Result<ControlResponse, ControlError> {
     match fs::symlink_metadata(folder) {
         Ok(_) => check_private(folder)?,
         Err(_) => return Err(port.map_or(ControlError::NoDemo, ControlError::NoDemoAt)),
@@ -182,9 +192,9 @@ pub(crate) fn send(folder: &Path, port: Option<u16>, request: &Request) -> Resul
             let stream = UnixStream::connect(&socket).map_err(|_| ControlError::NoDemoAt(port))?;
             (socket, stream)
         }
-        None => newest(folder)?,
+        None => connect_to_newest(folder)?,
     };
-    let talk = |stream: &mut UnixStream| {
+    let exchange = |stream: &mut UnixStream| {
         stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
         let mut line = serde_json::to_string(request)?;
@@ -194,29 +204,29 @@ pub(crate) fn send(folder: &Path, port: Option<u16>, request: &Request) -> Resul
         BufReader::new(stream.take(MAX_MESSAGE)).read_line(&mut response)?;
         Ok(response)
     };
-    let response = talk(&mut stream).map_err(|error: io::Error| ControlError::Io(socket, error))?;
+    let response = exchange(&mut stream).map_err(|error: io::Error| ControlError::Io(socket, error))?;
     serde_json::from_str(&response).map_err(|_| ControlError::InvalidResponse)
 }
 
 /// Connects to the newest demo that is running.
-fn newest(folder: &Path) -> Result<(PathBuf, UnixStream), ControlError> {
-    let failed = |error| ControlError::Io(folder.to_owned(), error);
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder).map_err(failed)? {
-        let path = entry.map_err(failed)?.path();
+fn connect_to_newest(folder: &Path) -> Result<(PathBuf, UnixStream), ControlError> {
+    let io_error = |error| ControlError::Io(folder.to_owned(), error);
+    let mut sockets = Vec::new();
+    for entry in fs::read_dir(folder).map_err(io_error)? {
+        let path = entry.map_err(io_error)?.path();
         if path.extension() == Some(OsStr::new("sock"))
-            && let Ok(data) = fs::symlink_metadata(&path)
+            && let Ok(metadata) = fs::symlink_metadata(&path)
         {
-            found.push((data.mtime(), data.mtime_nsec(), path));
+            sockets.push((metadata.mtime(), metadata.mtime_nsec(), path));
         }
     }
-    found.sort();
+    sockets.sort();
     // A demo that was killed leaves its socket behind.
-    let there = found.into_iter().rev().find_map(|(.., path)| {
+    let connection = sockets.into_iter().rev().find_map(|(.., path)| {
         let stream = UnixStream::connect(&path).ok()?;
         Some((path, stream))
     });
-    there.ok_or(ControlError::NoDemo)
+    connection.ok_or(ControlError::NoDemo)
 }
 
 /// Creates the directory, or checks that the existing one is private.
@@ -231,24 +241,24 @@ fn make_private(folder: &Path) -> Result<(), ControlError> {
 fn check_private(folder: &Path) -> Result<(), ControlError> {
     let not_private = |problem| Err(ControlError::NotPrivate { folder: folder.to_owned(), problem });
     // Symbolic links are not followed, because they could lead anywhere.
-    let data = match fs::symlink_metadata(folder) {
-        Ok(data) => data,
+    let metadata = match fs::symlink_metadata(folder) {
+        Ok(metadata) => metadata,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(ControlError::Io(folder.to_owned(), error)),
     };
-    if !data.is_dir() {
+    if !metadata.is_dir() {
         return not_private("it is not a directory");
     }
-    if data.uid() != rustix::process::geteuid().as_raw() {
+    if metadata.uid() != rustix::process::geteuid().as_raw() {
         return not_private("it belongs to another user");
     }
-    if data.mode() & 0o077 != 0 {
+    if metadata.mode() & 0o077 != 0 {
         return not_private("other users can access it");
     }
     Ok(())
 }
 
-fn remove(path: &Path) -> io::Result<()> {
+fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -259,37 +269,47 @@ fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn request(event: Event) -> Request {
-        Request { event, member: "s3".to_owned() }
+    fn request(event: DemoEvent) -> ControlRequest {
+        ControlRequest { event, member: "s3".to_owned() }
     }
 
-    async fn sent(folder: &Path, port: Option<u16>, event: Event) -> Result<Response, ControlError> {
+    async fn send_async(
+        folder: &Path,
+        port: Option<u16>,
+        event: DemoEvent,
+    ) -> Result<ControlResponse, ControlError> {
         let folder = folder.to_owned();
         tokio::task::spawn_blocking(move || send(&folder, port, &request(event))).await.unwrap()
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn orders_reach_the_newest_demo_or_the_one_that_is_named() {
-        let here = tempfile::tempdir().unwrap();
-        let folder = here.path().join("demos");
-        assert!(matches!(sent(&folder, None, Event::Break).await, Err(ControlError::NoDemo)));
-        assert!(matches!(sent(&folder, Some(1), Event::Break).await, Err(ControlError::NoDemoAt(1))));
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().join("demos");
+        assert!(matches!(send_async(&folder, None, DemoEvent::Break).await, Err(ControlError::NoDemo)));
+        assert!(matches!(
+            send_async(&folder, Some(1), DemoEvent::Break).await,
+            Err(ControlError::NoDemoAt(1))
+        ));
         let mut demos = Vec::new();
         for port in [1, 2_u16] {
-            let control = Control::open(&folder, port).unwrap();
+            let control = ControlSocket::open(&folder, port).unwrap();
             demos.push(tokio::spawn(async move {
                 control
                     .serve(move |request| {
-                        Response::Done(format!("{:?} {} at {port}", request.event, request.member))
+                        ControlResponse::Done(format!("{:?} {} at {port}", request.event, request.member))
                     })
                     .await;
             }));
             // The newest demo is determined by file times, so these must differ.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        let done = |text: &str| Response::Done(text.to_owned());
-        assert_eq!(sent(&folder, None, Event::Break).await.unwrap(), done("Break s3 at 2"));
-        assert_eq!(sent(&folder, Some(1), Event::LosePower).await.unwrap(), done("LosePower s3 at 1"));
+        let done = |text: &str| ControlResponse::Done(text.to_owned());
+        assert_eq!(send_async(&folder, None, DemoEvent::Break).await.unwrap(), done("Break s3 at 2"));
+        assert_eq!(
+            send_async(&folder, Some(1), DemoEvent::LosePower).await.unwrap(),
+            done("LosePower s3 at 1")
+        );
         let strange = folder.clone();
         let response = tokio::task::spawn_blocking(move || {
             let mut stream = UnixStream::connect(strange.join("2.sock")).unwrap();
@@ -302,7 +322,7 @@ mod tests {
         let [first, second] = demos.try_into().unwrap();
         second.abort();
         assert!(second.await.unwrap_err().is_cancelled());
-        assert_eq!(sent(&folder, None, Event::Cut).await.unwrap(), done("Cut s3 at 1"));
+        assert_eq!(send_async(&folder, None, DemoEvent::Cut).await.unwrap(), done("Cut s3 at 1"));
         first.abort();
         assert!(first.await.unwrap_err().is_cancelled());
         assert!(!folder.exists(), "the last demo left its folder");
@@ -310,42 +330,49 @@ mod tests {
 
     #[tokio::test]
     async fn a_folder_that_others_may_enter_or_that_is_a_link_is_refused() {
-        let here = tempfile::tempdir().unwrap();
-        let folder = here.path().join("demos");
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().join("demos");
         fs::create_dir(&folder).unwrap();
         fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
-        let refused = Control::open(&folder, 1).map(|_| ()).unwrap_err().to_string();
+        let refused = ControlSocket::open(&folder, 1).map(|_| ()).unwrap_err().to_string();
         assert!(
             refused.contains("other users can access it") && refused.ends_with("; remove it"),
             "{refused}"
         );
-        assert!(matches!(send(&folder, None, &request(Event::Cut)), Err(ControlError::NotPrivate { .. })));
-        let link = here.path().join("link");
+        assert!(matches!(
+            send(&folder, None, &request(DemoEvent::Cut)),
+            Err(ControlError::NotPrivate { .. })
+        ));
+        let link = dir.path().join("link");
         std::os::unix::fs::symlink(&folder, &link).unwrap();
-        let refused = Control::open(&link, 1).map(|_| ()).unwrap_err().to_string();
+        let refused = ControlSocket::open(&link, 1).map(|_| ()).unwrap_err().to_string();
         assert!(refused.contains("it is not a directory"), "{refused}");
     }
 
     #[tokio::test]
     async fn what_a_killed_demo_left_is_taken_over_and_is_no_running_demo() {
-        let here = tempfile::tempdir().unwrap();
-        let folder = here.path().join("demos");
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().join("demos");
         make_private(&folder).unwrap();
         drop(std::os::unix::net::UnixListener::bind(folder.join("1.sock")).unwrap());
-        assert!(matches!(send(&folder, None, &request(Event::Cut)), Err(ControlError::NoDemo)));
-        assert!(matches!(send(&folder, Some(1), &request(Event::Cut)), Err(ControlError::NoDemoAt(1))));
-        drop(Control::open(&folder, 1).unwrap());
+        assert!(matches!(send(&folder, None, &request(DemoEvent::Cut)), Err(ControlError::NoDemo)));
+        assert!(matches!(send(&folder, Some(1), &request(DemoEvent::Cut)), Err(ControlError::NoDemoAt(1))));
+        drop(ControlSocket::open(&folder, 1).unwrap());
         assert!(!folder.exists());
     }
 
     #[test]
     fn a_runtime_folder_is_preferred_when_it_is_there() {
-        let here = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let with = |value: &Path| vec![(OsString::from("XDG_RUNTIME_DIR"), value.as_os_str().to_owned())];
-        assert_eq!(socket_folder(&with(here.path()), Path::new("/t")), here.path().join("apelora-demo"));
+        assert_eq!(socket_folder(&with(dir.path()), Path::new("/t")), dir.path().join("apelora-demo"));
         for other in [with(Path::new("/nonexistent")), with(Path::new("run")), Vec::new()] {
-            let place = socket_folder(&other, Path::new("/t"));
-            assert!(place.starts_with("/t") && place != Path::new("/t"), "{}", place.display());
+            let socket_dir = socket_folder(&other, Path::new("/t"));
+            assert!(
+                socket_dir.starts_with("/t") && socket_dir != Path::new("/t"),
+                "{}",
+                socket_dir.display()
+            );
         }
     }
 }

@@ -8,18 +8,18 @@ use time::PrimitiveDateTime;
 use time::macros::format_description;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::cleanup::every;
+use crate::cleanup::interval;
 use crate::printable::printable;
 
 /// How often the audit trail is read.
-const READ_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of audit rows read at once.
-const ROWS: u32 = 100;
+const BATCH_SIZE: u32 = 100;
 /// The audit action of periodic BMC checks. The demo does not print successful checks.
-const ROUTINE: &str = "cluster.bmc.checked";
+const BMC_CHECK_ACTION: &str = "cluster.bmc.checked";
 /// Audit actions whose summaries are not printed, because the worker's messages already report the same
 /// events.
-const DESCRIBED: [&str; 6] = [
+const ACTIONS_WITH_NOTICE: [&str; 6] = [
     "cluster.member.power_off",
     "cluster.member.fenced",
     "cluster.member.recovered",
@@ -44,7 +44,7 @@ impl AuditReader {
 
     /// Returns the rows since the last call.
     async fn new_rows(&mut self) -> Vec<AuditRecord> {
-        let query = AuditQuery { after: self.after, limit: ROWS, ..AuditQuery::default() };
+        let query = AuditQuery { after: self.after, limit: BATCH_SIZE, ..AuditQuery::default() };
         // After an error, the next call tries again.
         let rows = self.store.audit(&query).await.unwrap_or_default();
         self.after = rows.last().map(|row| row.seq).or(self.after);
@@ -61,17 +61,17 @@ pub(crate) async fn print_events<S: ToString>(
     mut trail: AuditReader,
     now: fn() -> PrimitiveDateTime,
 ) {
-    let mut due = every(READ_EVERY);
+    let mut ticker = interval(POLL_INTERVAL);
     loop {
         tokio::select! {
             sentence = notices.recv() => match sentence {
-                Some(sentence) => print(&line(now(), &sentence.to_string())),
+                Some(sentence) => print(&timestamped(now(), &sentence.to_string())),
                 None => return,
             },
-            Some(sentence) = failures.recv() => print(&line(now(), &sentence)),
-            _ = due.tick() => {
-                for words in audit_lines(&trail.new_rows().await) {
-                    print(&line(now(), &words));
+            Some(sentence) = failures.recv() => print(&timestamped(now(), &sentence)),
+            _ = ticker.tick() => {
+                for audit_line in audit_lines(&trail.new_rows().await) {
+                    print(&timestamped(now(), &audit_line));
                 }
             }
         }
@@ -79,15 +79,15 @@ pub(crate) async fn print_events<S: ToString>(
 }
 
 /// Prefixes `sentence` with the timestamp `at`.
-fn line(at: PrimitiveDateTime, sentence: &str) -> String {
+fn timestamped(at: PrimitiveDateTime, sentence: &str) -> String {
     let clock = at.format(format_description!("[hour]:[minute]:[second]")).unwrap_or_default();
     format!("{clock}  {}", printable(sentence))
 }
 
 /// Formats audit rows as lines. Consecutive identical lines are merged into one line with a count.
 fn audit_lines(rows: &[AuditRecord]) -> Vec<String> {
-    let news = rows.iter().filter(|row| row.action != ROUTINE || row.outcome != "success");
-    let lines: Vec<_> = news.map(words).collect();
+    let notable = rows.iter().filter(|row| row.action != BMC_CHECK_ACTION || row.outcome != "success");
+    let lines: Vec<_> = notable.map(audit_line).collect();
     let merged = lines.chunk_by(String::eq).map(|run| match run.len() {
         1 => run[0].clone(),
         count => format!("{} ({count} times)", run[0]),
@@ -95,12 +95,12 @@ fn audit_lines(rows: &[AuditRecord]) -> Vec<String> {
     merged.collect()
 }
 
-fn words(row: &AuditRecord) -> String {
-    let who = row.member.as_deref().or(row.node_name.as_deref()).unwrap_or("-");
+fn audit_line(row: &AuditRecord) -> String {
+    let subject = row.member.as_deref().or(row.node_name.as_deref()).unwrap_or("-");
     let reason = row.reason_code.as_deref().map_or_else(String::new, |code| format!("/{code}"));
-    let is_described = DESCRIBED.contains(&row.action.as_str());
-    let summary = if is_described { String::new() } else { format!(": {}", row.summary) };
-    format!("  audit: {} of {who}, {}{reason}{summary}", row.action, row.outcome)
+    let has_notice = ACTIONS_WITH_NOTICE.contains(&row.action.as_str());
+    let summary = if has_notice { String::new() } else { format!(": {}", row.summary) };
+    format!("  audit: {} of {subject}, {}{reason}{summary}", row.action, row.outcome)
 }
 
 fn print(line: &str) {
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn a_line_has_the_time_and_steers_no_terminal() {
         let at = datetime!(2026-03-01 04:05:06);
-        assert_eq!(line(at, "s3 is \u{1b}[2JOffline."), r"04:05:06  s3 is \u{1b}[2JOffline.");
+        assert_eq!(timestamped(at, "s3 is \u{1b}[2JOffline."), r"04:05:06  s3 is \u{1b}[2JOffline.");
     }
 
     #[test]
@@ -140,7 +140,7 @@ mod tests {
             summary: "It reads Off.".to_owned(),
             evidence: "{}".to_owned(),
         };
-        assert_eq!(words(&row), "  audit: cluster.member.power_off of s3, success/powered_off");
+        assert_eq!(audit_line(&row), "  audit: cluster.member.power_off of s3, success/powered_off");
         let node = AuditRecord {
             action: "maintenance.asserted".to_owned(),
             member: None,
@@ -148,13 +148,13 @@ mod tests {
             node_name: Some("n".to_owned()),
             ..row.clone()
         };
-        assert_eq!(words(&node), "  audit: maintenance.asserted of n, success: It reads Off.");
+        assert_eq!(audit_line(&node), "  audit: maintenance.asserted of n, success: It reads Off.");
 
-        let checked = AuditRecord { action: ROUTINE.to_owned(), ..row.clone() };
+        let checked = AuditRecord { action: BMC_CHECK_ACTION.to_owned(), ..row.clone() };
         let failing = AuditRecord { outcome: "failed".to_owned(), ..checked.clone() };
-        let told = audit_lines(&[row.clone(), row, checked, failing, node]);
-        assert!(told[0].ends_with("success/powered_off (2 times)"), "{told:?}");
-        assert!(told[1].contains("failed/powered_off: It reads Off."), "{told:?}");
-        assert_eq!(told.len(), 3, "{told:?}");
+        let lines = audit_lines(&[row.clone(), row, checked, failing, node]);
+        assert!(lines[0].ends_with("success/powered_off (2 times)"), "{lines:?}");
+        assert!(lines[1].contains("failed/powered_off: It reads Off."), "{lines:?}");
+        assert_eq!(lines.len(), 3, "{lines:?}");
     }
 }

@@ -53,7 +53,7 @@ pub(crate) static NODES: &[DemoNode] = &[
 pub(crate) const MEMBERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
 
 /// Creates the authority that asserts an entry.
-fn by(scope: Scope, user: &str, project: &str) -> Authority {
+fn authority(scope: Scope, user: &str, project: &str) -> Authority {
     Authority { scope: Some(scope), user: user.to_owned(), project: project.to_owned() }
 }
 
@@ -63,17 +63,17 @@ fn hold(entry_type: &str, reason: &str) -> Operation {
 
 /// Returns the maintenance entries: node, age in hours, operation and author. Each node's oldest entry comes first.
 pub(crate) fn entries() -> Vec<(&'static str, i64, Operation, Authority)> {
-    let operator = || by(Scope::System, "dc-operator", "operations");
-    let finance = || by(Scope::Owner, "finance-admin", "finance");
-    let research = || by(Scope::Owner, "research-admin", "research");
-    let vision = || by(Scope::Lessee, "vision-member", "vision");
+    let operator = || authority(Scope::System, "dc-operator", "operations");
+    let finance = || authority(Scope::Owner, "finance-admin", "finance");
+    let research = || authority(Scope::Owner, "research-admin", "research");
+    let vision = || authority(Scope::Lessee, "vision-member", "vision");
     vec![
         // A script that only uses the boolean flag.
         (
             "rack1-n1",
             2,
             Operation::Set { reason: Some("rebalancing rack".to_owned()) },
-            by(Scope::System, "fleet-script", "operations"),
+            authority(Scope::System, "fleet-script", "operations"),
         ),
         // Two people with different reasons. Each of them releases their own entry.
         (
@@ -116,12 +116,12 @@ mod tests {
     fn every_entry_has_its_node_and_nobody_acts_without_standing() {
         assert_eq!(NODES.len(), 12 + MEMBERS.len());
         assert!(MEMBERS.iter().all(|member| NODES.iter().any(|n| n.name == *member)));
-        for (name, _, _, by) in entries() {
+        for (name, _, _, authority) in entries() {
             let node = NODES.iter().find(|n| n.name == name).expect(name);
-            match by.scope.expect(name) {
+            match authority.scope.expect(name) {
                 Scope::System => {}
-                Scope::Owner => assert_eq!(node.owner, Some(by.project.as_str()), "{name}"),
-                Scope::Lessee => assert_eq!(node.lessee, Some(by.project.as_str()), "{name}"),
+                Scope::Owner => assert_eq!(node.owner, Some(authority.project.as_str()), "{name}"),
+                Scope::Lessee => assert_eq!(node.lessee, Some(authority.project.as_str()), "{name}"),
             }
         }
     }

@@ -24,7 +24,7 @@ pub(crate) enum PopulateError {
 
 /// Creates the nodes and their maintenance entries.
 ///
-/// `stamp(hours)` returns new ids and a time `hours` in the past. `hardware` returns the hardware UUID of a
+/// `stamp(hours)` returns new ids and a time `hours` in the past. `hardware_uuid` returns the hardware UUID of a
 /// cluster server, which becomes the UUID of its node.
 ///
 /// # Errors
@@ -32,22 +32,22 @@ pub(crate) enum PopulateError {
 pub(crate) async fn populate(
     store: &Store,
     stamp: &dyn Fn(i64) -> Stamp,
-    hardware: &dyn Fn(&str) -> Option<String>,
+    hardware_uuid: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(), PopulateError> {
     for node in NODES {
         let stamp = stamp(ENROLLED_HOURS_AGO);
-        let uuid = hardware(node.name).unwrap_or_else(|| stamp.entry.to_string());
-        let patch = columns(node, &stamp).with(NodeColumn::Uuid, uuid);
+        let uuid = hardware_uuid(node.name).unwrap_or_else(|| stamp.entry.to_string());
+        let patch = terminal_width(node, &stamp).with(NodeColumn::Uuid, uuid);
         store.create_node(&stamp, patch, None).await.map_err(|e| PopulateError::Node(node.name, e))?;
     }
     let mut entries = entries();
     // Insert the oldest entries first, so that the audit trail is chronological.
     entries.sort_by_key(|(_, hours_ago, ..)| Reverse(*hours_ago));
-    for (name, hours_ago, operation, by) in entries {
+    for (name, hours_ago, operation, authority) in entries {
         let stamp = stamp(hours_ago);
         let key = NodeKey::Name(name.to_owned());
-        let decide = |on: &apelora_store::LockedRow| {
-            plan(&operation, &on.node, &by, &mut |_| true, &stamp).map(NodeChange::from)
+        let decide = |row: &apelora_store::LockedRow| {
+            plan(&operation, &row.node, &authority, &mut |_| true, &stamp).map(NodeChange::from)
         };
         store.change_node(&key, &stamp, decide).await.map_err(|e| PopulateError::Entry(name, e))?;
     }
@@ -55,7 +55,7 @@ pub(crate) async fn populate(
 }
 
 /// Returns the database column values for a demo node, which uses the `fake-hardware` driver.
-fn columns(node: &DemoNode, stamp: &Stamp) -> NodePatch {
+fn terminal_width(node: &DemoNode, stamp: &Stamp) -> NodePatch {
     use NodeColumn as C;
     let in_use = node.lessee.is_some() || MEMBERS.contains(&node.name);
     let mut patch = NodePatch::new()

@@ -25,22 +25,22 @@ fn sql(folder: &Path, statement: &str) {
 
 /// Creates an Ironic database with two nodes, one of which is in maintenance.
 fn ironic() -> tempfile::TempDir {
-    let here = folder();
+    let dir = folder();
     let schema = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/ironic/schema.sql");
     let schema = std::fs::read_to_string(schema).unwrap();
     let (sqlite, _) = schema.split_once("-- ===== Part 2: MariaDB =====").unwrap();
-    sql(here.path(), sqlite);
-    sql(here.path(), "INSERT INTO alembic_version VALUES ('9fb44677ef15')");
+    sql(dir.path(), sqlite);
+    sql(dir.path(), "INSERT INTO alembic_version VALUES ('9fb44677ef15')");
     for (number, flag) in [(1, 0), (2, 1)] {
         sql(
-            here.path(),
+            dir.path(),
             &format!(
                 "INSERT INTO nodes (uuid, name, driver, conductor_group, maintenance, version, extra) VALUES \
                  ('5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b0{number}', 'n{number}', 'fake-hardware', '', {flag}, '1.44', '{{}}')"
             ),
         );
     }
-    here
+    dir
 }
 
 fn maintenance(address: &str, node: &str) -> Value {
@@ -51,11 +51,11 @@ fn maintenance(address: &str, node: &str) -> Value {
 
 #[test]
 fn a_hold_beside_a_running_ironic_stays_in_force() {
-    let here = ironic();
+    let dir = ironic();
     let adopt = |arguments: &[&str]| {
-        let done = run(here.path(), &[], &[&["adopt"], &DATABASE[..], arguments].concat());
-        assert_eq!(done.code, 0, "{done:?}");
-        done
+        let output = run(dir.path(), &[], &[&["adopt"], &DATABASE[..], arguments].concat());
+        assert_eq!(output.code, 0, "{output:?}");
+        output
     };
     let checked = adopt(&[&IRONIC[..], &["--dry-run", "--guard", "--format", "json"]].concat());
     let json = checked.json();
@@ -74,7 +74,7 @@ fn a_hold_beside_a_running_ironic_stays_in_force() {
         assert!(adopted.contains(words), "{adopted}");
     }
     let server = [&["server", "--listen", "127.0.0.1:0"], &DATABASE[..]].concat();
-    let server = Running::start(&mut apelora(here.path(), &[], &server));
+    let server = Running::start(&mut apelora(dir.path(), &[], &server));
     server.err("looking every second");
     let at = address(&server.err("http://"));
     let (status, refused) = request(&at, "POST", "/v1/nodes", r#"{"driver": "fake-hardware"}"#);
@@ -84,7 +84,7 @@ fn a_hold_beside_a_running_ironic_stays_in_force() {
     let hold = r#"{"type": "operator_hold", "reason": "mine"}"#;
     assert_eq!(request(&at, "POST", "/v1/nodes/n1/maintenance", hold).0, 201);
     let unset = "UPDATE nodes SET maintenance = 0, maintenance_reason = NULL, fault = NULL";
-    sql(here.path(), unset);
+    sql(dir.path(), unset);
     until(|| maintenance(&at, "n1") == "operator_hold: mine");
     until(|| request(&at, "GET", "/v1/nodes/n2/maintenance", "").1 == r#"{"maintenance": []}"#);
     server.err("flag set again for operator_hold");
@@ -92,27 +92,27 @@ fn a_hold_beside_a_running_ironic_stays_in_force() {
     // With the guard trigger installed, the maintenance flag is never cleared.
     let guarded = adopt(&[&IRONIC[..], &["--guard"]].concat()).out;
     assert!(guarded.contains("The guard is installed"), "{guarded}");
-    sql(here.path(), unset);
+    sql(dir.path(), unset);
     assert_eq!(maintenance(&at, "n1"), "operator_hold: mine");
     assert_eq!(server.stop("-TERM").0, Some(0));
 
     let undone = adopt(&["--undo"]).out;
     assert!(undone.starts_with("Everything that Apelora added is removed."), "{undone}");
-    let gone = run(here.path(), &[], &[&["db", "status", "--format", "json"], &DATABASE[..]].concat()).json();
+    let gone = run(dir.path(), &[], &[&["db", "status", "--format", "json"], &DATABASE[..]].concat()).json();
     assert_eq!((&gone["found"], &gone["adopted"]), (&0.into(), &true.into()));
 }
 
 #[test]
 fn the_history_of_an_ironic_is_not_cleaned_up() {
-    let here = ironic();
-    assert_eq!(run(here.path(), &[], &[&["adopt"], &DATABASE[..], &IRONIC[..]].concat()).code, 0);
+    let dir = ironic();
+    assert_eq!(run(dir.path(), &[], &[&["adopt"], &DATABASE[..], &IRONIC[..]].concat()).code, 0);
     sql(
-        here.path(),
+        dir.path(),
         "INSERT INTO node_history (uuid, node_id, event, created_at) \
          SELECT uuid, 1, 'written by Ironic', '2020-01-01 00:00:00' FROM nodes",
     );
     let server = [&["server", "--listen", "127.0.0.1:0"], &DATABASE[..]].concat();
-    let server = Running::start(&mut apelora(here.path(), &[("APELORA_HISTORY_MAX_ENTRIES", "1")], &server));
+    let server = Running::start(&mut apelora(dir.path(), &[("APELORA_HISTORY_MAX_ENTRIES", "1")], &server));
     server.err("node history is left to Ironic");
     let (_, history) = request(&address(&server.err("http://")), "GET", "/v1/nodes/n1/history", "");
     assert_eq!(history.matches("written by Ironic").count(), 2, "{history}");
@@ -120,14 +120,14 @@ fn the_history_of_an_ironic_is_not_cleaned_up() {
 
 #[test]
 fn another_database_is_refused_and_not_made() {
-    let here = folder();
-    let refused = run(here.path(), &[], &[&["adopt"], &DATABASE[..], &IRONIC[..]].concat());
+    let dir = folder();
+    let refused = run(dir.path(), &[], &[&["adopt"], &DATABASE[..], &IRONIC[..]].concat());
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(refused.err.contains("is not Ironic's"), "{refused:?}");
-    assert!(!here.path().join("ironic.db").exists());
-    assert_eq!(run(here.path(), &[], &["db", "upgrade", DATABASE[0], DATABASE[1]]).code, 0);
+    assert!(!dir.path().join("ironic.db").exists());
+    assert_eq!(run(dir.path(), &[], &["db", "upgrade", DATABASE[0], DATABASE[1]]).code, 0);
     for arguments in [&IRONIC[..], &["--undo"]] {
-        let refused = run(here.path(), &[], &[&["adopt"], &DATABASE[..], arguments].concat());
+        let refused = run(dir.path(), &[], &[&["adopt"], &DATABASE[..], arguments].concat());
         assert_eq!(refused.code, 1, "Apelora's own database stays: {refused:?}");
     }
 }

@@ -10,7 +10,7 @@ use crate::command::{CommandOutput, folder, run};
 
 /// Simulated servers with BMCs, on threads of their own.
 struct Bmcs {
-    here: tempfile::TempDir,
+    dir: tempfile::TempDir,
     site: Site,
     secrets: BTreeMap<String, String>,
     _runtime: Runtime,
@@ -23,16 +23,16 @@ impl Bmcs {
     }
 
     fn start_with(change: impl FnOnce(&mut [MemberPlan])) -> Self {
-        let here = folder();
+        let dir = folder();
         let runtime = Runtime::new().unwrap();
-        let mut plan = SitePlan::new(&["s1", "s2", "s3", "s4"], here.path());
+        let mut plan = SitePlan::new(&["s1", "s2", "s3", "s4"], dir.path());
         let kinds = [BmcKind::Redfish, BmcKind::Redfish, BmcKind::Redfish, BmcKind::Ipmi];
         plan.members =
             plan.cluster.members.iter().zip(kinds).map(|(name, kind)| MemberPlan::new(name, kind)).collect();
         change(&mut plan.members);
         let site = runtime.block_on(Site::start(plan)).unwrap();
         let secrets = site.secrets().clone();
-        Self { here, site, secrets, _runtime: runtime }
+        Self { dir, site, secrets, _runtime: runtime }
     }
 
     /// Edits the `members` object of the BMC map.
@@ -68,12 +68,12 @@ impl Bmcs {
         ];
         let mut environment: Vec<_> = settings.iter().map(|(name, value)| (*name, value.as_str())).collect();
         environment.extend(self.secrets.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-        let done = run(self.here.path(), &environment, &[&["bmc"], arguments].concat());
+        let output = run(self.dir.path(), &environment, &[&["bmc"], arguments].concat());
         for password in self.secrets.values() {
-            assert!(!done.out.contains(password) && !done.err.contains(password), "{done:?}");
+            assert!(!output.out.contains(password) && !output.err.contains(password), "{output:?}");
         }
         assert_eq!(self.site.power_offs(), 0);
-        done
+        output
     }
 }
 
@@ -183,10 +183,13 @@ fn without_the_cluster_it_is_said_what_was_not_compared() {
     let bmcs = Bmcs::start();
     // Nothing listens at these addresses.
     for nowhere in ["https://127.0.0.1:1", "unix:///nowhere/unix.socket"] {
-        let done = bmcs.check_with(nowhere, &[]);
-        assert_eq!(done.code, 0, "{done:?}");
-        assert!(done.err.starts_with("warning: the hardware UUIDs of the map were not compared"), "{done:?}");
-        assert_eq!(done.err.lines().count(), 1, "{done:?}");
+        let output = bmcs.check_with(nowhere, &[]);
+        assert_eq!(output.code, 0, "{output:?}");
+        assert!(
+            output.err.starts_with("warning: the hardware UUIDs of the map were not compared"),
+            "{output:?}"
+        );
+        assert_eq!(output.err.lines().count(), 1, "{output:?}");
     }
 }
 
@@ -202,8 +205,8 @@ fn what_cannot_be_checked_is_said() {
     assert_eq!((invalid.code, invalid.out.as_str()), (1, ""), "{invalid:?}");
     assert!(invalid.err.contains("colour") && invalid.err.lines().count() == 1, "{invalid:?}");
 
-    let here = folder();
-    let none = run(here.path(), &[], &["bmc", "check"]);
+    let dir = folder();
+    let none = run(dir.path(), &[], &["bmc", "check"]);
     assert_eq!(
         (none.code, none.err.as_str()),
         (2, "apelora: bmc_map: not set; set APELORA_BMC_MAP or --bmc-map\n"),

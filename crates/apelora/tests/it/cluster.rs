@@ -10,7 +10,7 @@ use crate::nodes::TestServer;
 use crate::running::{Running, address, request, until};
 
 pub(crate) struct Cluster {
-    pub(crate) served: TestServer,
+    pub(crate) server: TestServer,
     pub(crate) site: Site,
     /// The simulated cluster runs on the threads of this runtime.
     _runtime: Runtime,
@@ -19,13 +19,13 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts a cluster of four members, with one instance on `s3`.
     pub(crate) fn start() -> Self {
-        let served = TestServer::start(&[]);
-        let mut plan = SitePlan::new(&["s1", "s2", "s3", "s4"], &served.here.path().join("site"));
+        let server = TestServer::start(&[]);
+        let mut plan = SitePlan::new(&["s1", "s2", "s3", "s4"], &server.dir.path().join("site"));
         plan.cluster.offline_threshold = std::time::Duration::from_secs(11);
         plan.cluster.instances = vec![InstancePlan::new("default", "web3", "s3")];
         let runtime = Runtime::new().unwrap();
         let site = runtime.block_on(Site::start(plan)).unwrap();
-        Self { served, site, _runtime: runtime }
+        Self { server, site, _runtime: runtime }
     }
 
     /// Returns the environment variables for connecting to this cluster.
@@ -54,7 +54,7 @@ impl Cluster {
             .map(|(name, value)| (*name, value.as_str()))
             .chain(secrets)
             .collect();
-        Running::start(&mut apelora(self.served.here.path(), &environment, &[&["worker"], flags].concat()))
+        Running::start(&mut apelora(self.server.dir.path(), &environment, &[&["worker"], flags].concat()))
     }
 
     pub(crate) fn stop(&self, worker: Running) {
@@ -65,7 +65,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn asked(&self) -> u32 {
+    pub(crate) fn power_off_requests(&self) -> u32 {
         let members = self.site.cluster().members().iter();
         members.map(|member| self.site.bmc(member).unwrap().power_offs_asked()).sum()
     }
@@ -73,7 +73,7 @@ impl Cluster {
     /// Returns the audit rows about `s3` whose action is `action`.
     fn audit(&self, action: &str) -> Vec<Value> {
         let list = ["audit", "list", "--member", "s3", "--action", action, "--format", "json"];
-        self.served.ok(&list).json().as_array().unwrap().clone()
+        self.server.ok(&list).json().as_array().unwrap().clone()
     }
 }
 
@@ -91,14 +91,14 @@ fn a_dry_run_says_so_and_sends_nothing() {
     let row = cluster.audit("cluster.member.power_off").pop().unwrap();
     assert_eq!((&row["outcome"], &row["reason_code"]), (&"refused".into(), &"dry_run".into()), "{row}");
     for arguments in [&["fence", "explain", "s3"][..], &["member", "list"], &["member", "show", "s3"]] {
-        let said = cluster.served.ok(arguments).out;
+        let said = cluster.server.ok(arguments).out;
         assert!(said.contains("It runs with --dry-run and switches nothing off."), "{arguments:?}: {said}");
     }
     let figures = request(&at, "GET", "/metrics", "").1;
     // Every further decision increments the counter, so only check that it is not zero.
     let refusals = figures.split_once("apelora_fence_refusals_total{reason=\"dry_run\"} ").expect(&figures).1;
     assert!(!refusals.starts_with('0'), "{figures}");
-    assert_eq!(cluster.asked(), 0);
+    assert_eq!(cluster.power_off_requests(), 0);
     assert!(cluster.site.cluster().has_power("s3").unwrap());
     assert!(cluster.site.cluster().running("default", "web3").is_empty());
     cluster.stop(worker);
@@ -118,13 +118,13 @@ fn entries_of_the_map_that_were_exchanged_are_named_by_day() {
         let told = worker.err(&format!("{member}: running, but its BMC belongs to another server"));
         assert!(told.contains(&format!("its own hardware UUID is {uuid}")), "{told}");
     }
-    until(|| cluster.served.ok(&["member", "list"]).out.ends_with("\n2 healthy: s3, s4\n"));
-    let list = cluster.served.ok(&["member", "list"]).out;
+    until(|| cluster.server.ok(&["member", "list"]).out.ends_with("\n2 healthy: s3, s4\n"));
+    let list = cluster.server.ok(&["member", "list"]).out;
     assert!(
         list.contains("Somebody is needed:\n  s1: running, but its BMC belongs to another server"),
         "{list}"
     );
-    let figures = request(cluster.served.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
+    let figures = request(cluster.server.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
     assert!(figures.contains("apelora_cluster_members_other_hardware 2\n"), "{figures}");
     cluster.stop(worker);
 }
@@ -134,7 +134,7 @@ fn a_persons_word_is_taken_without_a_worker_and_honoured_by_the_next_one() {
     let cluster = Cluster::start();
     let first = cluster.worker(&[]);
     first.err("The cluster answers and lists 4 members.");
-    let s3 = || cluster.served.run(&["member", "show", "s3", "--format", "json"]);
+    let s3 = || cluster.server.run(&["member", "show", "s3", "--format", "json"]);
     // Wait until the worker has listed the server's instances, which it does only while the server is
     // healthy.
     until(|| s3().out.contains("web3"));
@@ -145,7 +145,7 @@ fn a_persons_word_is_taken_without_a_worker_and_honoured_by_the_next_one() {
 
     // The last BMC reading may predate the power loss and still say On.
     let confirm = "member confirm-off s3 --reason dark --yes s3 --incarnation 1 --although-it-reads-on";
-    let confirmed = cluster.served.run(&confirm.split(' ').collect::<Vec<_>>());
+    let confirmed = cluster.server.run(&confirm.split(' ').collect::<Vec<_>>());
     assert_eq!(confirmed.code, 0, "{confirmed:?}");
     cluster.site.lose_power("s3").unwrap();
 
@@ -155,7 +155,7 @@ fn a_persons_word_is_taken_without_a_worker_and_honoured_by_the_next_one() {
     second.err("The recovery of s3 is complete");
     assert_eq!(cluster.audit("cluster.member.power_off"), Vec::<Value>::new());
     assert_eq!(cluster.audit("cluster.member.recovered").len(), 1);
-    assert_eq!(cluster.asked(), 0);
+    assert_eq!(cluster.power_off_requests(), 0);
     assert!(cluster.site.cluster().ran_twice().is_empty());
     cluster.stop(second);
 }

@@ -13,11 +13,11 @@ pub(crate) struct CommandOutput {
 }
 
 impl CommandOutput {
-    fn of(done: Output) -> Self {
+    fn from_output(output: Output) -> Self {
         Self {
-            code: done.status.code().unwrap_or(-1),
-            out: String::from_utf8(done.stdout).unwrap(),
-            err: String::from_utf8(done.stderr).unwrap(),
+            code: output.status.code().unwrap_or(-1),
+            out: String::from_utf8(output.stdout).unwrap(),
+            err: String::from_utf8(output.stderr).unwrap(),
         }
     }
 
@@ -37,7 +37,7 @@ pub(crate) fn apelora(folder: &Path, environment: &[(&str, &str)], arguments: &[
 
 /// Runs `apelora` to completion.
 pub(crate) fn run(folder: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> CommandOutput {
-    CommandOutput::of(apelora(folder, environment, arguments).output().unwrap())
+    CommandOutput::from_output(apelora(folder, environment, arguments).output().unwrap())
 }
 
 /// Runs `apelora` to completion with `input` on its standard input.
@@ -47,10 +47,10 @@ pub(crate) fn run_with_input(folder: &Path, arguments: &[&str], input: &str) -> 
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_owned();
     // Write from another thread, because the command may produce output before it has read all input.
-    let written = std::thread::spawn(move || drop(stdin.write_all(input.as_bytes())));
-    let done = child.wait_with_output().unwrap();
-    written.join().unwrap();
-    CommandOutput::of(done)
+    let writer = std::thread::spawn(move || drop(stdin.write_all(input.as_bytes())));
+    let output = child.wait_with_output().unwrap();
+    writer.join().unwrap();
+    CommandOutput::from_output(output)
 }
 
 /// Creates a temporary directory for a test.
@@ -60,27 +60,27 @@ pub(crate) fn folder() -> tempfile::TempDir {
 
 #[test]
 fn version_is_data() {
-    let here = folder();
-    let text = run(here.path(), &[], &["version"]);
+    let dir = folder();
+    let text = run(dir.path(), &[], &["version"]);
     assert_eq!((text.code, text.err.as_str()), (0, ""), "{text:?}");
     assert_eq!(
         text.out,
         format!("apelora {}\nBare Metal API 1.1 to 1.116\n", env!("CARGO_PKG_VERSION")),
         "{text:?}"
     );
-    let json = run(here.path(), &[], &["version", "--format", "json"]).json();
+    let json = run(dir.path(), &[], &["version", "--format", "json"]).json();
     assert_eq!(
         json,
         serde_json::json!({"version": env!("CARGO_PKG_VERSION"), "api_min_version": "1.1", "api_max_version": "1.116"})
     );
-    let short = run(here.path(), &[], &["--version"]);
+    let short = run(dir.path(), &[], &["--version"]);
     assert_eq!((short.code, short.out), (0, format!("apelora {}\n", env!("CARGO_PKG_VERSION"))));
 }
 
 #[test]
 fn help_is_on_the_standard_output_and_names_every_verb() {
-    let here = folder();
-    let help = run(here.path(), &[], &["--help"]);
+    let dir = folder();
+    let help = run(dir.path(), &[], &["--help"]);
     assert_eq!((help.code, help.err.as_str()), (0, ""));
     for verb in [
         "server", "worker", "db", "demo", "node", "history", "policy", "member", "bmc", "fence", "lease",
@@ -88,7 +88,7 @@ fn help_is_on_the_standard_output_and_names_every_verb() {
     ] {
         assert!(help.out.contains(&format!("\n  {verb} ")), "{verb} in {}", help.out);
     }
-    let server = run(here.path(), &[], &["server", "--help"]).out;
+    let server = run(dir.path(), &[], &["server", "--help"]).out;
     for flag in ["--config", "--database-url", "--listen", "--auth-strategy", "--log-format"] {
         assert!(server.contains(flag), "{flag} in {server}");
     }
@@ -100,7 +100,7 @@ fn help_is_on_the_standard_output_and_names_every_verb() {
 
 #[test]
 fn wrong_usage_is_exit_code_2_on_the_standard_error() {
-    let here = folder();
+    let dir = folder();
     for arguments in [
         &[][..],
         &["serve"],
@@ -154,18 +154,18 @@ fn wrong_usage_is_exit_code_2_on_the_standard_error() {
         &["audit", "list", "--outcome", "perhaps"],
         &["settings", "show", "x"],
     ] {
-        let done = run(here.path(), &[], arguments);
-        assert_eq!((done.code, done.out.as_str()), (2, ""), "{arguments:?}: {done:?}");
-        assert!(!done.err.is_empty(), "{arguments:?}");
+        let output = run(dir.path(), &[], arguments);
+        assert_eq!((output.code, output.out.as_str()), (2, ""), "{arguments:?}: {output:?}");
+        assert!(!output.err.is_empty(), "{arguments:?}");
     }
 }
 
 #[test]
 fn a_package_gets_its_files_from_the_command() {
-    let here = folder();
-    let done = run(here.path(), &[], &["package-files", "made/here"]);
-    assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, "", ""), "{done:?}");
-    let read = |file: &str| std::fs::read_to_string(here.path().join("made/here").join(file)).unwrap();
+    let dir = folder();
+    let output = run(dir.path(), &[], &["package-files", "made/here"]);
+    assert_eq!((output.code, output.out.as_str(), output.err.as_str()), (0, "", ""), "{output:?}");
+    let read = |file: &str| std::fs::read_to_string(dir.path().join("made/here").join(file)).unwrap();
     assert!(read("apelora.toml").contains("\n#listen = \"127.0.0.1:6385\"\n"));
     assert!(read("man/apelora-bmc-check.1").contains("bmc\\-map"));
     assert!(read("man/apelora.1").contains("apelora\\-worker"));
@@ -173,8 +173,8 @@ fn a_package_gets_its_files_from_the_command() {
         let text = read(file);
         assert!(text.contains("confirm-off") && !text.contains("package-files"), "{file}");
     }
-    let pages = std::fs::read_dir(here.path().join("made/here/man")).unwrap();
+    let pages = std::fs::read_dir(dir.path().join("made/here/man")).unwrap();
     assert!(pages.map(|page| page.unwrap().file_name()).all(|page| page != "apelora-package-files.1"));
-    let help = run(here.path(), &[], &["--help"]);
+    let help = run(dir.path(), &[], &["--help"]);
     assert!(!help.out.contains("package-files"), "{help:?}");
 }

@@ -4,16 +4,16 @@ use crate::command::{folder, run};
 
 #[test]
 fn a_schema_is_made_once_and_status_follows() {
-    let here = folder();
-    let status = |arguments: &[&str]| run(here.path(), &[], &[&["db", "status"], arguments].concat());
+    let dir = folder();
+    let status = |arguments: &[&str]| run(dir.path(), &[], &[&["db", "status"], arguments].concat());
     let before = status(&["--format", "json"]).json();
     assert_eq!((before["found"].as_u64(), before["usable"].as_bool()), (Some(0), Some(false)), "{before}");
-    assert!(!here.path().join("apelora.db").exists(), "status made the database");
+    assert!(!dir.path().join("apelora.db").exists(), "status made the database");
     assert!(status(&[]).out.contains("run `apelora db upgrade`"));
 
-    let done = run(here.path(), &[], &["db", "upgrade"]);
-    assert_eq!(done.code, 0, "{done:?}");
-    assert!(done.out.starts_with("The schema was upgraded from version 0 to "), "{done:?}");
+    let output = run(dir.path(), &[], &["db", "upgrade"]);
+    assert_eq!(output.code, 0, "{output:?}");
+    assert!(output.out.starts_with("The schema was upgraded from version 0 to "), "{output:?}");
     let after = status(&["--format", "json"]).json();
     assert_eq!((&after["found"], after["usable"].as_bool()), (&after["wanted"], Some(true)), "{after}");
     assert_eq!(after["backfill_due"], false, "{after}");
@@ -21,20 +21,20 @@ fn a_schema_is_made_once_and_status_follows() {
     assert!(status(&[]).out.contains("up to date"));
     assert!(status(&[]).out.contains("agree with the entries"));
 
-    let again = run(here.path(), &[], &["db", "upgrade", "--format", "json"]).json();
+    let again = run(dir.path(), &[], &["db", "upgrade", "--format", "json"]).json();
     assert_eq!(again["schema_before"], again["schema"]["found"], "{again}");
     assert_eq!(again["backfill"], serde_json::Value::Null, "{again}");
-    let text = run(here.path(), &[], &["db", "upgrade"]).out;
+    let text = run(dir.path(), &[], &["db", "upgrade"]).out;
     assert!(text.starts_with("The schema is already at version "), "{text}");
 }
 
 #[test]
 fn a_backfill_says_what_it_did() {
-    let here = folder();
-    assert_eq!(run(here.path(), &[], &["db", "upgrade"]).code, 0);
-    let text = run(here.path(), &[], &["db", "backfill"]);
+    let dir = folder();
+    assert_eq!(run(dir.path(), &[], &["db", "upgrade"]).code, 0);
+    let text = run(dir.path(), &[], &["db", "backfill"]);
     assert_eq!((text.code, text.out.as_str()), (0, "Checked 0 nodes and corrected 0.\n"), "{text:?}");
-    let json = run(here.path(), &[], &["db", "backfill", "--format", "json"]).json();
+    let json = run(dir.path(), &[], &["db", "backfill", "--format", "json"]).json();
     for count in
         ["examined", "reconciled", "legacy_made", "legacy_ended", "fault_ended", "flags_raised", "amended"]
     {
@@ -44,8 +44,8 @@ fn a_backfill_says_what_it_did() {
 
 #[test]
 fn a_database_that_cannot_be_used_is_exit_code_1_with_a_hint() {
-    let here = folder();
-    std::fs::write(here.path().join("no.db"), "this is not a database, it only has the name of one").unwrap();
+    let dir = folder();
+    std::fs::write(dir.path().join("no.db"), "this is not a database, it only has the name of one").unwrap();
     for url in [
         "sqlite://no.db",
         "sqlite:///nonexistent/folder/a.db",
@@ -57,26 +57,26 @@ fn a_database_that_cannot_be_used_is_exit_code_1_with_a_hint() {
             if verb == "status" && url.contains("/nonexistent/") {
                 continue;
             }
-            let done = run(here.path(), &[], &["db", verb, "--database-url", url]);
-            assert_eq!((done.code, done.out.as_str()), (1, ""), "{verb} {url}: {done:?}");
-            assert!(done.err.contains("apelora: "), "{done:?}");
-            assert!(!done.err.contains("s3cret"), "{done:?}");
+            let output = run(dir.path(), &[], &["db", verb, "--database-url", url]);
+            assert_eq!((output.code, output.out.as_str()), (1, ""), "{verb} {url}: {output:?}");
+            assert!(output.err.contains("apelora: "), "{output:?}");
+            assert!(!output.err.contains("s3cret"), "{output:?}");
         }
     }
 }
 
 #[test]
 fn a_restore_is_noted_and_a_database_that_is_none_is_not_made() {
-    let here = folder();
-    let none = run(here.path(), &[], &["db", "restored"]);
+    let dir = folder();
+    let none = run(dir.path(), &[], &["db", "restored"]);
     assert_eq!((none.code, none.out.as_str()), (1, ""), "{none:?}");
     assert!(none.err.contains("sqlite://apelora.db has no schema"), "{none:?}");
-    assert!(!here.path().join("apelora.db").exists());
+    assert!(!dir.path().join("apelora.db").exists());
 
-    assert_eq!(run(here.path(), &[], &["db", "upgrade"]).code, 0);
-    let text = run(here.path(), &[], &["db", "restored"]);
+    assert_eq!(run(dir.path(), &[], &["db", "upgrade"]).code, 0);
+    let text = run(dir.path(), &[], &["db", "restored"]);
     assert_eq!(text.code, 0, "{text:?}");
     assert!(text.out.starts_with("Recorded. The proofs in the backup no longer count"), "{text:?}");
-    let json = run(here.path(), &[], &["db", "restored", "--format", "json"]).json();
+    let json = run(dir.path(), &[], &["db", "restored", "--format", "json"]).json();
     assert_eq!((&json["members"], &json["no_power_off_minutes"]), (&0.into(), &10.into()));
 }

@@ -7,14 +7,14 @@ use crate::running::{Running, address, request};
 
 #[test]
 fn the_first_printed_address_serves_the_fleet_and_nothing_stays() {
-    let here = folder();
+    let dir = folder();
     let temporary = folder();
     let at_home = temporary.path().to_str().unwrap();
     // The demo must ignore a database configured in the environment.
     let environment = [("TMPDIR", at_home), ("APELORA_DATABASE_URL", "sqlite://precious.db")];
     for signal in ["-INT", "-TERM"] {
         let demo =
-            Running::start(&mut apelora(here.path(), &environment, &["demo", "--listen", "127.0.0.1:0"]));
+            Running::start(&mut apelora(dir.path(), &environment, &["demo", "--listen", "127.0.0.1:0"]));
         let at = address(&demo.out("http://"));
         let (status, body) = request(&at, "GET", "/v1/nodes/detail", "");
         assert_eq!(status, 200, "{body}");
@@ -54,7 +54,7 @@ fn the_first_printed_address_serves_the_fleet_and_nothing_stays() {
         let (code, _, err) = demo.stop(signal);
         assert_eq!(code, Some(0), "{err}");
         assert_eq!(files(temporary.path()), 0, "the demo left something behind");
-        assert_eq!(files(here.path()), 0, "the demo wrote into the folder where it was started");
+        assert_eq!(files(dir.path()), 0, "the demo wrote into the folder where it was started");
     }
 }
 
@@ -64,9 +64,9 @@ fn files(folder: &Path) -> usize {
 
 #[test]
 fn without_an_address_it_finds_a_free_port() {
-    let here = folder();
-    let environment = [("TMPDIR", here.path().to_str().unwrap())];
-    let demos = [(); 2].map(|()| Running::start(&mut apelora(here.path(), &environment, &["demo"])));
+    let dir = folder();
+    let environment = [("TMPDIR", dir.path().to_str().unwrap())];
+    let demos = [(); 2].map(|()| Running::start(&mut apelora(dir.path(), &environment, &["demo"])));
     let addresses = demos.each_ref().map(|demo| address(&demo.out("http://")));
     assert_ne!(addresses[0], addresses[1]);
     for at in addresses {

@@ -11,7 +11,7 @@ use crate::running::{Running, address, request, until};
 struct Demo {
     temporary: tempfile::TempDir,
     running: Running,
-    at: String,
+    api_address: String,
 }
 
 impl Demo {
@@ -19,56 +19,56 @@ impl Demo {
         let temporary = folder();
         let mut command = command(temporary.path(), &["demo", "--listen", "127.0.0.1:0"]);
         let running = Running::start(&mut command);
-        let at = address(&running.out("http://"));
+        let api_address = address(&running.out("http://"));
         running.out("Ctrl-C");
         running.out("This worker leads");
-        Self { temporary, running, at }
+        Self { temporary, running, api_address }
     }
 
     /// Runs an `apelora demo` subcommand, as if from a second terminal.
-    fn order(&self, arguments: &[&str]) -> CommandOutput {
-        ordered(self.temporary.path(), arguments)
+    fn control(&self, arguments: &[&str]) -> CommandOutput {
+        run_demo_command(self.temporary.path(), arguments)
     }
 
     fn ok(&self, arguments: &[&str]) {
-        let done = self.order(arguments);
-        assert_eq!((done.code, done.err.as_str()), (0, ""), "{arguments:?}: {done:?}");
-        assert_eq!(done.out.lines().count(), 1, "{done:?}");
+        let output = self.control(arguments);
+        assert_eq!((output.code, output.err.as_str()), (0, ""), "{arguments:?}: {output:?}");
+        assert_eq!(output.out.lines().count(), 1, "{output:?}");
     }
 
     fn refused(&self, arguments: &[&str]) -> String {
-        let done = self.order(arguments);
-        assert_eq!((done.code, done.out.as_str()), (1, ""), "{arguments:?}: {done:?}");
-        assert_eq!(done.err.lines().count(), 1, "{done:?}");
-        done.err
+        let output = self.control(arguments);
+        assert_eq!((output.code, output.out.as_str()), (1, ""), "{arguments:?}: {output:?}");
+        assert_eq!(output.err.lines().count(), 1, "{output:?}");
+        output.err
     }
 
     /// Waits for a line of the demo's output that contains `words`.
-    fn told(&self, words: &str) -> String {
+    fn wait_for_line(&self, words: &str) -> String {
         self.running.out(words)
     }
 
     fn get(&self, path: &str) -> Value {
-        let (status, body) = request(&self.at, "GET", path, "");
+        let (status, body) = request(&self.api_address, "GET", path, "");
         assert_eq!(status, 200, "{path}: {body}");
         serde_json::from_str(&body).unwrap()
     }
 
     /// Runs a command against the demo's API and parses its JSON output.
-    fn ask(&self, arguments: &[&str]) -> Value {
-        let endpoint = format!("http://{}", self.at);
+    fn api_json(&self, arguments: &[&str]) -> Value {
+        let endpoint = format!("http://{}", self.api_address);
         let environment = [("APELORA_ENDPOINT", endpoint.as_str())];
-        let done = run(self.temporary.path(), &environment, &[arguments, &["--format", "json"]].concat());
-        assert_eq!(done.code, 0, "{arguments:?}: {done:?}");
-        done.json()
+        let output = run(self.temporary.path(), &environment, &[arguments, &["--format", "json"]].concat());
+        assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
+        output.json()
     }
 
     /// Runs a command against the demo's API and returns its output.
-    fn say(&self, arguments: &[&str]) -> CommandOutput {
-        let endpoint = format!("http://{}", self.at);
-        let done = run(self.temporary.path(), &[("APELORA_ENDPOINT", endpoint.as_str())], arguments);
-        assert_eq!(done.code, 0, "{arguments:?}: {done:?}");
-        done
+    fn api_command(&self, arguments: &[&str]) -> CommandOutput {
+        let endpoint = format!("http://{}", self.api_address);
+        let output = run(self.temporary.path(), &[("APELORA_ENDPOINT", endpoint.as_str())], arguments);
+        assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
+        output
     }
 
     /// Runs `apelora bmc` with the environment file that the demo wrote.
@@ -94,7 +94,7 @@ fn command(temporary: &Path, arguments: &[&str]) -> std::process::Command {
     apelora(temporary, &[("TMPDIR", temporary.to_str().unwrap())], arguments)
 }
 
-fn ordered(temporary: &Path, arguments: &[&str]) -> CommandOutput {
+fn run_demo_command(temporary: &Path, arguments: &[&str]) -> CommandOutput {
     run(temporary, &[("TMPDIR", temporary.to_str().unwrap())], &[&["demo"], arguments].concat())
 }
 
@@ -111,12 +111,12 @@ fn a_broken_server_is_fenced_and_its_node_has_a_fault() {
     assert!(certificate.code == 0 && certificate.err.contains("pins this certificate"), "{certificate:?}");
 
     demo.ok(&["break", "s3"]);
-    demo.told("Your command: s3 has crashed");
-    demo.told("The cluster reports s3 as Offline; if it stays Offline for 30 s");
-    demo.told("the decision to switch s3 off is stored");
-    demo.told("The power-off of s3 is permitted.");
-    demo.told("s3's BMC reads On.");
-    demo.told("accepted the power-off");
+    demo.wait_for_line("Your command: s3 has crashed");
+    demo.wait_for_line("The cluster reports s3 as Offline; if it stays Offline for 30 s");
+    demo.wait_for_line("the decision to switch s3 off is stored");
+    demo.wait_for_line("The power-off of s3 is permitted.");
+    demo.wait_for_line("s3's BMC reads On.");
+    demo.wait_for_line("accepted the power-off");
     demo.running.out_all(&[
         "s3's BMC reads Off.",
         "s3 is proven off by its power",
@@ -133,7 +133,7 @@ fn a_broken_server_is_fenced_and_its_node_has_a_fault() {
         "{fault}"
     );
     assert!(fault["extra"]["fence_record"].is_string(), "{fault}");
-    let audit = demo.ask(&["audit", "list", "--action", "cluster.member.power_off"]);
+    let audit = demo.api_json(&["audit", "list", "--action", "cluster.member.power_off"]);
     let sent = audit.as_array().unwrap().iter().filter(|row| row["outcome"] == "success").count();
     assert_eq!(sent, 1, "{audit}");
 
@@ -160,14 +160,15 @@ fn half_of_the_cluster_is_never_switched_off_and_is_proven_off_when_its_power_is
     // A server that has already failed can still lose power.
     demo.ok(&["break", "s2", "--lose-power"]);
     demo.ok(&["break", "s4", "--lose-power"]);
-    let refused = demo.told("is not switched off");
+    let refused = demo.wait_for_line("is not switched off");
     assert!(refused.contains("Half or more of the members are Offline"), "{refused}");
-    let mut proven = [demo.told("is proven off by its power"), demo.told("is proven off by its power")];
+    let mut proven =
+        [demo.wait_for_line("is proven off by its power"), demo.wait_for_line("is proven off by its power")];
     proven.sort();
     assert!(proven[0] != proven[1], "{proven:?}");
-    let audit = demo.ask(&["audit", "list", "--action", "cluster.member.power_off"]);
+    let audit = demo.api_json(&["audit", "list", "--action", "cluster.member.power_off"]);
     assert!(audit.as_array().unwrap().iter().all(|row| row["outcome"] == "refused"), "{audit}");
-    let fenced = demo.ask(&["audit", "list", "--action", "cluster.member.fenced"]);
+    let fenced = demo.api_json(&["audit", "list", "--action", "cluster.member.fenced"]);
     assert_eq!(fenced.as_array().unwrap().len(), 2, "{fenced}");
     demo.stop();
 }
@@ -178,20 +179,20 @@ fn half_of_the_cluster_is_never_switched_off_and_is_proven_off_when_its_power_is
 fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
     let demo = Demo::start();
     // Wait until the worker has listed the instances, which it does only while their server is healthy.
-    let endpoint = [("APELORA_ENDPOINT", format!("http://{}", demo.at))];
-    let endpoint = endpoint.each_ref().map(|(name, at)| (*name, at.as_str()));
+    let endpoint = [("APELORA_ENDPOINT", format!("http://{}", demo.api_address))];
+    let endpoint = endpoint.each_ref().map(|(name, api_address)| (*name, api_address.as_str()));
     until(|| run(demo.temporary.path(), &endpoint, &["member", "show", "s2"]).out.contains("web2"));
     demo.ok(&["break", "s2"]);
     demo.ok(&["break", "s4"]);
     demo.running.out_all(&["s2 is not switched off", "s4 is not switched off"]);
 
     // The API shows the new status after a short delay.
-    until(|| demo.say(&["fence", "explain", "s2"]).out.contains("\naction   watch\n"));
-    let explained = demo.say(&["fence", "explain", "s2"]).out;
-    let why = apelora_fencing::ReasonCode::NotMinority;
-    assert!(explained.contains(why.as_str()) && explained.contains(why.remedy()), "{explained}");
+    until(|| demo.api_command(&["fence", "explain", "s2"]).out.contains("\naction   watch\n"));
+    let explained = demo.api_command(&["fence", "explain", "s2"]).out;
+    let error = apelora_fencing::ReasonCode::NotMinority;
+    assert!(explained.contains(error.as_str()) && explained.contains(error.remedy()), "{explained}");
     assert!(explained.contains("2 of 4"), "the numbers: {explained}");
-    let list = demo.say(&["member", "list"]).out;
+    let list = demo.api_command(&["member", "list"]).out;
     assert!(list.contains("\nSomebody is needed:\n") && list.contains("\n2 healthy: s1, s3\n"), "{list}");
     for member in ["s2", "s4"] {
         let begin = format!("  {member}: NOT PROVEN OFF, silent for ");
@@ -214,7 +215,7 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
         // The last BMC reading predates the power loss.
         "--although-it-reads-on",
     ];
-    let confirmed = demo.say(&confirm);
+    let confirmed = demo.api_command(&confirm);
     assert!(confirmed.err.contains("You are about to confirm that s2 is off"), "{confirmed:?}");
     demo.running.out_all(&[
         "s2 is proven off by a person's confirmation",
@@ -223,11 +224,11 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
         "The recovery of s2 is complete: 1 instance restarted elsewhere",
         "audit: cluster.member.recovered of s2, success",
     ]);
-    let shown = demo.say(&["member", "show", "s2"]).out;
+    let shown = demo.api_command(&["member", "show", "s2"]).out;
     assert!(shown.contains("person") && shown.contains("web2"), "{shown}");
-    assert_eq!(demo.ask(&["member", "show", "s4"])["member"]["fenced"], false);
+    assert_eq!(demo.api_json(&["member", "show", "s4"])["member"]["fenced"], false);
 
-    let audit = demo.ask(&["audit", "list"]);
+    let audit = demo.api_json(&["audit", "list"]);
     let rows = audit.as_array().unwrap();
     let of = |member: &str, action: &str| {
         rows.iter().filter(|row| row["member"] == member && row["action"] == action).collect::<Vec<_>>()
@@ -241,7 +242,7 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
         let acts = of(member, "cluster.member.power_off");
         assert!(!acts.is_empty() && acts.iter().all(|row| row["outcome"] == "refused"), "{audit}");
     }
-    let csv = demo.say(&["audit", "list", "--member", "s2", "--format", "csv"]).out;
+    let csv = demo.api_command(&["audit", "list", "--member", "s2", "--format", "csv"]).out;
     assert!(csv.starts_with("seq,uuid,at") && csv.contains("cluster.member.recovered"), "{csv}");
     demo.stop();
 }
@@ -252,21 +253,21 @@ fn what_was_done_is_told_and_what_cannot_be_done_is_refused() {
     assert!(demo.refused(&["break", "s9"]).contains("its servers are s1, s2, s3, s4"));
     assert!(demo.refused(&["heal", "s1"]).contains("s1 is not broken"));
     demo.ok(&["hang", "s1"]);
-    demo.told("Your command: s1 is frozen");
+    demo.wait_for_line("Your command: s1 is frozen");
     assert!(
         demo.refused(&["cut", "s1"]).contains("s1 is frozen already; `apelora demo heal s1` brings it back")
     );
     // A member that returns within the grace period is not switched off.
-    demo.told("The cluster reports s1 as Offline");
+    demo.wait_for_line("The cluster reports s1 as Offline");
     demo.ok(&["heal", "s1"]);
-    demo.told("The cluster reports s1 as Online.");
+    demo.wait_for_line("The cluster reports s1 as Online.");
 
-    let port = demo.at.rsplit(':').next().unwrap();
+    let port = demo.api_address.rsplit(':').next().unwrap();
     demo.ok(&["cut", "s2", "--demo", port]);
-    demo.told("Your command: s2 is cut off");
+    demo.wait_for_line("Your command: s2 is cut off");
     assert!(demo.refused(&["heal", "s2", "--demo", "1"]).contains("no demo serves its API at port 1"));
     demo.ok(&["heal", "s2"]);
-    let audit = demo.ask(&["audit", "list"]);
+    let audit = demo.api_json(&["audit", "list"]);
     let acts = audit.as_array().unwrap().iter().filter(|row| row["action"] == "cluster.member.power_off");
     assert_eq!(acts.count(), 0, "{audit}");
     demo.stop();
@@ -277,7 +278,7 @@ fn the_worker_of_a_demo_shows_its_settings_and_no_password() {
     let demo = Demo::start();
     // The leading worker publishes its settings only after its first pass.
     let settings = loop {
-        let settings = demo.ask(&["settings", "show"]);
+        let settings = demo.api_json(&["settings", "show"]);
         if settings["worker"].as_array().is_some_and(|told| !told.is_empty()) {
             break settings.to_string();
         }
@@ -297,14 +298,14 @@ fn the_worker_of_a_demo_shows_its_settings_and_no_password() {
 
 #[test]
 fn without_a_demo_nothing_can_be_broken() {
-    let here = folder();
+    let dir = folder();
     for verb in ["break", "hang", "cut", "heal"] {
-        let done = ordered(here.path(), &[verb, "s3"]);
-        assert_eq!((done.code, done.out.as_str()), (1, ""), "{done:?}");
-        assert!(done.err.contains("no demo is running; start one"), "{done:?}");
+        let output = run_demo_command(dir.path(), &[verb, "s3"]);
+        assert_eq!((output.code, output.out.as_str()), (1, ""), "{output:?}");
+        assert!(output.err.contains("no demo is running; start one"), "{output:?}");
     }
-    assert_eq!(ordered(here.path(), &["break", "s3", "--demo", "x"]).code, 2);
-    assert_eq!(ordered(here.path(), &["hang", "s3", "--lose-power"]).code, 2);
-    assert_eq!(ordered(here.path(), &["break"]).code, 2);
-    assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 0);
+    assert_eq!(run_demo_command(dir.path(), &["break", "s3", "--demo", "x"]).code, 2);
+    assert_eq!(run_demo_command(dir.path(), &["hang", "s3", "--lose-power"]).code, 2);
+    assert_eq!(run_demo_command(dir.path(), &["break"]).code, 2);
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }

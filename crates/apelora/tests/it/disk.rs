@@ -17,9 +17,9 @@ fn with_small_files(command: &Command, blocks: u32) -> Command {
 
 #[test]
 fn a_disk_that_takes_no_more_is_told_at_once_and_nothing_that_was_acknowledged_is_lost() {
-    let here = folder();
+    let dir = folder();
     let arguments = ["server", "--listen", "127.0.0.1:0"];
-    let server = Running::start(&mut with_small_files(&apelora(here.path(), &[], &arguments), 1024));
+    let server = Running::start(&mut with_small_files(&apelora(dir.path(), &[], &arguments), 1024));
     let at = address(&server.err("http://"));
     assert_eq!(request(&at, "POST", "/v1/nodes", r#"{"driver": "fake-hardware", "name": "n"}"#).0, 201);
     let mut kept = String::new();
@@ -47,7 +47,7 @@ fn a_disk_that_takes_no_more_is_told_at_once_and_nothing_that_was_acknowledged_i
     };
     assert_eq!(shown(&at), kept);
     server.stop("-KILL");
-    let again = Running::start(&mut apelora(here.path(), &[], &arguments));
+    let again = Running::start(&mut apelora(dir.path(), &[], &arguments));
     let at = address(&again.err("http://"));
     assert_eq!(shown(&at), kept);
     assert_eq!(request(&at, "DELETE", "/v1/nodes/n/maintenance", "").0, 204);
@@ -56,14 +56,14 @@ fn a_disk_that_takes_no_more_is_told_at_once_and_nothing_that_was_acknowledged_i
 #[test]
 fn a_database_file_that_is_taken_away_is_told_instead_of_written_to() {
     for replaced in [false, true] {
-        let here = folder();
-        let server = Running::start(&mut apelora(here.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
+        let dir = folder();
+        let server = Running::start(&mut apelora(dir.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
         let at = address(&server.err("http://"));
         assert_eq!(request(&at, "POST", "/v1/nodes", r#"{"driver": "fake-hardware", "name": "n"}"#).0, 201);
-        let file = here.path().join("apelora.db");
+        let file = dir.path().join("apelora.db");
         if replaced {
-            std::fs::copy(&file, here.path().join("backup")).unwrap();
-            std::fs::rename(here.path().join("backup"), &file).unwrap();
+            std::fs::copy(&file, dir.path().join("backup")).unwrap();
+            std::fs::rename(dir.path().join("backup"), &file).unwrap();
         } else {
             std::fs::remove_file(&file).unwrap();
         }
@@ -80,15 +80,15 @@ fn a_database_file_that_is_taken_away_is_told_instead_of_written_to() {
 
 #[test]
 fn after_a_stop_the_database_is_one_file() {
-    let here = folder();
+    let dir = folder();
     let arguments = ["server", "--listen", "127.0.0.1:0"];
-    let server = Running::start(&mut apelora(here.path(), &[], &arguments));
+    let server = Running::start(&mut apelora(dir.path(), &[], &arguments));
     let at = address(&server.err("http://"));
     assert_eq!(request(&at, "POST", "/v1/nodes", r#"{"driver": "fake-hardware", "name": "n"}"#).0, 201);
     assert_eq!(server.stop("-TERM").0, Some(0));
-    assert_eq!(run(here.path(), &[], &["db", "backfill"]).code, 0);
+    assert_eq!(run(dir.path(), &[], &["db", "backfill"]).code, 0);
     let there = folder();
-    std::fs::copy(here.path().join("apelora.db"), there.path().join("apelora.db")).unwrap();
+    std::fs::copy(dir.path().join("apelora.db"), there.path().join("apelora.db")).unwrap();
     let copy = Running::start(&mut apelora(there.path(), &[], &arguments));
     let at = address(&copy.err("http://"));
     assert_eq!(request(&at, "GET", "/v1/nodes/n", "").0, 200);

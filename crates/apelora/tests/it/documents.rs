@@ -78,10 +78,10 @@ impl Shell {
     fn run(&self, script: &str) -> (bool, String) {
         let script = script.replace(USUAL_ADDRESS, &self.address);
         let mut command = command(self.folder.path(), &format!("exec 2>&1\n{SHELL}\n{script}"));
-        let done = command.env("APELORA_ENDPOINT", &self.address).output().unwrap();
-        let printed = String::from_utf8(done.stdout).unwrap();
+        let output = command.env("APELORA_ENDPOINT", &self.address).output().unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
         let printed = printed.replace(&format!(" --endpoint {}", self.address), "");
-        (done.status.success(), printed.replace(&self.address, USUAL_ADDRESS).replace(NOBODY, "anna"))
+        (output.status.success(), printed.replace(&self.address, USUAL_ADDRESS).replace(NOBODY, "anna"))
     }
 }
 

@@ -7,16 +7,16 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Maps each workspace crate to its direct dependencies within the workspace.
-fn direct() -> BTreeMap<String, BTreeSet<String>> {
-    let done = Command::new(env!("CARGO"))
+fn direct_dependencies() -> BTreeMap<String, BTreeSet<String>> {
+    let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--no-deps", "--offline", "--manifest-path"])
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"))
         .output()
         .unwrap();
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    let told: Value = serde_json::from_slice(&done.stdout).unwrap();
-    let name = |of: &Value| of["name"].as_str().unwrap().to_owned();
-    let packages = told["packages"].as_array().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let name = |package: &Value| package["name"].as_str().unwrap().to_owned();
+    let packages = metadata["packages"].as_array().unwrap();
     let ours: BTreeSet<String> = packages.iter().map(&name).collect();
     let uses = |package: &Value| {
         let all = package["dependencies"].as_array().unwrap().iter();
@@ -27,10 +27,10 @@ fn direct() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 /// Returns a crate's transitive dependencies within the workspace.
-fn all_of(crates: &BTreeMap<String, BTreeSet<String>>, name: &str) -> BTreeSet<String> {
+fn transitive_dependencies(crates: &BTreeMap<String, BTreeSet<String>>, name: &str) -> BTreeSet<String> {
     let (mut found, mut next) = (BTreeSet::new(), vec![name.to_owned()]);
-    while let Some(of) = next.pop() {
-        let uses = crates.get(&of).unwrap_or_else(|| panic!("no crate {of}"));
+    while let Some(package) = next.pop() {
+        let uses = crates.get(&package).unwrap_or_else(|| panic!("no crate {package}"));
         next.extend(uses.iter().filter(|used| found.insert((*used).clone())).cloned());
     }
     found
@@ -48,29 +48,31 @@ fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
         "apelora-sanlock",
         "apelora-worker",
     ];
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     let mut must_not = |name: &str, others: &[&str]| {
-        let uses = all_of(crates, name);
+        let uses = transitive_dependencies(crates, name);
         let bad = others.iter().filter(|other| uses.contains(**other));
-        wrong.extend(bad.map(|bad| format!("{name} is built from {bad}")));
+        violations.extend(bad.map(|bad| format!("{name} is built from {bad}")));
     };
-    for room in ["apelora-server", "apelora-client", "apelora-store", "apelora-keystone", "apelora-policy"] {
-        must_not(room, &dangerous);
+    for name in ["apelora-server", "apelora-client", "apelora-store", "apelora-keystone", "apelora-policy"] {
+        must_not(name, &dangerous);
     }
     must_not("apelora-worker", &["apelora-server", "apelora-client", "apelora-policy", "apelora-keystone"]);
     for name in crates.keys().filter(|name| *name != "apelora") {
         must_not(name, &["apelora-lab", "apelora"]);
     }
     for pure in ["apelora-fencing", "apelora-maintenance", "apelora-policy"] {
-        wrong.extend(all_of(crates, pure).iter().map(|used| format!("{pure} is built from {used}")));
+        violations.extend(
+            transitive_dependencies(crates, pure).iter().map(|used| format!("{pure} is built from {used}")),
+        );
     }
-    wrong
+    violations
 }
 
 #[test]
 fn nothing_of_the_server_can_reach_a_bmc_or_its_secret() {
-    let mut crates = direct();
-    let binary = all_of(&crates, "apelora");
+    let mut crates = direct_dependencies();
+    let binary = transitive_dependencies(&crates, "apelora");
     for linked in ["apelora-server", "apelora-worker", "apelora-ipmi", "apelora-redfish", "apelora-lab"] {
         assert!(binary.contains(linked), "the graph is not whole: {binary:?}");
     }

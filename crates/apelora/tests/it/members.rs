@@ -21,18 +21,18 @@ use serde_json::{Value, json};
 
 use crate::command::{apelora, run_with_input};
 use crate::nodes::TestServer;
-use crate::terminal::{shown, terminal, widest};
+use crate::terminal::{run_in_terminal, terminal, widest};
 
 /// An API server, plus a handle for writing to its database as the leading worker.
-struct Night {
-    served: TestServer,
+struct LeaderFixture {
+    server: TestServer,
     leader: LeaderHandle,
     runtime: tokio::runtime::Runtime,
 }
 
-struct Frozen;
+struct FrozenClock;
 
-impl Clock for Frozen {
+impl Clock for FrozenClock {
     fn boot(&self) -> BootTime {
         BootTime::new(Duration::from_secs(1_000))
     }
@@ -40,12 +40,12 @@ impl Clock for Frozen {
 
 /// Builds a worker status report that is `age` old and shows two of five members as failed.
 fn report(age: Duration) -> StatusDocument {
-    let facts = |name: &str, word: &str| MemberFacts {
-        offline_for: (word == "Offline").then_some(Duration::from_secs(65)),
+    let facts = |name: &str, status: &str| MemberFacts {
+        offline_for: (status == "Offline").then_some(Duration::from_secs(65)),
         second_view_agrees: true,
         mapped: name != "s3",
         ever_online: true,
-        ..MemberFacts::new(MemberName::from(name), Some(ListedStatus::from_word(word)))
+        ..MemberFacts::new(MemberName::from(name), Some(ListedStatus::from_word(status)))
     };
     let world = World {
         fence_after: Duration::from_secs(30),
@@ -134,31 +134,31 @@ fn report(age: Duration) -> StatusDocument {
     }
 }
 
-impl Night {
+impl LeaderFixture {
     fn begin() -> Self {
-        let served = TestServer::start(&[]);
+        let server = TestServer::start(&[]);
         let runtime =
             tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(1).build().unwrap();
-        let url = format!("sqlite://{}", served.here.path().join("apelora.db").display());
+        let url = format!("sqlite://{}", server.dir.path().join("apelora.db").display());
         let leader = runtime.block_on(async {
             let store = Store::connect(&StoreConfig::new(DatabaseUrl::parse(&url).unwrap())).await.unwrap();
             let config = LeaderConfig::new(Limits::PRODUCTION, "w1");
             #[expect(clippy::disallowed_methods, reason = "an id for a test")]
             let me = HolderId(uuid::Uuid::new_v4());
-            store.campaign(&config, me, Arc::new(Frozen)).await.unwrap().unwrap()
+            store.campaign(&config, me, Arc::new(FrozenClock)).await.unwrap().unwrap()
         });
-        let night = Self { served, leader, runtime };
-        night.see(&["s1", "s2", "s3", "s4", "s5"], &ObservedMember::Online(OnlineDetails::default()));
-        night.see(&["s2", "s3"], &ObservedMember::Away(None));
-        night.report(Duration::from_secs(1));
-        night
+        let fixture = Self { server, leader, runtime };
+        fixture.observe(&["s1", "s2", "s3", "s4", "s5"], &ObservedMember::Online(OnlineDetails::default()));
+        fixture.observe(&["s2", "s3"], &ObservedMember::Away(None));
+        fixture.report(Duration::from_secs(1));
+        fixture
     }
 
     fn write(&self, write: Write) {
         self.runtime.block_on(self.leader.commit(write)).result.unwrap();
     }
 
-    fn see(&self, members: &[&str], seen: &ObservedMember) {
+    fn observe(&self, members: &[&str], seen: &ObservedMember) {
         let seen = members
             .iter()
             .map(|m| Observation { member: MemberName::from(*m), seen: seen.clone() })
@@ -176,7 +176,7 @@ impl Night {
     }
 
     fn member(&self, name: &str) -> Value {
-        self.served.ok(&["member", "show", name, "--format", "json"]).json()["member"].clone()
+        self.server.ok(&["member", "show", name, "--format", "json"]).json()["member"].clone()
     }
 }
 
@@ -187,9 +187,9 @@ fn line<'a>(text: &'a str, begin: &str) -> &'a str {
 
 #[test]
 fn members_are_listed_shown_and_explained() {
-    let night = Night::begin();
-    let served = &night.served;
-    let list = served.ok(&["member", "list"]).out;
+    let fixture = LeaderFixture::begin();
+    let server = &fixture.server;
+    let list = server.ok(&["member", "list"]).out;
     let (title, list) = list.split_once('\n').unwrap();
     assert_eq!(title, "s3 is silent and was not switched off. You are needed.");
     assert!(list.starts_with("Worker w1 leads (epoch 1); its last pass was "), "{list}");
@@ -200,12 +200,12 @@ fn members_are_listed_shown_and_explained() {
          it is off: `apelora member confirm-off s3`.\n\nIn progress, no action needed:\n  s2: silent for 65 s; it is being \
          switched off now.\n\n3 healthy: s1, s4, s5\n"
     );
-    let settings = served.ok(&["settings", "show"]).out;
+    let settings = server.ok(&["settings", "show"]).out;
     assert!(settings.contains(r"s9: the cluster lists no such member\u{1b}[2J"), "{settings}");
-    let json = served.ok(&["member", "list", "--format", "json"]).json();
+    let json = server.ok(&["member", "list", "--format", "json"]).json();
     assert_eq!((&json["members"][1]["name"], &json["leader"]["current"]), (&json!("s2"), &json!(true)));
 
-    let shown = served.ok(&["member", "show", "s2"]).out;
+    let shown = server.ok(&["member", "show", "s2"]).out;
     assert!(
         shown.starts_with("s2: silent for 65 s; it is being switched off now.\nWorker w1 leads"),
         "{shown}"
@@ -221,29 +221,29 @@ fn members_are_listed_shown_and_explained() {
     }
     assert_eq!(shown.lines().filter(|line| line.starts_with("yes  ")).count(), 22, "{shown}");
 
-    let explained = served.ok(&["fence", "explain", "s3"]).out;
+    let explained = server.ok(&["fence", "explain", "s3"]).out;
     assert!(explained.starts_with("s3: NOT PROVEN OFF, silent for 65 s: "), "{explained}");
     let remedy = apelora_fencing::ReasonCode::NotMapped.remedy();
     assert!(explained.contains("\naction   refuse\n") && explained.contains(remedy), "{explained}");
     let mapping = line(&explained, "NO   mapping ");
     assert!(mapping.ends_with(apelora_fencing::ReasonCode::NotMapped.sentence()), "{mapping}");
     // The printed input of the decision can be fed to `fence replay`.
-    let world = served.ok(&["fence", "explain", "s3", "--world"]).out;
-    let again = run_with_input(served.here.path(), &["fence", "replay"], &world);
+    let world = server.ok(&["fence", "explain", "s3", "--world"]).out;
+    let again = run_with_input(server.dir.path(), &["fence", "replay"], &world);
     assert_eq!((again.code, again.err.as_str()), (0, ""), "{again:?}");
     assert!(again.out.contains("not_mapped"), "{again:?}");
 
-    assert!(served.refused(&["member", "show", "s9"]).contains("Member s9 could not be found. (HTTP 404)"));
-    assert!(served.refused(&["fence", "explain", "s9"]).contains("(HTTP 404)"));
+    assert!(server.refused(&["member", "show", "s9"]).contains("Member s9 could not be found. (HTTP 404)"));
+    assert!(server.refused(&["fence", "explain", "s9"]).contains("(HTTP 404)"));
 }
 
 #[test]
 fn on_a_terminal_what_was_found_goes_on_below_itself_and_is_not_cut() {
-    let night = Night::begin();
-    let environment = [("APELORA_ENDPOINT", night.served.url.as_str())];
+    let fixture = LeaderFixture::begin();
+    let environment = [("APELORA_ENDPOINT", fixture.server.url.as_str())];
     let remedy = apelora_fencing::ReasonCode::NotMapped.remedy();
     for command in [["member", "show", "s3"], ["fence", "explain", "s3"]] {
-        let text = shown(90, apelora(night.served.here.path(), &environment, &command));
+        let text = run_in_terminal(90, apelora(fixture.server.dir.path(), &environment, &command));
         assert!(widest(&text) <= 90, "{text}");
         let words: Vec<_> = text.split_whitespace().collect();
         assert!(words.join(" ").contains(remedy), "{text}");
@@ -252,9 +252,9 @@ fn on_a_terminal_what_was_found_goes_on_below_itself_and_is_not_cut() {
 
 #[test]
 fn an_old_report_is_shown_as_what_it_is() {
-    let night = Night::begin();
-    night.report(Duration::from_secs(240));
-    let list = night.served.ok(&["member", "list"]).out;
+    let fixture = LeaderFixture::begin();
+    fixture.report(Duration::from_secs(240));
+    let list = fixture.server.ok(&["member", "list"]).out;
     let first = "Nobody watches the servers. They were last checked 4 min ago.\n";
     let leader = "A worker leads (epoch 1), and its last pass was 4 min ago";
     assert!(list.strip_prefix(first).unwrap().starts_with(leader), "{list}");
@@ -263,47 +263,47 @@ fn an_old_report_is_shown_as_what_it_is() {
     assert!(s2.starts_with(old), "{s2}");
     let alike = line(&list, "  s1, s4, s5: ");
     assert!(alike.ends_with("not known: nobody has looked for 4 min; before that: healthy."), "{alike}");
-    let json = night.served.ok(&["member", "list", "--format", "json"]).json();
+    let json = fixture.server.ok(&["member", "list", "--format", "json"]).json();
     assert_eq!((&json["leader"]["current"], &json["members"][1]["status"]), (&json!(false), &Value::Null));
 }
 
 #[test]
 fn without_a_worker_there_is_nothing_to_show() {
-    let served = TestServer::start(&[]);
-    let list = served.ok(&["member", "list"]).out;
+    let server = TestServer::start(&[]);
+    let list = server.ok(&["member", "list"]).out;
     assert!(list.contains("No worker has ever led"), "{list}");
-    assert_eq!(served.ok(&["audit", "list", "--format", "json"]).json(), json!([]));
-    assert_eq!(served.ok(&["audit", "list", "--format", "jsonl"]).out, "");
+    assert_eq!(server.ok(&["audit", "list", "--format", "json"]).json(), json!([]));
+    assert_eq!(server.ok(&["audit", "list", "--format", "jsonl"]).out, "");
 }
 
 #[test]
 fn a_persons_word_repeats_the_name() {
-    let night = Night::begin();
-    let served = &night.served;
+    let fixture = LeaderFixture::begin();
+    let server = &fixture.server;
     let confirm = |arguments: &[&str]| {
-        served.run(&[&["member", "confirm-off", "s2", "--reason", "both cables pulled"], arguments].concat())
+        server.run(&[&["member", "confirm-off", "s2", "--reason", "both cables pulled"], arguments].concat())
     };
     // Without a terminal, `--yes` must repeat the member's name exactly.
     for (arguments, words) in
         [(&[][..], "--yes s2"), (&["--yes", "s3"], "--yes s3"), (&["--yes", "S2"], "--yes S2")]
     {
-        let done = confirm(arguments);
-        assert_eq!((done.code, done.out.as_str()), (2, ""), "{done:?}");
-        assert!(done.err.contains(words), "{done:?}");
+        let output = confirm(arguments);
+        assert_eq!((output.code, output.out.as_str()), (2, ""), "{output:?}");
+        assert!(output.err.contains(words), "{output:?}");
     }
-    let online = served.run(&["member", "confirm-off", "s1", "--reason", "r", "--yes", "s1"]);
+    let online = server.run(&["member", "confirm-off", "s1", "--reason", "r", "--yes", "s1"]);
     assert_eq!(online.code, 1, "{online:?}");
     assert!(online.err.contains("seen_online") && online.err.contains("(HTTP 409)"), "{online:?}");
     let other = confirm(&["--yes", "s2", "--incarnation", "5"]);
     assert_eq!(other.code, 1, "{other:?}");
     assert!(other.err.contains("back_online"), "{other:?}");
-    let empty = served.run(&["member", "confirm-off", "s2", "--reason", " ", "--yes", "s2"]);
+    let empty = server.run(&["member", "confirm-off", "s2", "--reason", " ", "--yes", "s2"]);
     assert_eq!(empty.code, 1, "{empty:?}");
-    assert_eq!(night.member("s2")["fenced"], false);
+    assert_eq!(fixture.member("s2")["fenced"], false);
 
-    let done = confirm(&["--yes", "s2", "--format", "json"]);
-    assert_eq!(done.code, 0, "{done:?}");
-    assert_eq!(done.json()["proof"], "person");
+    let output = confirm(&["--yes", "s2", "--format", "json"]);
+    assert_eq!(output.code, 0, "{output:?}");
+    assert_eq!(output.json()["proof"], "person");
     // A summary of what the operator confirmed goes to standard error.
     for part in [
         "You are about to confirm that s2 is off",
@@ -315,89 +315,89 @@ fn a_persons_word_repeats_the_name() {
         "run twice",
         "no node is bound to member s2",
     ] {
-        assert!(done.err.contains(part), "{part} in {}", done.err);
+        assert!(output.err.contains(part), "{part} in {}", output.err);
     }
-    assert_eq!(night.member("s2")["proof"]["kind"], "person");
-    let list = served.ok(&["member", "list"]).out;
+    assert_eq!(fixture.member("s2")["proof"]["kind"], "person");
+    let list = server.ok(&["member", "list"]).out;
     assert!(line(&list, "  s2: ").starts_with("  s2: confirmed off by a person "), "{list}");
 }
 
 #[test]
 fn a_word_that_the_bmc_contradicts_needs_a_flag() {
-    let night = Night::begin();
-    let served = &night.served;
+    let fixture = LeaderFixture::begin();
+    let server = &fixture.server;
     let mut told = report(Duration::from_secs(1));
     told.members[1].power = Some(PowerStatus { age_ms: 90_000, state: "On".to_owned() });
-    night.publish(&told);
+    fixture.publish(&told);
     let confirm = ["member", "confirm-off", "s2", "--reason", "it is dark", "--yes", "s2"];
-    let refused = served.run(&confirm);
+    let refused = server.run(&confirm);
     assert_eq!((refused.code, refused.out.as_str()), (1, ""), "{refused:?}");
     for part in ["ITS BMC READS ON (90 s ago).", "--although-it-reads-on"] {
         assert!(refused.err.contains(part), "{part} in {refused:?}");
     }
-    assert_eq!(night.member("s2")["fenced"], false);
-    assert_eq!(served.run(&[&confirm[..], &["--although-it-reads-on"]].concat()).code, 0);
-    assert_eq!(night.member("s2")["fenced"], true);
+    assert_eq!(fixture.member("s2")["fenced"], false);
+    assert_eq!(server.run(&[&confirm[..], &["--although-it-reads-on"]].concat()).code, 0);
+    assert_eq!(fixture.member("s2")["fenced"], true);
 }
 
 #[test]
 fn a_person_says_that_a_member_hangs() {
-    let night = Night::begin();
+    let fixture = LeaderFixture::begin();
     let end = ["member", "end-boot", "s2", "--reason", "it hangs in its firmware"];
-    assert!(night.served.ok(&end).out.contains("did not count as booting"));
-    night.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)]));
-    assert!(night.served.ok(&end).out.starts_with("s2 no longer counts as booting"));
-    let rows = night.served.ok(&["audit", "list", "--action", "cluster.member.boot_ended"]).out;
+    assert!(fixture.server.ok(&end).out.contains("did not count as booting"));
+    fixture.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)]));
+    assert!(fixture.server.ok(&end).out.starts_with("s2 no longer counts as booting"));
+    let rows = fixture.server.ok(&["audit", "list", "--action", "cluster.member.boot_ended"]).out;
     assert!(rows.contains("hangs and does not boot"), "{rows}");
 }
 
 #[test]
 fn a_person_at_a_terminal_types_the_name() {
-    let night = Night::begin();
-    let served = &night.served;
+    let fixture = LeaderFixture::begin();
+    let server = &fixture.server;
     for (typed, code) in [("\n", 1), ("y\n", 1), ("yes\n", 1), ("s22\n", 1), ("\u{4}", 1), ("s2\n", 0)] {
         let (mut person, command) = terminal(100);
         let arguments = ["member", "confirm-off", "s2"];
-        let environment = [("APELORA_ENDPOINT", served.url.as_str())];
-        let mut child = apelora(served.here.path(), &environment, &arguments).stdin(command).spawn().unwrap();
+        let environment = [("APELORA_ENDPOINT", server.url.as_str())];
+        let mut child = apelora(server.dir.path(), &environment, &arguments).stdin(command).spawn().unwrap();
         let mut err = child.stderr.take().unwrap();
-        let mut asked = |end: &str| {
-            let mut asked = String::new();
-            while !asked.ends_with(end) {
+        let mut prompt = |end: &str| {
+            let mut prompt = String::new();
+            while !prompt.ends_with(end) {
                 let mut byte = [0];
-                err.read_exact(&mut byte).unwrap_or_else(|_| panic!("nobody was asked: {asked}"));
-                asked.push(char::from(byte[0]));
+                err.read_exact(&mut byte).unwrap_or_else(|_| panic!("nobody was asked: {prompt}"));
+                prompt.push(char::from(byte[0]));
             }
-            asked
+            prompt
         };
-        assert!(asked("How do you know that it is off? ").contains("last Online"));
+        assert!(prompt("How do you know that it is off? ").contains("last Online"));
         person.write_all(b"seen dark\n").unwrap();
-        asked("confirm: ");
+        prompt("confirm: ");
         person.write_all(typed.as_bytes()).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(code), "{typed:?}");
-        assert_eq!(night.member("s2")["fenced"], code == 0, "{typed:?}");
+        assert_eq!(fixture.member("s2")["fenced"], code == 0, "{typed:?}");
     }
 }
 
 #[test]
 fn a_distrusted_bmc_is_trusted_again() {
-    let night = Night::begin();
-    let served = &night.served;
-    let found = |found| night.write(Write::Checked(vec![Check { member: "s1".into(), found }]));
+    let fixture = LeaderFixture::begin();
+    let server = &fixture.server;
+    let found = |found| fixture.write(Write::Checked(vec![Check { member: "s1".into(), found }]));
     let trust = ["bmc", "trust", "s1", "--reason", "cables were swapped"];
     found(CheckFinding::Contradiction);
-    assert_eq!(night.member("s1")["distrusted"], true);
-    assert!(served.refused(&trust).contains("stays distrusted"));
+    assert_eq!(fixture.member("s1")["distrusted"], true);
+    assert!(server.refused(&trust).contains("stays distrusted"));
     found(CheckFinding::Good);
-    assert_eq!(served.ok(&trust).out, "The BMC of s1 is trusted again.\n");
-    assert_eq!(night.member("s1")["distrusted"], false);
-    let again = served.ok(&[&trust[..], &["--format", "json"]].concat()).json();
+    assert_eq!(server.ok(&trust).out, "The BMC of s1 is trusted again.\n");
+    assert_eq!(fixture.member("s1")["distrusted"], false);
+    let again = server.ok(&[&trust[..], &["--format", "json"]].concat()).json();
     assert_eq!(again, json!({"member": "s1", "was_distrusted": false}));
 }
 
 #[test]
 fn the_trail_is_read_whole_in_every_form() {
-    let served = TestServer::start(&[]);
+    let server = TestServer::start(&[]);
     // Insert more rows than fit on one page.
     let rows: Vec<String> = (0..2_500)
         .map(|row| {
@@ -410,18 +410,18 @@ fn the_trail_is_read_whole_in_every_form() {
         })
         .collect();
     let columns = "uuid, at, \"user\", project, scope, action, outcome, member, summary, evidence";
-    sql(&served, &format!("INSERT INTO apelora_audit ({columns}) VALUES {}", rows.join(", ")));
+    sql(&server, &format!("INSERT INTO apelora_audit ({columns}) VALUES {}", rows.join(", ")));
 
-    let json = served.ok(&["audit", "list", "--format", "json"]).json();
+    let json = server.ok(&["audit", "list", "--format", "json"]).json();
     let json = json.as_array().unwrap();
     assert_eq!(json.len(), 2_500);
-    let lines = served.ok(&["audit", "list", "--format", "jsonl"]).out;
+    let lines = server.ok(&["audit", "list", "--format", "jsonl"]).out;
     let read: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(read, *json);
-    let csv = served.ok(&["audit", "list", "--format", "csv"]).out;
+    let csv = server.ok(&["audit", "list", "--format", "csv"]).out;
     assert_eq!(csv.matches("seq,uuid,at").count(), 1, "one line of headings");
     assert_eq!(csv.matches(",somebody,").count(), 2_500);
-    let table = served.ok(&["audit", "list"]).out;
+    let table = server.ok(&["audit", "list"]).out;
     assert_eq!(table.lines().count(), 2_501);
     assert!(!table.contains('\u{1b}'));
 
@@ -434,20 +434,20 @@ fn the_trail_is_read_whole_in_every_form() {
         (&["--outcome", "failed"], 0),
         (&["--until", "2026-01-01"], 0),
     ] {
-        let of = |format: &str| served.ok(&[&["audit", "list", "--format", format], arguments].concat()).out;
+        let of = |format: &str| server.ok(&[&["audit", "list", "--format", format], arguments].concat()).out;
         let json: Value = serde_json::from_str(&of("json")).unwrap();
         assert_eq!(json.as_array().unwrap().len(), wanted, "{arguments:?}");
         assert_eq!(of("jsonl").lines().count(), wanted, "{arguments:?}");
         assert_eq!(of("csv").matches(",somebody,").count(), wanted, "{arguments:?}");
     }
-    let newest = served.ok(&["audit", "list", "--newest-first", "--limit", "1", "--format", "json"]).json();
+    let newest = server.ok(&["audit", "list", "--newest-first", "--limit", "1", "--format", "json"]).json();
     assert_eq!(newest[0]["summary"], "row 2499");
-    assert!(served.refused(&["audit", "list", "--from", "yesterday"]).contains("from"));
+    assert!(server.refused(&["audit", "list", "--from", "yesterday"]).contains("from"));
 }
 
-pub(crate) fn sql(served: &TestServer, statement: &str) {
+pub(crate) fn sql(server: &TestServer, statement: &str) {
     use sqlx::Connection as _;
-    let url = format!("sqlite://{}", served.here.path().join("apelora.db").display());
+    let url = format!("sqlite://{}", server.dir.path().join("apelora.db").display());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut conn = sqlx::SqliteConnection::connect(&url).await.unwrap();
@@ -458,25 +458,25 @@ pub(crate) fn sql(served: &TestServer, statement: &str) {
 
 #[test]
 fn settings_are_shown_with_their_source() {
-    let night = Night::begin();
-    let shown = night.served.ok(&["settings", "show"]).out;
+    let fixture = LeaderFixture::begin();
+    let shown = fixture.server.ok(&["settings", "show"]).out;
     let listen = line(&shown, "APELORA_LISTEN ");
     assert!(listen.contains("127.0.0.1:0") && listen.ends_with("flag"), "{listen}");
     assert!(line(&shown, "APELORA_DATABASE_URL ").ends_with("default"), "{shown}");
     assert!(line(&shown, "s2 ").contains("APELORA_BMC_SECRET_S2"), "{shown}");
-    let json = night.served.ok(&["settings", "show", "--format", "json"]).json();
+    let json = fixture.server.ok(&["settings", "show", "--format", "json"]).json();
     assert_eq!(json["map"]["condition"], "valid");
 }
 
 #[test]
 fn names_of_every_kind_are_asked_for_as_they_are() {
-    let night = Night::begin();
+    let fixture = LeaderFixture::begin();
     for name in ["a/b", "s 1", "é", "%2F", "\u{1b}[2J", "-s1"] {
-        let refused = night.served.run(&["member", "show", "--", name]);
+        let refused = fixture.server.run(&["member", "show", "--", name]);
         assert_eq!(refused.code, 1, "{refused:?}");
         assert!(!refused.err.trim_end().chars().any(char::is_control), "{refused:?}");
     }
     for name in ["", ".", ".."] {
-        assert_eq!(night.served.run(&["member", "show", name]).code, 2, "{name:?}");
+        assert_eq!(fixture.server.run(&["member", "show", name]).code, 2, "{name:?}");
     }
 }

@@ -9,8 +9,8 @@ const ADD: &str = "baremetal:node:maintenance:add";
 
 #[test]
 fn a_persona_passes_or_not_and_the_deciding_check_is_told() {
-    let here = folder();
-    let check = |arguments: &[&str]| run(here.path(), &[], &[&["policy", "check", ADD], arguments].concat());
+    let dir = folder();
+    let check = |arguments: &[&str]| run(dir.path(), &[], &[&["policy", "check", ADD], arguments].concat());
     let owner = check(&["--role", "member", "--project", "p1", "--owner", "p1"]);
     assert_eq!((owner.code, owner.err.as_str()), (0, ""), "{owner:?}");
     assert!(
@@ -33,11 +33,11 @@ fn a_persona_passes_or_not_and_the_deciding_check_is_told() {
 
 #[test]
 fn files_are_checked_and_take_part() {
-    let here = folder();
-    let file = here.path().join("policy.yaml");
+    let dir = folder();
+    let file = dir.path().join("policy.yaml");
     let check = |arguments: &[&str]| {
         run(
-            here.path(),
+            dir.path(),
             &[("APELORA_POLICY_FILE", "policy.yaml")],
             &[&["policy", "check"], arguments].concat(),
         )
@@ -55,8 +55,8 @@ fn files_are_checked_and_take_part() {
     };
     assert_eq!((remove("u1").code, remove("u2").code), (0, 1));
     // The files of the policy directory apply after the policy file.
-    std::fs::create_dir(here.path().join("policy.d")).unwrap();
-    std::fs::write(here.path().join("policy.d/10.yaml"), "\"baremetal:node:maintenance:remove\": \"@\"\n")
+    std::fs::create_dir(dir.path().join("policy.d")).unwrap();
+    std::fs::write(dir.path().join("policy.d/10.yaml"), "\"baremetal:node:maintenance:remove\": \"@\"\n")
         .unwrap();
     assert_eq!(remove("u2").code, 0);
 
@@ -69,44 +69,44 @@ fn files_are_checked_and_take_part() {
     );
     std::fs::remove_file(&file).unwrap();
     assert_eq!(check(&[]).code, 2);
-    let unknown = run(here.path(), &[], &["policy", "check", "baremetal:node:maintenance:ad"]);
+    let unknown = run(dir.path(), &[], &["policy", "check", "baremetal:node:maintenance:ad"]);
     assert!(unknown.code == 2 && unknown.err.contains(&format!("did you mean {ADD}?")), "{unknown:?}");
 }
 
 #[test]
 fn a_node_can_be_fetched() {
-    let served = TestServer::start(&[]);
-    served.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
-    served.ok(&["node", "set", "n1", "--owner", "p1"]);
+    let server = TestServer::start(&[]);
+    server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
+    server.ok(&["node", "set", "n1", "--owner", "p1"]);
     let check = |project: &str| {
-        served.run(&["policy", "check", ADD, "--role", "member", "--project", project, "--node", "n1"]).code
+        server.run(&["policy", "check", ADD, "--role", "member", "--project", project, "--node", "n1"]).code
     };
     assert_eq!((check("p1"), check("p2")), (0, 1));
-    assert!(served.refused(&["policy", "check", ADD, "--node", "n2"]).contains("(HTTP 404)"));
+    assert!(server.refused(&["policy", "check", ADD, "--node", "n2"]).contains("(HTTP 404)"));
 }
 
 #[test]
 fn the_sample_changes_nothing() {
-    let here = folder();
-    let sample = run(here.path(), &[], &["policy", "sample"]);
+    let dir = folder();
+    let sample = run(dir.path(), &[], &["policy", "sample"]);
     assert_eq!((sample.code, sample.err.as_str()), (0, ""));
     assert!(sample.out.contains(&format!("\"{ADD}\": ")), "{}", sample.out);
-    std::fs::write(here.path().join("sample.yaml"), &sample.out).unwrap();
+    std::fs::write(dir.path().join("sample.yaml"), &sample.out).unwrap();
     let check =
-        run(here.path(), &[], &["policy", "check", "--policy-file", "sample.yaml", "--format", "json"]);
+        run(dir.path(), &[], &["policy", "check", "--policy-file", "sample.yaml", "--format", "json"]);
     assert_eq!((check.code, check.json()["warnings"].clone()), (0, json!([])), "{check:?}");
 }
 
 #[test]
 fn lines_are_judged_one_by_one() {
-    let here = folder();
+    let dir = folder();
     let line = |rule: &str| {
         json!({"rules": {"a": rule}, "rule": "a", "creds": {"roles": ["x"]}, "target": {}}).to_string()
     };
     let input = [line("role:x"), line("role:y"), "no json".to_owned()].join("\n");
-    let done = run_with_input(here.path(), &["policy", "eval"], &input);
-    assert_eq!((done.code, done.err.as_str()), (0, ""), "{done:?}");
-    let results: Vec<_> = done
+    let output = run_with_input(dir.path(), &["policy", "eval"], &input);
+    assert_eq!((output.code, output.err.as_str()), (0, ""), "{output:?}");
+    let results: Vec<_> = output
         .out
         .lines()
         .map(|line| serde_json::from_str::<Value>(line).unwrap()["result"].as_str().unwrap().to_owned())

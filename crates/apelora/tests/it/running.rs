@@ -24,23 +24,23 @@ impl Running {
         Self { child, out, err }
     }
 
-    /// Waits for the next line of standard output that contains `wanted`.
-    pub(crate) fn out(&self, wanted: &str) -> String {
-        next(&self.out, wanted)
+    /// Waits for the next line of standard output that contains `needle`.
+    pub(crate) fn out(&self, needle: &str) -> String {
+        next(&self.out, needle)
     }
 
-    /// Reads standard output until every string in `wanted` has appeared, in any order.
-    pub(crate) fn out_all(&self, wanted: &[&str]) {
-        let mut missing = wanted.to_vec();
+    /// Reads standard output until every string in `needle` has appeared, in any order.
+    pub(crate) fn out_all(&self, needle: &[&str]) {
+        let mut missing = needle.to_vec();
         while !missing.is_empty() {
-            let line = next_of(&self.out, &missing);
-            missing.retain(|wanted| !line.contains(wanted));
+            let line = next_with_any(&self.out, &missing);
+            missing.retain(|needle| !line.contains(needle));
         }
     }
 
-    /// Waits for the next line of standard error that contains `wanted`.
-    pub(crate) fn err(&self, wanted: &str) -> String {
-        next(&self.err, wanted)
+    /// Waits for the next line of standard error that contains `needle`.
+    pub(crate) fn err(&self, needle: &str) -> String {
+        next(&self.err, needle)
     }
 
     /// Stops the process with `signal`. Returns its exit code and remaining output.
@@ -72,28 +72,28 @@ fn lines(from: impl Read + Send + 'static) -> Receiver<String> {
     received
 }
 
-fn next(from: &Receiver<String>, wanted: &str) -> String {
-    next_of(from, &[wanted])
+fn next(from: &Receiver<String>, needle: &str) -> String {
+    next_with_any(from, &[needle])
 }
 
-/// Waits for the next line that contains any string in `wanted`.
-fn next_of(from: &Receiver<String>, wanted: &[&str]) -> String {
-    let mut seen = String::new();
+/// Waits for the next line that contains any string in `needle`.
+fn next_with_any(from: &Receiver<String>, needle: &[&str]) -> String {
+    let mut skipped = String::new();
     loop {
         match from.recv_timeout(TIMEOUT) {
-            Ok(line) if wanted.iter().any(|wanted| line.contains(wanted)) => {
+            Ok(line) if needle.iter().any(|needle| line.contains(needle)) => {
                 return line.trim_end().to_owned();
             }
-            Ok(line) => seen.push_str(&line),
-            Err(why) => panic!("no line with {wanted:?} ({why}); there were:\n{seen}"),
+            Ok(line) => skipped.push_str(&line),
+            Err(error) => panic!("no line with {needle:?} ({error}); there were:\n{skipped}"),
         }
     }
 }
 
 /// Polls until the condition is true.
-pub(crate) fn until(is: impl Fn() -> bool) {
+pub(crate) fn until(condition: impl Fn() -> bool) {
     let began = std::time::Instant::now();
-    while !is() {
+    while !condition() {
         assert!(began.elapsed() < TIMEOUT, "it never became so");
         std::thread::sleep(Duration::from_millis(250));
     }

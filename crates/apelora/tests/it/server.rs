@@ -12,8 +12,8 @@ use crate::running::{Running, address, request};
 #[test]
 fn it_serves_until_it_is_asked_to_stop() {
     for signal in ["-TERM", "-INT"] {
-        let here = folder();
-        let server = Running::start(&mut apelora(here.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
+        let dir = folder();
+        let server = Running::start(&mut apelora(dir.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
         let at = address(&server.err("http://"));
         assert_eq!(request(&at, "GET", "/readyz", "").0, 200);
         let (status, body) =
@@ -21,9 +21,9 @@ fn it_serves_until_it_is_asked_to_stop() {
         assert_eq!(status, 201, "{body}");
         let (code, out, err) = server.stop(signal);
         assert_eq!((code, out.as_str()), (Some(0), ""), "{err}");
-        assert!(here.path().join("apelora.db").exists());
+        assert!(dir.path().join("apelora.db").exists());
 
-        let again = Running::start(&mut apelora(here.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
+        let again = Running::start(&mut apelora(dir.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
         let at = address(&again.err("http://"));
         assert_eq!(request(&at, "GET", "/v1/nodes/n1", "").0, 200, "the node is still there");
     }
@@ -31,8 +31,8 @@ fn it_serves_until_it_is_asked_to_stop() {
 
 #[test]
 fn systemd_is_told_when_it_serves_and_when_it_ends() {
-    let here = folder();
-    let socket = here.path().join("notify");
+    let dir = folder();
+    let socket = dir.path().join("notify");
     let systemd = UnixDatagram::bind(&socket).unwrap();
     let told = || {
         let mut word = [0; 32];
@@ -41,7 +41,7 @@ fn systemd_is_told_when_it_serves_and_when_it_ends() {
     };
     let environment = [("NOTIFY_SOCKET", socket.to_str().unwrap())];
     let arguments = ["server", "--listen", "127.0.0.1:0"];
-    let server = Running::start(&mut apelora(here.path(), &environment, &arguments));
+    let server = Running::start(&mut apelora(dir.path(), &environment, &arguments));
     assert_eq!(told(), "READY=1\n");
     let at = address(&server.err("http://"));
     assert_eq!(request(&at, "GET", "/readyz", "").0, 200);
@@ -51,20 +51,20 @@ fn systemd_is_told_when_it_serves_and_when_it_ends() {
 
 #[test]
 fn a_port_that_is_taken_is_exit_code_1() {
-    let here = folder();
+    let dir = folder();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().to_string();
-    let done = run(here.path(), &[("APELORA_LOG", "error")], &["server", "--listen", &port]);
-    assert_eq!((done.code, done.out.as_str()), (1, ""), "{done:?}");
-    assert!(done.err.contains(&format!("apelora: listen: cannot listen on {port}: ")), "{done:?}");
+    let output = run(dir.path(), &[("APELORA_LOG", "error")], &["server", "--listen", &port]);
+    assert_eq!((output.code, output.out.as_str()), (1, ""), "{output:?}");
+    assert!(output.err.contains(&format!("apelora: listen: cannot listen on {port}: ")), "{output:?}");
 }
 
 #[test]
 fn the_log_can_be_json_and_tells_where_settings_came_from() {
-    let here = folder();
+    let dir = folder();
     let environment = [("APELORA_LOG_FORMAT", "json"), ("APELORA_HISTORY_MAX_ENTRIES", "7")];
     let server =
-        Running::start(&mut apelora(here.path(), &environment, &["server", "--listen", "127.0.0.1:0"]));
+        Running::start(&mut apelora(dir.path(), &environment, &["server", "--listen", "127.0.0.1:0"]));
     let line: serde_json::Value = serde_json::from_str(&server.err("history_max_entries")).unwrap();
     assert_eq!(
         (line["level"].as_str(), line["value"].as_str(), line["origin"].as_str()),
@@ -81,10 +81,10 @@ fn the_log_can_be_json_and_tells_where_settings_came_from() {
 
 #[test]
 fn a_bmc_password_in_its_environment_is_warned_of_and_never_shown() {
-    let here = folder();
+    let dir = folder();
     let environment = [("APELORA_BMC_SECRET_S1", "calvin")];
     let server =
-        Running::start(&mut apelora(here.path(), &environment, &["server", "--listen", "127.0.0.1:0"]));
+        Running::start(&mut apelora(dir.path(), &environment, &["server", "--listen", "127.0.0.1:0"]));
     let line = server.err("APELORA_BMC_SECRET_S1");
     assert!(line.contains("WARN") && !line.contains("calvin"), "{line}");
     server.err("http://");
@@ -95,10 +95,10 @@ fn a_bmc_password_in_its_environment_is_warned_of_and_never_shown() {
 
 #[test]
 fn http_basic_asks_for_a_password() {
-    let here = folder();
+    let dir = folder();
     // The password is `secret`.
     std::fs::write(
-        here.path().join("users"),
+        dir.path().join("users"),
         "admin:$2b$05$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq\n",
     )
     .unwrap();
@@ -111,7 +111,7 @@ fn http_basic_asks_for_a_password() {
         "--http-basic-user-file",
         "users",
     ];
-    let server = Running::start(&mut apelora(here.path(), &[], &flags));
+    let server = Running::start(&mut apelora(dir.path(), &[], &flags));
     let at = address(&server.err("http://"));
     assert_eq!(request(&at, "GET", "/v1/nodes", "").0, 401);
     assert_eq!(request(&at, "GET", "/", "").0, 200);
@@ -119,10 +119,10 @@ fn http_basic_asks_for_a_password() {
 
 #[test]
 fn history_is_cleaned_up_as_its_settings_say() {
-    let here = folder();
+    let dir = folder();
     let environment = [("APELORA_HISTORY_MAX_ENTRIES", "3"), ("APELORA_HISTORY_CLEANUP_INTERVAL_SECS", "1")];
     let server =
-        Running::start(&mut apelora(here.path(), &environment, &["server", "--listen", "127.0.0.1:0"]));
+        Running::start(&mut apelora(dir.path(), &environment, &["server", "--listen", "127.0.0.1:0"]));
     let at = address(&server.err("http://"));
     assert_eq!(request(&at, "POST", "/v1/nodes", r#"{"driver": "fake-hardware", "name": "n1"}"#).0, 201);
     for n in 0..8 {
@@ -139,13 +139,13 @@ fn history_is_cleaned_up_as_its_settings_say() {
 
 #[tokio::test]
 async fn the_audit_trail_and_ended_restarts_stay_for_ever_or_for_the_days_of_the_setting() {
-    let here = folder();
+    let dir = folder();
     let start = |environment: &[(&str, &str)]| {
-        Running::start(&mut apelora(here.path(), environment, &["server", "--listen", "127.0.0.1:0"]))
+        Running::start(&mut apelora(dir.path(), environment, &["server", "--listen", "127.0.0.1:0"]))
     };
     // Runs a statement, then counts the audit rows and the instance restarts.
     let rows = async |statement: &'static str| {
-        let path = format!("sqlite://{}", here.path().join("apelora.db").display());
+        let path = format!("sqlite://{}", dir.path().join("apelora.db").display());
         let mut database = SqliteConnection::connect(&path).await.unwrap();
         database.execute(statement).await.unwrap();
         let mut counts = [0_i64; 2];
@@ -190,22 +190,22 @@ async fn the_audit_trail_and_ended_restarts_stay_for_ever_or_for_the_days_of_the
 
 #[test]
 fn a_pin_hides_typed_maintenance_and_its_end_brings_flags_and_entries_together() {
-    let here = folder();
+    let dir = folder();
     let pinned = [("APELORA_PIN_MAX_MICROVERSION", "1.115")];
-    let server = Running::start(&mut apelora(here.path(), &pinned, &["server", "--listen", "127.0.0.1:0"]));
+    let server = Running::start(&mut apelora(dir.path(), &pinned, &["server", "--listen", "127.0.0.1:0"]));
     let at = address(&server.err("http://"));
     let (status, body) = request(&at, "GET", "/apelora/v1", "");
     assert!(status == 200 && !body.contains("baremetal-maintenance"), "{status} {body}");
     assert_eq!(server.stop("-TERM").0, Some(0));
 
-    let free = Running::start(&mut apelora(here.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
+    let free = Running::start(&mut apelora(dir.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
     free.err("backfill finished");
     let at = address(&free.err("http://"));
     let (status, body) = request(&at, "GET", "/apelora/v1", "");
     assert!(status == 200 && body.contains("baremetal-maintenance"), "{status} {body}");
     assert_eq!(free.stop("-TERM").0, Some(0));
 
-    let again = Running::start(&mut apelora(here.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
+    let again = Running::start(&mut apelora(dir.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
     again.err("http://");
     let (code, _, log) = again.stop("-TERM");
     assert_eq!(code, Some(0));
@@ -214,13 +214,13 @@ fn a_pin_hides_typed_maintenance_and_its_end_brings_flags_and_entries_together()
 
 #[tokio::test]
 async fn it_stops_when_asked_even_before_it_serves() {
-    let here = folder();
-    assert_eq!(run(here.path(), &[], &["db", "upgrade"]).code, 0);
-    let file = here.path().join("apelora.db");
+    let dir = folder();
+    assert_eq!(run(dir.path(), &[], &["db", "upgrade"]).code, 0);
+    let file = dir.path().join("apelora.db");
     let mut busy = SqliteConnection::connect(&format!("sqlite://{}", file.display())).await.unwrap();
     busy.execute("BEGIN IMMEDIATE").await.unwrap();
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let server = Running::start(&mut apelora(here.path(), &[], &["server", "--listen", &port]));
+    let server = Running::start(&mut apelora(dir.path(), &[], &["server", "--listen", &port]));
     // The server listens before it checks whether a backfill is due.
     while TcpStream::connect(&port).is_err() {
         std::thread::yield_now();
@@ -233,8 +233,8 @@ async fn it_stops_when_asked_even_before_it_serves() {
 
 #[test]
 fn a_connection_on_which_nothing_was_asked_does_not_hold_up_its_end() {
-    let here = folder();
-    let server = Running::start(&mut apelora(here.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
+    let dir = folder();
+    let server = Running::start(&mut apelora(dir.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
     let at = address(&server.err("http://"));
     let silent = TcpStream::connect(&at).unwrap();
     let mut begun = TcpStream::connect(&at).unwrap();
@@ -249,8 +249,8 @@ fn a_connection_on_which_nothing_was_asked_does_not_hold_up_its_end() {
 
 #[test]
 fn a_client_that_has_no_more_to_ask_gets_its_answer() {
-    let here = folder();
-    let server = Running::start(&mut apelora(here.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
+    let dir = folder();
+    let server = Running::start(&mut apelora(dir.path(), &[], &["server", "--listen", "127.0.0.1:0"]));
     let mut client = TcpStream::connect(address(&server.err("http://"))).unwrap();
     client.write_all(b"GET /v1/nodes HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
     client.shutdown(Shutdown::Write).unwrap();

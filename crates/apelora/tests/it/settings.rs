@@ -8,15 +8,15 @@ use crate::command::{folder, run};
 /// Runs `db status` and returns the URL of the database that it used.
 fn database(folder: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> String {
     let arguments = [&["db", "status", "--format", "json"], arguments].concat();
-    let done = run(folder, environment, &arguments);
-    assert_eq!(done.code, 0, "{done:?}");
-    done.json()["database"].as_str().unwrap().to_owned()
+    let output = run(folder, environment, &arguments);
+    assert_eq!(output.code, 0, "{output:?}");
+    output.json()["database"].as_str().unwrap().to_owned()
 }
 
 #[test]
 fn defaults_then_file_then_environment_then_flags() {
-    let here = folder();
-    let path = here.path();
+    let dir = folder();
+    let path = dir.path();
     fs::write(path.join("a.toml"), "database_url = 'sqlite://file.db'\n").unwrap();
     fs::write(path.join("b.toml"), "database_url = 'sqlite://other.db'\n").unwrap();
     let file = ("APELORA_CONFIG", "a.toml");
@@ -33,9 +33,9 @@ fn defaults_then_file_then_environment_then_flags() {
 
 #[test]
 fn every_wrong_setting_stops_the_start_with_one_line() {
-    let here = folder();
-    fs::write(here.path().join("bad.toml"), "[").unwrap();
-    fs::write(here.path().join("unknown.toml"), "listn = 'x'\n").unwrap();
+    let dir = folder();
+    fs::write(dir.path().join("bad.toml"), "[").unwrap();
+    fs::write(dir.path().join("unknown.toml"), "listn = 'x'\n").unwrap();
     // Environment variables, flags, and the expected parts of the error message.
     type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str], &'a [&'a str]);
     let cases: &[Case<'_>] = &[
@@ -95,15 +95,15 @@ fn every_wrong_setting_stops_the_start_with_one_line() {
     ];
     for (environment, flags, wanted) in cases {
         let arguments = [&["server"], *flags].concat();
-        let done = run(here.path(), environment, &arguments);
-        assert_eq!((done.code, done.out.as_str()), (2, ""), "{environment:?} {flags:?}: {done:?}");
-        assert_eq!(done.err.lines().count(), 1, "{done:?}");
-        assert!(done.err.starts_with("apelora: "), "{done:?}");
+        let output = run(dir.path(), environment, &arguments);
+        assert_eq!((output.code, output.out.as_str()), (2, ""), "{environment:?} {flags:?}: {output:?}");
+        assert_eq!(output.err.lines().count(), 1, "{output:?}");
+        assert!(output.err.starts_with("apelora: "), "{output:?}");
         for words in *wanted {
-            assert!(done.err.contains(words), "{words} in {done:?}");
+            assert!(output.err.contains(words), "{words} in {output:?}");
         }
-        assert!(!done.err.contains("s3cret"), "{done:?}");
+        assert!(!output.err.contains("s3cret"), "{output:?}");
     }
-    let left: Vec<_> = fs::read_dir(here.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
+    let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(left.len(), 2, "a start that was stopped left {left:?}");
 }

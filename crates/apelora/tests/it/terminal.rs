@@ -22,7 +22,7 @@ pub(crate) fn terminal(columns: u16) -> (File, File) {
 }
 
 /// Runs a command on a terminal of the given width, asserts success, and returns its output.
-pub(crate) fn shown(columns: u16, mut command_line: Command) -> String {
+pub(crate) fn run_in_terminal(columns: u16, mut command_line: Command) -> String {
     let (mut person, command) = terminal(columns);
     let mut child = command_line.stdout(command).spawn().unwrap();
     // Close our copy of the command's end, so that reading stops when the command exits.
@@ -40,39 +40,39 @@ pub(crate) fn widest(shown: &str) -> usize {
 }
 
 /// Runs `node delete`, types `answer` at the prompt, and returns the exit code.
-fn delete(served: &TestServer, answer: &str) -> Option<i32> {
+fn delete(server: &TestServer, answer: &str) -> Option<i32> {
     let (mut person, command) = terminal(80);
     let mut command_line =
-        apelora(served.here.path(), &[("APELORA_ENDPOINT", &served.url)], &["node", "delete", "n1"]);
+        apelora(server.dir.path(), &[("APELORA_ENDPOINT", &server.url)], &["node", "delete", "n1"]);
     let mut child = command_line.stdin(command).spawn().unwrap();
-    let mut asked = vec![0; "Delete node n1 ".len()];
-    child.stderr.as_mut().unwrap().read_exact(&mut asked).unwrap();
-    assert_eq!(asked, b"Delete node n1 ");
+    let mut prompt = vec![0; "Delete node n1 ".len()];
+    child.stderr.as_mut().unwrap().read_exact(&mut prompt).unwrap();
+    assert_eq!(prompt, b"Delete node n1 ");
     person.write_all(answer.as_bytes()).unwrap();
     child.wait().unwrap().code()
 }
 
 #[test]
 fn a_person_is_asked_before_a_node_is_deleted() {
-    let served = TestServer::start(&[]);
-    served.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
+    let server = TestServer::start(&[]);
+    server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
     for no in ["\n", "n\n", "what?\n", "\u{4}"] {
-        assert_eq!(delete(&served, no), Some(1), "{no:?}");
+        assert_eq!(delete(&server, no), Some(1), "{no:?}");
     }
-    served.ok(&["node", "show", "n1"]);
-    assert_eq!(delete(&served, "y\n"), Some(0));
-    assert!(served.refused(&["node", "show", "n1"]).contains("(HTTP 404)"));
+    server.ok(&["node", "show", "n1"]);
+    assert_eq!(delete(&server, "y\n"), Some(0));
+    assert!(server.refused(&["node", "show", "n1"]).contains("(HTTP 404)"));
 }
 
 #[test]
 fn a_table_fits_the_terminal_and_keeps_its_identifiers() {
-    let served = TestServer::start(&[]);
-    served.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
-    served.ok(&["node", "maintenance", "set", "n1", "--reason", &"electrical work in row C ".repeat(9)]);
+    let server = TestServer::start(&[]);
+    server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
+    server.ok(&["node", "maintenance", "set", "n1", "--reason", &"electrical work in row C ".repeat(9)]);
     let uuid =
-        served.ok(&["node", "show", "n1", "--format", "json"]).json()["uuid"].as_str().unwrap().to_owned();
-    let environment = [("APELORA_ENDPOINT", served.url.as_str())];
-    let shown = shown(100, apelora(served.here.path(), &environment, &["node", "list"]));
+        server.ok(&["node", "show", "n1", "--format", "json"]).json()["uuid"].as_str().unwrap().to_owned();
+    let environment = [("APELORA_ENDPOINT", server.url.as_str())];
+    let shown = run_in_terminal(100, apelora(server.dir.path(), &environment, &["node", "list"]));
     assert!(widest(&shown) <= 100, "{shown}");
     assert!(shown.contains(&uuid) && shown.contains("electrical work") && shown.contains('…'), "{shown}");
 }

@@ -20,38 +20,38 @@ impl Operators {
         let hash = "$2b$05$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq";
         std::fs::write(&users, format!("anna:{hash}\nben:{hash}\n")).unwrap();
         let flags = ["--auth-strategy", "http_basic", "--http-basic-user-file", users.to_str().unwrap()];
-        let served = TestServer::start(&flags);
+        let server = TestServer::start(&flags);
         sql(
-            &served,
+            &server,
             "INSERT INTO apelora_member (member, incarnation, online, distrusted, touched) VALUES ('s2', 1, 1, 0, 1)",
         );
-        Self(served)
+        Self(server)
     }
 
-    fn run(&self, who: &str, arguments: &[&str]) -> CommandOutput {
+    fn run(&self, user: &str, arguments: &[&str]) -> CommandOutput {
         let variables = [
             ("OS_AUTH_TYPE", "http_basic"),
             ("OS_ENDPOINT", self.0.url.as_str()),
-            ("OS_USERNAME", who),
+            ("OS_USERNAME", user),
             ("OS_PASSWORD", "secret"),
         ];
-        run(self.0.here.path(), &variables, arguments)
+        run(self.0.dir.path(), &variables, arguments)
     }
 
-    /// Runs a command as `who` and asserts that it succeeds.
+    /// Runs a command as `user` and asserts that it succeeds.
     #[track_caller]
-    fn ok(&self, who: &str, arguments: &[&str]) -> CommandOutput {
-        let done = self.run(who, arguments);
-        assert_eq!(done.code, 0, "{arguments:?}: {done:?}");
-        done
+    fn ok(&self, user: &str, arguments: &[&str]) -> CommandOutput {
+        let output = self.run(user, arguments);
+        assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
+        output
     }
 
-    /// Runs a command as `who`, asserts that it is refused, and returns the error message.
+    /// Runs a command as `user`, asserts that it is refused, and returns the error message.
     #[track_caller]
-    fn refused(&self, who: &str, arguments: &[&str]) -> String {
-        let done = self.run(who, arguments);
-        assert_eq!((done.code, done.out.as_str()), (1, ""), "{arguments:?}: {done:?}");
-        done.err
+    fn refused(&self, user: &str, arguments: &[&str]) -> String {
+        let output = self.run(user, arguments);
+        assert_eq!((output.code, output.out.as_str()), (1, ""), "{arguments:?}: {output:?}");
+        output.err
     }
 }
 
@@ -132,51 +132,51 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
 #[test]
 fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back() {
     let cluster = Cluster::start();
-    let served = &cluster.served;
+    let server = &cluster.server;
     let worker = cluster.worker(&[]);
     worker.err("The cluster answers and lists 4 members.");
-    until(|| served.run(&["member", "show", "s3", "--format", "json"]).out.contains("web3"));
+    until(|| server.run(&["member", "show", "s3", "--format", "json"]).out.contains("web3"));
     for member in ["s2", "s3"] {
         let uuid = cluster.site.bmc(member).unwrap().uuid();
-        served.ok(&["node", "create", "--driver", "fake-hardware", "--name", member, "--uuid", uuid]);
-        sql(served, &format!("UPDATE apelora_member SET hardware_uuid = '{uuid}' WHERE member = '{member}'"));
+        server.ok(&["node", "create", "--driver", "fake-hardware", "--name", member, "--uuid", uuid]);
+        sql(server, &format!("UPDATE apelora_member SET hardware_uuid = '{uuid}' WHERE member = '{member}'"));
     }
-    served.ok(&START);
+    server.ok(&START);
     cluster.site.cluster().crash("s2").unwrap();
 
     // Meanwhile, evacuate another member.
     let incus = cluster.incus();
     let mut environment: Vec<_> = incus.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    environment.push(("APELORA_ENDPOINT", &served.url));
-    let on_s3 = |arguments: &[&str]| run(served.here.path(), &environment, arguments);
+    environment.push(("APELORA_ENDPOINT", &server.url));
+    let on_s3 = |arguments: &[&str]| run(server.dir.path(), &environment, arguments);
     let evacuate = ["member", "work", "start", "s3", "--reason", "firmware", "--evacuate"];
-    let done = on_s3(&evacuate);
-    assert!(done.code == 0 && done.out.ends_with("Its instances are away.\n"), "{done:?}");
+    let output = on_s3(&evacuate);
+    assert!(output.code == 0 && output.out.ends_with("Its instances are away.\n"), "{output:?}");
     let on = cluster.site.cluster().running("default", "web3");
     assert!(on.len() == 1 && on[0] != "s3", "{on:?}");
 
     let refused = worker.err("WARN apelora_worker::notice: s2: silent for");
     assert!(refused.contains("it stays on: locked by noauth for \"new disk\""), "{refused}");
-    let figures = request(served.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
+    let figures = request(server.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
     assert!(figures.contains("apelora_cluster_members_locked_offline 1\n"), "{figures}");
-    assert!(served.ok(&["member", "list"]).out.contains("stays on for noauth: new disk"));
+    assert!(server.ok(&["member", "list"]).out.contains("stays on for noauth: new disk"));
 
     // Without access to Incus, the command cannot end the evacuation. It still releases the lock and prints
     // the remedy.
-    let elsewhere = served.refused(&["member", "work", "stop", "s3", "--incus-url", "unix:///nowhere"]);
+    let elsewhere = server.refused(&["member", "work", "stop", "s3", "--incus-url", "unix:///nowhere"]);
     assert!(elsewhere.contains("Released the power lock of s3"), "{elsewhere}");
     assert!(elsewhere.contains("incus cluster restore s3"), "{elsewhere}");
-    let done = on_s3(&["member", "work", "stop", "s3", "--evacuate"]);
-    assert!(done.code == 0 && done.out.contains("Its instances are back."), "{done:?}");
+    let output = on_s3(&["member", "work", "stop", "s3", "--evacuate"]);
+    assert!(output.code == 0 && output.out.contains("Its instances are back."), "{output:?}");
 
-    assert_eq!((cluster.asked(), cluster.site.cluster().has_power("s2").unwrap()), (0, true));
+    assert_eq!((cluster.power_off_requests(), cluster.site.cluster().has_power("s2").unwrap()), (0, true));
     // The member is not Online, but it might only be booting.
     let stop = ["member", "work", "stop", "s2"];
     assert!(
-        served.refused(&stop).contains("s2 is not Online: without its lock, Apelora switches it off at once")
+        server.refused(&stop).contains("s2 is not Online: without its lock, Apelora switches it off at once")
     );
-    let done = served.ok(&[&stop[..], &["--switch-off"]].concat()).out;
-    assert!(done.contains("so it is switched off now"), "{done}");
+    let output = server.ok(&[&stop[..], &["--switch-off"]].concat()).out;
+    assert!(output.contains("so it is switched off now"), "{output}");
     worker.err("s2 is proven off by its power");
     assert!(!cluster.site.cluster().has_power("s2").unwrap());
     cluster.stop(worker);

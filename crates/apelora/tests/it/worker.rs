@@ -10,8 +10,8 @@ use crate::running::{Running, address, request};
 
 #[test]
 fn help_names_every_setting_and_its_default() {
-    let here = folder();
-    let help = run(here.path(), &[], &["worker", "--help"]);
+    let dir = folder();
+    let help = run(dir.path(), &[], &["worker", "--help"]);
     assert_eq!((help.code, help.err.as_str()), (0, ""));
     for words in [
         "--dry-run",
@@ -31,8 +31,8 @@ fn help_names_every_setting_and_its_default() {
 
 #[test]
 fn every_wrong_setting_stops_the_start_with_one_line() {
-    let here = folder();
-    fs::write(here.path().join("secret.toml"), "bmc_secret_s1 = 'calvin'\n").unwrap();
+    let dir = folder();
+    fs::write(dir.path().join("secret.toml"), "bmc_secret_s1 = 'calvin'\n").unwrap();
     // Environment variables, flags, and the expected parts of the error message.
     type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str], &'a [&'a str]);
     let cases: &[Case<'_>] = &[
@@ -58,32 +58,32 @@ fn every_wrong_setting_stops_the_start_with_one_line() {
         (&[("APELORA_BMC_FENCE_AFTER", "30")], &[], &["did you mean APELORA_BMC_FENCE_AFTER_SECS?"]),
     ];
     for (environment, flags, wanted) in cases {
-        let done = run(here.path(), environment, &[&["worker"], *flags].concat());
-        assert_eq!((done.code, done.out.as_str()), (2, ""), "{environment:?} {flags:?}: {done:?}");
-        assert_eq!(done.err.lines().count(), 1, "{done:?}");
+        let output = run(dir.path(), environment, &[&["worker"], *flags].concat());
+        assert_eq!((output.code, output.out.as_str()), (2, ""), "{environment:?} {flags:?}: {output:?}");
+        assert_eq!(output.err.lines().count(), 1, "{output:?}");
         for words in *wanted {
-            assert!(done.err.contains(words), "{words} in {done:?}");
+            assert!(output.err.contains(words), "{words} in {output:?}");
         }
-        assert!(!done.err.contains("calvin"), "{done:?}");
+        assert!(!output.err.contains("calvin"), "{output:?}");
     }
-    assert_eq!(fs::read_dir(here.path()).unwrap().count(), 1, "a start that was stopped left something");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a start that was stopped left something");
 }
 
 #[test]
 fn a_schema_that_is_not_known_is_refused() {
-    let here = folder();
-    assert_eq!(run(here.path(), &[], &["db", "upgrade"]).code, 0);
-    pretend_a_later_version(&here.path().join("apelora.db"));
-    let done = run(here.path(), &[], &["worker", "--worker-listen", "127.0.0.1:0"]);
-    assert_eq!((done.code, done.out.as_str()), (1, ""), "{done:?}");
-    assert!(done.err.contains("Run a newer apelora"), "{done:?}");
+    let dir = folder();
+    assert_eq!(run(dir.path(), &[], &["db", "upgrade"]).code, 0);
+    pretend_a_later_version(&dir.path().join("apelora.db"));
+    let output = run(dir.path(), &[], &["worker", "--worker-listen", "127.0.0.1:0"]);
+    assert_eq!((output.code, output.out.as_str()), (1, ""), "{output:?}");
+    assert!(output.err.contains("Run a newer apelora"), "{output:?}");
 }
 
 /// Counts the leader leases that were not released.
 ///
 /// An unreleased lease is recognized by its expiry time, which is still 30 s after its last renewal. The
 /// database stores these times in microseconds.
-fn leases_kept(database: &Path) -> i64 {
+fn unreleased_leases(database: &Path) -> i64 {
     let url = format!("sqlite://{}", database.display());
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let mut conn = SqliteConnection::connect(&url).await.unwrap();
@@ -107,12 +107,12 @@ fn pretend_a_later_version(database: &Path) {
 
 #[test]
 fn it_serves_its_health_until_it_is_asked_to_stop_and_another_one_leads_at_once() {
-    let here = folder();
+    let dir = folder();
     let arguments =
         ["worker", "--worker-listen", "127.0.0.1:0", "--incus-url", "unix:///nonexistent/incus.socket"];
     let environment = [("APELORA_BMC_SECRET_S9", "calvin")];
     for signal in ["-TERM", "-INT"] {
-        let worker = Running::start(&mut apelora(here.path(), &environment, &arguments));
+        let worker = Running::start(&mut apelora(dir.path(), &environment, &arguments));
         let unused = worker.err("APELORA_BMC_SECRET_S9");
         assert!(unused.contains("WARN"), "{unused}");
         let one_host = worker.err("must run on this host");
@@ -124,16 +124,16 @@ fn it_serves_its_health_until_it_is_asked_to_stop_and_another_one_leads_at_once(
         let (code, out, err) = worker.stop(signal);
         assert_eq!((code, out.as_str()), (Some(0), ""), "{err}");
         assert!(!err.contains("calvin"), "{err}");
-        assert_eq!(leases_kept(&here.path().join("apelora.db")), 0);
+        assert_eq!(unreleased_leases(&dir.path().join("apelora.db")), 0);
     }
 }
 
 #[test]
 fn a_port_that_is_taken_is_exit_code_1() {
-    let here = folder();
+    let dir = folder();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let at = taken.local_addr().unwrap().to_string();
-    let done = run(here.path(), &[], &["worker", "--worker-listen", &at]);
-    assert_eq!(done.code, 1, "{done:?}");
-    assert!(done.err.contains(&at), "{done:?}");
+    let output = run(dir.path(), &[], &["worker", "--worker-listen", &at]);
+    assert_eq!(output.code, 1, "{output:?}");
+    assert!(output.err.contains(&at), "{output:?}");
 }

@@ -6,12 +6,12 @@ use std::path::Path;
 use super::{find, sources};
 use crate::config::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Preset};
 use crate::config::{
-    Configuration, DatabaseOptions, GatewayOptions, PolicyOptions, SETTINGS, ServerOptions, Setting,
+    Configuration, DatabaseOptions, GatewayOptions, PolicyOptions, SETTINGS, ServerOptions, SettingSpec,
     UsageError, WorkerOptions, load, sample,
 };
 
 /// Returns the settings that must be set together with `setting`.
-fn beside(setting: &Setting) -> Vec<&'static Setting> {
+fn required_with(setting: &SettingSpec) -> Vec<&'static SettingSpec> {
     let names: &[&str] = match setting.name {
         "keystone_url"
         | "keystone_public_url"
@@ -30,15 +30,15 @@ fn beside(setting: &Setting) -> Vec<&'static Setting> {
 /// Returns the sample configuration file with the lines of `settings` uncommented.
 ///
 /// `/etc/apelora` is replaced by `folder`, which holds the files that the sample refers to.
-fn uncommented(settings: &[&Setting], folder: &Path) -> String {
+fn uncommented(settings: &[&SettingSpec], folder: &Path) -> String {
     let line = |line: &str| {
-        let of = |setting: &&Setting| line.starts_with(&format!("#{} = ", setting.name));
-        if settings.iter().any(of) { line[1..].to_owned() } else { line.to_owned() }
+        let is_assignment = |setting: &&SettingSpec| line.starts_with(&format!("#{} = ", setting.name));
+        if settings.iter().any(is_assignment) { line[1..].to_owned() } else { line.to_owned() }
     };
     let text: String = sample().lines().map(|l| line(l) + "\n").collect();
     let mut text = text.replace("/etc/apelora/", &format!("{}/", folder.display()));
     let name = settings.first().map_or("", |setting| setting.name);
-    if name.starts_with("keystone_") && beside(settings[0]).len() > 1 {
+    if name.starts_with("keystone_") && required_with(settings[0]).len() > 1 {
         text.push_str("auth_strategy = 'keystone'\n");
     }
     if name == "http_basic_user_file" {
@@ -62,45 +62,48 @@ fn every_setting_in_the_sample_is_accepted_as_written() {
             fs::write(folder.path().join(file), text).unwrap();
         }
     }
-    let accepted = |settings: &[&Setting]| {
+    let accepted = |settings: &[&SettingSpec]| {
         let text = uncommented(settings, folder.path());
         let check = |line: Result<String, UsageError>| {
-            line.unwrap_or_else(|why| panic!("{why}, with these lines set: {settings:?}"))
+            line.unwrap_or_else(|error| panic!("{error}, with these lines set: {settings:?}"))
         };
-        let mut chosen = String::new();
-        chosen.push_str(&check(all_chosen::<ServerOptions>(&text)));
-        chosen.push_str(&check(all_chosen::<GatewayOptions>(&text)));
-        chosen.push_str(&check(all_chosen::<WorkerOptions>(&text)));
-        chosen.push_str(&check(all_chosen::<PolicyOptions>(&text)));
-        chosen.push_str(&check(all_chosen::<DatabaseOptions>(&text)));
+        let mut explicit = String::new();
+        explicit.push_str(&check(explicit_values::<ServerOptions>(&text)));
+        explicit.push_str(&check(explicit_values::<GatewayOptions>(&text)));
+        explicit.push_str(&check(explicit_values::<WorkerOptions>(&text)));
+        explicit.push_str(&check(explicit_values::<PolicyOptions>(&text)));
+        explicit.push_str(&check(explicit_values::<DatabaseOptions>(&text)));
         for setting in settings {
-            assert!(chosen.contains(&format!("\n{} ", setting.name)), "{setting} is not taken from the file");
+            assert!(
+                explicit.contains(&format!("\n{} ", setting.name)),
+                "{setting} is not taken from the file"
+            );
         }
-        chosen
+        explicit
     };
     let as_installed = accepted(&[]);
     assert!(as_installed.contains("\ndatabase_url sqlite:///var/lib/apelora/apelora.db"), "{as_installed}");
-    let mut seen = 0;
+    let mut count = 0;
     for setting in SETTINGS.iter() {
         let lines = sample();
         let lines = lines.lines().filter(|line| {
             line.starts_with(&format!("{setting} = ")) || line.starts_with(&format!("#{setting} = "))
         });
         assert_eq!(lines.count(), 1, "{setting} stands in the sample once");
-        accepted(&[vec![*setting], beside(setting)].concat());
-        seen += 1;
+        accepted(&[vec![*setting], required_with(setting)].concat());
+        count += 1;
     }
-    assert_eq!(sample().lines().filter(|line| line.contains(" = ")).count(), seen);
+    assert_eq!(sample().lines().filter(|line| line.contains(" = ")).count(), count);
 }
 
 /// Loads `text` as the configuration file for `C`. Returns the explicitly set values, one per line.
-fn all_chosen<C: Configuration>(text: &str) -> Result<String, UsageError> {
+fn explicit_values<C: Configuration>(text: &str) -> Result<String, UsageError> {
     let (_, provenance) = load(&sources::<C>(Some(text), &[], &[]))?;
-    Ok(provenance.chosen.iter().map(|(name, value, _)| format!("\n{name} {value}")).collect())
+    Ok(provenance.explicit.iter().map(|(name, value, _)| format!("\n{name} {value}")).collect())
 }
 
 /// Prefixes of environment variables that only tests read. These are documented with the tests.
-const OF_TESTS: [&str; 5] =
+const TEST_PREFIXES: [&str; 5] =
     ["APELORA_TEST_", "APELORA_THREE", "APELORA_REAL_BMC_", "APELORA_NIGHT", "APELORA_FAILURES_TIMES"];
 
 /// Whether an `APELORA_*` variable mentioned in the documentation exists.
@@ -110,16 +113,16 @@ fn is_known(name: &str) -> bool {
     let mut known: Vec<_> = SETTINGS.iter().map(|setting| setting.env()).collect();
     known.push(CONFIG_FILE_ENV.to_owned());
     name.starts_with(BMC_SECRET_PREFIX)
-        || OF_TESTS.iter().any(|tests| name.starts_with(tests))
+        || TEST_PREFIXES.iter().any(|tests| name.starts_with(tests))
         || known.iter().any(|known| known == name || (name.ends_with('_') && known.starts_with(name)))
 }
 
 #[test]
 fn every_documented_setting_exists() {
-    let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let mut files = vec![top.join("README.md"), top.join("CHANGELOG.md")];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let mut files = vec![root.join("README.md"), root.join("CHANGELOG.md")];
     for folder in ["docs", "docs/runbooks", "docs/decisions", "packaging/debian", "packaging/systemd"] {
-        files.extend(fs::read_dir(top.join(folder)).unwrap().map(|file| file.unwrap().path()));
+        files.extend(fs::read_dir(root.join(folder)).unwrap().map(|file| file.unwrap().path()));
     }
     let mut names = 0;
     for file in files.iter().filter(|file| file.is_file()) {

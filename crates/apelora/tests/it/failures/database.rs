@@ -44,11 +44,11 @@ impl Database {
         let admin = variable.map(|variable| {
             environment(variable).unwrap_or_else(|| panic!("{variable} is not set: run scripts/test worker"))
         });
-        Self::on(engine, folder, admin).await
+        Self::on_server(engine, folder, admin).await
     }
 
     /// Creates an empty database on the server whose URL is `admin`.
-    pub(crate) async fn on(engine: Engine, folder: &Path, admin: Option<String>) -> Self {
+    pub(crate) async fn on_server(engine: Engine, folder: &Path, admin: Option<String>) -> Self {
         let name = format!("f_{}_{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
         let url = match &admin {
             None => format!("sqlite://{}", folder.join("apelora.db").display()),
@@ -79,7 +79,7 @@ impl Database {
     }
 
     /// The URL for connecting through the proxy at `address`. TLS is off so that the proxy can delay traffic.
-    pub(crate) fn url_by(&self, address: &str) -> String {
+    pub(crate) fn proxy_url(&self, address: &str) -> String {
         let plain = if self.engine == Engine::Postgres { "sslmode=disable" } else { "ssl-mode=DISABLED" };
         let user = self.url.split_once('@').unwrap().0;
         format!("{user}@{address}/{}?{plain}", self.name)
@@ -95,10 +95,10 @@ impl Database {
 
     /// Locks the row of the power-off in progress, so that the worker cannot commit its next step. With
     /// SQLite, takes the write lock instead.
-    pub(crate) async fn hold_record(&self) -> DatabaseLock {
+    pub(crate) async fn lock_open_record(&self) -> DatabaseLock {
         let row = "SELECT id FROM apelora_fence_record WHERE open_slot = 1 FOR UPDATE";
         match self.engine {
-            Engine::Sqlite => self.hold_writes().await,
+            Engine::Sqlite => self.lock_writes().await,
             Engine::Postgres => {
                 let mut conn = PgConnection::connect(&self.url).await.unwrap();
                 execute(&mut conn, "BEGIN").await;
@@ -115,7 +115,7 @@ impl Database {
     }
 
     /// Takes SQLite's write lock, which blocks all writes by the workers.
-    pub(crate) async fn hold_writes(&self) -> DatabaseLock {
+    pub(crate) async fn lock_writes(&self) -> DatabaseLock {
         let mut conn = SqliteConnection::connect(&self.url).await.unwrap();
         execute(&mut conn, "PRAGMA busy_timeout = 5000").await;
         while let Err(busy) = (&mut conn).execute("BEGIN IMMEDIATE").await {
@@ -125,7 +125,7 @@ impl Database {
     }
 
     /// Whether nobody holds the write lock of SQLite.
-    pub(crate) async fn may_be_written(&self) -> bool {
+    pub(crate) async fn is_writable(&self) -> bool {
         let mut conn = SqliteConnection::connect(&self.url).await.unwrap();
         execute(&mut conn, "PRAGMA busy_timeout = 0").await;
         let taken = (&mut conn).execute("BEGIN IMMEDIATE").await.is_ok();

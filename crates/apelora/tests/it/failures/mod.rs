@@ -5,22 +5,22 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "what they print is how each course went")]
 
-mod course;
 pub(crate) mod database;
-mod ends;
+mod fixture;
 mod forms;
-mod ground;
+mod outcome;
 pub(crate) mod process;
+mod proxy;
+mod scenario;
 mod secrets;
 mod stalls;
-mod wire;
 
 use apelora_store::Engine;
 
-use course::{Fault, Step};
+use scenario::{Fault, Step};
 
 /// Runs a mostly idle async test to completion.
-fn wait_for(test: impl Future<Output = ()>) {
+fn block_on(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -29,12 +29,12 @@ fn wait_for(test: impl Future<Output = ()>) {
         .block_on(test);
 }
 
-fn courses(engine: Engine, fault: Fault, step: Step) {
+fn run_scenarios(engine: Engine, fault: Fault, step: Step) {
     let times = database::environment("APELORA_FAILURES_TIMES");
     let times: u32 = times.map_or(1, |times| times.parse().expect("APELORA_FAILURES_TIMES is a number"));
     let failed = std::thread::scope(|scope| {
         let runs: Vec<_> = (0..times)
-            .map(|number| scope.spawn(move || wait_for(course::run(engine, fault, step, number))))
+            .map(|number| scope.spawn(move || block_on(scenario::run(engine, fault, step, number))))
             .collect();
         runs.into_iter().map(|run| u32::from(run.join().is_err())).sum::<u32>()
     });
@@ -45,24 +45,24 @@ fn courses(engine: Engine, fault: Fault, step: Step) {
 macro_rules! at_each_step {
     ($($name:ident: $fault:ident at $step:ident;)*) => {$(
         mod $name {
-            use super::{Engine, Fault, Step, courses};
+            use super::{Engine, Fault, Step, run_scenarios};
 
             #[test]
             #[ignore = "run by scripts/test worker"]
             fn sqlite() {
-                courses(Engine::Sqlite, Fault::$fault, Step::$step);
+                run_scenarios(Engine::Sqlite, Fault::$fault, Step::$step);
             }
 
             #[test]
             #[ignore = "run by scripts/test worker"]
             fn postgres() {
-                courses(Engine::Postgres, Fault::$fault, Step::$step);
+                run_scenarios(Engine::Postgres, Fault::$fault, Step::$step);
             }
 
             #[test]
             #[ignore = "run by scripts/test worker"]
             fn mariadb() {
-                courses(Engine::MariaDb, Fault::$fault, Step::$step);
+                run_scenarios(Engine::MariaDb, Fault::$fault, Step::$step);
             }
         }
     )*};
@@ -108,53 +108,53 @@ at_each_step! {
 
 /// A leader's statements reach the database server after another worker has taken over.
 mod arrives_late {
-    use super::{Engine, Fault, Step, courses};
+    use super::{Engine, Fault, Step, run_scenarios};
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn permit_postgres() {
-        courses(Engine::Postgres, Fault::HoldRequests, Step::Open);
+        run_scenarios(Engine::Postgres, Fault::HoldRequests, Step::Open);
     }
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn permit_mariadb() {
-        courses(Engine::MariaDb, Fault::HoldRequests, Step::Open);
+        run_scenarios(Engine::MariaDb, Fault::HoldRequests, Step::Open);
     }
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn final_postgres() {
-        courses(Engine::Postgres, Fault::HoldRequests, Step::Off);
+        run_scenarios(Engine::Postgres, Fault::HoldRequests, Step::Off);
     }
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn final_mariadb() {
-        courses(Engine::MariaDb, Fault::HoldRequests, Step::Off);
+        run_scenarios(Engine::MariaDb, Fault::HoldRequests, Step::Off);
     }
 }
 
 /// BMC passwords never appear in stored data, API responses or output.
 mod no_secret_in {
-    use super::{Engine, secrets, wait_for};
+    use super::{Engine, block_on, secrets};
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn sqlite() {
-        wait_for(secrets::nothing_holds_a_secret(Engine::Sqlite));
+        block_on(secrets::nothing_holds_a_secret(Engine::Sqlite));
     }
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn postgres() {
-        wait_for(secrets::nothing_holds_a_secret(Engine::Postgres));
+        block_on(secrets::nothing_holds_a_secret(Engine::Postgres));
     }
 
     #[test]
     #[ignore = "run by scripts/test worker"]
     fn mariadb() {
-        wait_for(secrets::nothing_holds_a_secret(Engine::MariaDb));
+        block_on(secrets::nothing_holds_a_secret(Engine::MariaDb));
     }
 }
 
@@ -164,14 +164,14 @@ mod stalled {
 
     use apelora_lab::incus::ApiFault;
 
-    use super::{Engine, Step, course, stalls, wait_for};
+    use super::{Engine, Step, block_on, scenario, stalls};
 
     macro_rules! stall {
         ($($name:ident: $stall:expr;)*) => {$(
             #[test]
             #[ignore = "run by scripts/test worker"]
             fn $name() {
-                wait_for(course::retry_until_hit(stringify!($name), async || $stall.await));
+                block_on(scenario::retry_until_hit(stringify!($name), async || $stall.await));
             }
         )*};
     }
@@ -181,24 +181,24 @@ mod stalled {
     const LONG: Duration = Duration::from_secs(40);
 
     stall! {
-        twelve_seconds_in_the_grace_sqlite: stalls::alone(Engine::Sqlite, SHORT, false);
-        twelve_seconds_in_the_grace_postgres: stalls::alone(Engine::Postgres, SHORT, false);
-        twelve_seconds_in_the_grace_mariadb: stalls::alone(Engine::MariaDb, SHORT, false);
-        forty_seconds_in_the_grace_sqlite: stalls::alone(Engine::Sqlite, LONG, true);
-        forty_seconds_in_the_grace_postgres: stalls::alone(Engine::Postgres, LONG, true);
-        forty_seconds_in_the_grace_mariadb: stalls::alone(Engine::MariaDb, LONG, true);
+        twelve_seconds_in_the_grace_sqlite: stalls::sole_worker_pauses(Engine::Sqlite, SHORT, false);
+        twelve_seconds_in_the_grace_postgres: stalls::sole_worker_pauses(Engine::Postgres, SHORT, false);
+        twelve_seconds_in_the_grace_mariadb: stalls::sole_worker_pauses(Engine::MariaDb, SHORT, false);
+        forty_seconds_in_the_grace_sqlite: stalls::sole_worker_pauses(Engine::Sqlite, LONG, true);
+        forty_seconds_in_the_grace_postgres: stalls::sole_worker_pauses(Engine::Postgres, LONG, true);
+        forty_seconds_in_the_grace_mariadb: stalls::sole_worker_pauses(Engine::MariaDb, LONG, true);
         cluster_is_silent_sqlite: stalls::cluster_hangs(Engine::Sqlite, &ApiFault::Silent);
         cluster_is_silent_postgres: stalls::cluster_hangs(Engine::Postgres, &ApiFault::Silent);
         cluster_is_slow_mariadb: stalls::cluster_hangs(Engine::MariaDb, &ApiFault::Slow(Duration::from_secs(10)));
-        database_crawls_in_the_grace_sqlite: stalls::database_crawls(Engine::Sqlite, Step::Grace);
-        database_crawls_in_the_grace_postgres: stalls::database_crawls(Engine::Postgres, Step::Grace);
-        database_crawls_in_the_grace_mariadb: stalls::database_crawls(Engine::MariaDb, Step::Grace);
-        database_crawls_after_the_intent_sqlite: stalls::database_crawls(Engine::Sqlite, Step::Intent);
-        database_crawls_after_the_intent_postgres: stalls::database_crawls(Engine::Postgres, Step::Intent);
-        database_crawls_after_the_intent_mariadb: stalls::database_crawls(Engine::MariaDb, Step::Intent);
-        database_crawls_after_the_send_sqlite: stalls::database_crawls(Engine::Sqlite, Step::Sent);
-        database_crawls_after_the_send_postgres: stalls::database_crawls(Engine::Postgres, Step::Sent);
-        database_crawls_after_the_send_mariadb: stalls::database_crawls(Engine::MariaDb, Step::Sent);
+        database_crawls_in_the_grace_sqlite: stalls::database_is_slow(Engine::Sqlite, Step::Grace);
+        database_crawls_in_the_grace_postgres: stalls::database_is_slow(Engine::Postgres, Step::Grace);
+        database_crawls_in_the_grace_mariadb: stalls::database_is_slow(Engine::MariaDb, Step::Grace);
+        database_crawls_after_the_intent_sqlite: stalls::database_is_slow(Engine::Sqlite, Step::Intent);
+        database_crawls_after_the_intent_postgres: stalls::database_is_slow(Engine::Postgres, Step::Intent);
+        database_crawls_after_the_intent_mariadb: stalls::database_is_slow(Engine::MariaDb, Step::Intent);
+        database_crawls_after_the_send_sqlite: stalls::database_is_slow(Engine::Sqlite, Step::Sent);
+        database_crawls_after_the_send_postgres: stalls::database_is_slow(Engine::Postgres, Step::Sent);
+        database_crawls_after_the_send_mariadb: stalls::database_is_slow(Engine::MariaDb, Step::Sent);
         server_restarts_after_the_intent_postgres: stalls::server_restarts(Engine::Postgres, Step::Intent);
         server_restarts_after_the_intent_mariadb: stalls::server_restarts(Engine::MariaDb, Step::Intent);
         server_restarts_after_the_permit_postgres: stalls::server_restarts(Engine::Postgres, Step::Permit);

@@ -13,14 +13,14 @@ use crate::running::address;
 /// The time after which a scenario is considered hung and fails. Passing tests never wait this long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(420);
 
-/// Polls `look` until it returns `Some`.
-pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+/// Polls `poll` until it returns `Some`.
+pub(crate) async fn until<T>(description: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let end = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = poll().await {
             return found;
         }
-        assert!(Instant::now() < end, "waited in vain for {what}");
+        assert!(Instant::now() < end, "waited in vain for {description}");
         sleep(Duration::from_millis(200)).await;
     }
 }
@@ -46,7 +46,7 @@ impl Process {
     }
 
     /// The number of log lines so far.
-    pub(crate) fn now(&self) -> usize {
+    pub(crate) fn log_len(&self) -> usize {
         self.log.lock().unwrap().len()
     }
 
@@ -54,19 +54,19 @@ impl Process {
         self.log.lock().unwrap().clone()
     }
 
-    /// The log lines that contain `words`.
-    pub(crate) fn with(&self, words: &str) -> Vec<String> {
-        self.log.lock().unwrap().iter().filter(|line| line.contains(words)).cloned().collect()
+    /// The log lines that contain `needle`.
+    pub(crate) fn lines_with(&self, needle: &str) -> Vec<String> {
+        self.log.lock().unwrap().iter().filter(|line| line.contains(needle)).cloned().collect()
     }
 
-    /// Waits for a log line that contains `words`, skipping the first `from` lines.
-    pub(crate) async fn says_after(&self, from: usize, words: &str) -> String {
+    /// Waits for a log line that contains `needle`, skipping the first `from` lines.
+    pub(crate) async fn wait_for_log_after(&self, from: usize, needle: &str) -> String {
         let mut next = from;
         let found = timeout(TIMEOUT, async {
             loop {
                 {
                     let log = self.log.lock().unwrap();
-                    if let Some(line) = log.iter().skip(next).find(|line| line.contains(words)) {
+                    if let Some(line) = log.iter().skip(next).find(|line| line.contains(needle)) {
                         return line.clone();
                     }
                     next = log.len();
@@ -74,16 +74,16 @@ impl Process {
                 sleep(Duration::from_millis(5)).await;
             }
         });
-        found.await.unwrap_or_else(|_| panic!("{} never said {words:?}", self.name))
+        found.await.unwrap_or_else(|_| panic!("{} never said {needle:?}", self.name))
     }
 
-    pub(crate) async fn says(&self, words: &str) -> String {
-        self.says_after(0, words).await
+    pub(crate) async fn wait_for_log(&self, needle: &str) -> String {
+        self.wait_for_log_after(0, needle).await
     }
 
     /// The address of the process's health endpoint.
     pub(crate) async fn address(&self) -> String {
-        address(&self.says("http://127.0.0.1").await)
+        address(&self.wait_for_log("http://127.0.0.1").await)
     }
 
     pub(crate) fn id(&self) -> u32 {
@@ -95,12 +95,12 @@ impl Process {
         kill_process(pid, signal).unwrap();
     }
 
-    pub(crate) fn runs(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.child.lock().unwrap().try_wait().unwrap().is_none()
     }
 
     /// Asks the process to stop and returns its exit code.
-    pub(crate) async fn end(&self) -> Option<i32> {
+    pub(crate) async fn terminate(&self) -> Option<i32> {
         self.signal(Signal::TERM);
         let ended = async || self.child.lock().unwrap().try_wait().unwrap();
         until(&format!("the end of {}", self.name), ended).await.code()

@@ -34,14 +34,14 @@ type Tamper = fn(usize, &str, &mut Value) -> u16;
 /// A BMC that echoes the credential in fields that a client might log, using a different field each time.
 struct Echo {
     uuid: String,
-    says: Tamper,
-    asked: AtomicUsize,
+    tamper: Tamper,
+    request_count: AtomicUsize,
 }
 
 impl Handler for Echo {
     fn answer(&self, request: &ReceivedRequest) -> HttpReply {
-        let sent = request.header("authorization").unwrap_or_default().to_owned();
-        let number = self.asked.fetch_add(1, Ordering::SeqCst);
+        let credential = request.header("authorization").unwrap_or_default().to_owned();
+        let number = self.request_count.fetch_add(1, Ordering::SeqCst);
         if request.path.trim_end_matches('/') == "/redfish/v1/Systems" {
             return HttpReply::Whole(FullResponse::json(
                 200,
@@ -50,42 +50,44 @@ impl Handler for Echo {
         }
         let mut body = json!({"@odata.id": SYSTEM, "UUID": self.uuid, "PowerState": "On",
             "Actions": {"#ComputerSystem.Reset": {"target": format!("{SYSTEM}/Actions/ComputerSystem.Reset")}}});
-        let status = (self.says)(number, &sent, &mut body);
+        let status = (self.tamper)(number, &credential, &mut body);
         HttpReply::Whole(
-            FullResponse::json(status, &body).with_header("Location", &sent).with_header("Server", &sent),
+            FullResponse::json(status, &body)
+                .with_header("Location", &credential)
+                .with_header("Server", &credential),
         )
     }
 }
 
 /// Puts the credential, with and without its `Basic` prefix, into error responses.
-fn in_errors(number: usize, sent: &str, body: &mut Value) -> u16 {
-    let encoded = sent.trim_start_matches("Basic ");
-    *body = json!({"error": {"code": sent, "message": encoded, "@Message.ExtendedInfo": [
-        {"MessageId": encoded, "Message": sent, "MessageArgs": [sent, encoded]}]}});
+fn echo_in_errors(number: usize, credential: &str, body: &mut Value) -> u16 {
+    let encoded = credential.trim_start_matches("Basic ");
+    *body = json!({"error": {"code": credential, "message": encoded, "@Message.ExtendedInfo": [
+        {"MessageId": encoded, "Message": credential, "MessageArgs": [credential, encoded]}]}});
     [500, 503, 403, 404, 400, 401][number % 6]
 }
 
 /// Echoes the credential in the response's power state or manufacturer field.
-fn in_words(number: usize, sent: &str, body: &mut Value) -> u16 {
-    let encoded = sent.trim_start_matches("Basic ");
+fn echo_in_state(number: usize, credential: &str, body: &mut Value) -> u16 {
+    let encoded = credential.trim_start_matches("Basic ");
     match number % 3 {
         0 => body["PowerState"] = encoded.into(),
-        1 => body["PowerState"] = sent.into(),
+        1 => body["PowerState"] = credential.into(),
         _ => {
             body["PowerState"] = encoded.trim_end_matches('=').into();
-            body["Manufacturer"] = sent.into();
+            body["Manufacturer"] = credential.into();
         }
     }
     200
 }
 
 /// Echoes the credential in the system's `UUID`, `@odata.id` or reset target, or responds with a redirect.
-fn in_names(number: usize, sent: &str, body: &mut Value) -> u16 {
-    let encoded = sent.trim_start_matches("Basic ");
+fn echo_in_ids(number: usize, credential: &str, body: &mut Value) -> u16 {
+    let encoded = credential.trim_start_matches("Basic ");
     match number % 4 {
         0 => body["UUID"] = encoded.into(),
         1 => body["@odata.id"] = format!("/redfish/v1/Systems/{encoded}").into(),
-        2 => body["Actions"]["#ComputerSystem.Reset"]["target"] = sent.into(),
+        2 => body["Actions"]["#ComputerSystem.Reset"]["target"] = credential.into(),
         _ => return 302,
     }
     200
@@ -109,14 +111,14 @@ const MEMBERS: [(&str, BmcKind); 12] = [
 /// The members that fail: fewer than half of the cluster.
 const VICTIMS: [&str; 5] = ["m01", "m02", "m07", "m08", "m10"];
 
-struct Night {
+struct FaultySite {
     site: Site,
     /// The BMC passwords, keyed by environment variable.
     secrets: BTreeMap<String, String>,
     _echoes: Vec<(Arc<HttpsServer<Echo>>, ListenerHandle)>,
 }
 
-impl Night {
+impl FaultySite {
     async fn start(folder: &Path) -> Self {
         let names: Vec<&str> = MEMBERS.iter().map(|(name, _)| *name).collect();
         let mut plan = SitePlan::new(&names, &folder.join("site"));
@@ -138,17 +140,17 @@ impl Night {
         let ca_file = write("echoes.pem", ours.pem());
         let mut echoes = Vec::new();
         let each: [(&str, Validity, Tamper); 4] = [
-            ("m04", Validity::Expired, in_errors),
-            ("m07", Validity::Valid, in_errors),
-            ("m08", Validity::Valid, in_words),
-            ("m09", Validity::Valid, in_names),
+            ("m04", Validity::Expired, echo_in_errors),
+            ("m07", Validity::Valid, echo_in_errors),
+            ("m08", Validity::Valid, echo_in_state),
+            ("m09", Validity::Valid, echo_in_ids),
         ];
-        for (name, life, says) in each {
+        for (name, life, tamper) in each {
             let plan = CertificatePlan { life, ..CertificatePlan::for_address([127, 0, 0, 1].into()) };
             let entry = &mut map["members"][name];
             let uuid = entry["uuid"].as_str().unwrap().to_owned();
             let identity = ours.issue(&plan).unwrap();
-            let echo = Echo { uuid, says, asked: AtomicUsize::new(0) };
+            let echo = Echo { uuid, tamper, request_count: AtomicUsize::new(0) };
             let server = HttpsServer::new(echo, identity.server(TlsVersion::V12).unwrap());
             let listening = server.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
             entry["address"] = listening.address().to_string().into();
@@ -206,8 +208,8 @@ struct Collected {
 }
 
 impl Collected {
-    fn add(&mut self, place: impl Into<String>, text: impl Into<String>) {
-        self.texts.push((place.into(), text.into()));
+    fn add(&mut self, source: impl Into<String>, text: impl Into<String>) {
+        self.texts.push((source.into(), text.into()));
     }
 
     fn command(&mut self, arguments: &[&str], done: &CommandOutput) {
@@ -226,8 +228,8 @@ pub(super) async fn nothing_holds_a_secret(engine: Engine) {
     let at = datetime!(2026-11-30 04:00:00);
     let stamp = Stamp { change: Uuid::nil(), entry: Uuid::max(), at, host: "night".to_owned() };
     store.create_node(&stamp, node, None).await.unwrap();
-    let night = Night::start(folder.path()).await;
-    let environment = night.environment(database.url());
+    let faulty = FaultySite::start(folder.path()).await;
+    let environment = faulty.environment(database.url());
     let environment = borrowed(&environment);
     let worker = Process::start("worker", &mut apelora(folder.path(), &environment, &["worker"]));
     let for_server = [("APELORA_DATABASE_URL", database.url()), ("APELORA_LOG", "trace")];
@@ -235,43 +237,43 @@ pub(super) async fn nothing_holds_a_secret(engine: Engine) {
     let server = Process::start("server", &mut apelora(folder.path(), &for_server, &serve));
     let api = server.address().await;
 
-    let mut told = Collected { texts: Vec::new() };
+    let mut collected = Collected { texts: Vec::new() };
     until("all members to be stored as Online", async || {
         let members = store.stored_members().await.unwrap();
         (members.len() == MEMBERS.len() && members.iter().all(|m| m.row.online)).then_some(())
     })
     .await;
     for victim in VICTIMS {
-        night.site.cluster().crash(victim).unwrap();
+        faulty.site.cluster().crash(victim).unwrap();
     }
-    went_wrong(&store, &worker).await;
+    wait_for_bmc_faults(&store, &worker).await;
 
     let check = run(folder.path(), &environment, &["bmc", "check", "--format", "json"]);
     assert_eq!(check.json().as_array().unwrap().len(), MEMBERS.len(), "{check:?}");
-    told.command(&["bmc", "check", "--format", "json"], &check);
+    collected.command(&["bmc", "check", "--format", "json"], &check);
     let check = run(folder.path(), &environment, &["bmc", "check"]);
-    told.command(&["bmc", "check"], &check);
-    commands(&mut told, folder.path(), &api);
-    answers(&mut told, &store, &api).await;
+    collected.command(&["bmc", "check"], &check);
+    collect_command_output(&mut collected, folder.path(), &api);
+    collect_responses(&mut collected, &store, &api).await;
     let own = worker.address().await;
     for path in ["/metrics", "/readyz", "/healthz", "/nothing"] {
-        told.add(format!("worker {path}"), request(&own, "GET", path, "").1);
+        collected.add(format!("worker {path}"), request(&own, "GET", path, "").1);
     }
     for process in [&worker, &server] {
         let line = fs::read(format!("/proc/{}/cmdline", process.id())).unwrap();
-        told.add(format!("arguments of the {}", process.name), String::from_utf8_lossy(&line));
-        assert_eq!(process.end().await, Some(0), "{}", process.name);
-        told.add(format!("log of the {}", process.name), process.lines().join("\n"));
+        collected.add(format!("arguments of the {}", process.name), String::from_utf8_lossy(&line));
+        assert_eq!(process.terminate().await, Some(0), "{}", process.name);
+        collected.add(format!("log of the {}", process.name), process.lines().join("\n"));
     }
-    told.add("the database", database.dump().await);
+    collected.add("the database", database.dump().await);
 
-    search(&told, &night);
+    assert_no_leaks(&collected, &faulty);
     store.close().await;
     database.drop().await;
 }
 
 /// Waits until the worker has encountered every BMC fault.
-async fn went_wrong(store: &Store, worker: &Process) {
+async fn wait_for_bmc_faults(store: &Store, worker: &Process) {
     until("the records of the victims", async || {
         let records =
             store.fence_records(&RecordQuery { limit: 100, ..RecordQuery::default() }).await.unwrap();
@@ -284,12 +286,12 @@ async fn went_wrong(store: &Store, worker: &Process) {
     .await;
     // The BMCs of healthy members are contacted by the periodic BMC check.
     for member in ["m03", "m04", "m05", "m06", "m09", "m12"] {
-        worker.says(&format!("{member}'s BMC (")).await;
+        worker.wait_for_log(&format!("{member}'s BMC (")).await;
     }
 }
 
 /// Collects the output of commands, including refused ones.
-fn commands(told: &mut Collected, folder: &Path, api: &str) {
+fn collect_command_output(collected: &mut Collected, folder: &Path, api: &str) {
     let endpoint = format!("http://{api}");
     let environment = [("APELORA_ENDPOINT", endpoint.as_str())];
     let all: &[&[&str]] = &[
@@ -314,15 +316,15 @@ fn commands(told: &mut Collected, folder: &Path, api: &str) {
         &["worker", "--bmc-map", "/nonexistent"],
     ];
     for arguments in all {
-        told.command(arguments, &run(folder, &environment, arguments));
+        collected.command(arguments, &run(folder, &environment, arguments));
     }
 }
 
 /// Collects the responses of all readable API routes, and some error responses.
-async fn answers(told: &mut Collected, store: &Store, api: &str) {
+async fn collect_responses(collected: &mut Collected, store: &Store, api: &str) {
     let (status, document) = request(api, "GET", "/openapi.json", "");
     assert_eq!(status, 200, "{document}");
-    told.add("/openapi.json", document.clone());
+    collected.add("/openapi.json", document.clone());
     let document: Value = serde_json::from_str(&document).unwrap();
     let records = store.fence_records(&RecordQuery { limit: 100, ..RecordQuery::default() }).await.unwrap();
     let mut good = 0;
@@ -346,31 +348,35 @@ async fn answers(told: &mut Collected, store: &Store, api: &str) {
         for target in targets {
             let (status, body) = request(api, "GET", &target, "");
             good += u32::from(status == 200);
-            told.add(target, body);
+            collected.add(target, body);
         }
     }
     assert!(good > 30, "{good} answers");
     for query in ["?limit=1000", "?format=csv", "?format=jsonl"] {
         let target = format!("/apelora/v1/audit{query}");
-        told.add(target.clone(), request(api, "GET", &target, "").1);
+        collected.add(target.clone(), request(api, "GET", &target, "").1);
     }
     for target in ["/apelora/v1/members/m01/confirm-off", "/apelora/v1/members/m01/trust", "/v1/nodes"] {
-        told.add(format!("POST {target}"), request(api, "POST", target, r#"{"no": "such"}"#).1);
+        collected.add(format!("POST {target}"), request(api, "POST", target, r#"{"no": "such"}"#).1);
     }
-    told.add("/metrics", request(api, "GET", "/metrics", "").1);
+    collected.add("/metrics", request(api, "GET", "/metrics", "").1);
 }
 
-fn search(told: &Collected, night: &Night) {
-    let secrets: Vec<(String, String)> = night.secrets.clone().into_iter().collect();
+fn assert_no_leaks(collected: &Collected, faulty: &FaultySite) {
+    let secrets: Vec<(String, String)> = faulty.secrets.clone().into_iter().collect();
     let mut found = Vec::new();
     let mut bytes = 0;
-    for (place, text) in &told.texts {
+    for (source, text) in &collected.texts {
         bytes += text.len();
-        found.extend(leaks(text, &secrets).into_iter().map(|leak| format!("{place}: {leak}")));
+        found.extend(leaks(text, &secrets).into_iter().map(|leak| format!("{source}: {leak}")));
     }
-    println!("{} texts with {bytes} bytes were searched for {} secrets", told.texts.len(), secrets.len());
+    println!(
+        "{} texts with {bytes} bytes were searched for {} secrets",
+        collected.texts.len(),
+        secrets.len()
+    );
     // Sanity check: the collected texts contain the expected content.
-    for (place, words) in [
+    for (source, words) in [
         ("log of the worker", "m07's BMC (redfish)"),
         ("log of the worker", "setting=log value=trace"),
         ("log of the server", "setting=log value=trace"),
@@ -382,8 +388,8 @@ fn search(told: &Collected, night: &Night) {
         ("apelora audit list --format csv", "m02"),
         ("apelora bmc check", "m12"),
     ] {
-        let text = told.texts.iter().find(|(name, _)| name == place).map(|(_, text)| text.as_str());
-        assert!(text.is_some_and(|text| text.contains(words)), "no {words} in {place}: {text:?}");
+        let text = collected.texts.iter().find(|(name, _)| name == source).map(|(_, text)| text.as_str());
+        assert!(text.is_some_and(|text| text.contains(words)), "no {words} in {source}: {text:?}");
     }
     assert!(found.is_empty(), "{} leaks:\n{}", found.len(), found.join("\n"));
 }

@@ -13,7 +13,7 @@ use super::phrase::{Names, PhraseError, Word, explain, find, list, split};
 use super::step::{STEPS, Step};
 
 /// The valid line prefixes, for error messages.
-const BEGINNINGS: &str = "given …, then …, after N s …, within N s …, for N s …, never …";
+const LINE_PREFIXES: &str = "given …, then …, after N s …, within N s …, for N s …, never …";
 
 /// A parsed scenario file.
 pub(super) struct Case {
@@ -24,7 +24,7 @@ pub(super) struct Case {
     pub(super) setup: Setup,
     /// The steps to run before the workers start.
     pub(super) before: Vec<Line<Step>>,
-    pub(super) course: Vec<Line<Action>>,
+    pub(super) actions: Vec<Line<Action>>,
     pub(super) never: Vec<Line<Check>>,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Case {
 pub(super) struct Line<T> {
     pub(super) number: usize,
     pub(super) text: String,
-    pub(super) does: T,
+    pub(super) parsed: T,
 }
 
 /// The action of one scenario line.
@@ -94,22 +94,22 @@ impl Setup {
 impl Case {
     /// Returns whether the scenario runs any `apelora` command, and whether it runs one as a tenant.
     pub(super) fn commands(&self) -> (bool, bool) {
-        let steps = self.before.iter().map(|line| &line.does);
-        let acts = self.course.iter().map(|line| &line.does);
-        let (mut of_steps, mut of_checks) = (Vec::new(), Vec::new());
-        of_steps.extend(steps);
+        let steps = self.before.iter().map(|line| &line.parsed);
+        let acts = self.actions.iter().map(|line| &line.parsed);
+        let (mut all_steps, mut all_checks) = (Vec::new(), Vec::new());
+        all_steps.extend(steps);
         for act in acts {
             match act {
-                Action::After(_, step) => of_steps.push(step),
-                Action::Within(_, check) | Action::For(_, check) => of_checks.push(check),
+                Action::After(_, step) => all_steps.push(step),
+                Action::Within(_, check) | Action::For(_, check) => all_checks.push(check),
             }
         }
-        of_checks.extend(self.never.iter().map(|line| &line.does));
-        let commands = of_steps.iter().filter_map(|step| match step {
+        all_checks.extend(self.never.iter().map(|line| &line.parsed));
+        let commands = all_steps.iter().filter_map(|step| match step {
             Step::Command { command, .. } => Some(command.tenant),
             _ => None,
         });
-        let asked = of_checks.iter().filter_map(|check| match check {
+        let asked = all_checks.iter().filter_map(|check| match check {
             Check::Command { command, .. } => Some(command.tenant),
             _ => None,
         });
@@ -122,12 +122,12 @@ impl Case {
         let time = |act: &Action| match act {
             Action::After(time, _) | Action::Within(time, _) | Action::For(time, _) => *time,
         };
-        self.course.iter().map(|line| time(&line.does)).sum()
+        self.actions.iter().map(|line| time(&line.parsed)).sum()
     }
 
     /// Reads and parses a scenario file.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
-        let text = std::fs::read_to_string(path).map_err(|why| format!("{}: {why}", path.display()))?;
+        let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
         Self::parse(path, &text)
     }
 
@@ -135,12 +135,12 @@ impl Case {
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, String> {
         let mut reader = Reader::new(path);
         for (number, line) in (1..).zip(text.lines()) {
-            reader.line(number, line).map_err(|why| format!("{}:{number}: {why}", path.display()))?;
+            reader.line(number, line).map_err(|error| format!("{}:{number}: {error}", path.display()))?;
         }
         if reader.case.title.is_empty() {
             return Err(format!("{}: begin with a line `# ...` that says what happens", path.display()));
         }
-        if reader.case.course.is_empty() {
+        if reader.case.actions.is_empty() {
             return Err(format!("{}: nothing happens; write a line that begins with `then`", path.display()));
         }
         Ok(reader.case)
@@ -163,7 +163,7 @@ impl Reader {
             title: String::new(),
             setup,
             before: Vec::new(),
-            course: Vec::new(),
+            actions: Vec::new(),
             never: Vec::new(),
         };
         Self { case, names }
@@ -186,8 +186,8 @@ impl Reader {
             return self.given(number, line, &words[1..]);
         }
         if begins("never") {
-            let does = self.check(&words[1..])?;
-            self.case.never.push(Line { number, text: line.to_owned(), does });
+            let parsed = self.check(&words[1..])?;
+            self.case.never.push(Line { number, text: line.to_owned(), parsed });
             return Ok(());
         }
         let act = if begins("then") {
@@ -202,19 +202,19 @@ impl Reader {
             let (time, rest) = time(&words)?;
             Action::For(time, self.check(rest)?)
         } else {
-            return Err(format!("a line begins with one of: {BEGINNINGS}"));
+            return Err(format!("a line begins with one of: {LINE_PREFIXES}"));
         };
-        self.case.course.push(Line { number, text: line.to_owned(), does: act });
+        self.case.actions.push(Line { number, text: line.to_owned(), parsed: act });
         Ok(())
     }
 
     fn step(&mut self, words: &[Word]) -> Result<Step, String> {
-        self.find_step(words).map_err(|mistake| explain(mistake, words, &list(STEPS)))
+        self.find_step(words).map_err(|error| explain(error, words, &list(STEPS)))
     }
 
     fn check(&self, words: &[Word]) -> Result<Check, String> {
         let found = find(CHECKS, words, &self.names);
-        found.map(|(check, _)| check).map_err(|mistake| explain(mistake, words, &list(CHECKS)))
+        found.map(|(check, _)| check).map_err(|error| explain(error, words, &list(CHECKS)))
     }
 
     fn find_step(&mut self, words: &[Word]) -> Result<Step, PhraseError> {
@@ -227,10 +227,10 @@ impl Reader {
 
     /// Parses a `given` line, which either configures the site or adds a setup step.
     fn given(&mut self, number: usize, line: &str, words: &[Word]) -> Result<(), String> {
-        if !self.case.course.is_empty() {
+        if !self.case.actions.is_empty() {
             return Err("write every `given` before what happens".to_owned());
         }
-        let mistake = match find(GIVEN, words, &self.names) {
+        let error = match find(GIVEN, words, &self.names) {
             Ok((change, phrase)) => {
                 if phrase == "N servers" && !self.case.setup.site.cluster.instances.is_empty() {
                     return Err("say how many servers there are before anything about them".to_owned());
@@ -239,15 +239,15 @@ impl Reader {
                 self.names = self.case.setup.names();
                 return Ok(());
             }
-            Err(mistake) => mistake,
+            Err(error) => error,
         };
-        let does = match (mistake, self.find_step(words)) {
-            (_, Ok(does)) => does,
-            (PhraseError::Unknown, Err(mistake)) | (mistake, Err(_)) => {
-                return Err(explain(mistake, words, &[list(GIVEN), list(STEPS)].concat()));
+        let parsed = match (error, self.find_step(words)) {
+            (_, Ok(parsed)) => parsed,
+            (PhraseError::Unknown, Err(error)) | (error, Err(_)) => {
+                return Err(explain(error, words, &[list(GIVEN), list(STEPS)].concat()));
             }
         };
-        self.case.before.push(Line { number, text: line.to_owned(), does });
+        self.case.before.push(Line { number, text: line.to_owned(), parsed });
         Ok(())
     }
 }
@@ -267,7 +267,7 @@ pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, String> {
     if path.is_file() {
         return Ok(vec![path.to_owned()]);
     }
-    let failed = |why| format!("{}: {why}", path.display());
+    let failed = |error| format!("{}: {error}", path.display());
     let mut found = Vec::new();
     for entry in std::fs::read_dir(path).map_err(failed)? {
         let entry = entry.map_err(failed)?.path();

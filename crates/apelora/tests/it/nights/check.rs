@@ -27,10 +27,10 @@ pub(super) const CHECKS: &[Phrase<Check>] = &[
     ("SERVER is switched off again", |f| Ok(Check::SwitchedOff { servers: f.servers[0].clone(), times: 2 })),
     ("SERVER is sent a power-off", |f| Ok(Check::Sent(f.servers[0].clone()))),
     ("INSTANCE runs on SERVER", |f| {
-        Ok(Check::RunsOn { instance: f.names[0].clone(), server: f.servers[0].one()? })
+        Ok(Check::RunsOn { instance: f.names[0].clone(), server: f.servers[0].single()? })
     }),
     ("INSTANCE runs on another server than SERVER", |f| {
-        Ok(Check::RunsElsewhere { instance: f.names[0].clone(), server: f.servers[0].one()? })
+        Ok(Check::RunsElsewhere { instance: f.names[0].clone(), server: f.servers[0].single()? })
     }),
     ("INSTANCE runs", |f| Ok(Check::Runs { instance: f.names[0].clone(), runs: true })),
     ("INSTANCE does not run", |f| Ok(Check::Runs { instance: f.names[0].clone(), runs: false })),
@@ -44,13 +44,13 @@ pub(super) const CHECKS: &[Phrase<Check>] = &[
     }),
     ("WORKER is ready", |f| Ok(Check::Ready { worker: f.workers[0], ready: true })),
     ("WORKER is not ready", |f| Ok(Check::Ready { worker: f.workers[0], ready: false })),
-    ("apelora COMMAND does not say TEXT", |f| ask(f, false, false)),
-    ("apelora COMMAND says TEXT", |f| ask(f, false, true)),
-    ("as a tenant apelora COMMAND does not say TEXT", |f| ask(f, true, false)),
-    ("as a tenant apelora COMMAND says TEXT", |f| ask(f, true, true)),
+    ("apelora COMMAND does not say TEXT", |f| command_check(f, false, false)),
+    ("apelora COMMAND says TEXT", |f| command_check(f, false, true)),
+    ("as a tenant apelora COMMAND does not say TEXT", |f| command_check(f, true, false)),
+    ("as a tenant apelora COMMAND says TEXT", |f| command_check(f, true, true)),
 ];
 
-fn ask(found: &Captures, tenant: bool, says: bool) -> Result<Check, String> {
-    let command = Command { tenant, arguments: found.command.clone() };
-    Ok(Check::Command { command, says, text: found.texts[0].clone() })
+fn command_check(captures: &Captures, tenant: bool, says: bool) -> Result<Check, String> {
+    let command = Command { tenant, arguments: captures.command.clone() };
+    Ok(Check::Command { command, says, text: captures.texts[0].clone() })
 }

@@ -75,17 +75,17 @@ fn every_bmc(kind: BmcKind) -> Result<Given, String> {
 }
 
 fn instance(
-    found: &Captures,
+    captures: &Captures,
     change: impl Fn(InstancePlan) -> InstancePlan + 'static,
 ) -> Result<Given, String> {
-    let (name, server) = (found.names[0].clone(), found.servers[0].one()?);
+    let (name, server) = (captures.names[0].clone(), captures.servers[0].single()?);
     plan(move |plan| {
         let instance = InstancePlan::new("default", &name, &server).autostart(true);
         plan.cluster.instances.push(change(instance));
     })
 }
 
-fn rotated(found: &Captures) -> Result<Given, String> {
-    let servers: Vec<String> = found.servers.iter().map(Servers::one).collect::<Result<_, _>>()?;
+fn rotated(captures: &Captures) -> Result<Given, String> {
+    let servers: Vec<String> = captures.servers.iter().map(Servers::single).collect::<Result<_, _>>()?;
     plan(move |plan| plan.rotated.clone_from(&servers))
 }

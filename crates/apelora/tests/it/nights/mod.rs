@@ -6,9 +6,9 @@
 
 mod case;
 mod check;
-mod cloud;
 mod given;
-mod ground;
+mod harness;
+mod keystone;
 mod phrase;
 mod play;
 mod read;
@@ -26,7 +26,7 @@ use case::{Case, files};
 const AT_ONCE: usize = 32;
 
 /// The directory of the scenarios in this repository.
-fn own() -> PathBuf {
+fn scenario_dir() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/nights")
 }
 
@@ -37,17 +37,18 @@ fn own() -> PathBuf {
 #[ignore = "run by scripts/test nights"]
 fn play_all() {
     let chosen = environment("APELORA_NIGHTS");
-    let paths = chosen.map_or_else(|| vec![own()], |paths| paths.lines().map(PathBuf::from).collect());
+    let paths =
+        chosen.map_or_else(|| vec![scenario_dir()], |paths| paths.lines().map(PathBuf::from).collect());
     let out = environment("APELORA_NIGHTS_OUT")
         .map_or_else(|| PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("nights"), PathBuf::from);
     let at_once = environment("APELORA_NIGHTS_AT_ONCE").map_or(AT_ONCE, |number| number.parse().unwrap());
     fs::create_dir_all(&out).unwrap();
 
-    let found = paths.iter().flat_map(|path| files(path).unwrap_or_else(|why| panic!("{why}")));
+    let found = paths.iter().flat_map(|path| files(path).unwrap_or_else(|error| panic!("{error}")));
     let found: Vec<PathBuf> = found.collect();
     assert!(!found.is_empty(), "there is no case in {paths:?}");
     let cases: Result<Vec<Case>, String> = found.iter().map(|path| Case::read(path)).collect();
-    let mut cases = cases.unwrap_or_else(|why| panic!("{why}"));
+    let mut cases = cases.unwrap_or_else(|error| panic!("{error}"));
     // Start the longest scenarios first, to minimize the total run time.
     cases.sort_by_key(|case| std::cmp::Reverse(case.longest()));
     let width = cases.iter().map(|case| case.name.len()).max().unwrap_or_default();
@@ -58,17 +59,21 @@ fn play_all() {
         for _ in 0..at_once.min(cases.len()) {
             scope.spawn(|| {
                 while let Some(case) = take(&next) {
-                    let outcome = wait_for(play::play(case));
-                    let (word, why) = match &outcome.result {
+                    let outcome = block_on(play::play(case));
+                    let (word, error) = match &outcome.result {
                         Ok(()) => ("passed", &case.title),
-                        Err(why) => ("FAILED", why),
+                        Err(error) => ("FAILED", error),
                     };
                     let late = outcome.late.iter().map(|line| format!("; {line}")).collect::<String>();
-                    println!("{word:6}  {:width$}  {:>3} s  {why}{late}", case.name, outcome.took.as_secs());
-                    fs::write(out.join(format!("{}.log", case.name)), outcome.story).unwrap();
-                    let why = outcome.result.err().unwrap_or_default().replace(['\t', '\n'], " ");
+                    println!(
+                        "{word:6}  {:width$}  {:>3} s  {error}{late}",
+                        case.name,
+                        outcome.duration.as_secs()
+                    );
+                    fs::write(out.join(format!("{}.log", case.name)), outcome.transcript).unwrap();
+                    let error = outcome.result.err().unwrap_or_default().replace(['\t', '\n'], " ");
                     *results.lock().unwrap() +=
-                        &format!("{}\tnights {}\t{why}\n", word.to_lowercase(), case.name);
+                        &format!("{}\tnights {}\t{error}\n", word.to_lowercase(), case.name);
                 }
             });
         }
@@ -85,6 +90,6 @@ fn take<'a>(next: &Mutex<std::slice::Iter<'a, Case>>) -> Option<&'a Case> {
 }
 
 /// Runs a scenario to completion on this thread.
-fn wait_for<T>(night: impl Future<Output = T>) -> T {
+fn block_on<T>(night: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(night)
 }

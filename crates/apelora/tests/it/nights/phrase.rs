@@ -46,7 +46,7 @@ pub(super) struct Servers {
 
 impl Servers {
     /// Returns the server's name. Fails unless there is exactly one server.
-    pub(super) fn one(&self) -> Result<String, String> {
+    pub(super) fn single(&self) -> Result<String, String> {
         match self.names.as_slice() {
             [one] => Ok(one.clone()),
             _ => Err("name one server here".to_owned()),
@@ -81,7 +81,7 @@ pub(super) enum PhraseError {
     /// No phrase matches.
     Unknown,
     /// A phrase matches, but one of its values is invalid.
-    Wrong(String),
+    Invalid(String),
 }
 
 /// Finds the phrase that matches `words`.
@@ -90,24 +90,24 @@ pub(super) fn find<T>(
     words: &[Word],
     names: &Names,
 ) -> Result<(T, &'static str), PhraseError> {
-    let mut mistake = PhraseError::Unknown;
+    let mut error = PhraseError::Unknown;
     for (phrase, meaning) in phrases {
         match compare(phrase, words, names) {
             None => {}
-            Some((found, None)) => {
-                return meaning(&found).map(|meaning| (meaning, *phrase)).map_err(PhraseError::Wrong);
+            Some((captures, None)) => {
+                return meaning(&captures).map(|meaning| (meaning, *phrase)).map_err(PhraseError::Invalid);
             }
-            Some((_, Some(wrong))) if mistake == PhraseError::Unknown => mistake = PhraseError::Wrong(wrong),
+            Some((_, Some(wrong))) if error == PhraseError::Unknown => error = PhraseError::Invalid(wrong),
             Some(_) => {}
         }
     }
-    Err(mistake)
+    Err(error)
 }
 
 /// Formats a parse error. If no phrase matched, lists the valid phrases.
-pub(super) fn explain(mistake: PhraseError, words: &[Word], phrases: &[&str]) -> String {
-    match mistake {
-        PhraseError::Wrong(why) => why,
+pub(super) fn explain(error: PhraseError, words: &[Word], phrases: &[&str]) -> String {
+    match error {
+        PhraseError::Invalid(error) => error,
         PhraseError::Unknown => {
             let words: Vec<&str> = words.iter().map(|word| word.text.as_str()).collect();
             format!("`{}` is not known here. There are:\n  {}", words.join(" "), phrases.join("\n  "))
@@ -124,14 +124,14 @@ pub(super) fn list<T>(phrases: &[Phrase<T>]) -> Vec<&'static str> {
 ///
 /// Otherwise returns the captured values, plus an error message if one of them is invalid.
 fn compare(phrase: &str, words: &[Word], names: &Names) -> Option<(Captures, Option<String>)> {
-    let (mut found, mut wrong) = (Captures::default(), None);
+    let (mut captures, mut wrong) = (Captures::default(), None);
     let mut rest = words;
     let parts: Vec<&str> = phrase.split(' ').collect();
     for (number, part) in parts.iter().enumerate() {
         let after = parts.len() - number - 1;
         if *part == "COMMAND" {
             let length = rest.len().checked_sub(after).filter(|length| *length > 0)?;
-            found.command = rest[..length].iter().map(|word| word.text.clone()).collect();
+            captures.command = rest[..length].iter().map(|word| word.text.clone()).collect();
             rest = &rest[length..];
             continue;
         }
@@ -158,15 +158,15 @@ fn compare(phrase: &str, words: &[Word], names: &Names) -> Option<(Captures, Opt
                         names.servers.join(", ")
                     ));
                 }
-                found.servers.push(servers);
+                captures.servers.push(servers);
             }
             "WORKER" => {
                 let second = others.first()?;
                 rest = &others[1..];
                 match (text, second.text.as_str()) {
-                    ("the", "worker") => found.workers.push(0),
-                    ("worker", "1") => found.workers.push(0),
-                    ("worker", "2") => found.workers.push(1),
+                    ("the", "worker") => captures.workers.push(0),
+                    ("worker", "1") => captures.workers.push(0),
+                    ("worker", "2") => captures.workers.push(1),
                     _ => return None,
                 }
             }
@@ -178,29 +178,29 @@ fn compare(phrase: &str, words: &[Word], names: &Names) -> Option<(Captures, Opt
                         known.join(", ")
                     ));
                 }
-                found.names.push(text.to_owned());
+                captures.names.push(text.to_owned());
             }
             "NEW" => {
                 if names.instances.contains(text) {
                     wrong.get_or_insert(format!("there is an instance {text} already"));
                 }
-                found.names.push(text.to_owned());
+                captures.names.push(text.to_owned());
             }
             "N" => match text.parse() {
-                Ok(number) => found.numbers.push(number),
+                Ok(number) => captures.numbers.push(number),
                 Err(_) => {
-                    found.numbers.push(0);
+                    captures.numbers.push(0);
                     wrong.get_or_insert(format!("{text} is no whole number"));
                 }
             },
-            "TEXT" if first.quoted => found.texts.push(text.to_owned()),
+            "TEXT" if first.quoted => captures.texts.push(text.to_owned()),
             "TEXT" => return None,
-            "SETTING" if text.starts_with("APELORA_") => found.names.push(text.to_owned()),
+            "SETTING" if text.starts_with("APELORA_") => captures.names.push(text.to_owned()),
             "SETTING" => return None,
-            "VALUE" => found.texts.push(text.to_owned()),
+            "VALUE" => captures.texts.push(text.to_owned()),
             _ if *part == text && !first.quoted => {}
             _ => return None,
         }
     }
-    rest.is_empty().then_some((found, wrong))
+    rest.is_empty().then_some((captures, wrong))
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::case::{Action, Case, Line};
 use super::check::Check;
-use super::ground::Harness;
+use super::harness::Harness;
 use super::phrase::Servers;
 use super::step::{InstanceAction, Step};
 use super::stopwatch::Stopwatch;
@@ -31,116 +31,126 @@ const TIMEOUT_FACTOR: u32 = 3;
 /// returns its semaphore permit early, so that more scenarios can run.
 static SLOTS: Semaphore = Semaphore::const_new(12);
 /// How long a scenario must run without CPU starvation before it lets another scenario start.
-const WATCHED: Duration = Duration::from_secs(5);
+const LOAD_WINDOW: Duration = Duration::from_secs(5);
 
 /// The outcome of a scenario.
 pub(super) struct Outcome {
-    pub(super) took: Duration,
+    pub(super) duration: Duration,
     /// The checks that passed after their time limit, each with its delay.
     pub(super) late: Vec<String>,
     /// Success, or the reason for the failure.
     pub(super) result: Result<(), String>,
     /// Everything that happened, in order.
-    pub(super) story: String,
+    pub(super) transcript: String,
 }
 
 /// Runs a scenario to its end or its first failure.
 pub(super) async fn play(case: &Case) -> Outcome {
-    let place = SLOTS.acquire().await.ok();
+    let slot = SLOTS.acquire().await.ok();
     let began = Instant::now();
     match Harness::start(case).await {
-        Err(why) => {
-            Outcome { took: began.elapsed(), late: Vec::new(), result: Err(why), story: String::new() }
-        }
-        Ok(ground) => {
+        Err(error) => Outcome {
+            duration: began.elapsed(),
+            late: Vec::new(),
+            result: Err(error),
+            transcript: String::new(),
+        },
+        Ok(harness) => {
             let (asked, late) = (vec![None; case.never.len()], Vec::new());
-            let mut night = Night { place, watch: Stopwatch::start(), asked, late, case, ground };
-            let result = night.course().await;
-            let result = result.map_err(|why| format!("{} {why}", night.ground.clock(Instant::now())));
-            Outcome { took: began.elapsed(), late: night.late, result, story: night.ground.story() }
+            let mut night = Night { slot, watch: Stopwatch::start(), asked, late, case, harness };
+            let result = night.run().await;
+            let result = result.map_err(|error| format!("{} {error}", night.harness.clock(Instant::now())));
+            Outcome {
+                duration: began.elapsed(),
+                late: night.late,
+                result,
+                transcript: night.harness.transcript(),
+            }
         }
     }
 }
 
 struct Night<'a> {
     /// This scenario's concurrency slot. Releasing it lets another scenario start.
-    place: Option<SemaphorePermit<'static>>,
+    slot: Option<SemaphorePermit<'static>>,
     /// Detects whether the machine is overloaded.
     watch: Stopwatch,
     case: &'a Case,
-    ground: Harness,
+    harness: Harness,
     /// For each `never` line of the scenario, the time at which the line's command was last run.
     asked: Vec<Option<Instant>>,
     late: Vec<String>,
 }
 
 impl Night<'_> {
-    async fn course(&mut self) -> Result<(), String> {
-        for line in &self.case.course {
-            self.ground.tell(&line.text);
+    async fn run(&mut self) -> Result<(), String> {
+        for line in &self.case.actions {
+            self.harness.record(&line.text);
             self.act(line).await?;
         }
-        self.guard().await
+        self.check_invariants().await
     }
 
     async fn act(&mut self, line: &Line<Action>) -> Result<(), String> {
         let began = Stopwatch::start();
-        let wrong = |why: &str| format!("{} (line {}): {}", line.text, line.number, clip(why));
-        match &line.does {
+        let wrong = |error: &str| format!("{} (line {}): {}", line.text, line.number, clip(error));
+        match &line.parsed {
             Action::After(pause, step) => {
                 while began.elapsed() < *pause {
-                    self.guard().await?;
+                    self.check_invariants().await?;
                     sleep(POLL_INTERVAL.min(*pause)).await;
                 }
-                self.ground.mark();
-                do_step(&mut self.ground, step).await.map_err(|why| wrong(&why))
+                self.harness.mark();
+                do_step(&mut self.harness, step).await.map_err(|error| wrong(&error))
             }
             Action::Within(time, check) => loop {
-                self.guard().await?;
-                let found = difference(&self.ground, check, true).await.map_err(|why| wrong(&why))?;
+                self.check_invariants().await?;
+                let found = mismatch(&self.harness, check, true).await.map_err(|error| wrong(&error))?;
                 let late = began.elapsed().saturating_sub(*time);
                 let Some(state) = found else {
-                    if late > pace(check) {
+                    if late > poll_interval(check) {
                         self.late.push(format!("line {} {} s late", line.number, late.as_secs() + 1));
                     }
                     return Ok(());
                 };
-                if began.counted() > *time * TIMEOUT_FACTOR {
+                if began.elapsed_without_cpu_wait() > *time * TIMEOUT_FACTOR {
                     return Err(wrong(&state));
                 }
-                sleep(pace(check)).await;
+                sleep(poll_interval(check)).await;
             },
             Action::For(time, check) => loop {
-                self.guard().await?;
-                if let Some(state) = difference(&self.ground, check, true).await.map_err(|why| wrong(&why))? {
+                self.check_invariants().await?;
+                if let Some(state) =
+                    mismatch(&self.harness, check, true).await.map_err(|error| wrong(&error))?
+                {
                     return Err(wrong(&format!("after {} s {state}", began.elapsed().as_secs())));
                 }
                 if began.elapsed() > *time {
                     return Ok(());
                 }
-                sleep(pace(check)).await;
+                sleep(poll_interval(check)).await;
             },
         }
     }
 
     /// Checks the safety invariants and the scenario's `never` conditions.
-    async fn guard(&mut self) -> Result<(), String> {
-        if self.place.is_some() && self.watch.elapsed() > WATCHED {
-            self.place = self.place.take().filter(|_| !self.watch.keeps_up());
+    async fn check_invariants(&mut self) -> Result<(), String> {
+        if self.slot.is_some() && self.watch.elapsed() > LOAD_WINDOW {
+            self.slot = self.slot.take().filter(|_| !self.watch.has_spare_cpu());
             self.watch = Stopwatch::start();
         }
         if let (Some(twice), false) =
-            (self.ground.site.cluster().ran_twice().first(), self.case.setup.may_run_twice)
+            (self.harness.site.cluster().ran_twice().first(), self.case.setup.may_run_twice)
         {
             return Err(twice.what.to_string());
         }
-        self.ground.all_run()?;
+        self.harness.check_running()?;
         for (line, asked) in self.case.never.iter().zip(&mut self.asked) {
-            if asked.is_some_and(|asked| asked.elapsed() < pace(&line.does)) {
+            if asked.is_some_and(|asked| asked.elapsed() < poll_interval(&line.parsed)) {
                 continue;
             }
             *asked = Some(Instant::now());
-            if difference(&self.ground, &line.does, false).await?.is_none() {
+            if mismatch(&self.harness, &line.parsed, false).await?.is_none() {
                 return Err(format!("{} (line {})", line.text, line.number));
             }
         }
@@ -157,36 +167,36 @@ fn clip(text: &str) -> String {
     start
 }
 
-fn pace(check: &Check) -> Duration {
+fn poll_interval(check: &Check) -> Duration {
     if matches!(check, Check::Command { .. }) { COMMAND_INTERVAL } else { POLL_INTERVAL }
 }
 
 /// Executes a step, during the scenario or its setup.
-pub(super) async fn do_step(ground: &mut Harness, step: &Step) -> Result<(), String> {
+pub(super) async fn do_step(harness: &mut Harness, step: &Step) -> Result<(), String> {
     match step {
         Step::Site(change) => {
-            let lost = lost_power(&ground.site);
-            change(&ground.site).map_err(|why| why.to_string())?;
-            for (server, times) in lost_power(&ground.site) {
+            let lost = lost_power(&harness.site);
+            change(&harness.site).map_err(|error| error.to_string())?;
+            for (server, times) in lost_power(&harness.site) {
                 let before = lost.iter().find(|(known, _)| *known == server).map_or(0, |(_, times)| *times);
-                *ground.by_hand.entry(server).or_default() += times - before;
+                *harness.manual_power_offs.entry(server).or_default() += times - before;
             }
             Ok(())
         }
-        Step::Operator { instance, order } => {
-            let cluster = ground.site.cluster();
-            let done = match order {
+        Step::Operator { instance, action } => {
+            let cluster = harness.site.cluster();
+            let done = match action {
                 InstanceAction::Move(to) => cluster.move_instance("default", instance, to).await,
                 InstanceAction::Start => cluster.start_instance("default", instance).await,
                 InstanceAction::Stop => cluster.stop_instance("default", instance).await,
             };
-            done.map_err(|why| why.to_string())
+            done.map_err(|error| error.to_string())
         }
-        Step::Worker { number, order } => ground.order(*number, *order).await,
-        Step::Lock(locked) => ground.lock(*locked).await,
-        Step::Lease(hours) => ground.prolong_lease(*hours).await,
+        Step::Worker { number, action } => harness.control_worker(*number, *action).await,
+        Step::Lock(locked) => harness.lock(*locked).await,
+        Step::Lease(hours) => harness.prolong_lease(*hours).await,
         Step::Command { command, fails, says } => {
-            let done = ground.command(command).await?;
+            let done = harness.command(command).await?;
             let answer = done.text();
             if done.code != i32::from(*fails) {
                 return Err(format!("it ended with exit code {}: {answer}", done.code));
@@ -209,18 +219,18 @@ fn lost_power(site: &Site) -> Vec<(String, usize)> {
     site.cluster().members().iter().map(times).collect()
 }
 
-/// Returns why a check fails, or `None` if it passes. If `lately` is set, the check sees only log lines
+/// Returns why a check fails, or `None` if it passes. If `since_last_step` is set, the check sees only log lines
 /// written since the scenario's latest step.
-async fn difference(ground: &Harness, check: &Check, lately: bool) -> Result<Option<String>, String> {
-    let site = &ground.site;
+async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Result<Option<String>, String> {
+    let site = &harness.site;
     let on = |instance: &str| site.cluster().running("default", instance);
-    let unless = |so: bool, state: String| Ok((!so).then_some(state));
+    let unless = |condition: bool, state: String| Ok((!condition).then_some(state));
     match check {
         Check::Power { servers, on } => {
             let has = |server: &str| site.cluster().has_power(server).unwrap_or_default();
             let word = if *on { "off" } else { "on" };
             unless(
-                servers.are(|server| has(server) == *on),
+                servers.satisfy(|server| has(server) == *on),
                 format!("{} is {word}", servers.names.join(", ")),
             )
         }
@@ -228,17 +238,17 @@ async fn difference(ground: &Harness, check: &Check, lately: bool) -> Result<Opt
             let lost = lost_power(site);
             let count = |server: &str| {
                 let lost = lost.iter().find(|(known, _)| known == server).map_or(0, |(_, times)| *times);
-                lost - ground.by_hand.get(server).copied().unwrap_or_default()
+                lost - harness.manual_power_offs.get(server).copied().unwrap_or_default()
             };
             let counts: Vec<usize> = servers.names.iter().map(|server| count(server)).collect();
             unless(
-                servers.are(|server| count(server) >= *times),
+                servers.satisfy(|server| count(server) >= *times),
                 format!("it was switched off {counts:?} times"),
             )
         }
         Check::Sent(servers) => {
             let asked = |server: &str| site.bmc(server).is_ok_and(|bmc| bmc.power_offs_asked() > 0);
-            unless(servers.are(asked), "no power-off has reached its BMC".to_owned())
+            unless(servers.satisfy(asked), "no power-off has reached its BMC".to_owned())
         }
         Check::RunsOn { instance, server } => {
             unless(on(instance) == [server.clone()], format!("it runs on {:?}", on(instance)))
@@ -253,22 +263,22 @@ async fn difference(ground: &Harness, check: &Check, lately: bool) -> Result<Opt
         Check::Listed { servers, status } => {
             let listed = listed(site).await;
             let is = |server: &str| listed.iter().any(|(name, word)| name == server && word == status);
-            unless(servers.are(is), format!("it lists {listed:?}"))
+            unless(servers.satisfy(is), format!("it lists {listed:?}"))
         }
         Check::Says { worker, text } => {
-            let said = ground.said(*worker, lately);
+            let said = harness.log_lines(*worker, since_last_step);
             unless(said.iter().any(|line| line.contains(text)), "it did not say so".to_owned())
         }
         Check::Metrics { worker, text } => {
-            let (_, metrics) = ground.get(*worker, "/metrics").await?;
+            let (_, metrics) = harness.get(*worker, "/metrics").await?;
             unless(metrics.contains(text), "they have not".to_owned())
         }
         Check::Ready { worker, ready } => {
-            let (status, answer) = ground.get(*worker, "/readyz").await?;
+            let (status, answer) = harness.get(*worker, "/readyz").await?;
             unless((status == 200) == *ready, format!("/readyz answers {status} {answer}"))
         }
         Check::Command { command, says, text } => {
-            let done = ground.command(command).await?;
+            let done = harness.command(command).await?;
             if done.code == 2 {
                 return Err(done.text());
             }
@@ -278,8 +288,12 @@ async fn difference(ground: &Harness, check: &Check, lately: bool) -> Result<Opt
 }
 
 impl Servers {
-    fn are(&self, so: impl Fn(&str) -> bool) -> bool {
-        if self.any { self.names.iter().any(|name| so(name)) } else { self.names.iter().all(|name| so(name)) }
+    fn satisfy(&self, condition: impl Fn(&str) -> bool) -> bool {
+        if self.any {
+            self.names.iter().any(|name| condition(name))
+        } else {
+            self.names.iter().all(|name| condition(name))
+        }
     }
 }
 

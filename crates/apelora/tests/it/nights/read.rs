@@ -5,8 +5,8 @@ use std::path::Path;
 use super::case::{Action, Case, files};
 use super::check::CHECKS;
 use super::given::GIVEN;
-use super::own;
 use super::phrase::list;
+use super::scenario_dir;
 use super::step::STEPS;
 
 fn parse(text: &str) -> Result<Case, String> {
@@ -15,24 +15,24 @@ fn parse(text: &str) -> Result<Case, String> {
 
 #[test]
 fn every_case_can_be_read() {
-    let files = files(&own()).unwrap();
+    let files = files(&scenario_dir()).unwrap();
     assert!(files.len() > 20, "{files:?}");
     for file in files {
-        if let Err(why) = Case::read(&file) {
-            panic!("{why}");
+        if let Err(error) = Case::read(&file) {
+            panic!("{error}");
         }
     }
 }
 
 #[test]
 fn the_readme_has_every_phrase_and_a_whole_example() {
-    let readme = std::fs::read_to_string(own().join("README.md")).unwrap();
+    let readme = std::fs::read_to_string(scenario_dir().join("README.md")).unwrap();
     for phrase in [list(GIVEN), list(STEPS), list(CHECKS)].concat() {
         assert!(readme.lines().any(|line| line.trim() == phrase), "README.md does not have `{phrase}`");
     }
     let example = readme.split("```text").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let case = parse(example).unwrap();
-    assert!(case.course.len() > 2);
+    assert!(case.actions.len() > 2);
 }
 
 #[test]
@@ -46,8 +46,8 @@ fn a_case_means_what_it_says() {
     .unwrap();
     assert_eq!((case.name.as_str(), case.title.as_str()), ("night", "A title"));
     assert_eq!(case.setup.settings, [("APELORA_BMC_BOOT_SECS".to_owned(), "60".to_owned())]);
-    assert_eq!((case.before.len(), case.course.len(), case.never.len()), (1, 4, 1));
-    assert!(matches!(&case.course[1].does, Action::After(pause, _) if pause.as_secs() == 5));
+    assert_eq!((case.before.len(), case.actions.len(), case.never.len()), (1, 4, 1));
+    assert!(matches!(&case.actions[1].parsed, Action::After(pause, _) if pause.as_secs() == 5));
     assert_eq!(case.commands(), (true, false));
 }
 
@@ -69,8 +69,8 @@ fn a_mistake_names_the_file_the_line_and_the_words_that_exist() {
         ("never s3 crashes", "SERVER is switched off\n"),
     ] {
         let text = format!("# Title\ngiven web1 runs on s3\n{line}\nthen s3 crashes\n");
-        let Err(why) = parse(&text) else { panic!("`{line}` was accepted") };
-        assert!(why.starts_with("night.txt:3: ") && why.contains(wanted), "`{line}`: {why}");
+        let Err(error) = parse(&text) else { panic!("`{line}` was accepted") };
+        assert!(error.starts_with("night.txt:3: ") && error.contains(wanted), "`{line}`: {error}");
     }
     assert!(parse("then s3 crashes\n").is_err());
     assert!(parse("# Title\ngiven web1 runs on s3\n").is_err());

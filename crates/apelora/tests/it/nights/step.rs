@@ -15,9 +15,9 @@ pub(super) enum Step {
     /// An immediate change to the simulated site.
     Site(Change),
     /// An operator's action on an instance.
-    Operator { instance: String, order: InstanceAction },
+    Operator { instance: String, action: InstanceAction },
     /// An action on a worker process.
-    Worker { number: usize, order: WorkerAction },
+    Worker { number: usize, action: WorkerAction },
     /// Blocks (`true`) or unblocks all writes to the database.
     Lock(bool),
     /// Sets the leader lease to expire the given number of hours from now.
@@ -82,7 +82,7 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
         each(f, move |site, server| Ok(site.cluster().set_hardware_uuid(server, &uuid)?))
     }),
     ("SERVER reports the hardware UUID of SERVER", |f| {
-        let other = f.servers[1].one()?;
+        let other = f.servers[1].single()?;
         each(f, move |site, server| Ok(site.cluster().set_hardware_uuid(server, site.bmc(&other)?.uuid())?))
     }),
     ("SERVER reports its hardware UUID in another byte order", |f| {
@@ -91,22 +91,22 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
             Ok(site.cluster().set_hardware_uuid(server, &swapped)?)
         })
     }),
-    ("the BMC of SERVER does not answer", |f| trouble(f, BmcFault::Unreachable)),
-    ("the BMC of SERVER answers after N s", |f| trouble(f, BmcFault::Slow(f.seconds()))),
-    ("the BMC of SERVER reads On", |f| trouble(f, BmcFault::Reads(true))),
-    ("the BMC of SERVER reads Off", |f| trouble(f, BmcFault::Reads(false))),
-    ("the BMC of SERVER reads Off for N s", |f| trouble(f, BmcFault::ReadsOffFor(f.seconds()))),
-    ("the BMC of SERVER reads Off N s too early", |f| trouble(f, BmcFault::OffEarly(f.seconds()))),
-    ("the BMC of SERVER reads TEXT", |f| trouble(f, BmcFault::Says(Some(f.texts[0].clone())))),
-    ("the BMC of SERVER refuses power-offs", |f| trouble(f, BmcFault::Rejects)),
+    ("the BMC of SERVER does not answer", |f| bmc_fault(f, BmcFault::Unreachable)),
+    ("the BMC of SERVER answers after N s", |f| bmc_fault(f, BmcFault::Slow(f.seconds()))),
+    ("the BMC of SERVER reads On", |f| bmc_fault(f, BmcFault::Reads(true))),
+    ("the BMC of SERVER reads Off", |f| bmc_fault(f, BmcFault::Reads(false))),
+    ("the BMC of SERVER reads Off for N s", |f| bmc_fault(f, BmcFault::ReadsOffFor(f.seconds()))),
+    ("the BMC of SERVER reads Off N s too early", |f| bmc_fault(f, BmcFault::OffEarly(f.seconds()))),
+    ("the BMC of SERVER reads TEXT", |f| bmc_fault(f, BmcFault::Says(Some(f.texts[0].clone())))),
+    ("the BMC of SERVER refuses power-offs", |f| bmc_fault(f, BmcFault::Rejects)),
     ("the BMC of SERVER refuses power-offs and says TEXT", |f| {
-        trouble(f, BmcFault::Refuses(400, f.texts[0].clone()))
+        bmc_fault(f, BmcFault::Refuses(400, f.texts[0].clone()))
     }),
     ("the BMC of SERVER refuses power-offs while the server is off", |f| {
-        trouble(f, BmcFault::RefusesWhenOff)
+        bmc_fault(f, BmcFault::RefusesWhenOff)
     }),
-    ("the BMC of SERVER ignores power-offs", |f| trouble(f, BmcFault::Ignores)),
-    ("the BMC of SERVER does not answer power-offs", |f| trouble(f, BmcFault::LosesAnswer)),
+    ("the BMC of SERVER ignores power-offs", |f| bmc_fault(f, BmcFault::Ignores)),
+    ("the BMC of SERVER does not answer power-offs", |f| bmc_fault(f, BmcFault::LosesAnswer)),
     ("the BMC of SERVER works again", |f| {
         each(f, |site, server| {
             site.bmc(server)?.set_trouble(None);
@@ -128,14 +128,14 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
         })
     }),
     ("the BMC of SERVER is wired to SERVER", |f| {
-        let other = f.servers[1].one()?;
+        let other = f.servers[1].single()?;
         each(f, move |site, server| site.wire_bmc(server, &other))
     }),
-    ("INSTANCE moves to SERVER", |f| operator(f, InstanceAction::Move(f.servers[0].one()?))),
+    ("INSTANCE moves to SERVER", |f| operator(f, InstanceAction::Move(f.servers[0].single()?))),
     ("INSTANCE is started by hand", |f| operator(f, InstanceAction::Start)),
     ("INSTANCE is stopped by hand", |f| operator(f, InstanceAction::Stop)),
     ("NEW is made on SERVER", |f| {
-        let plan = InstancePlan::new("default", &f.names[0], &f.servers[0].one()?).autostart(true);
+        let plan = InstancePlan::new("default", &f.names[0], &f.servers[0].single()?).autostart(true);
         site(move |site| Ok(site.cluster().create_instance(&plan)?))
     }),
     ("SERVER is removed from the cluster", |f| each(f, |site, server| Ok(site.cluster().remove(server)?))),
@@ -186,31 +186,31 @@ fn site(change: impl Fn(&Site) -> Result<(), SiteError> + Send + Sync + 'static)
 
 /// Builds a step that applies `change` to each server captured by the phrase's first server placeholder.
 fn each(
-    found: &Captures,
+    captures: &Captures,
     change: impl Fn(&Site, &str) -> Result<(), SiteError> + Send + Sync + 'static,
 ) -> Result<Step, String> {
-    let names = found.servers[0].names.clone();
+    let names = captures.servers[0].names.clone();
     site(move |site| names.iter().try_for_each(|name| change(site, name)))
 }
 
-fn trouble(found: &Captures, trouble: BmcFault) -> Result<Step, String> {
-    each(found, move |site, server| {
-        site.bmc(server)?.set_trouble(Some(&trouble));
+fn bmc_fault(captures: &Captures, fault: BmcFault) -> Result<Step, String> {
+    each(captures, move |site, server| {
+        site.bmc(server)?.set_trouble(Some(&fault));
         Ok(())
     })
 }
 
-fn operator(found: &Captures, order: InstanceAction) -> Result<Step, String> {
-    Ok(Step::Operator { instance: found.names[0].clone(), order })
+fn operator(captures: &Captures, action: InstanceAction) -> Result<Step, String> {
+    Ok(Step::Operator { instance: captures.names[0].clone(), action })
 }
 
-fn worker(found: &Captures, order: WorkerAction) -> Result<Step, String> {
-    Ok(Step::Worker { number: found.workers[0], order })
+fn worker(captures: &Captures, action: WorkerAction) -> Result<Step, String> {
+    Ok(Step::Worker { number: captures.workers[0], action })
 }
 
-fn run(found: &Captures, tenant: bool, fails: bool) -> Result<Step, String> {
-    let command = Command { tenant, arguments: found.command.clone() };
-    Ok(Step::Command { command, fails, says: found.texts.first().cloned() })
+fn run(captures: &Captures, tenant: bool, fails: bool) -> Result<Step, String> {
+    let command = Command { tenant, arguments: captures.command.clone() };
+    Ok(Step::Command { command, fails, says: captures.texts.first().cloned() })
 }
 
 /// Reverses the bytes of a UUID's first three fields, to simulate a board and BMC that disagree on byte

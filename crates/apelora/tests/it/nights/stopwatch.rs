@@ -20,14 +20,14 @@ impl Stopwatch {
     }
 
     /// The elapsed time, excluding CPU wait.
-    pub(super) fn counted(&self) -> Duration {
+    pub(super) fn elapsed_without_cpu_wait(&self) -> Duration {
         self.elapsed().saturating_sub(waited().saturating_sub(self.waited))
     }
 
     /// Whether the machine has spare capacity: this thread spent less than 25 % of the time waiting for a
     /// CPU.
-    pub(super) fn keeps_up(&self) -> bool {
-        self.counted() * 4 > self.elapsed() * 3
+    pub(super) fn has_spare_cpu(&self) -> bool {
+        self.elapsed_without_cpu_wait() * 4 > self.elapsed() * 3
     }
 
     /// The elapsed time, including CPU wait.

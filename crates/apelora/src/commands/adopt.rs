@@ -1,0 +1,282 @@
+//! `apelora adopt`: adds typed maintenance to the database of a running Ironic, or removes it again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_http::{ConnectionLimits, Endpoint, Method, Network, Peer, Request, Trust};
+use apelora_store::{IronicDatabase, Store};
+use serde_json::{Value, json};
+use time::PrimitiveDateTime;
+use tokio::time::Instant;
+
+use super::db;
+use crate::cli::AdoptArgs;
+use crate::config::{DatabaseOptions, EnvVars};
+use crate::failure::Failure;
+use crate::output::{Format, print, print_message};
+use crate::system;
+
+/// How long Ironic may take to answer.
+const IRONIC_TIMEOUT: Duration = Duration::from_secs(10);
+/// Limits of the connection to Ironic.
+const LIMITS: ConnectionLimits = ConnectionLimits { connect: IRONIC_TIMEOUT, head: 64 << 10, body: 1 << 20 };
+/// The maximum clock difference that is tolerated without a warning.
+const CLOCK_TOLERANCE: time::Duration = time::Duration::seconds(5);
+
+pub(super) fn run(args: AdoptArgs, environment: EnvVars) -> Result<(), Failure> {
+    let AdoptArgs { ironic_url, guard, undo: _, dry_run, database } = args;
+    db::execute(database, environment, async |config, format| match ironic_url {
+        Some(url) => adopt(config, &url, guard, dry_run, format).await,
+        None => undo(config, dry_run, format).await,
+    })
+}
+
+async fn adopt(
+    config: &DatabaseOptions,
+    url: &str,
+    guard: bool,
+    dry_run: bool,
+    format: Format,
+) -> Result<(), Failure> {
+    let url = base_url(url)?;
+    let store_config = config.database.store_config();
+    let ironic = Store::inspect_ironic(&store_config).await?;
+    let mut warnings = warnings(&ironic, system::now());
+    warnings.extend(probe_ironic(&url).await.err());
+    let mut json = json!({
+        "database": config.database.database_url.to_string(),
+        "ironic_url": url,
+        "schema_revision": ironic.revision,
+        "nodes": ironic.nodes,
+        "in_maintenance": ironic.in_maintenance,
+        "warnings": warnings,
+        "changed": !dry_run,
+    });
+    print_message(&format!(
+        "database  {}\nIronic    {url}, schema revision {}\nnodes     {}, {} in maintenance",
+        config.database.database_url, ironic.revision, ironic.nodes, ironic.in_maintenance
+    ));
+    for warning in &warnings {
+        print_message(&format!("warning   {warning}"));
+    }
+    let has_guard = guard || ironic.has_guard;
+    if dry_run {
+        json["guard"] = has_guard.into();
+        return print(format, &plan_text(guard), &json);
+    }
+
+    print_message("Creating Apelora's tables…");
+    Store::upgrade(&store_config).await?;
+    let store = Store::connect(&store_config).await?;
+    store.note_ironic(&url).await?;
+    print_message("Creating entries for the nodes in maintenance…");
+    let report = db::backfill_and_close(store, config).await?;
+    let mut guard_error = None;
+    if guard {
+        print_message("Installing the guard…");
+        guard_error = Store::install_guard(&store_config).await?.err();
+    }
+    let has_guard = ironic.has_guard || (guard && guard_error.is_none());
+    json["guard"] = has_guard.into();
+    json["guard_refused"] = guard_error.clone().into();
+    json["backfill"] = db::report_json(&report);
+    let text = format!(
+        "{}\n{}\n{NEXT_STEPS}",
+        db::report_text(&report),
+        guard_text(has_guard, guard_error.as_deref())
+    );
+    print(format, &text, &json)
+}
+
+const NEXT_STEPS: &str = "\
+Next: start `apelora server` with this database. Restart it if it already runs. Then send maintenance requests to it, with \
+the plugin for Ironic or with `apelora gateway`: docs/beside-ironic.md. `apelora adopt --undo` removes everything again.";
+
+/// Describes what `adopt` would do, for a dry run.
+fn plan_text(guard: bool) -> String {
+    let guard = if guard { "\n* create the trigger apelora_flag_guard on the table nodes" } else { "" };
+    format!(
+        "Nothing was changed. Without --dry-run, this would\n\
+         * create the tables node_maintenance and apelora_*, and the index apelora_nodes_maintenance_idx on nodes\n\
+         * create an entry for each node in maintenance{guard}\n\
+         Ironic keeps running."
+    )
+}
+
+/// Reports whether the flag guard (a database trigger) is installed, and what to do if the database refused
+/// to create it.
+fn guard_text(has_guard: bool, guard_error: Option<&str>) -> String {
+    const GAP: &str =
+        "If Ironic clears the flag of a held node, `apelora server` sets it again within a second";
+    match guard_error {
+        _ if has_guard => {
+            "The guard is installed: held nodes stay in maintenance, whoever clears their flag.".to_owned()
+        }
+        None => format!("The guard is not installed. {GAP}. `--guard` closes this gap."),
+        Some(message) => format!(
+            "The guard was not installed, because the account may not create triggers: {message}\n{GAP}. To close this gap, \
+             grant the account the right TRIGGER and run the command again. If the database writes a binary log (error 1419), \
+             also set log_bin_trust_function_creators = 1, or use an account with SUPER that you will not delete."
+        ),
+    }
+}
+
+async fn undo(config: &DatabaseOptions, dry_run: bool, format: Format) -> Result<(), Failure> {
+    let store_config = config.database.store_config();
+    let ironic = Store::inspect_ironic(&store_config).await?;
+    let mut json = json!({
+        "database": config.database.database_url.to_string(),
+        "in_maintenance": ironic.in_maintenance,
+        "changed": !dry_run,
+    });
+    if dry_run {
+        let text = "Nothing was changed. Without --dry-run, this would remove the tables node_maintenance and apelora_* with the \
+                    audit trail, and Apelora's triggers and index on nodes. Nodes would stay in maintenance with their \
+                    reasons. First stop all servers and workers of Apelora.";
+        return print(format, text, &json);
+    }
+    let status = Store::status(&store_config).await?;
+    if status.usable {
+        print_message("Reconciling flags and entries…");
+        let store = Store::connect(&store_config).await?;
+        db::backfill_and_close(store, config).await?;
+    }
+    print_message("Removing Apelora's tables…");
+    let faults_cleared = Store::remove_from_ironic(&store_config).await?;
+    json["faults_emptied"] = faults_cleared.into();
+    let mut text = "Everything that Apelora added is removed. Nodes stay in maintenance, with their reasons. To end that, run \
+                    `openstack baremetal node maintenance unset`."
+        .to_owned();
+    if faults_cleared > 0 {
+        text.push_str(&format!(
+            "\n{faults_cleared} of them had a fault and a person's hold. Their field `fault` was cleared. Otherwise Ironic would end \
+             the maintenance when the fault is over."
+        ));
+    }
+    print(format, &text, &json)
+}
+
+/// Returns warnings about non-fatal problems found in Ironic's database.
+fn warnings(ironic: &IronicDatabase, now: PrimitiveDateTime) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !ironic.is_known_revision {
+        warnings.push(format!(
+            "Apelora was not tested with Ironic's schema revision {}, but all columns that it uses exist",
+            ironic.revision
+        ));
+    }
+    if !ironic.missing_rights.is_empty() {
+        warnings
+            .push(format!("the account seems to lack these rights: {}", ironic.missing_rights.join(", ")));
+    }
+    if !ironic.stores_all_characters {
+        warnings.push(
+            "Ironic's tables use utf8mb3, so reasons with emoji and other rare characters are refused"
+                .to_owned(),
+        );
+    }
+    let difference = (ironic.now - now).abs();
+    if difference > CLOCK_TOLERANCE {
+        warnings.push(format!(
+            "the clocks of this host and of the database differ by {} s. Synchronise them",
+            difference.whole_seconds()
+        ));
+    }
+    for (driver, nodes) in &ironic.missing_drivers {
+        warnings.push(format!(
+            "{nodes} nodes use the driver '{driver}', which no conductor of this Ironic offers"
+        ));
+    }
+    warnings
+}
+
+/// Returns the URL without `/v1` and trailing slashes.
+fn base_url(url: &str) -> Result<String, Failure> {
+    let base = url.trim_end_matches('/');
+    let base = base.strip_suffix("/v1").unwrap_or(base).trim_end_matches('/');
+    let is_url = ["http://", "https://"].iter().any(|scheme| {
+        base.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty() && !rest.contains(['@', '?', '#', ' ']))
+    });
+    if is_url && base.len() <= 255 {
+        return Ok(base.to_owned());
+    }
+    Err(Failure::Failed(format!("--ironic-url: '{url}' is not the URL of an API; give http://HOST:PORT")))
+}
+
+/// Checks that Ironic answers at `url`. On failure, returns a warning to show to the user.
+async fn probe_ironic(url: &str) -> Result<(), String> {
+    let warning = |problem: String| format!("Ironic could not be checked at {url}: {problem}");
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let endpoint = if scheme == "https" { Endpoint::https(address) } else { Endpoint::plain_http(address) };
+    let endpoint = endpoint.map_err(|e| warning(e.to_string()))?;
+    let deadline = Instant::now() + IRONIC_TIMEOUT;
+    let peer =
+        Peer { dial: Arc::new(Network), endpoint, trust: Trust::SystemRoots, identity: None, limits: LIMITS };
+    let mut connection = peer.connect(deadline).await.map_err(|e| warning(e.to_string()))?;
+    let path = if path.is_empty() { "/".to_owned() } else { format!("/{path}/") };
+    let answer = connection
+        .send(Request::new(Method::Get, &path), deadline)
+        .await
+        .map_err(|e| warning(e.to_string()))?;
+    if answer.headers.get("server").is_some_and(|server| server == "apelora") {
+        return Err(format!("{url} is a server of Apelora. Give the URL of Ironic itself"));
+    }
+    let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    if body["name"] == "OpenStack Ironic API" {
+        return Ok(());
+    }
+    Err(warning(format!("the answer has the status {} and is not Ironic's", answer.status)))
+}
+
+#[cfg(test)]
+mod tests {
+    use time::macros::datetime;
+
+    use super::*;
+
+    #[test]
+    fn warnings_name_what_is_unusual_and_nothing_else() {
+        let now = datetime!(2026-11-30 04:00:00);
+        let mut ironic = IronicDatabase {
+            revision: "9fb44677ef15".to_owned(),
+            is_known_revision: true,
+            nodes: 500,
+            in_maintenance: 12,
+            missing_drivers: Vec::new(),
+            stores_all_characters: true,
+            missing_rights: Vec::new(),
+            now: now + time::Duration::seconds(4),
+            has_guard: false,
+            ironic_url: None,
+        };
+        assert_eq!(warnings(&ironic, now), Vec::<String>::new());
+        ironic.revision = "later".to_owned();
+        ironic.is_known_revision = false;
+        ironic.missing_drivers = vec![("ipmi".to_owned(), 3)];
+        ironic.stores_all_characters = false;
+        ironic.missing_rights = vec!["INDEX".to_owned(), "DROP".to_owned()];
+        ironic.now = now - time::Duration::seconds(90);
+        let warnings = warnings(&ironic, now).join("\n");
+        for words in [
+            "revision later",
+            "rights: INDEX, DROP",
+            "utf8mb3",
+            "differ by 90 s",
+            "3 nodes use the driver 'ipmi'",
+        ] {
+            assert!(warnings.contains(words), "{words} in {warnings}");
+        }
+    }
+
+    #[test]
+    fn an_ironic_url_is_stored_without_the_version() {
+        for url in ["http://ironic:6385", "http://ironic:6385/", "http://ironic:6385/v1/"] {
+            assert_eq!(base_url(url).unwrap(), "http://ironic:6385");
+        }
+        assert_eq!(base_url("https://cloud/baremetal/v1").unwrap(), "https://cloud/baremetal");
+        for wrong in ["ironic:6385", "http://", "ftp://a", "http://me:secret@ironic", ""] {
+            assert!(base_url(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! `apelora audit list`: prints the audit trail.
+
+use std::collections::BTreeMap;
+
+use apelora_client::api::AuditRow;
+use apelora_client::{AuditCursor, AuditSearch, AuditTextFormat, Client, ClientError};
+
+use super::api_client;
+use crate::cli::{AuditCommand, AuditListArgs, AuditOutputFormat, ClientArgs, OutputArgs};
+use crate::config::EnvVars;
+use crate::failure::Failure;
+use crate::output::{Format, print, print_raw, terminal_width};
+use crate::printable::{printable, whole_seconds};
+use crate::system::single_thread_runtime;
+use crate::table::{Fit, Table};
+
+pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), Failure> {
+    let AuditCommand::List(args) = command;
+    let AuditListArgs {
+        member,
+        node,
+        action,
+        outcome,
+        actor,
+        from,
+        until,
+        newest_first,
+        limit,
+        format,
+        config,
+    } = *args;
+    let filter = AuditSearch { member, node, action, outcome, actor, from, until, newest_first };
+    let (client, _) =
+        api_client::create(ClientArgs { config, output: OutputArgs { format: Format::Text } }, environment)?;
+    match format {
+        AuditOutputFormat::Text => print(Format::Text, &table(&fetch_rows(&client, &filter, limit)?), &()),
+        AuditOutputFormat::Json => print(Format::Json, "", &fetch_rows(&client, &filter, limit)?),
+        AuditOutputFormat::Jsonl => stream(&client, &filter, AuditTextFormat::Lines, limit),
+        AuditOutputFormat::Csv => stream(&client, &filter, AuditTextFormat::Csv, limit),
+    }
+}
+
+/// Reads all rows, page by page.
+fn fetch_rows(client: &Client, filter: &AuditSearch, limit: Option<u32>) -> Result<Vec<AuditRow>, Failure> {
+    api_client::block_on(async {
+        let mut rows: Vec<AuditRow> = Vec::new();
+        let mut remaining = limit;
+        let mut cursor = AuditCursor::default();
+        loop {
+            let page = client.audit(filter, &cursor, remaining).await?;
+            remaining = remaining.map(|remaining| remaining.saturating_sub(saturating_u32(page.rows.len())));
+            rows.extend(page.rows);
+            match page.next {
+                Some(next) if remaining != Some(0) => cursor = next,
+                _ => return Ok::<_, ClientError>(rows),
+            }
+        }
+    })
+}
+
+/// Prints each page of audit rows as soon as it arrives. The CSV headings are printed once.
+fn stream(
+    client: &Client,
+    filter: &AuditSearch,
+    format: AuditTextFormat,
+    limit: Option<u32>,
+) -> Result<(), Failure> {
+    let mut remaining = limit;
+    let mut cursor = AuditCursor::default();
+    let mut first = true;
+    // All pages share a runtime, because a connection cannot outlive the runtime that created it.
+    let runtime = single_thread_runtime()?;
+    loop {
+        let page = runtime.block_on(client.audit_text(filter, format, &cursor, remaining))?;
+        let (headings, body) = match format {
+            AuditTextFormat::Lines => ("", page.rows.as_str()),
+            AuditTextFormat::Csv => {
+                page.rows.split_at(page.rows.find('\n').map_or(page.rows.len(), |at| at + 1))
+            }
+        };
+        print_raw(&escape_for_terminal(if first { page.rows.as_str() } else { body }))?;
+        first = false;
+        remaining = remaining.map(|remaining| remaining.saturating_sub(count_rows(format, headings, body)));
+        match page.next {
+            Some(next) if remaining != Some(0) => cursor = next,
+            _ => return Ok(()),
+        }
+    }
+}
+
+/// Counts the audit rows in one page of CSV or JSON Lines output.
+fn count_rows(format: AuditTextFormat, headings: &str, body: &str) -> u32 {
+    match format {
+        AuditTextFormat::Lines => saturating_u32(body.lines().count()),
+        AuditTextFormat::Csv => {
+            // A line break inside quotes belongs to the cell.
+            debug_assert!(!headings.contains('"'));
+            let mut quoted = false;
+            let ends = body.chars().filter(|c| {
+                quoted ^= *c == '"';
+                *c == '\n' && !quoted
+            });
+            saturating_u32(ends.count())
+        }
+    }
+}
+
+fn saturating_u32(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
+
+/// Escapes untrusted text if standard output is a terminal. Otherwise returns it unchanged.
+fn escape_for_terminal(text: &str) -> String {
+    if terminal_width().is_none() {
+        return text.to_owned();
+    }
+    let lines = text.split('\n').map(|line| match line.strip_suffix('\r') {
+        Some(line) => format!("{}\r", printable(line)),
+        None => printable(line).into_owned(),
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+fn table(rows: &[AuditRow]) -> String {
+    Table::new(&merge_repeats(rows))
+        .column("When", Fit::Full, |run| whole_seconds(&run.row.at))
+        .column("Action", Fit::Full, |run| &run.row.action)
+        .column("Outcome", Fit::Full, |run| &run.row.outcome)
+        .optional("Reason", Fit::Full, |run| run.row.reason_code.as_ref())
+        .optional("Member or node", Fit::Full, |RowRun { row, .. }| {
+            row.member.as_ref().or(row.node_name.as_ref()).or(row.node_uuid.as_ref())
+        })
+        .column("Who", Fit::Truncate, |run| &run.row.user)
+        .column("Summary", Fit::Truncate, |RowRun { row, count, last }| match count {
+            1 => row.summary.clone(),
+            _ => format!("{count} times until {}: {}", whole_seconds(&last.at), row.summary),
+        })
+        .render(terminal_width())
+}
+
+/// A run of repeated rows: the oldest row, the count and the newest row.
+struct RowRun<'a> {
+    row: &'a AuditRow,
+    count: usize,
+    last: &'a AuditRow,
+}
+
+/// Merges repeated audit rows that refuse a member's power-off for the same reason.
+///
+/// Two such rows stay separate if a different row about that member lies between them.
+fn merge_repeats(rows: &[AuditRow]) -> Vec<RowRun<'_>> {
+    let mut runs: Vec<RowRun<'_>> = Vec::new();
+    let mut latest: BTreeMap<&str, usize> = BTreeMap::new();
+    for row in rows {
+        let member = row.member.as_deref();
+        let previous = member.and_then(|member| latest.get(member)).and_then(|at| runs.get_mut(*at));
+        match previous {
+            Some(previous) if is_same_refusal(previous.row, row) => {
+                previous.count += 1;
+                // With `--newest-first`, each further row is an older one.
+                if row.seq < previous.row.seq {
+                    previous.row = row;
+                } else {
+                    previous.last = row;
+                }
+            }
+            _ => {
+                latest.extend(member.map(|member| (member, runs.len())));
+                runs.push(RowRun { row, count: 1, last: row });
+            }
+        }
+    }
+    runs
+}
+
+/// Whether both rows say that the member was not switched off, for the same reason.
+fn is_same_refusal(a: &AuditRow, b: &AuditRow) -> bool {
+    let is_refusal = (a.action.as_str(), a.outcome.as_str()) == ("cluster.member.power_off", "refused");
+    is_refusal
+        && (&a.action, &a.outcome, &a.reason_code, &a.user)
+            == (&b.action, &b.outcome, &b.reason_code, &b.user)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_that_repeat_are_one_row() {
+        let row = |member: &str, outcome: &str, reason: &str, minute: u8| AuditRow {
+            seq: minute.into(),
+            uuid: String::new(),
+            at: format!("2026-11-30T02:{minute:02}:00+00:00"),
+            user: "apelora-worker".to_owned(),
+            project: String::new(),
+            scope: "system".to_owned(),
+            epoch: Some(1),
+            action: "cluster.member.power_off".to_owned(),
+            outcome: outcome.to_owned(),
+            reason_code: Some(reason.to_owned()),
+            node_uuid: None,
+            node_name: None,
+            member: Some(member.to_owned()),
+            hardware_uuid: None,
+            summary: format!("{member} is not switched off."),
+            evidence: None,
+        };
+        let rows = [
+            row("s4", "refused", "bmc_unreachable", 1),
+            row("s2", "refused", "bmc_unreachable", 2),
+            row("s4", "refused", "bmc_unreachable", 3),
+            row("s4", "refused", "bmc_unreachable", 4),
+            row("s4", "refused", "held", 5),
+            row("s4", "refused", "bmc_unreachable", 6),
+            row("s4", "success", "powered_off", 7),
+            row("s4", "success", "powered_off", 8),
+        ];
+        let count: Vec<_> = merge_repeats(&rows).iter().map(|repeated| repeated.count).collect();
+        assert_eq!(count, [3, 1, 1, 1, 1, 1]);
+        let text = table(&rows);
+        assert!(text.contains("3 times until 2026-11-30T02:04:00+00:00: s4 is not switched off."), "{text}");
+
+        let newest_first: Vec<_> = rows.into_iter().rev().collect();
+        let run = merge_repeats(&newest_first).into_iter().find(|run| run.count == 3).unwrap();
+        assert_eq!((run.row.seq, run.last.seq), (1, 4));
+    }
+
+    #[test]
+    fn rows_of_a_page_are_counted_as_the_reader_of_the_form_does() {
+        assert_eq!(count_rows(AuditTextFormat::Lines, "", "{}\n{}\n"), 2);
+        assert_eq!(count_rows(AuditTextFormat::Csv, "a,b\r\n", "1,\"x\r\ny\"\r\n2,\"\"\"\"\r\n"), 2);
+        assert_eq!(count_rows(AuditTextFormat::Csv, "a,b\r\n", ""), 0);
+    }
+}

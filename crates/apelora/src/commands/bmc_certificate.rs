@@ -1,0 +1,229 @@
+//! `apelora bmc certificate`: shows the certificate of a BMC and pins it in the BMC map.
+
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_fencing::MemberName;
+use apelora_fencing::map::{Access, BmcMap, MapEntry};
+use apelora_worker::bmc_map::{MapFile, edit};
+use apelora_worker::{CertificateSummary, shown_certificate};
+use serde::Serialize;
+
+use super::bmc_check;
+use crate::cli::{BmcCertificateArgs, ConfigArgs};
+use crate::config::{BmcCheckOptions, EnvVars};
+use crate::failure::Failure;
+use crate::output::{print, print_message, terminal_width};
+use crate::table::render_fields;
+use crate::{logging, prompt};
+
+/// Timeout for reading the certificate.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The certificate details that the command prints.
+#[derive(Debug, Serialize)]
+struct CertificateReport {
+    member: String,
+    bmc: String,
+    sha256: String,
+    subject: String,
+    issuer: String,
+    not_before: Option<String>,
+    not_after: Option<String>,
+    /// The certificate fingerprints currently pinned in the BMC map.
+    pinned: Vec<String>,
+}
+
+pub(super) fn run(args: BmcCertificateArgs, environment: EnvVars) -> Result<(), Failure> {
+    let BmcCertificateArgs { member, yes, replace, common } = args;
+    let format = common.output.format;
+    let check = check_command(&member, &common.config);
+    let (config, _) = common.config.load(environment)?;
+    logging::init(&config.log);
+    let lab_vms = config.bmcs.lab_san_vms;
+    // The default is never used: this command's configuration requires a BMC map.
+    let path = config.bmcs.bmc_map.unwrap_or_default();
+    let runtime = tokio::runtime::Runtime::new()?;
+    let map = runtime.block_on(bmc_check::load_map(MapFile::new(Some(path.clone()), lab_vms.clone())))?;
+    let name = MemberName::from(member.as_str());
+    let entry =
+        map.get(&name).ok_or_else(|| Failure::escaped(format!("the BMC map does not name {member}")))?;
+    let (_, bmc) = redfish_provider(entry).ok_or_else(|| {
+        Failure::escaped(format!(
+            "{member} is not switched off over Redfish, and only Redfish has certificates"
+        ))
+    })?;
+    let certificate = runtime.block_on(shown_certificate(bmc, TIMEOUT)).map_err(Failure::escaped)?;
+    let pins = pins(bmc);
+    let report = build_report(&member, bmc, &certificate, pins);
+    print(format, &render(&report), &report)?;
+
+    if pins.contains(&certificate.sha256) {
+        print_message(&format!(
+            "The BMC map pins this certificate. Nothing was changed in {}.",
+            path.display()
+        ));
+        return Ok(());
+    }
+    if !pins.is_empty() && !replace {
+        return Err(Failure::escaped(format!(
+            "the BMC of {member} shows the certificate {}, and the BMC map pins {}. Find out why: a reset, a new board or \
+             another device at this address. Only if the new one is right, repeat this with --replace",
+            certificate.fingerprint(),
+            report.pinned.join(" and ")
+        )));
+    }
+    if !is_confirmed(&certificate, yes.as_deref(), &path)? {
+        return Ok(());
+    }
+    write_pin(&path, &lab_vms, &name, entry, &certificate)?;
+    print_message(&format!("Pinned in {}. Now check it: {check}", path.display()));
+    Ok(())
+}
+
+/// Returns the `bmc check` command line for `member`, repeating the settings that were given as flags.
+fn check_command(member: &str, args: &ConfigArgs<BmcCheckOptions>) -> String {
+    let mut words = vec![format!("apelora bmc check {}", shell_quote(member))];
+    words.extend(args.config.iter().map(|file| format!("--config {}", shell_quote(&file.to_string_lossy()))));
+    for (setting, value) in args.settings.values() {
+        words.push(format!("--{} {}", setting.flag(), shell_quote(value)));
+    }
+    words.join(" ")
+}
+
+/// Quotes `render` for a shell, if necessary.
+fn shell_quote(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-:,=".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// Returns the first Redfish provider of a BMC map entry, with its index among the entry's providers.
+fn redfish_provider(entry: &Arc<MapEntry>) -> Option<(usize, &MapEntry)> {
+    let mut providers = entry.ways().map(|provider| &**provider).enumerate();
+    providers.find(|(_, provider)| matches!(provider.access, Access::Redfish { .. }))
+}
+
+fn pins(entry: &MapEntry) -> &[[u8; 32]] {
+    match &entry.access {
+        Access::Redfish { certificate_sha256, .. } => certificate_sha256,
+        _ => &[],
+    }
+}
+
+fn build_report(
+    member: &str,
+    bmc: &MapEntry,
+    certificate: &CertificateSummary,
+    pins: &[[u8; 32]],
+) -> CertificateReport {
+    let day = |at: Option<time::OffsetDateTime>| at.map(|at| at.date().to_string());
+    CertificateReport {
+        member: member.to_owned(),
+        bmc: bmc.target(),
+        sha256: certificate.fingerprint(),
+        subject: certificate.subject.clone(),
+        issuer: certificate.issuer.clone(),
+        not_before: day(certificate.not_before),
+        not_after: day(certificate.not_after),
+        pinned: pins.iter().map(CertificateSummary::format_fingerprint).collect(),
+    }
+}
+
+fn render(report: &CertificateReport) -> String {
+    let pinned = if report.pinned.is_empty() { "nothing".to_owned() } else { report.pinned.join(", ") };
+    render_fields(
+        [
+            ("BMC", format!("{} at {}", report.member, report.bmc)),
+            ("SHA-256", report.sha256.clone()),
+            ("subject", report.subject.clone()),
+            ("issuer", report.issuer.clone()),
+            ("valid from", report.not_before.clone().unwrap_or_default()),
+            ("valid until", report.not_after.clone().unwrap_or_default()),
+            ("the map pins", pinned),
+        ],
+        terminal_width(),
+    )
+}
+
+/// Whether the user confirmed the fingerprint, with `--yes FINGERPRINT` or at the prompt.
+fn is_confirmed(certificate: &CertificateSummary, yes: Option<&str>, path: &Path) -> Result<bool, Failure> {
+    let normalize = |text: &str| text.replace(':', "").to_ascii_uppercase();
+    match yes {
+        Some(fingerprint) if normalize(fingerprint) == normalize(&certificate.fingerprint()) => Ok(true),
+        Some(fingerprint) => Err(Failure::escaped(format!(
+            "--yes {fingerprint} is not the fingerprint of this certificate: another device may answer at this address. Nothing \
+             was written"
+        ))),
+        None if io::stdin().is_terminal() => {
+            print_message("\nCompare the SHA-256 fingerprint with the one on the BMC's own page or console.");
+            let answer = prompt::ask(&format!("Is it the same? Type yes to pin it in {}:", path.display()))?;
+            if answer == "yes" { Ok(true) } else { Err(Failure::escaped("nothing was written")) }
+        }
+        None => {
+            print_message(
+                "Nothing was written. Compare the fingerprint on the BMC's own page, then repeat this with --yes FINGERPRINT.",
+            );
+            Ok(false)
+        }
+    }
+}
+
+/// Pins the certificate `certificate` for `member` in the BMC map file.
+///
+/// Fails if the member's entry in the file no longer equals `entry`, or if the new map would be invalid.
+/// Edits to the entries of other members do not cause a failure.
+fn write_pin(
+    path: &Path,
+    lab_vms: &[String],
+    member: &MemberName,
+    entry: &Arc<MapEntry>,
+    certificate: &CertificateSummary,
+) -> Result<(), Failure> {
+    let index = redfish_provider(entry).map_or(0, |(index, _)| index);
+    edit::change_file(path, |before| {
+        let parse = |text: &[u8]| {
+            BmcMap::parse(text, lab_vms)
+                .map_err(|error| Failure::escaped(format!("nothing was written: {error}")))
+        };
+        if parse(before)?.get(member) != Some(entry) {
+            return Err(Failure::escaped(format!(
+                "nothing was written: the entry of {member} was changed just now; try again"
+            )));
+        }
+        let text = std::str::from_utf8(before).map_err(Failure::escaped)?;
+        let after = edit::with_pin(text, member, index > 0, &certificate.fingerprint())
+            .ok_or_else(|| Failure::escaped("the BMC map has no such entry"))?;
+        let map = parse(after.as_bytes())?;
+        let is_pinned = map
+            .get(member)
+            .and_then(redfish_provider)
+            .is_some_and(|(_, bmc)| pins(bmc) == [certificate.sha256]);
+        if is_pinned {
+            Ok(after.into_bytes())
+        } else {
+            Err(Failure::escaped(
+                "nothing was written: the entry could not be changed; write the line by hand",
+            ))
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{BmcSettings, Flags};
+
+    #[test]
+    fn the_suggested_check_reads_the_same_map() {
+        let mut args = ConfigArgs { config: None, settings: Flags::new(Vec::new()) };
+        assert_eq!(check_command("s1", &args), "apelora bmc check s1");
+        args.config = Some("a.toml".into());
+        args.settings = Flags::new(vec![(BmcSettings::bmc_map(), "my map.json".to_owned())]);
+        assert_eq!(
+            check_command("s1", &args),
+            "apelora bmc check s1 --config a.toml --bmc-map 'my map.json'"
+        );
+    }
+}

@@ -1,0 +1,151 @@
+//! `apelora bmc check`: checks the identity and power state of each BMC in the BMC map.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_fencing::MemberName;
+use apelora_fencing::map::{BmcMap, MapState};
+use apelora_worker::bmc_map::MapFile;
+use apelora_worker::check::{
+    CONCURRENT_CHECKS, CheckRow, ReportedHardware, check_one, refuse_shared_keys, targets,
+};
+use apelora_worker::{IncusConfig, Providers};
+use futures_util::{StreamExt as _, stream};
+use indicatif::ProgressBar;
+
+use super::worker;
+use crate::cli::BmcCheckArgs;
+use crate::config::{EnvVars, UsageError};
+use crate::failure::Failure;
+use crate::output::{print, print_message, progress_bar, terminal_width};
+use crate::printable::printable;
+use crate::table::{Fit, Table};
+use crate::{logging, system};
+
+/// Timeout for checking one BMC. It allows as much time for opening a session and reading the power state as
+/// the worker does during a power-off.
+const BMC_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Failure> {
+    let format = args.common.output.format;
+    let (config, _) = args.common.config.load(environment.clone())?;
+    logging::init(&config.log);
+    let providers = Providers::new(worker::provider_settings(&config.bmcs, environment), worker::secrets());
+    let only = args.member.as_deref().map(MemberName::from);
+    let runtime = tokio::runtime::Runtime::new()?;
+    let incus = config.incus;
+    let result = runtime.block_on(async {
+        let map = load_map(MapFile::new(config.bmcs.bmc_map, config.bmcs.lab_san_vms)).await?;
+        let mut rows = check_all(&providers, &map, only).await?;
+        compare_hardware_uuids(incus, &map, &mut rows).await;
+        Ok::<_, Failure>(rows)
+    });
+    // A thread that reads from a hanging file system cannot be stopped. It must not keep the process alive.
+    runtime.shutdown_background();
+    let rows = result?;
+    print(format, &render(&rows), &rows)?;
+    if rows.iter().all(CheckRow::is_good) { Ok(()) } else { Err(Failure::AlreadyReported) }
+}
+
+/// Compares the BMC map with the hardware UUIDs that the members report. If the cluster is unavailable,
+/// prints a warning.
+async fn compare_hardware_uuids(incus: Result<IncusConfig, UsageError>, map: &BmcMap, rows: &mut [CheckRow]) {
+    let hardware = match incus {
+        Ok(incus) => ReportedHardware::read(&incus).await,
+        Err(error) => Err(error.to_string()),
+    };
+    match hardware {
+        Ok(hardware) => hardware.compare(map, rows),
+        Err(error) => print_message(&format!(
+            "warning: the hardware UUIDs of the map were not compared with those that the members report, because the \
+             cluster cannot be read: {}",
+            printable(&error)
+        )),
+    }
+}
+
+/// Loads the BMC map.
+pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, Failure> {
+    let loaded = file.load().await;
+    for warning in &loaded.warnings {
+        print_message(&format!("warning: {}", printable(warning)));
+    }
+    match loaded.state {
+        MapState::Valid(map) => Ok(map),
+        MapState::Invalid | MapState::Absent => {
+            Err(Failure::escaped(loaded.problem.as_deref().unwrap_or("there is no BMC map")))
+        }
+    }
+}
+
+/// Checks the BMCs of all members, or just of the member `only`. The result is sorted by member name and then
+/// by provider.
+async fn check_all(
+    providers: &Providers,
+    map: &BmcMap,
+    only: Option<MemberName>,
+) -> Result<Vec<CheckRow>, Failure> {
+    let targets = targets(map, only.as_slice()).map_err(Failure::escaped)?;
+    let bar = progress_bar(Some(targets.len() as u64), "{bar:40} {pos}/{len} BMCs")
+        .unwrap_or_else(ProgressBar::hidden);
+    let now = system::now().assume_utc();
+    let mut rows: Vec<_> = stream::iter(targets.into_iter().enumerate())
+        .map(|(index, target)| async move {
+            let deadline = tokio::time::Instant::now() + BMC_TIMEOUT;
+            (index, check_one(providers, &target, deadline, now).await)
+        })
+        .buffer_unordered(CONCURRENT_CHECKS)
+        .inspect(|_| bar.inc(1))
+        .collect()
+        .await;
+    bar.finish_and_clear();
+    rows.sort_by_key(|(index, _)| *index);
+    let mut rows: Vec<_> = rows.into_iter().map(|(_, row)| row).collect();
+    refuse_shared_keys(&mut rows);
+    Ok(rows)
+}
+
+fn render(rows: &[CheckRow]) -> String {
+    let mut text = Table::new(rows)
+        .column("Member", Fit::Full, |row| row.member.as_str())
+        .column("Provider", Fit::Full, |row| row.provider.as_str())
+        .column("Result", Fit::Full, |row| {
+            row.failure.as_ref().map_or("ok", |failure| failure.reason.as_str())
+        })
+        .optional("Power", Fit::Full, |row| row.power.as_ref())
+        .optional("Round trip", Fit::Full, |row| row.round_trip_ms.map(|ms| format!("{ms} ms")))
+        .optional("Certificate", Fit::Full, |row| match row.certificate.as_ref()? {
+            // The dates of a pinned certificate do not matter. Some BMCs make one before their clock is set.
+            certificate if certificate.pinned => Some("pinned".to_owned()),
+            certificate => certificate.days_left.map(|days| format!("{days} days")),
+        })
+        .column("BMC", Fit::Truncate, |row| row.target.as_str())
+        .column("Details", Fit::Truncate, details)
+        .render(terminal_width());
+    for row in rows {
+        let member = printable(row.member.as_str());
+        if let Some(failure) = &row.failure {
+            text.push_str(&format!("\n\n{member}: {}", printable(&failure.sentence)));
+            if !failure.detail.is_empty() {
+                text.push_str(&format!("\n    found: {}", printable(&failure.detail)));
+            }
+            text.push_str(&format!("\n    to do: {}", printable(&failure.remedy)));
+        }
+        for advice in &row.advice {
+            text.push_str(&format!("\n\n{member}, advice: {}", printable(advice)));
+        }
+    }
+    text
+}
+
+/// Formats the additional details shown in a BMC's result row.
+fn details(row: &CheckRow) -> String {
+    let suite = row.suite.map(|suite| format!("cipher suite {suite}"));
+    // If the map names the system's path, the target already contains it.
+    let system = row.system.clone().filter(|system| !row.target.ends_with(system.as_str()));
+    // With Redfish, there is only one byte order.
+    let order = row.byte_order.filter(|_| row.suite.is_some());
+    let order = order.map(|order| format!("{} order", order.as_str()));
+    let parts = [row.vendor.clone(), system, suite, row.privilege.clone(), row.reported.clone(), order];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,73 @@
+//! `apelora bmc map`: prints an initial BMC map for the members of the cluster.
+
+use apelora_fencing::map::BmcMap;
+use apelora_worker::check::ReportedHardware;
+use serde_json::{Value, json};
+
+use crate::cli::{BmcMapArgs, MapProvider};
+use crate::config::EnvVars;
+use crate::failure::Failure;
+use crate::output::{print_message, print_raw};
+use crate::printable::printable;
+use crate::system::single_thread_runtime;
+
+/// The part of `--address` that is replaced by the member's name.
+const MEMBER_PLACEHOLDER: &str = "{member}";
+
+pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), Failure> {
+    let BmcMapArgs { address, user, provider, config } = args;
+    if !address.contains(MEMBER_PLACEHOLDER) {
+        return Err(Failure::usage(format_args!(
+            "--address {address}: must contain {MEMBER_PLACEHOLDER}, because each member has a BMC of its own"
+        )));
+    }
+    let (incus, _) = config.load(environment)?;
+    let runtime = single_thread_runtime()?;
+    let hardware = runtime
+        .block_on(ReportedHardware::read(&incus))
+        .map_err(|error| Failure::escaped(format!("the cluster cannot be read: {error}")))?;
+    let mut lines = Vec::new();
+    for (member, uuid) in hardware.members() {
+        let Some(uuid) = uuid else {
+            print_message(&format!(
+                "warning: {} reports no hardware UUID and is left out. Add it by hand, with the UUID that its BMC reports",
+                printable(member.as_str())
+            ));
+            continue;
+        };
+        let entry = json!({
+            "provider": provider.as_str(),
+            "address": address.replace(MEMBER_PLACEHOLDER, member.as_str()),
+            "user": user,
+            "secret": secret_variable(member.as_str()),
+            "uuid": uuid.to_string(),
+        });
+        lines.push(format!("  {}: {}", Value::from(member.as_str()), one_line(&entry)));
+    }
+    let map = format!("{{\"members\": {{\n{}\n}}}}\n", lines.join(",\n"));
+    BmcMap::parse(map.as_bytes(), &[])
+        .map_err(|error| Failure::escaped(format!("no map can be made: {error}")))?;
+    print_raw(&map)
+}
+
+/// Returns the name of the environment variable for a member's BMC password, derived from the member's name.
+fn secret_variable(member: &str) -> String {
+    let letter = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
+    format!("{}{}", apelora_worker::secret::SECRET_PREFIX, member.chars().map(letter).collect::<String>())
+}
+
+/// Formats an object on one line, with spaces.
+fn one_line(object: &Value) -> String {
+    let fields = object.as_object().into_iter().flatten();
+    let fields = fields.map(|(name, value)| format!("{}: {value}", Value::from(name.as_str())));
+    format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
+}
+
+impl MapProvider {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Redfish => "redfish",
+            Self::Ipmi => "ipmi",
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! `apelora db upgrade|status|backfill|restored`: database administration.
+
+use std::cmp::Ordering;
+
+use apelora_fencing::Limits;
+use apelora_store::{BackfillProgress, BackfillReport, Contradictions, NodeSample, SchemaStatus, Store};
+use serde_json::{Value, json};
+
+use super::server;
+use crate::cli::{DbArgs, DbCommand};
+use crate::config::{DatabaseOptions, EnvVars};
+use crate::failure::Failure;
+use crate::output::{Format, print, print_message, progress_bar};
+use crate::{logging, system};
+
+/// The number of nodes per backfill transaction, chosen to be efficient without blocking other requests for
+/// long.
+pub(super) const BACKFILL_BATCH: u32 = 100;
+
+pub(super) fn run(command: DbCommand, environment: EnvVars) -> Result<(), Failure> {
+    match command {
+        DbCommand::Upgrade(args) => execute(args, environment, upgrade),
+        DbCommand::Status(args) => execute(args, environment, status),
+        DbCommand::Backfill(args) => execute(args, environment, backfill),
+        DbCommand::Restored(args) => execute(args, environment, restored),
+    }
+}
+
+/// Loads the settings, starts logging and runs `action` to completion.
+pub(super) fn execute(
+    args: DbArgs,
+    environment: EnvVars,
+    action: impl AsyncFnOnce(&DatabaseOptions, Format) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (config, _) = args.config.load(environment)?;
+    logging::init(&config.log);
+    system::single_thread_runtime()?.block_on(action(&config, args.output.format))
+}
+
+async fn upgrade(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
+    let store_config = config.database.store_config();
+    let before = Store::status(&store_config).await?;
+    let mut after = Store::upgrade(&store_config).await?;
+    let report = if after.backfill_due {
+        let report = backfill_and_close(Store::connect(&store_config).await?, config).await?;
+        after = Store::status(&store_config).await?;
+        Some(report)
+    } else {
+        None
+    };
+    let mut text = if before.found == after.found {
+        format!("The schema is already at version {}.", after.found)
+    } else {
+        format!("The schema was upgraded from version {} to {}.", before.found, after.found)
+    };
+    if let Some(report) = &report {
+        text.push('\n');
+        text.push_str(&report_text(report));
+    }
+    let json = json!({
+        "schema_before": before.found,
+        "schema": status_json(&after),
+        "backfill": report.as_ref().map(report_json),
+    });
+    print(format, &text, &json)
+}
+
+async fn status(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
+    let store_config = config.database.store_config();
+    let status = Store::status(&store_config).await?;
+    let database = config.database.database_url.to_string();
+    let mut json = status_json(&status);
+    json["database"] = database.as_str().into();
+    let mut text = status_text(&status, &database);
+    if status.usable {
+        let found = Store::contradictions(&store_config).await?;
+        text.push_str(&contradictions_text(&found));
+        for (key, NodeSample { count, first }) in [
+            ("entries_without_flag", found.entries_without_flag),
+            ("flag_without_entries", found.flag_without_entries),
+        ] {
+            json[key] = json!({"nodes": count, "first": first});
+        }
+    }
+    print(format, &text, &json)
+}
+
+async fn backfill(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
+    let store = Store::connect(&config.database.store_config()).await?;
+    let report = backfill_and_close(store, config).await?;
+    print(format, &report_text(&report), &report_json(&report))
+}
+
+/// Records that the database was restored from a backup. This invalidates the stored proofs that members are
+/// off, because they may be outdated.
+async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
+    let store_config = config.database.store_config();
+    let status = Store::status(&store_config).await?;
+    if status.found == 0 {
+        return Err(Failure::Failed(format!(
+            "{} has no schema: give the database that was restored (--config or --database-url)",
+            config.database.database_url
+        )));
+    }
+    let store = Store::connect(&store_config).await?;
+    let members = store.note_restored().await?;
+    server::close_store(&store).await;
+    let minutes = Limits::PRODUCTION.loop_guard.as_secs() / 60;
+    let text = format!(
+        "Recorded. The proofs in the backup no longer count, for any of the {members} known members. For {minutes} minutes, \
+         a member is switched off only if it was Online since. A worker that was still leading has lost its lease."
+    );
+    print(format, &text, &json!({"members": members, "no_power_off_minutes": minutes}))
+}
+
+/// Runs the backfill, then closes the database.
+///
+/// Progress is shown as a bar on a terminal, otherwise as one line for every 10 %.
+pub(super) async fn backfill_and_close(
+    store: Store,
+    config: &DatabaseOptions,
+) -> Result<BackfillReport, Failure> {
+    let host = config.database.host.clone().unwrap_or_else(system::host_name);
+    let bar = progress_bar(None, "{bar:40} {pos}/{len} nodes, {eta} left");
+    let mut throttle = ProgressThrottle::default();
+    let mut show_progress = |progress: BackfillProgress| {
+        if let Some(bar) = &bar {
+            bar.set_length(progress.total);
+            bar.set_position(progress.done);
+        } else if throttle.should_report(progress) {
+            print_message(&format!("{} of {} nodes", progress.done, progress.total));
+        }
+    };
+    let report = store.backfill(BACKFILL_BATCH, &mut || system::stamp(&host), &mut show_progress).await?;
+    if let Some(bar) = bar {
+        bar.finish_and_clear();
+    }
+    server::close_store(&store).await;
+    Ok(report)
+}
+
+/// Limits progress messages to one for every 10 %.
+#[derive(Default)]
+pub(super) struct ProgressThrottle(u64);
+
+impl ProgressThrottle {
+    /// Whether progress has passed the next multiple of 10 %.
+    pub(super) fn should_report(&mut self, progress: BackfillProgress) -> bool {
+        let now = (progress.done * 10).checked_div(progress.total).unwrap_or(10);
+        let passed = now > self.0;
+        self.0 = now;
+        passed
+    }
+}
+
+fn status_text(status: &SchemaStatus, database: &str) -> String {
+    let SchemaStatus { found, wanted, usable, adopted, backfill_due } = *status;
+    let state = match found.cmp(&wanted) {
+        Ordering::Equal => "up to date",
+        Ordering::Less if found == 0 => "none yet; run `apelora db upgrade`",
+        Ordering::Less if usable => "usable; `apelora db upgrade` brings it up to date",
+        Ordering::Less => "too old; run `apelora db upgrade`",
+        Ordering::Greater if usable => "newer than this program, which can still work with it",
+        Ordering::Greater => "newer than this program; use the version of Apelora that made it",
+    };
+    let nodes = match (adopted, found) {
+        (true, _) => "a table of the Bare Metal service, adopted",
+        (false, 0) => "none yet",
+        (false, _) => "Apelora's own table",
+    };
+    let backfill = if backfill_due { "due; run `apelora db backfill`" } else { "not due" };
+    format!(
+        "database        {database}\nschema version  {found} of {wanted}: {state}\nnodes           {nodes}\nbackfill        {backfill}"
+    )
+}
+
+/// Formats the nodes whose maintenance flag was changed by another service, with a hint on how to reconcile
+/// them.
+fn contradictions_text(found: &Contradictions) -> String {
+    let mut text = String::new();
+    for (problem, nodes) in [
+        ("in service although they have entries", &found.entries_without_flag),
+        ("in maintenance without an entry", &found.flag_without_entries),
+    ] {
+        if nodes.count > 0 {
+            let more = if nodes.count > nodes.first.len() as u64 { ", …" } else { "" };
+            text.push_str(&format!(
+                "\n                {} nodes {problem}: {}{more}",
+                nodes.count,
+                nodes.first.join(", ")
+            ));
+        }
+    }
+    let summary = if text.is_empty() {
+        "agree with the entries"
+    } else {
+        "contradict the entries; run `apelora db backfill`"
+    };
+    format!("\nflags           {summary}{text}")
+}
+
+fn status_json(status: &SchemaStatus) -> Value {
+    json!({
+        "found": status.found,
+        "wanted": status.wanted,
+        "usable": status.usable,
+        "adopted": status.adopted,
+        "backfill_due": status.backfill_due,
+    })
+}
+
+/// Returns each backfill counter as a tuple of JSON key, text label and value.
+fn counts(report: &BackfillReport) -> [(&'static str, &'static str, u64); 7] {
+    [
+        ("legacy_made", "legacy entries made for a flag without an entry", report.legacy_made),
+        ("fault_made", "fault entries made for a fault without an entry", report.fault_made),
+        ("legacy_ended", "legacy entries ended because the flag was unset", report.legacy_ended),
+        (
+            "fault_ended",
+            "fault entries ended because the flag was unset or the fault was cleared",
+            report.fault_ended,
+        ),
+        ("flags_raised", "flags set again for typed entries", report.flags_raised),
+        ("amended", "entries whose reason or fault was copied from the node", report.amended),
+        ("refreshed", "nodes whose reason or fault was written again", report.refreshed),
+    ]
+}
+
+pub(super) fn report_text(report: &BackfillReport) -> String {
+    let mut text = format!("Checked {} nodes and corrected {}.", report.examined, report.reconciled);
+    for (_, label, count) in counts(report) {
+        if count > 0 {
+            text.push_str(&format!("\n{count:>8}  {label}"));
+        }
+    }
+    text
+}
+
+pub(super) fn report_json(report: &BackfillReport) -> Value {
+    let mut json = json!({"examined": report.examined, "reconciled": report.reconciled});
+    for (key, _, count) in counts(report) {
+        json[key] = count.into();
+    }
+    json
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_names_what_was_done_and_nothing_else() {
+        let report = BackfillReport {
+            examined: 12,
+            reconciled: 3,
+            legacy_made: 2,
+            flags_raised: 1,
+            ..Default::default()
+        };
+        assert_eq!(
+            report_text(&report),
+            "Checked 12 nodes and corrected 3.\n       2  legacy entries made for a flag without an entry\n       1  flags set again for typed entries"
+        );
+        assert_eq!(
+            report_json(&report).to_string(),
+            r#"{"examined":12,"reconciled":3,"legacy_made":2,"fault_made":0,"legacy_ended":0,"fault_ended":0,"flags_raised":1,"amended":0,"refreshed":0}"#
+        );
+    }
+
+    #[test]
+    fn a_long_backfill_says_ten_times_how_far_it_is() {
+        let mut throttle = ProgressThrottle::default();
+        let reported =
+            (0..=1000).filter(|done| throttle.should_report(BackfillProgress { done: *done, total: 1000 }));
+        assert_eq!(reported.collect::<Vec<_>>(), [100, 200, 300, 400, 500, 600, 700, 800, 900, 1000]);
+        assert!(ProgressThrottle::default().should_report(BackfillProgress { done: 0, total: 0 }));
+    }
+
+    #[test]
+    fn a_status_names_nodes_whose_flag_contradicts_the_entries() {
+        let names = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+        let mut found = Contradictions::default();
+        assert_eq!(contradictions_text(&found), "\nflags           agree with the entries");
+        found.entries_without_flag = NodeSample { count: 2, first: names(&["n1", "n7"]) };
+        found.flag_without_entries = NodeSample { count: 6, first: names(&["a", "b", "c", "d", "e"]) };
+        assert_eq!(
+            contradictions_text(&found),
+            "\nflags           contradict the entries; run `apelora db backfill`\n                \
+             2 nodes in service although they have entries: n1, n7\n                \
+             6 nodes in maintenance without an entry: a, b, c, d, e, …"
+        );
+    }
+
+    #[test]
+    fn a_status_says_what_to_run() {
+        let status =
+            |found, usable| SchemaStatus { found, wanted: 3, usable, adopted: false, backfill_due: false };
+        let text = |found, usable| status_text(&status(found, usable), "sqlite://a.db");
+        assert!(text(3, true).contains("3 of 3: up to date"));
+        assert!(text(2, true).contains("2 of 3: usable; `apelora db upgrade`"));
+        assert!(text(1, false).contains("1 of 3: too old; run `apelora db upgrade`"));
+        assert!(text(0, false).contains("0 of 3: none yet; run `apelora db upgrade`"));
+        assert!(text(4, false).contains("4 of 3: newer than this program"));
+    }
+}

@@ -1,0 +1,25 @@
+//! `apelora demo break|hang|cut|heal`: requests to a running demo.
+
+use std::ffi::OsString;
+
+use crate::cli::{DemoCommand, DemoMemberArgs};
+use crate::demo::control::{ControlRequest, ControlResponse, DemoEvent, send, socket_folder};
+use crate::failure::Failure;
+use crate::output::print_raw;
+use crate::printable::printable;
+
+pub(super) fn run(command: DemoCommand, environment: &[(OsString, OsString)]) -> Result<(), Failure> {
+    let (event, DemoMemberArgs { member, demo }) = match command {
+        DemoCommand::Break(args) => {
+            (if args.lose_power { DemoEvent::LosePower } else { DemoEvent::Break }, args.target)
+        }
+        DemoCommand::Hang(target) => (DemoEvent::Hang, target),
+        DemoCommand::Cut(target) => (DemoEvent::Cut, target),
+        DemoCommand::Heal(target) => (DemoEvent::Heal, target),
+    };
+    let folder = socket_folder(environment, &std::env::temp_dir());
+    match send(&folder, demo, &ControlRequest { event, member }).map_err(|e| Failure::from_error(&e))? {
+        ControlResponse::Done(sentence) => print_raw(&format!("{}\n", printable(&sentence))),
+        ControlResponse::Refused(error) => Err(Failure::escaped(error)),
+    }
+}

@@ -1,0 +1,152 @@
+//! `apelora demo`: runs a server and a worker against a simulated cluster.
+
+mod control;
+mod introduction;
+
+use std::ffi::OsString;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_fencing::lease::LeaseConfig;
+use apelora_maintenance::Stamp;
+use apelora_server::{Server, ServerConfig};
+use apelora_store::{DatabaseUrl, Store, StoreConfig};
+use apelora_worker::secret::EnvironmentSecrets;
+use apelora_worker::{Intervals, ProviderSettings, WorkerConfig};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::watch;
+
+use super::{server, worker};
+use crate::cli::DemoArgs;
+use crate::config::{
+    Configuration, EnvVars, Flags, LogFormat, LogSettings, Provenance, ServerOptions, Sources, WorkerOptions,
+    load,
+};
+use crate::demo::control::{ControlSocket, socket_folder};
+use crate::demo::{DemoCluster, event_log, populate};
+use crate::failure::Failure;
+use crate::{logging, signals, system};
+
+/// The usual port of the Bare Metal API.
+const DEFAULT_PORT: u16 = 6385;
+/// The host name under which the demo's server and worker run.
+const HOST: &str = "demo";
+/// The log filter. It suppresses the worker's notices, because the demo prints them itself.
+const LOG: &str = "warn,apelora_worker::notice=off";
+/// How often the worker refreshes its list of instances. The default of a minute is too slow for a demo.
+const INVENTORY_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Result<(), Failure> {
+    if let Some(command) = args.command {
+        return control::run(command, environment);
+    }
+    logging::init(&LogSettings { log: LOG.to_owned(), log_format: LogFormat::Text });
+    let folder = tempfile::Builder::new().prefix("apelora-demo-").tempdir()?;
+    let socket_dir = socket_folder(environment, &std::env::temp_dir());
+    let result = tokio::runtime::Runtime::new()?.block_on(serve(folder.path(), args.listen, &socket_dir));
+    folder.close()?;
+    result
+}
+
+async fn serve(folder: &Path, listen: Option<SocketAddr>, socket_dir: &Path) -> Result<(), Failure> {
+    let stop = signals::shutdown_signal()?;
+    let url = format!("sqlite://{}", folder.join("demo.db").display());
+    let database = DatabaseUrl::parse(&url).map_err(|e| Failure::from_error(&e))?;
+    let store = Store::connect(&StoreConfig::new(database)).await?;
+    let (failure_sender, failures) = unbounded_channel();
+    let seed = u64::from_be_bytes(system::new_id().into_bytes()[..8].try_into().unwrap_or_default());
+    let cluster = DemoCluster::start(&folder.join("cluster"), seed, system::unix_time(), failure_sender)
+        .await
+        .map_err(|e| Failure::from_error(&e))?;
+    let hardware = |name: &str| cluster.hardware_uuid(name);
+    populate(&store, &stamp_hours_ago, &hardware).await.map_err(|e| Failure::from_error(&e))?;
+    let server = bind(&store, &url, listen, &cluster).await?;
+    let (notice_sender, notices) = unbounded_channel();
+    let secrets = Arc::new(EnvironmentSecrets::new(cluster.secrets().clone()));
+    let worker =
+        worker::bind(worker_config(&cluster, &url)?, store.clone(), secrets, Some(notice_sender)).await?;
+
+    let url = server.url();
+    let port = url.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT);
+    let control = ControlSocket::open(socket_dir, port).map_err(|e| Failure::from_error(&e))?;
+    let env_file = cluster.write_environment(folder)?;
+    introduction::print(&url, port != DEFAULT_PORT, &env_file)?;
+    let trail = event_log::AuditReader::from_now(store.clone()).await;
+    let printer = tokio::spawn(event_log::print_events(notices, failures, trail, system::now));
+
+    let (stopping, stopped) = watch::channel(false);
+    let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
+        // An error means that the sender is gone, which also means stop.
+        let _ = stopped.wait_for(|stop| *stop).await;
+    };
+    let handler = cluster.clone();
+    let processes = async {
+        tokio::join!(
+            server.serve(until_stopped(stopped.clone())),
+            worker.serve(until_stopped(stopped.clone()))
+        )
+    };
+    let stop = async {
+        stop.await;
+        stopping.send_replace(true);
+    };
+    tokio::select! {
+        _ = async { tokio::join!(processes, stop) } => {}
+        () = control.serve(move |request| handler.handle(&request)) => {}
+    }
+    // Print the worker's last messages.
+    let _ = tokio::time::timeout(Duration::from_secs(1), printer).await;
+    server::close_store(&store).await;
+    Ok(())
+}
+
+/// Configures a worker for the simulated cluster, with the same settings as any other worker.
+fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, Failure> {
+    let (settings, provenance) = load_settings::<WorkerOptions>(url, cluster.environment())?;
+    let providers = ProviderSettings::default();
+    let config = worker::worker_config(settings, providers, LeaseConfig::default(), false, provenance);
+    let intervals = Intervals { inventory: INVENTORY_INTERVAL, ..config.intervals };
+    // Never treat the worker's host as a cluster member, even if its name matches a simulated server.
+    Ok(WorkerConfig { node_name: None, intervals, ..config })
+}
+
+/// Loads the settings of the demo's server or worker from `environment`, with `url` as the database.
+fn load_settings<C: Configuration>(url: &str, mut environment: EnvVars) -> Result<(C, Provenance), Failure> {
+    environment.extend([("APELORA_DATABASE_URL".into(), url.into()), ("APELORA_HOST".into(), HOST.into())]);
+    Ok(load(&Sources { file: None, environment, flags: Flags::new(Vec::new()) })?)
+}
+
+/// Creates the ids and the timestamp for a change made `hours` hours ago.
+fn stamp_hours_ago(hours: i64) -> Stamp {
+    let stamp = system::stamp(HOST);
+    Stamp { at: stamp.at - time::Duration::hours(hours), ..stamp }
+}
+
+/// Binds the API server to `listen`. If `listen` is `None`, tries [`DEFAULT_PORT`] first and then any free
+/// port.
+async fn bind(
+    store: &Store,
+    url: &str,
+    listen: Option<SocketAddr>,
+    cluster: &DemoCluster,
+) -> Result<Server, Failure> {
+    let bind_to = async |address: SocketAddr| {
+        let environment = vec![("APELORA_LISTEN".into(), address.to_string().into())];
+        let (_, provenance) = load_settings::<ServerOptions>(url, environment)?;
+        let config = ServerConfig {
+            settings: provenance.effective,
+            simulation: Some(Arc::new(cluster.clone())),
+            ..ServerConfig::new(address, HOST)
+        };
+        server::bind(config, store.clone()).await
+    };
+    match listen {
+        Some(address) => bind_to(address).await,
+        None => match bind_to((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into()).await {
+            Ok(server) => Ok(server),
+            Err(_) => bind_to((Ipv4Addr::LOCALHOST, 0).into()).await,
+        },
+    }
+}

@@ -1,0 +1,23 @@
+//! `apelora fence replay|explain`: replays and explains fencing decisions.
+
+use std::io;
+
+use apelora_fencing::replay::{ReplayError, replay};
+
+use super::member;
+use crate::cli::FenceCommand;
+use crate::config::EnvVars;
+use crate::failure::Failure;
+
+pub(super) fn run(command: FenceCommand, environment: EnvVars) -> Result<(), Failure> {
+    match command {
+        FenceCommand::Explain(args) => member::explain(args, environment),
+        FenceCommand::Replay => match replay(io::stdin().lock(), io::stdout().lock()) {
+            Ok(_) => Ok(()),
+            Err(ReplayError::Io { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => {
+                Err(Failure::OutputClosed)
+            }
+            Err(error) => Err(Failure::from_error(&error)),
+        },
+    }
+}

@@ -1,0 +1,21 @@
+//! `apelora gateway`: a proxy that sends maintenance requests to Apelora and all others to Ironic.
+
+use apelora_server::Gateway;
+
+use crate::cli::ConfigArgs;
+use crate::config::{EnvVars, GatewayOptions};
+use crate::failure::Failure;
+use crate::{logging, signals, systemd};
+
+pub(super) fn run(args: ConfigArgs<GatewayOptions>, environment: EnvVars) -> Result<(), Failure> {
+    let (config, provenance) = args.load(environment)?;
+    logging::init(&config.log);
+    logging::log_settings(&provenance);
+    logging::warn_about_secrets(&provenance);
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let stop = signals::shutdown_signal()?;
+        let gateway = Gateway::bind(config.gateway).await?;
+        gateway.serve(systemd::ready_until(stop)).await;
+        Ok(())
+    })
+}

@@ -1,0 +1,104 @@
+//! `apelora lease check`: prints the members' storage leases.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use apelora_fencing::lease::{LeaseConfig, LeaseReportRow, LeaseWatch, ProofProgress, RecordedLease};
+use apelora_fencing::{Limits, MemberName};
+use apelora_store::{LeaderConfig, Store, StoreConfig};
+use apelora_worker::leases::LeaseSource;
+use tokio::time::Instant;
+
+use super::{server, worker};
+use crate::cli::LeaseCommand;
+use crate::config::{DatabaseSettings, EnvVars};
+use crate::failure::Failure;
+use crate::output::{print, terminal_width};
+use crate::printable::printable;
+use crate::table::{Fit, Table};
+use crate::{logging, system};
+
+/// Overall timeout for reading the storage leases. Each sanlock request also has its own, shorter timeout.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(super) fn run(command: LeaseCommand, environment: EnvVars) -> Result<(), Failure> {
+    let LeaseCommand::Check(args) = command;
+    let format = args.output.format;
+    let (config, _) = args.config.load(environment)?;
+    logging::init(&config.log);
+    let hosts = worker::lease_hosts(config.leases.sanlock_hosts.as_deref())?;
+    let runtime = system::single_thread_runtime()?;
+    let (rows, problems) = runtime.block_on(read_leases(&hosts, config.database))?;
+    print(format, &render(&rows), &rows)?;
+    if problems.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported) }
+}
+
+/// Reads the storage leases from the local sanlock daemon. Also returns the lockspaces that could not be
+/// read.
+async fn read_leases(
+    hosts: &LeaseConfig,
+    database: Option<DatabaseSettings>,
+) -> Result<(Vec<LeaseReportRow>, BTreeMap<String, String>), Failure> {
+    let source = LeaseSource::Sanlock(apelora_sanlock::DEFAULT_SOCKET.into());
+    let current = source.read_with_problems(&system::BootClock, Instant::now() + READ_TIMEOUT).await;
+    let problems = current.problems_of(hosts);
+    let recorded = match database {
+        Some(database) => Some(stored_leases(database).await?),
+        None => None,
+    };
+    let mut watch = LeaseWatch::default();
+    watch.see(current.readings);
+    Ok((watch.rows(hosts, recorded.as_ref(), &problems), problems))
+}
+
+/// Returns each member's storage leases, as the worker recorded them in the database while the member was
+/// Online.
+async fn stored_leases(
+    database: DatabaseSettings,
+) -> Result<BTreeMap<MemberName, Vec<RecordedLease>>, Failure> {
+    let store = Store::connect(&StoreConfig::new(database.database_url)).await?;
+    let host = database.host.unwrap_or_else(system::host_name);
+    let stored = store.persisted(&LeaderConfig::new(Limits::PRODUCTION, host)).await;
+    server::close_store(&store).await;
+    let stored = stored?;
+    Ok(stored.members.into_iter().map(|(member, row)| (member, row.leases)).collect())
+}
+
+fn render(rows: &[LeaseReportRow]) -> String {
+    let mut text = Table::new(rows)
+        .column("Lockspace", Fit::Full, |row| row.lockspace.as_str())
+        .optional("Host", Fit::Full, |row| row.host_id)
+        .optional("Member", Fit::Full, |row| row.member.as_ref().map(MemberName::as_str))
+        .optional("State", Fit::Full, |row| Some(format!("{:?}", row.state.as_ref()?).to_uppercase()))
+        .optional("Looked", Fit::Full, |row| Some(format!("{} s ago", row.checked_s?)))
+        .optional("Unchanged", Fit::Full, |row| {
+            Some(format!("{} of {} s", row.unchanged_s?, row.dead_after_s?))
+        })
+        .column("Prepared", Fit::Full, |row| if row.prepared { "yes" } else { "no" })
+        .column("Proves", Fit::Full, |row| progress_name(row.proves))
+        .column("Reasons", Fit::Truncate, |row| {
+            row.reasons.iter().map(|reason| reason.code).collect::<Vec<_>>().join(", ")
+        })
+        .render(terminal_width());
+    for row in rows {
+        let owner = row.member.as_ref().map_or_else(
+            || format!("host {} of {}", row.host_id.unwrap_or_default(), row.lockspace),
+            |member| format!("{member} in {}", row.lockspace),
+        );
+        for reason in &row.reasons {
+            let Some(remedy) = reason.remedy else { continue };
+            let line = format!("{owner}, {}: {}", reason.code, reason.sentence);
+            text.push_str(&format!("\n\n{}\n    to do: {}", printable(&line), printable(remedy)));
+        }
+    }
+    text
+}
+
+const fn progress_name(progress: ProofProgress) -> &'static str {
+    match progress {
+        ProofProgress::Nothing => "nothing",
+        ProofProgress::OneOfTwo => "one_of_two",
+        ProofProgress::ThisLockspace => "this_lockspace",
+        ProofProgress::Dead => "dead",
+    }
+}

@@ -1,0 +1,329 @@
+//! Implements `apelora member list|show|end-boot`, `bmc trust` and `fence explain`.
+
+use std::time::Duration;
+
+use apelora_client::api::{
+    Check, Condition, FenceRecord, Guard, Instance, Leader, MapEntry, Member, MemberDetail, StoredProof,
+};
+use apelora_fencing::time::in_words;
+use serde_json::Value;
+
+use super::{api_client, evidence_table, member_confirm_off, member_list, member_work};
+use crate::cli::{BmcTrustArgs, ClientArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs};
+use crate::config::EnvVars;
+use crate::failure::Failure;
+use crate::output::{print, print_raw, terminal_width};
+use crate::printable::{printable, printable_json, whole_seconds};
+use crate::prompt;
+use crate::table::{Fit, Table, hanging_indent, render_fields};
+
+pub(super) fn run(command: MemberCommand, environment: EnvVars) -> Result<(), Failure> {
+    match command {
+        MemberCommand::List(common) => list(common, environment),
+        MemberCommand::Show(args) => show(args, environment),
+        MemberCommand::Work(command) => member_work::run(*command, environment),
+        MemberCommand::ConfirmOff(args) => member_confirm_off::run(args, environment),
+        MemberCommand::EndBoot(args) => end_boot(args, environment),
+    }
+}
+
+fn list(common: ClientArgs, environment: EnvVars) -> Result<(), Failure> {
+    let (client, format) = api_client::create(common, environment)?;
+    let members = api_client::block_on(client.members())?;
+    print(format, &member_list::render(&members, terminal_width()), &members)
+}
+
+/// Formats the heading: the member's condition, the leading worker, and the age of that worker's last report.
+fn heading(name: &str, condition: &Condition, leader: &Leader) -> String {
+    let current = hanging_indent("", &format!("{name}: {}.", condition.sentence), terminal_width());
+    format!("{current}\n{}\n\n", hanging_indent("", &leader.sentence, terminal_width()))
+}
+
+/// Formats the status that the cluster reports for a member, with a note if the status is stale.
+pub(super) fn status_text(member: &Member) -> String {
+    let last = member.last_judged.as_ref();
+    match (&member.status, last) {
+        (Some(current), _) => current.clone(),
+        (None, Some(last)) => match &last.status {
+            Some(status) => format!("? (was {status} {})", ago(last.age_secs)),
+            None => "not listed".to_owned(),
+        },
+        (None, None) => "?".to_owned(),
+    }
+}
+
+fn fenced_text(member: &Member) -> String {
+    match &member.proof {
+        Some(proof) if member.fenced => format!("{}, {}", proof.kind, ago(proof.age_secs)),
+        _ => "no".to_owned(),
+    }
+}
+
+fn verdict_text(member: &Member) -> String {
+    let mut parts = Vec::new();
+    if let Some(open) = &member.in_progress {
+        parts.push(format!("being switched off ({})", open.status));
+    }
+    if member.distrusted {
+        parts.push("distrusted".to_owned());
+    }
+    parts.extend(member.power_locks.iter().map(member_work::describe_lock));
+    if member.held && member.power_locks.is_empty() {
+        parts.push("locked".to_owned());
+    }
+    match (&member.action, &member.last_judged) {
+        (Some(action), Some(decision)) if decision.reasons.is_empty() => parts.push(action.to_string()),
+        (Some(action), Some(decision)) => {
+            let reasons: Vec<_> = decision.reasons.iter().map(ToString::to_string).collect();
+            parts.push(format!("{action}: {}", reasons.join(", ")));
+        }
+        (None, Some(decision)) => {
+            parts.push(format!("not known (was {} {})", decision.action, ago(decision.age_secs)));
+        }
+        _ => parts.push("not known".to_owned()),
+    }
+    parts.join("; ")
+}
+
+/// Summarizes the latest reading of a BMC.
+pub(super) fn check_summary(check: &Check) -> String {
+    match &check.reason {
+        None => format!("good, {}", ago(check.age_secs)),
+        Some(reason) => format!("{}, {}", reason.code, ago(check.age_secs)),
+    }
+}
+
+/// Formats an age.
+pub(super) fn ago(secs: f64) -> String {
+    let age = Duration::try_from_secs_f64(secs.max(0.0)).unwrap_or(Duration::MAX);
+    format!("{} ago", in_words(age))
+}
+
+fn show(args: MemberShowArgs, environment: EnvVars) -> Result<(), Failure> {
+    let (client, format) = api_client::create(args.common, environment)?;
+    let detail = api_client::block_on(client.member(&args.member))?;
+    print(format, &detail_text(&detail), &detail)
+}
+
+fn detail_text(detail: &MemberDetail) -> String {
+    let member = &detail.member;
+    let sentence = member.last_judged.as_ref().map(|decision| decision.sentence.clone());
+    let locks: Vec<_> = member.power_locks.iter().map(member_work::describe_lock).collect();
+    let mut text = heading(&member.name, &member.condition, &detail.leader);
+    text.push_str(&render_fields(
+        [
+            ("member", member.name.clone()),
+            ("status", status_text(member)),
+            ("verdict", verdict_text(member)),
+            ("sentence", sentence.unwrap_or_default()),
+            ("incarnation", member.incarnation.to_string()),
+            ("last Online", member.last_online_secs.map(ago).unwrap_or_default()),
+            ("fenced", fenced_text(member)),
+            ("power lock", locks.join("; ")),
+            ("distrusted", if member.distrusted { "yes" } else { "no" }.to_owned()),
+            ("BMC", detail.mapped.as_ref().map(map_entry_text).unwrap_or_default()),
+            ("last check", member.check.as_ref().map(check_details).unwrap_or_default()),
+            ("node", member.node_uuid.clone().unwrap_or_default()),
+        ],
+        terminal_width(),
+    ));
+    push_section(&mut text, "Guards", &guards_text(&detail.guards));
+    if !detail.proofs.is_empty() {
+        push_section(&mut text, "Proofs", &proof_table(&detail.proofs));
+    }
+    for record in &detail.records {
+        push_section(&mut text, &format!("Record {}", printable(&record.id)), &record_text(record));
+    }
+    if !detail.instances.is_empty() {
+        push_section(&mut text, "Instances", &instance_table(&detail.instances));
+    }
+    text
+}
+
+fn push_section(text: &mut String, heading: &str, body: &str) {
+    text.push_str(&format!("\n\n{heading}\n{body}"));
+}
+
+fn map_entry_text(entry: &MapEntry) -> String {
+    let uuid = entry.uuid.as_deref().unwrap_or("no UUID");
+    format!("{} at {} ({uuid}; {})", entry.provider, entry.target, entry.secrets.join(", "))
+}
+
+fn check_details(check: &Check) -> String {
+    let remedy = check.reason.as_ref().and_then(|reason| reason.remedy.clone()).unwrap_or_default();
+    format!("{}: {} {remedy}", check_summary(check), check.detail).trim_end().to_owned()
+}
+
+fn proof_table(proofs: &[StoredProof]) -> String {
+    Table::new(proofs)
+        .column("When", Fit::Full, |proof| whole_seconds(&proof.at))
+        .column("Proof", Fit::Full, |proof| match &proof.voided {
+            None => proof.kind.to_string(),
+            Some(reason) => format!("{} ({reason})", proof.kind),
+        })
+        .column("Incarnation", Fit::Full, |proof| proof.incarnation)
+        .optional("Evidence", Fit::Wrap, |proof| proof.evidence.as_ref().map(one_line))
+        .render(terminal_width())
+}
+
+/// Formats a JSON document as one line of names and values.
+fn one_line(json: &Value) -> String {
+    match json {
+        Value::Object(members) => {
+            let parts = members.iter().map(|(name, value)| match value {
+                Value::Object(_) => format!("{name} ({})", one_line(value)),
+                Value::String(at) if name.ends_with("_at") => format!("{name} {}", whole_seconds(at)),
+                _ => format!("{name} {}", one_line(value)),
+            });
+            parts.collect::<Vec<_>>().join(", ")
+        }
+        Value::Array(values) => values.iter().map(one_line).collect::<Vec<_>>().join("; "),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+fn record_text(record: &FenceRecord) -> String {
+    let reason = record.reason.as_ref().map(|reason| {
+        let sentence = reason.sentence.as_deref().unwrap_or_default();
+        format!("{}: {sentence} {}", reason.code, reason.remedy.as_deref().unwrap_or_default())
+    });
+    let sent = match record.sent {
+        Some(true) => "a power-off was, or may have been, sent",
+        Some(false) => "nothing",
+        None => "",
+    };
+    let mut text = render_fields(
+        [
+            ("status", record.status.to_string()),
+            ("reason", reason.unwrap_or_default()),
+            ("sent", sent.to_owned()),
+            ("BMC", format!("{} at {}", record.provider, record.target)),
+            ("began", whole_seconds(&record.intent_at)),
+            ("ended", record.final_at.as_deref().map(whole_seconds).unwrap_or_default()),
+        ],
+        terminal_width(),
+    );
+    if let Some(evidence) = record.evidence.as_ref().filter(|evidence| !evidence.is_empty()) {
+        text.push('\n');
+        text.push_str(&evidence_table::render(evidence, terminal_width()));
+    }
+    text
+}
+
+fn instance_table(instances: &[Instance]) -> String {
+    Table::new(instances)
+        .column("Project", Fit::Truncate, |instance| &instance.project)
+        .column("Instance", Fit::Full, |instance| &instance.name)
+        .optional("Plan", Fit::Full, |instance| instance.plan.as_ref())
+        .optional("Target", Fit::Full, |Instance { recovery, target, .. }| {
+            recovery.as_ref().and_then(|recovery| recovery.target.as_ref()).or(target.as_ref())
+        })
+        .optional("Restart", Fit::Full, |instance| instance.recovery.as_ref().map(|recovery| &recovery.step))
+        .column("Details", Fit::Wrap, |instance| match &instance.recovery {
+            Some(recovery) if !recovery.detail.is_empty() => &recovery.detail,
+            _ => &instance.sentence,
+        })
+        .render(terminal_width())
+}
+
+/// Runs `member end-boot`.
+fn end_boot(args: EndBootArgs, environment: EnvVars) -> Result<(), Failure> {
+    let EndBootArgs { member, reason, common } = args;
+    let reason = prompt::reason(reason, "How do you know that it hangs?")?;
+    let (client, format) = api_client::create(common, environment)?;
+    let ended = api_client::block_on(client.end_boot(&member, &reason))?;
+    let sentence = if ended.was_booting {
+        format!("{member} no longer counts as booting. If it stays silent, it is switched off.")
+    } else {
+        format!("{member} did not count as booting. Nothing was changed.")
+    };
+    api_client::print_result(format, &sentence, &ended)
+}
+
+/// Runs `bmc trust`.
+pub(super) fn trust(args: BmcTrustArgs, environment: EnvVars) -> Result<(), Failure> {
+    let reason = prompt::reason(args.reason, "What was wrong, and how was it put right?")?;
+    let (client, format) = api_client::create(args.common, environment)?;
+    let trusted = api_client::block_on(client.trust(&args.member, &reason))?;
+    let sentence = if trusted.was_distrusted {
+        format!("The BMC of {} is trusted again.", args.member)
+    } else {
+        format!("The BMC of {} was not distrusted. Nothing was changed.", args.member)
+    };
+    api_client::print_result(format, &sentence, &trusted)
+}
+
+/// Runs `fence explain`.
+pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<(), Failure> {
+    let (client, format) = api_client::create(args.common, environment)?;
+    let explanation = api_client::block_on(client.explain(&args.member))?;
+    if args.world {
+        let Some(world) = &explanation.world else {
+            return Err(Failure::escaped(format!(
+                "no decision was made yet: {}",
+                explanation.leader.sentence
+            )));
+        };
+        return print_raw(&format!("{}\n", printable_json(&world.to_string())));
+    }
+    let mut text = heading(&explanation.member, &explanation.condition, &explanation.leader);
+    match &explanation.judged {
+        None => text.push_str("No decision was made about this member yet."),
+        Some(decision) => text.push_str(&render_fields(
+            [
+                ("member", explanation.member.clone()),
+                ("decided", ago(decision.age_secs)),
+                ("status", decision.status.clone().unwrap_or_else(|| "not listed".to_owned())),
+                ("action", decision.action.to_string()),
+                ("because", decision.sentence.clone()),
+            ],
+            terminal_width(),
+        )),
+    }
+    if !explanation.guards.is_empty() {
+        push_section(&mut text, "Guards", &guards_text(&explanation.guards));
+    }
+    print(format, &text, &explanation)
+}
+
+/// Formats every guard with its full explanation, reason code and remedy.
+fn guards_text(guards: &[Guard]) -> String {
+    let widest = guards.iter().map(|guard| guard.guard.chars().count()).max().unwrap_or(0);
+    let mut lines = Vec::new();
+    for guard in guards {
+        let mark = if guard.holds { "yes" } else { "NO " };
+        let name = printable(&guard.guard);
+        lines.push(hanging_indent(&format!("{mark}  {name:<widest$}  "), &guard.sentence, terminal_width()));
+        if let Some(reason) = &guard.reason {
+            let remedy = format!("{reason}: {}", guard.remedy.as_deref().unwrap_or_default());
+            lines.push(hanging_indent(&format!("     {:<widest$}  ", ""), &remedy, terminal_width()));
+        }
+    }
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use apelora_client::api::OpenEnum;
+    use apelora_fencing::ReasonCode;
+
+    use super::*;
+
+    #[test]
+    fn every_reason_is_explained_with_its_sentence_and_its_remedy() {
+        for reason in ReasonCode::ALL {
+            let guard = Guard {
+                guard: "offline".to_owned(),
+                holds: false,
+                reason: Some(OpenEnum::Known(*reason)),
+                sentence: reason.sentence().to_owned(),
+                remedy: Some(reason.remedy().to_owned()),
+            };
+            let text = guards_text(&[guard]);
+            for part in [reason.as_str(), reason.sentence(), reason.remedy()] {
+                assert!(text.contains(part), "{text}");
+            }
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! `apelora member work start|stop`: planned work on a member's server.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use apelora_client::api::{MaintenanceEntry, MemberDetail, NewMaintenanceEntry, PowerLock};
+use apelora_client::{Client, ClientError};
+use apelora_fencing::MemberName;
+use apelora_fencing::record::RecordStatus;
+use apelora_maintenance::json::iso;
+use apelora_maintenance::registry::POWER_LOCK;
+use apelora_worker::IncusConfig;
+use apelora_worker::evacuation::{Evacuated, Evacuation, evacuate};
+use serde_json::{Map, Value, json};
+use tokio::time::Instant;
+
+use super::api_client;
+use crate::cli::{WorkCommand, WorkStartArgs, WorkStopArgs};
+use crate::config::{EnvVars, Flags, Sources, UsageError, load};
+use crate::failure::Failure;
+use crate::output::{print, print_message};
+use crate::printable::{printable, whole_seconds};
+use crate::system;
+
+/// Timeout for an evacuation. Moving a virtual machine with much memory takes minutes.
+const EVACUATION_TIMEOUT: Duration = Duration::from_secs(4 * 3_600);
+
+pub(super) fn run(command: WorkCommand, environment: EnvVars) -> Result<(), Failure> {
+    match command {
+        WorkCommand::Start(args) => start(args, environment),
+        WorkCommand::Stop(args) => stop(args, environment),
+    }
+}
+
+/// Summarizes a power lock: its holder, its reason and its planned end.
+pub(super) fn describe_lock(lock: &PowerLock) -> String {
+    let PowerLock { reason, asserted_by, until, overdue, .. } = lock;
+    let reason = reason.as_deref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let until = match until.as_deref().map(whole_seconds) {
+        Some(until) if *overdue => format!(", OVERDUE since {until}"),
+        Some(until) => format!(", until {until}"),
+        None => String::new(),
+    };
+    format!("stays on for {asserted_by}{reason}{until}")
+}
+
+fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
+    let WorkStartArgs { member, reason, until, evacuate, incus, common } = args;
+    if let Some(until) = until.filter(|until| *until <= system::now()) {
+        let (until, now) = (iso(until), whole_seconds(&iso(system::now())));
+        return Err(Failure::usage(format_args!("--until: {until} is in the past; it is now {now} (UTC)")));
+    }
+    if !reason.chars().any(char::is_alphanumeric) {
+        return Err(Failure::usage("--reason: describe the work; whoever is on call will read it"));
+    }
+    // Validate the cluster settings before anything is changed.
+    let file = common.config.config.clone();
+    let incus = if evacuate { Some(incus_config(file, environment.clone(), incus)?) } else { None };
+    let (client, format) = api_client::create(common, environment)?;
+    let before = api_client::block_on(client.member(&member))?;
+    let node =
+        before.member.node_uuid.clone().ok_or_else(|| Failure::Failed(missing_node_message(&before)))?;
+    let mut extra = Map::new();
+    extra.extend(until.map(|until| ("until".to_owned(), Value::from(iso(until)))));
+    extra.extend(evacuate.then(|| ("evacuated".to_owned(), Value::from(true))));
+    let new = NewMaintenanceEntry { entry_type: POWER_LOCK.to_owned(), reason: Some(reason), extra };
+    let entry = api_client::block_on(assert_lock(&client, &member, &node, &new))?;
+
+    // The worker may have sent a power-off before the lock was set.
+    let now = api_client::block_on(client.member(&member))?.member;
+    let Some(lock) = now.power_locks.iter().find(|lock| lock.entry_uuid == entry.uuid) else {
+        return Err(Failure::Failed(format!(
+            "{member} is NOT locked: its node changed at the same moment. Repeat this command"
+        )));
+    };
+    let was_sent = now.in_progress.as_ref().is_some_and(|open| open.status == RecordStatus::Sent);
+    if let Some(incus) = &incus {
+        print_message(&format!(
+            "The cluster evacuates {}. Moving virtual machines can take minutes.",
+            printable(&member)
+        ));
+        run_evacuation(incus, &member, Evacuation::Begin).map_err(|error| {
+                let error = printable(&error);
+                Failure::Failed(format!(
+                    "{member} is locked, but was not evacuated: {error}\nThe lock stays. Repeat this command, or end it with \
+                     `apelora member work stop {member}`"
+                ))
+            })?;
+    }
+    // An earlier evacuation may have failed.
+    let is_evacuated = evacuate || (lock.evacuated && now.status.as_deref() == Some("Evacuated"));
+    let was_locked = before.member.power_locks.iter().any(|lock| lock.entry_uuid == entry.uuid);
+    let since =
+        if was_locked { format!(" (since {})", whole_seconds(&entry.asserted_at)) } else { String::new() };
+    let until = lock.until.as_deref().map(|until| format!(" Planned end: {}.", whole_seconds(until)));
+    let mut lines = vec![
+        format!("{member} is locked for you{since}.{}", until.unwrap_or_default()),
+        format!(
+            "Safe: restart it, switch it off, unplug it. Apelora does not switch it off before `apelora member work stop \
+             {member}`."
+        ),
+        if is_evacuated {
+            "Its instances are away.".to_owned()
+        } else {
+            "NOT safe: its instances. They stop with the server, and start elsewhere only when it is proven off; --evacuate \
+             moves them away first."
+                .to_owned()
+        },
+    ];
+    if was_sent {
+        lines.push(format!(
+            "WAIT: a power-off was sent before {member} was locked. It may go off at any moment."
+        ));
+    }
+    let json = json!({
+        "member": member, "node": node, "entry": entry.uuid, "since": entry.asserted_at, "until": lock.until,
+        "evacuated": is_evacuated, "power_off_was_sent": was_sent,
+    });
+    let lines: Vec<_> = lines.iter().map(|line| printable(line)).collect();
+    print(format, &lines.join("\n"), &json)
+}
+
+/// Creates a power lock on the member's node. If somebody else has already locked the member, adds an
+/// explanation to the error.
+async fn assert_lock(
+    client: &Client,
+    member: &str,
+    node: &str,
+    new: &NewMaintenanceEntry,
+) -> Result<MaintenanceEntry, ClientError> {
+    client.add_entry(node, new).await.map_err(|error| match error {
+        ClientError::Refused(mut refusal)
+            if refusal.status == 409 && refusal.message.contains(POWER_LOCK) =>
+        {
+            refusal.message.push_str(&format!(
+                ". Another person's lock keeps {member} on. Talk to them before you begin"
+            ));
+            ClientError::Refused(refusal)
+        }
+        other => other,
+    })
+}
+
+/// Explains how to bind a member to a node.
+fn missing_node_message(detail: &MemberDetail) -> String {
+    let member = printable(&detail.member.name);
+    if let Some(named) = &detail.named_node_uuid {
+        return format!(
+            "the BMC map names node {named} for {member}, and that node does not exist: correct `node` in the member's entry, wait \
+             until the worker has read the map, and repeat this"
+        );
+    }
+    let uuid = detail.hardware_uuid.as_deref().unwrap_or("HARDWARE_UUID");
+    let hint = match detail.hardware_uuid {
+        Some(_) => String::new(),
+        None => format!(" (on {member}: `cat /sys/class/dmi/id/product_uuid`, in lower case)"),
+    };
+    format!(
+        "{member} has no node, and the lock is an entry of the node. Create one with the server's hardware UUID and without \
+         an owner{hint}:\n    apelora node create --driver fake-hardware --name {member} --uuid {uuid}\nIf the server already \
+         has a node, name that one in the member's entry of the BMC map: \"node\": \"UUID\". Then repeat this"
+    )
+}
+
+fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), Failure> {
+    let WorkStopArgs { member, note, switch_off, evacuate, incus, common } = args;
+    let file = common.config.config.clone();
+    let (client, format) = api_client::create(common, environment.clone())?;
+    let before = api_client::block_on(client.member(&member))?.member;
+    let is_offline = match before.status.as_deref() {
+        Some(status) => status == "Offline",
+        None => !before.online,
+    };
+    let would_be_switched_off = is_offline && !before.fenced && !before.power_locks.is_empty();
+    if would_be_switched_off && !switch_off {
+        return Err(Failure::Failed(format!(
+            "{member} is not Online: without its lock, Apelora switches it off at once, even while it boots. Wait until \
+             `apelora member list` says Online, and repeat this. If it has failed and nobody works on it, add --switch-off"
+        )));
+    }
+    let locks = before.power_locks;
+    let released = api_client::block_on(release_locks(&client, &locks, note.as_deref()))?;
+    let remaining: Vec<_> = locks.iter().filter(|lock| !released.contains(lock)).collect();
+    let mut text = if released.is_empty() {
+        format!("{member} was not locked.")
+    } else {
+        format!("Released the power lock of {member}.")
+    };
+    let should_restore = evacuate || released.iter().any(|lock| lock.evacuated);
+    let mut restored = false;
+    if let Some(other) = remaining.first() {
+        text.push_str(&format!(" It still {}", describe_lock(other)));
+        text.push_str(if should_restore { ": its instances stay away until that ends." } else { "." });
+    } else {
+        text.push_str(match would_be_switched_off {
+            true => " It is not Online, so it is switched off now.",
+            false => " From now on it is switched off again if it fails.",
+        });
+        if should_restore {
+            print_message(&format!("The cluster restores {}.", printable(&member)));
+            let result = incus_config(file, environment, incus)
+                .map_err(|error| error.to_string())
+                .and_then(|incus| run_evacuation(&incus, &member, Evacuation::End));
+            restored = result.map_err(|error| {
+                let error = printable(&error);
+                Failure::Failed(format!(
+                    "{text}\nIts instances were not brought back: {error}\nRepeat it with `apelora member work stop {member} \
+                     --evacuate`, or on a member of the cluster with `incus cluster restore {member}`"
+                ))
+            })? == Evacuated::Done;
+            text.push_str(if restored { " Its instances are back." } else { " It was not evacuated." });
+        } else if before.status.as_deref() == Some("Evacuated") {
+            text.push_str(" It is still evacuated; --evacuate brings its instances back.");
+        }
+    }
+    let json = json!({
+        "member": member, "released": released.iter().map(|lock| &lock.entry_uuid).collect::<Vec<_>>(),
+        "locked": !remaining.is_empty(), "restored": restored,
+    });
+    api_client::print_result(format, &text, &json)
+}
+
+/// Releases those of `locks` that the caller may release without a note, and returns them.
+///
+/// If the member's only power lock belongs to another person, tries to release that lock with `note`, if one
+/// is given.
+async fn release_locks<'l>(
+    client: &Client,
+    locks: &'l [PowerLock],
+    note: Option<&str>,
+) -> Result<Vec<&'l PowerLock>, ClientError> {
+    let (mut released, mut refused) = (Vec::new(), None);
+    for lock in locks {
+        match client.remove_entry(&lock.node_uuid, &lock.entry_uuid, None).await {
+            Ok(()) => released.push(lock),
+            Err(ClientError::Refused(error)) if error.status == 403 => {
+                refused = Some(ClientError::Refused(error));
+            }
+            Err(other) => return Err(other),
+        }
+    }
+    match (refused, locks, note) {
+        (Some(_), [only], Some(_)) => {
+            client.remove_entry(&only.node_uuid, &only.entry_uuid, note).await?;
+            Ok(vec![only])
+        }
+        (Some(error), ..) if released.is_empty() => Err(error),
+        _ => Ok(released),
+    }
+}
+
+/// Loads the connection settings of the cluster, in the same way as the worker.
+fn incus_config(
+    file: Option<PathBuf>,
+    environment: EnvVars,
+    flags: Flags<IncusConfig>,
+) -> Result<IncusConfig, UsageError> {
+    Ok(load(&Sources { file, environment, flags })?.0)
+}
+
+fn run_evacuation(incus: &IncusConfig, member: &str, action: Evacuation) -> Result<Evacuated, String> {
+    let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
+    let member = MemberName::from(member);
+    let result = runtime
+        .block_on(async { evacuate(incus, &member, action, Instant::now() + EVACUATION_TIMEOUT).await });
+    result.map_err(|error| error.to_string())
+}

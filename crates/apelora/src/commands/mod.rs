@@ -1,0 +1,81 @@
+//! The implementations of the subcommands.
+
+mod adopt;
+mod api_client;
+mod audit;
+mod bmc_certificate;
+mod bmc_check;
+mod bmc_map;
+mod db;
+#[cfg(feature = "demo")]
+mod demo;
+mod evidence_table;
+mod fence;
+mod gateway;
+mod history;
+mod lease;
+mod maintenance;
+mod maintenance_bulk;
+mod member;
+mod member_confirm_off;
+mod member_list;
+mod member_work;
+mod node;
+mod package_files;
+mod policy;
+mod server;
+mod settings;
+mod version;
+mod worker;
+
+use crate::cli::{BmcCommand, Cli, Command};
+use crate::config::EnvVars;
+use crate::failure::Failure;
+
+/// Runs a command. `environment` is the complete environment of the process.
+pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), Failure> {
+    match cli.command {
+        Command::Server(args) => server::run(args, environment),
+        Command::Gateway(args) => gateway::run(args, environment),
+        Command::Worker(args) => worker::run(*args, &environment),
+        Command::Db(command) => db::run(command, environment),
+        Command::Adopt(args) => adopt::run(args, environment),
+        #[cfg(feature = "demo")]
+        Command::Demo(args) => demo::run(args, &environment),
+        #[cfg(not(feature = "demo"))]
+        Command::Demo { .. } => Err(Failure::Failed(
+            "this program was built without the demo; `cargo run --release -- demo` in Apelora's sources runs it".to_owned(),
+        )),
+        Command::Node(command) => node::run(*command, environment),
+        Command::History(command) => history::run(command, environment),
+        Command::Policy(command) => policy::run(command, environment),
+        Command::Member(command) => member::run(*command, environment),
+        Command::Bmc(command) => match *command {
+            BmcCommand::Check(args) => bmc_check::run(args, &environment),
+            BmcCommand::Certificate(args) => bmc_certificate::run(args, environment),
+            BmcCommand::Map(args) => bmc_map::run(args, environment),
+            BmcCommand::Trust(args) => member::trust(args, environment),
+        },
+        Command::Fence(command) => fence::run(*command, environment),
+        Command::Lease(command) => lease::run(*command, environment),
+        Command::Audit(command) => audit::run(command, environment),
+        Command::Settings(command) => settings::run(*command, environment),
+        Command::Version { output } => version::print(output.format),
+        Command::PackageFiles { folder } => package_files::write(&folder),
+    }
+}
+
+#[cfg(all(test, not(feature = "demo")))]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn a_program_without_the_demo_says_so() {
+        for arguments in [vec!["apelora", "demo"], vec!["apelora", "demo", "break", "s3", "--lose-power"]] {
+            let refused = run(Cli::parse_from(arguments), Vec::new()).unwrap_err().to_string();
+            assert!(refused.starts_with("this program was built without the demo"), "{refused}");
+        }
+    }
+}

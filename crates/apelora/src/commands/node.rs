@@ -1,0 +1,179 @@
+//! `apelora node list|show|create|set|delete`: manages nodes.
+
+use std::io::{self, IsTerminal as _};
+
+use apelora_client::{Node, NodeSearch, PatchOp};
+use serde_json::{Map, Value, json};
+
+use super::{api_client, maintenance};
+use crate::cli::{
+    NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs, NodeFieldArgs, NodeFilterArgs, NodeListArgs,
+    NodeSetArgs,
+};
+use crate::config::EnvVars;
+use crate::failure::Failure;
+use crate::output::{Format, print, terminal_width};
+use crate::printable::printable;
+use crate::prompt;
+use crate::table::{Fit, Table, render_fields};
+
+/// The fields that `node list` shows by default.
+const DEFAULT_FIELDS: [&str; 7] =
+    ["uuid", "name", "provision_state", "maintenance", "maintenance_reason", "owner", "lessee"];
+
+pub(super) fn run(command: NodeCommand, environment: EnvVars) -> Result<(), Failure> {
+    match command {
+        NodeCommand::List(args) => list(args, environment),
+        NodeCommand::Show(args) => show(args, environment),
+        NodeCommand::Create(args) => create(args, environment),
+        NodeCommand::Set(args) => set(args, environment),
+        NodeCommand::Delete(args) => delete(args, environment),
+        NodeCommand::Maintenance(command) => maintenance::run(command, environment),
+    }
+}
+
+fn list(args: NodeListArgs, environment: EnvVars) -> Result<(), Failure> {
+    let has_fields = !args.fields.is_empty();
+    let fields = if has_fields { args.fields.clone() } else { DEFAULT_FIELDS.map(str::to_owned).to_vec() };
+    let query = query(args.filter, fields);
+    let (client, format) = api_client::create(args.common, environment)?;
+    let nodes = api_client::block_on(client.nodes(&query))?;
+    let text = if has_fields { field_table(&nodes, &args.fields) } else { default_table(&nodes) };
+    print(format, &text, &nodes)
+}
+
+/// Builds a query that fetches `render_fields` of the nodes that match `filter`.
+pub(super) fn query(filter: NodeFilterArgs, fields: Vec<String>) -> NodeSearch {
+    let NodeFilterArgs { maintenance, no_maintenance, owner, lessee, fault } = filter;
+    let maintenance = (maintenance || no_maintenance).then_some(maintenance);
+    NodeSearch { maintenance, owner, lessee, fault, fields }
+}
+
+fn default_table(nodes: &[Node]) -> String {
+    Table::new(nodes)
+        .optional("UUID", Fit::Full, |node| node.text("uuid"))
+        .optional("Name", Fit::Full, |node| node.text("name"))
+        .optional("State", Fit::Truncate, |node| node.text("provision_state"))
+        .optional("Maintenance", Fit::Truncate, |node| {
+            let reason = node.text("maintenance_reason").filter(|reason| !reason.is_empty());
+            node.maintenance().then_some(reason.unwrap_or("(no reason given)"))
+        })
+        .optional("Owner", Fit::Truncate, |node| node.text("owner"))
+        .optional("Lessee", Fit::Truncate, |node| node.text("lessee"))
+        .render(terminal_width())
+}
+
+fn field_table(nodes: &[Node], names: &[String]) -> String {
+    let mut table = Table::new(nodes);
+    for name in names {
+        let fit = if name == "uuid" { Fit::Full } else { Fit::Truncate };
+        table = table.optional(name, fit, |node| node.field(name).map(display_value));
+    }
+    table.render(terminal_width())
+}
+
+/// Formats a value for one cell: strings unchanged, everything else as JSON.
+fn display_value(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+fn show(args: NodeArgs, environment: EnvVars) -> Result<(), Failure> {
+    let (client, format) = api_client::create(args.common, environment)?;
+    print_node(format, &api_client::block_on(client.node(&args.node))?)
+}
+
+/// Prints a node with all fields.
+fn print_node(format: Format, node: &Node) -> Result<(), Failure> {
+    let values = node.0.iter().filter(|(name, _)| !is_link(name));
+    let text =
+        render_fields(values.map(|(name, value)| (name.as_str(), display_value(value))), terminal_width());
+    print(format, &text, node)
+}
+
+/// Whether a node field contains only API links. Such fields are omitted from text output.
+fn is_link(name: &str) -> bool {
+    matches!(name, "links" | "ports" | "portgroups" | "states" | "volume")
+}
+
+fn create(args: NodeCreateArgs, environment: EnvVars) -> Result<(), Failure> {
+    let mut fields = Map::new();
+    fields.insert("driver".to_owned(), args.driver.into());
+    if let Some(uuid) = args.uuid {
+        fields.insert("uuid".to_owned(), uuid.into());
+    }
+    for (name, value) in string_fields(&args.fields) {
+        fields.insert(name.to_owned(), value.into());
+    }
+    for (name, members) in object_fields(args.fields) {
+        fields.insert(name.to_owned(), members.into());
+    }
+    let (client, format) = api_client::create(args.common, environment)?;
+    print_node(format, &api_client::block_on(client.create_node(&fields))?)
+}
+
+fn set(args: NodeSetArgs, environment: EnvVars) -> Result<(), Failure> {
+    let driver = args.driver.as_deref().map(|driver| ("driver", driver));
+    let mut patch: Vec<_> = driver
+        .into_iter()
+        .chain(string_fields(&args.fields))
+        .map(|(name, value)| PatchOp::Add { path: format!("/{name}"), value: value.into() })
+        .collect();
+    for (name, members) in object_fields(args.fields) {
+        for (key, value) in members {
+            patch.push(PatchOp::Add { path: format!("/{name}/{}", escape_pointer(&key)), value });
+        }
+    }
+    for field in &args.unset {
+        patch.push(PatchOp::Remove { path: format!("/{}", field.trim_start_matches('/')) });
+    }
+    if patch.is_empty() {
+        return Err(Failure::usage(
+            "nothing to change; give a field, as in --owner PROJECT or --unset owner",
+        ));
+    }
+    let (client, format) = api_client::create(args.common, environment)?;
+    print_node(format, &api_client::block_on(client.update_node(&args.node, &patch))?)
+}
+
+/// Returns the string-valued node fields that were set on the command line.
+fn string_fields(args: &NodeFieldArgs) -> impl Iterator<Item = (&'static str, &str)> {
+    let all = [
+        ("name", &args.name),
+        ("owner", &args.owner),
+        ("lessee", &args.lessee),
+        ("description", &args.description),
+        ("resource_class", &args.resource_class),
+    ];
+    all.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)))
+}
+
+/// Returns `properties`, `driver_info` and `extra` as JSON objects, omitting those not set on the command
+/// line.
+fn object_fields(args: NodeFieldArgs) -> impl Iterator<Item = (&'static str, Map<String, Value>)> {
+    let all = [("properties", args.property), ("driver_info", args.driver_info), ("extra", args.extra)];
+    let present = all.into_iter().filter(|(_, parts)| !parts.is_empty());
+    present.map(|(name, parts)| (name, parts.into_iter().flat_map(|part| part.0).collect()))
+}
+
+/// Escapes a key for a JSON pointer. Source: RFC 6901, section 3.
+fn escape_pointer(key: &str) -> String {
+    key.replace('~', "~0").replace('/', "~1")
+}
+
+fn delete(args: NodeDeleteArgs, environment: EnvVars) -> Result<(), Failure> {
+    let (client, format) = api_client::create(args.common, environment)?;
+    if !args.yes && io::stdin().is_terminal() && !confirm_delete(&args.node)? {
+        return Err(Failure::Failed("not deleted".to_owned()));
+    }
+    api_client::block_on(client.delete_node(&args.node))?;
+    api_client::print_result(format, &format!("Deleted node {}.", args.node), &json!({"deleted": args.node}))
+}
+
+fn confirm_delete(node: &str) -> Result<bool, Failure> {
+    let question = format!("Delete node {} with its entries and its history? [y/N]", printable(node));
+    Ok(matches!(prompt::ask(&question)?.trim(), "y" | "Y" | "yes"))
+}

@@ -1,0 +1,101 @@
+//! `apelora server`: serves the HTTP APIs.
+
+use std::time::Duration;
+
+use apelora_fencing::status::SettingStatus;
+use apelora_server::{ClockAndIds, Server, ServerConfig};
+use apelora_store::{BackfillProgress, Store, StoreConfig};
+
+use super::db::{BACKFILL_BATCH, ProgressThrottle};
+use crate::cli::ConfigArgs;
+use crate::config::{EnvVars, ServerOptions};
+use crate::failure::Failure;
+use crate::{cleanup, filesystem, logging, repair, signals, system, systemd};
+
+pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Result<(), Failure> {
+    let (config, provenance) = args.load(environment)?;
+    let warning = filesystem::check(&config.database.database_url)?;
+    logging::init(&config.log);
+    logging::log_settings(&provenance);
+    logging::warn_about_secrets(&provenance);
+    if let Some(warning) = warning {
+        tracing::warn!("{warning}");
+    }
+    tokio::runtime::Runtime::new()?.block_on(serve(config, provenance.effective))
+}
+
+async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<(), Failure> {
+    let stop = signals::shutdown_signal()?;
+    let host = config.database.host.unwrap_or_else(system::host_name);
+    let store = Store::connect(&StoreConfig::new(config.database.database_url)).await?;
+    let http = ServerConfig {
+        auth: config.auth,
+        policy: config.policy,
+        tls: config.tls,
+        settings,
+        public_endpoint: config.server.public_endpoint.clone(),
+        proxy_headers: config.server.proxy_headers,
+        max_microversion: config.server.max_microversion(store.ironic_url().is_some()),
+        typed_maintenance: config.server.pin_max_microversion.is_none(),
+        ..ServerConfig::new(config.server.listen, host.as_str())
+    };
+    let server = bind(http, store.clone()).await?;
+    tokio::pin!(stop);
+    // New connections wait until the database is prepared. Otherwise clients could see flags that contradict
+    // the entries.
+    let prepared = async {
+        if store.note_pin(config.server.pin_max_microversion.is_some()).await? {
+            backfill(&store, &host).await?;
+        }
+        Ok::<_, Failure>(())
+    };
+    // The backfill may take long. It can be interrupted at any time, and the next start continues it.
+    tokio::select! {
+        result = prepared => result?,
+        () = &mut stop => {
+            close_store(&store).await;
+            return Ok(());
+        }
+    }
+    let mut tasks = cleanup::start(&store, &config.server, system::now);
+    if repair::is_enabled(&store, &config.server) {
+        tracing::info!("looking every second for nodes whose maintenance another service changed");
+        tasks.spawn(repair::run(store.clone(), host));
+    }
+    tracing::info!("the Bare Metal API is at {}", server.url());
+    server.serve(systemd::ready_until(stop)).await;
+    drop(tasks);
+    close_store(&store).await;
+    Ok(())
+}
+
+/// How long shutdown waits for running requests and tasks to release their database connections.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Closes the database.
+///
+/// With SQLite, recent changes stay in the write-ahead log until the last connection closes. Only then is the
+/// database file complete by itself.
+pub(super) async fn close_store(store: &Store) {
+    if tokio::time::timeout(CLOSE_TIMEOUT, store.close()).await.is_err() {
+        tracing::warn!("closing the database took too long; no acknowledged change is lost");
+    }
+}
+
+/// Runs the backfill and logs its progress.
+async fn backfill(store: &Store, host: &str) -> Result<(), Failure> {
+    let mut throttle = ProgressThrottle::default();
+    let mut log_progress = |progress: BackfillProgress| {
+        if throttle.should_report(progress) {
+            tracing::info!(done = progress.done, total = progress.total, "backfill in progress");
+        }
+    };
+    let report = store.backfill(BACKFILL_BATCH, &mut || system::stamp(host), &mut log_progress).await?;
+    tracing::info!(?report, "backfill finished");
+    Ok(())
+}
+
+/// Creates the API server, with the system clock and random ids, and binds its listening socket.
+pub(super) async fn bind(config: ServerConfig, store: Store) -> Result<Server, Failure> {
+    Ok(Server::bind(config, store, ClockAndIds::new(system::now, system::new_id)).await?)
+}

@@ -1,0 +1,160 @@
+//! `apelora worker`: watches the cluster and switches failed servers off.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use apelora_fencing::lease::LeaseConfig;
+use apelora_fencing::map::{MapState, SecretName};
+use apelora_store::{Engine, Store, StoreConfig};
+use apelora_worker::bmc_map::MapFile;
+use apelora_worker::leases::load_hosts;
+use apelora_worker::secret::{EnvironmentSecrets, SecretSource};
+use apelora_worker::{Dependencies, Notice, ProviderSettings, Worker, WorkerConfig, WorkerError};
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::server;
+use crate::cli::WorkerArgs;
+use crate::config::{BmcSettings, EnvVars, Provenance, UsageError, WorkerOptions};
+use crate::failure::Failure;
+use crate::{filesystem, logging, signals, system, systemd};
+
+pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Failure> {
+    let (settings, provenance) = args.config.load(environment.clone())?;
+    let warning = filesystem::check(&settings.database.database_url)?;
+    let leases = lease_hosts(settings.leases.sanlock_hosts.as_deref())?;
+    logging::init(&settings.log);
+    logging::log_settings(&provenance);
+    if let Some(warning) = warning {
+        tracing::warn!("{warning}");
+    }
+    let providers = provider_settings(&settings.bmcs, environment);
+    let runtime = tokio::runtime::Runtime::new()?;
+    let result = runtime.block_on(async {
+        let stop = signals::shutdown_signal()?;
+        log_warnings(&settings, &provenance).await;
+        let store = connect(&settings).await?;
+        let config = worker_config(settings, providers, leases, args.dry_run, provenance);
+        let worker = bind(config, store.clone(), secrets(), None).await?;
+        tracing::info!("the worker's health and metrics are at {}", worker.url());
+        let stop = systemd::ready_until(stop);
+        let mut was_requested = false;
+        let stop = async {
+            stop.await;
+            was_requested = true;
+        };
+        worker.serve(stop).await;
+        server::close_store(&store).await;
+        if was_requested {
+            Ok(())
+        } else {
+            Err(Failure::Failed("the worker stopped because of an error; see its log".to_owned()))
+        }
+    });
+    // A thread that reads from a hanging file system cannot be stopped. It must not keep the process alive.
+    runtime.shutdown_background();
+    result
+}
+
+async fn connect(settings: &WorkerOptions) -> Result<Store, Failure> {
+    let url = &settings.database.database_url;
+    if url.engine() == Engine::Sqlite {
+        tracing::info!("{url} is a file: the server and the worker that use it must run on this host");
+    }
+    Ok(Store::connect(&StoreConfig::new(url.clone())).await?)
+}
+
+/// Logs configuration warnings for the operator at startup.
+async fn log_warnings(settings: &WorkerOptions, provenance: &Provenance) {
+    let BmcSettings { bmc_map, bmc_allow_lab, lab_san_vms } = &settings.bmcs;
+    if bmc_map.is_none() {
+        tracing::warn!("no BMC map (APELORA_BMC_MAP): nothing is ever switched off");
+    }
+    if *bmc_allow_lab {
+        tracing::warn!(
+            "APELORA_BMC_ALLOW_LAB is 1: the provider `lima` may stop virtual machines; never in production"
+        );
+    }
+    let loaded = MapFile::new(bmc_map.clone(), lab_san_vms.clone()).load().await;
+    let used: Vec<&SecretName> = match &loaded.state {
+        MapState::Valid(map) => map.iter().flat_map(|(_, entry)| entry.secrets()).collect(),
+        MapState::Absent => Vec::new(),
+        // The worker reports an invalid map on its first pass. We cannot tell which secrets such a map uses.
+        MapState::Invalid => return,
+    };
+    let is_used = |name: &String| used.iter().any(|secret| secret.as_str() == name);
+    for secret in provenance.bmc_secrets.iter().filter(|name| !is_used(name)) {
+        tracing::warn!(
+            %secret,
+            "the BMC map does not use this BMC password: correct its name, or remove it"
+        );
+    }
+}
+
+/// Builds the BMC provider settings.
+///
+/// They include `PATH` and `HOME` from `environment`, because the `lima` provider runs an external command.
+pub(super) fn provider_settings(bmcs: &BmcSettings, environment: &EnvVars) -> ProviderSettings {
+    let get = |name: &str| environment.iter().find(|(n, _)| n == name).map(|(_, value)| value.clone());
+    ProviderSettings {
+        allow_lab: bmcs.bmc_allow_lab,
+        lab_san_vms: bmcs.lab_san_vms.clone(),
+        path: get("PATH"),
+        home: get("HOME"),
+        ..ProviderSettings::default()
+    }
+}
+
+/// Loads the file that describes the storage leases, if there is one.
+pub(super) fn lease_hosts(file: Option<&Path>) -> Result<LeaseConfig, UsageError> {
+    file.map_or_else(|| Ok(LeaseConfig::default()), |path| load_hosts(path).map_err(UsageError::new))
+}
+
+/// Returns a secret source that reads each BMC password from the environment on demand.
+pub(super) fn secrets() -> Arc<EnvironmentSecrets> {
+    Arc::new(EnvironmentSecrets::from_lookup(system::bmc_secret))
+}
+
+/// Builds the worker's configuration from its settings.
+pub(super) fn worker_config(
+    settings: WorkerOptions,
+    providers: ProviderSettings,
+    leases: LeaseConfig,
+    dry_run: bool,
+    provenance: Provenance,
+) -> WorkerConfig {
+    WorkerConfig {
+        listen: settings.worker.worker_listen,
+        node_name: Some(system::host_name()),
+        limits: settings.limits,
+        incus: settings.incus,
+        bmc_map: settings.bmcs.bmc_map,
+        providers,
+        failure_domain_rule: settings.worker.failure_domain_rule,
+        verified_only: settings.worker.bmc_require_verified,
+        leases,
+        dry_run,
+        effective: provenance.effective,
+        ..WorkerConfig::new(settings.database.host.unwrap_or_else(system::host_name))
+    }
+}
+
+/// Creates the worker, with the system clocks and random ids, and binds its listening socket.
+pub(super) async fn bind(
+    config: WorkerConfig,
+    store: Store,
+    secrets: Arc<dyn SecretSource>,
+    notices: Option<UnboundedSender<Notice>>,
+) -> Result<Worker, Failure> {
+    let dependencies = Dependencies {
+        store,
+        clock: Arc::new(system::BootClock),
+        wall_clock: Arc::new(system::unix_time),
+        new_id: Arc::new(system::new_id),
+        secrets,
+        notices,
+    };
+    apelora_worker::bind(config, dependencies).await.map_err(|error| match error {
+        WorkerError::Listen { .. } => Failure::Failed(error.to_string()),
+        _ => Failure::usage(error),
+    })
+}
