@@ -59,9 +59,9 @@ pub enum LoginCredentials {
     Token(SecretString),
     /// An application credential, which belongs to a project.
     ApplicationCredential {
-        /// Its id.
+        /// The credential's id.
         id: String,
-        /// Its secret.
+        /// The credential's secret.
         secret: SecretString,
     },
 }
@@ -69,9 +69,9 @@ pub enum LoginCredentials {
 /// A user or project, identified by its id, or by its name and domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IdOrName {
-    /// Its id.
+    /// Identified by id.
     Id(String),
-    /// Its name.
+    /// Identified by a name, which is unique only within a domain.
     Name {
         /// The name.
         name: String,
@@ -80,7 +80,7 @@ pub enum IdOrName {
     },
 }
 
-/// A domain.
+/// A Keystone domain: the namespace of user and project names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Domain {
     /// The domain's id.

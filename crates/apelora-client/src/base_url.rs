@@ -19,8 +19,8 @@ pub struct BaseUrl {
 impl BaseUrl {
     /// Parses `https://HOST[:PORT][/PATH]`. `setting` names the setting that the URL came from.
     ///
-    /// Plain `http` is always allowed for the local host. Other hosts need `plain_http`, because anybody on
-    /// the network path could read the password or the token.
+    /// Plain `http` is always allowed for the local host. Other hosts require `plain_http` to be true,
+    /// because anybody on the network path could read the password or the token.
     ///
     /// # Errors
     /// Fails if the URL is invalid or not allowed. The error message names the setting.

@@ -82,14 +82,14 @@ impl Default for ClientConfig {
 #[derive(Debug)]
 pub struct Client {
     config: ClientConfig,
-    /// The configured address.
+    /// The API's address, or `None` if it comes from Keystone's catalogue.
     configured_address: Option<BaseUrl>,
     session: Mutex<Option<Arc<ResolvedServer>>>,
     /// The minor number of the API version in requests.
     version: AtomicU16,
-    /// Whether the client requests typed maintenance with the `baremetal-maintenance` version header.
+    /// Whether the server offers typed maintenance through the `baremetal-maintenance` version header.
     ///
-    /// The header replaces the Bare Metal microversion for that feature when Ironic serves the other routes.
+    /// The client asks once, and only if the server's Bare Metal version is too old for typed maintenance.
     has_maintenance_version: OnceCell<bool>,
 }
 
@@ -101,13 +101,14 @@ struct ResolvedServer {
     credential: Option<(HeaderName, HeaderValue)>,
 }
 
-/// A request.
+/// An API request, before the client adds the address, version and credentials.
 #[derive(Debug)]
 pub(crate) struct ApiCall {
     method: Method,
     /// The path and query, relative to the address.
     path: String,
     body: Bytes,
+    /// Set if the request needs typed maintenance. Names the feature in the error message.
     typed_feature: Option<&'static str>,
 }
 
@@ -124,7 +125,7 @@ impl ApiCall {
         Ok(self)
     }
 
-    /// Marks the request as requiring typed maintenance. `feature` names the feature in the error message.
+    /// Marks the request as requiring typed maintenance. `feature` appears in the error message.
     pub(crate) fn requires_typed_maintenance(mut self, feature: &'static str) -> Self {
         self.typed_feature = Some(feature);
         self
@@ -329,8 +330,9 @@ impl Client {
         answer.map_err(|error| transport_error(&session.address, call.is_read(), error))
     }
 
-    /// Falls back to the server's highest API version. Returns false if the refused request already used that
-    /// version.
+    /// Falls back to the highest API version that a 406 answer names.
+    ///
+    /// Returns false if the answer names no version below `requested`.
     fn downgrade_version(&self, answer: &Answer, requested: Version) -> Result<bool, ClientError> {
         let header_version = |name| {
             answer.headers.get(name).and_then(|value: &HeaderValue| Version::parse(value.to_str().ok()?))

@@ -51,7 +51,7 @@ impl Client {
         entries.map_err(|error| error.unsupported_if_404("a list of the entries of all nodes"))
     }
 
-    /// Creates the maintenance entry `entry` on `node`.
+    /// Creates `entry` on `node`.
     ///
     /// If `entry` is a power lock and the caller already has one on the node, the server updates that lock
     /// instead. Fields that `entry` omits then keep their values.

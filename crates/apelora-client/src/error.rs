@@ -28,7 +28,7 @@ pub enum ClientError {
     Unreachable {
         /// The server's address.
         url: String,
-        /// The reason.
+        /// The transport error.
         #[source]
         error: HttpError,
     },
@@ -37,7 +37,7 @@ pub enum ClientError {
     Unanswered {
         /// The server's address.
         url: String,
-        /// The reason.
+        /// The transport error.
         #[source]
         error: HttpError,
     },
@@ -48,7 +48,7 @@ pub enum ClientError {
     OutcomeUnknown {
         /// The server's address.
         url: String,
-        /// The reason.
+        /// The transport error.
         #[source]
         error: HttpError,
     },
@@ -60,7 +60,7 @@ pub enum ClientError {
     Version {
         /// The requested feature.
         feature: &'static str,
-        /// The first version that has it.
+        /// The first version that has the feature.
         needed: Version,
         /// The highest API version that the server supports.
         server_max: Version,
@@ -154,7 +154,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The id of a request in the server's log.
+/// Reads the header that identifies the request in the server's log.
 pub(crate) fn request_id(headers: &HeaderMap) -> Option<String> {
     let value = headers.get(REQUEST_ID).or_else(|| headers.get(OLD_REQUEST_ID))?.to_str().ok()?;
     Some(value.chars().filter(char::is_ascii_graphic).take(64).collect())

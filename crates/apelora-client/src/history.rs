@@ -10,17 +10,17 @@ use crate::{Client, ClientError};
 /// Fields are missing if the caller may not see them, or if an older server does not store them.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 pub struct HistoryRecord {
-    /// Its id.
+    /// The record's id.
     pub uuid: String,
     /// The creation time, as sent by the server: ISO 8601 with a UTC offset.
     pub created_at: Option<String>,
     /// `INFO` or `ERROR`.
     pub severity: Option<String>,
-    /// Its type, such as `maintenance`.
+    /// The kind of event, such as `maintenance`.
     pub event_type: Option<String>,
     /// What happened.
     pub event: Option<String>,
-    /// The service that created it.
+    /// The service that wrote the record.
     pub conductor: Option<String>,
     /// The user who caused the event.
     pub user: Option<String>,

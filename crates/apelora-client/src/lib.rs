@@ -4,13 +4,13 @@
 //! trail and the settings.
 //!
 //! * **Authentication** ([`Auth`]): none, a user with a password, a token, or a login at Keystone. Keystone's
-//!   catalogue then gives the API's address. [`parse_openstack_env`] reads the `OS_*` variables of the `openstack`
-//!   command.
+//!   catalogue then gives the API's address. [`parse_openstack_env`] reads the `OS_*` variables of the
+//!   `openstack` command.
 //! * **Versions** are negotiated. Requests use [`Version::MAX`] or the server's highest version. If a request
 //!   needs a newer server, it is not sent, and the error names both versions.
-//! * **Retries** are limited in number and time ([`RetryPolicy`]). The client retries only if the request certainly
-//!   had no effect: another operation has locked the node (409), or the server asks for a retry (503). A
-//!   duplicate (409) is not retried.
+//! * **Retries** are limited in number and time ([`RetryPolicy`]). The client retries only if the request
+//!   certainly had no effect: another operation has locked the node (409), or the server asks for a retry
+//!   (503). A duplicate (409) is not retried.
 //! * **Errors** ([`ClientError`]) contain the server's message with status and request id, or say that a
 //!   change may have been made.
 //! * **Secrets** are never printed. Their memory is overwritten when they are dropped.

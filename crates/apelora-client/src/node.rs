@@ -21,7 +21,7 @@ impl Node {
         self.0.get(name).filter(|value| !value.is_null())
     }
 
-    /// A text field.
+    /// Returns the field `name`, or `None` if it is missing or not a string.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<&str> {
         self.field(name)?.as_str()

@@ -23,8 +23,8 @@ impl Default for RetryPolicy {
 impl RetryPolicy {
     /// Returns the pause before the next attempt, or `None` if no more attempts are allowed.
     ///
-    /// `attempts` is the number of attempts so far, `elapsed` the time since the first, and `retry_after` the delay that
-    /// the server requested.
+    /// `attempts` is the number of attempts so far, `elapsed` the time since the first, and `retry_after` the
+    /// delay that the server requested.
     pub(crate) fn next_pause(
         &self,
         attempts: u32,

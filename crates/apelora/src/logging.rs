@@ -25,8 +25,7 @@ pub(crate) fn log_settings(provenance: &Provenance) {
     }
 }
 
-/// Logs a warning if BMC passwords are in the environment. Only processes that do not need the passwords call
-/// this.
+/// Warns about each BMC password in the environment, for processes that never contact a BMC.
 pub(crate) fn warn_about_secrets(provenance: &Provenance) {
     for secret in &provenance.bmc_secrets {
         tracing::warn!(

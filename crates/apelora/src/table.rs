@@ -14,7 +14,7 @@ const MIN_COLUMN_WIDTH: u16 = 8;
 pub(crate) enum Fit {
     /// Never shorten the column. Use this for values that users copy into another command.
     Full,
-    /// Truncate the column, or wrap it if the table also has a `Wrap` column.
+    /// Shorten the column with an ellipsis. It is wrapped instead if the table also has a `Wrap` column.
     Truncate,
     /// Wrap the column. Use this for text that must be shown in full.
     Wrap,
@@ -54,7 +54,7 @@ impl<'a, T> Table<'a, T> {
         self.column(heading, fit, |item| value(item).as_ref().map(V::to_string).unwrap_or_default())
     }
 
-    /// Formats the table. `terminal_width` is the width of the terminal, if there is one.
+    /// Formats the table. `max_width` is the width of the terminal, if there is one.
     pub(crate) fn render(mut self, max_width: Option<usize>) -> String {
         self.header.max_height(1);
         let mut table = comfy_table::Table::new();
@@ -63,7 +63,7 @@ impl<'a, T> Table<'a, T> {
     }
 }
 
-/// Formats names and values, one pair per line. `terminal_width` is the width of the terminal, if there is one.
+/// Formats names and values, one pair per line. `max_width` is the width of the terminal, if there is one.
 pub(crate) fn render_fields<'a>(
     pairs: impl IntoIterator<Item = (&'a str, String)>,
     max_width: Option<usize>,
@@ -73,7 +73,7 @@ pub(crate) fn render_fields<'a>(
     layout(table, &[Fit::Full, Fit::Wrap], GAP, max_width)
 }
 
-/// Formats `text` after the prefix `prefix`, wrapped with a hanging indent as wide as the prefix.
+/// Formats `text` after `prefix`, wrapped with a hanging indent as wide as the prefix.
 pub(crate) fn hanging_indent(prefix: &str, text: &str, max_width: Option<usize>) -> String {
     let mut table = comfy_table::Table::new();
     let text = printable(text);

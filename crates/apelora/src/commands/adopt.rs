@@ -20,7 +20,7 @@ use crate::system;
 const IRONIC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits of the connection to Ironic.
 const LIMITS: ConnectionLimits = ConnectionLimits { connect: IRONIC_TIMEOUT, head: 64 << 10, body: 1 << 20 };
-/// The maximum clock difference that is tolerated without a warning.
+/// How far the clocks of this host and the database may differ without a warning.
 const CLOCK_TOLERANCE: time::Duration = time::Duration::seconds(5);
 
 pub(super) fn run(args: AdoptArgs, environment: EnvVars) -> Result<(), Failure> {

@@ -93,7 +93,7 @@ fn check_command(member: &str, args: &ConfigArgs<BmcCheckOptions>) -> String {
     words.join(" ")
 }
 
-/// Quotes `render` for a shell, if necessary.
+/// Quotes `text` for a shell, if necessary.
 fn shell_quote(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-:,=".contains(c));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
@@ -170,7 +170,7 @@ fn is_confirmed(certificate: &CertificateSummary, yes: Option<&str>, path: &Path
     }
 }
 
-/// Pins the certificate `certificate` for `member` in the BMC map file.
+/// Pins `certificate` for `member` in the BMC map file.
 ///
 /// Fails if the member's entry in the file no longer equals `entry`, or if the new map would be invalid.
 /// Edits to the entries of other members do not cause a failure.

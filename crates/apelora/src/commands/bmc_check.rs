@@ -64,7 +64,7 @@ async fn compare_hardware_uuids(incus: Result<IncusConfig, UsageError>, map: &Bm
     }
 }
 
-/// Loads the BMC map.
+/// Loads the BMC map and prints its warnings. Fails if the map is missing or invalid.
 pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, Failure> {
     let loaded = file.load().await;
     for warning in &loaded.warnings {

@@ -56,7 +56,7 @@ fn secret_variable(member: &str) -> String {
     format!("{}{}", apelora_worker::secret::SECRET_PREFIX, member.chars().map(letter).collect::<String>())
 }
 
-/// Formats an object on one line, with spaces.
+/// Formats a JSON object on one line, with a space after each colon and comma.
 fn one_line(object: &Value) -> String {
     let fields = object.as_object().into_iter().flatten();
     let fields = fields.map(|(name, value)| format!("{}: {value}", Value::from(name.as_str())));

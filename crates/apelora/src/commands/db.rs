@@ -13,8 +13,7 @@ use crate::failure::Failure;
 use crate::output::{Format, print, print_message, progress_bar};
 use crate::{logging, system};
 
-/// The number of nodes per backfill transaction, chosen to be efficient without blocking other requests for
-/// long.
+/// The number of nodes per backfill transaction. Larger batches would block other requests for longer.
 pub(super) const BACKFILL_BATCH: u32 = 100;
 
 pub(super) fn run(command: DbCommand, environment: EnvVars) -> Result<(), Failure> {

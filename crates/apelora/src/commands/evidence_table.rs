@@ -4,7 +4,7 @@ use apelora_client::api::Evidence;
 
 use crate::table::{Fit, Table};
 
-/// Formats the table. `terminal_width` is the width of the terminal, if there is one.
+/// Formats the table. `max_width` is the width of the terminal, if there is one.
 pub(super) fn render(evidence: &[Evidence], max_width: Option<usize>) -> String {
     let is_same =
         |a: &Evidence, b: &Evidence| (&a.kind, &a.outcome, &a.detail) == (&b.kind, &b.outcome, &b.detail);

@@ -54,9 +54,9 @@ pub(super) enum BulkChange {
 struct NodeResult {
     node: String,
     result: NodeOutcome,
-    /// The uuids of the entries.
+    /// The UUIDs of the entries that were created, already present or released.
     entries: Vec<String>,
-    /// Why the change was refused, or an empty string if it was not refused.
+    /// Why the change was refused or had no effect. Empty for other outcomes.
     details: String,
 }
 
@@ -93,7 +93,7 @@ pub(super) fn names_query(filter: NodeFilterArgs) -> NodeSearch {
     node::query(filter, ["uuid", "name"].map(str::to_owned).to_vec())
 }
 
-/// Reads a file with one node in each line.
+/// Reads one node name or UUID per line, skipping `#` comments. The file `-` is standard input.
 fn read_node_file(file: &Path) -> Result<Vec<String>, Failure> {
     let text = match file.as_os_str() == "-" {
         true => io::read_to_string(io::stdin()),

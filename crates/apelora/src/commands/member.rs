@@ -93,7 +93,7 @@ pub(super) fn check_summary(check: &Check) -> String {
     }
 }
 
-/// Formats an age.
+/// Formats an age in seconds as a duration in words, followed by "ago".
 pub(super) fn ago(secs: f64) -> String {
     let age = Duration::try_from_secs_f64(secs.max(0.0)).unwrap_or(Duration::MAX);
     format!("{} ago", in_words(age))

@@ -33,7 +33,7 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Fail
     let (client, format) = api_client::create(common, environment)?;
     let detail = api_client::block_on(client.member(&member))?;
     print_message(&summary(&detail));
-    // For a member that is Online, the server refuses the confirmation and says why.
+    // Skip this check for an Online member: the API refuses that confirmation with its own explanation.
     if running_power(&detail.member).is_some() && !although_it_reads_on && !detail.member.online {
         return Err(Failure::Failed(format!(
             "not confirmed: the BMC of {member} reports that the server runs. Look at the server. Only if you see that it is \

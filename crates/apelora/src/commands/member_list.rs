@@ -27,7 +27,7 @@ impl Group<'_> {
     }
 }
 
-/// Formats the complete text. `terminal_width` is the width of the terminal, if there is one.
+/// Formats the member list. `max_width` is the width of the terminal, if there is one.
 pub(super) fn render(list: &Members, max_width: Option<usize>) -> String {
     let title = hanging_indent("", &printable(&apelora_pages::headline(list).title), max_width);
     let mut text = format!("{title}\n{}\n", printable(&list.leader.sentence));

@@ -66,7 +66,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
     let new = NewMaintenanceEntry { entry_type: POWER_LOCK.to_owned(), reason: Some(reason), extra };
     let entry = api_client::block_on(assert_lock(&client, &member, &node, &new))?;
 
-    // The worker may have sent a power-off before the lock was set.
+    // Read the member again: the worker may have sent a power-off before the lock was set.
     let now = api_client::block_on(client.member(&member))?.member;
     let Some(lock) = now.power_locks.iter().find(|lock| lock.entry_uuid == entry.uuid) else {
         return Err(Failure::Failed(format!(
@@ -87,7 +87,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
                 ))
             })?;
     }
-    // An earlier evacuation may have failed.
+    // The lock records only that an evacuation was requested. The status shows whether it succeeded.
     let is_evacuated = evacuate || (lock.evacuated && now.status.as_deref() == Some("Evacuated"));
     let was_locked = before.member.power_locks.iter().any(|lock| lock.entry_uuid == entry.uuid);
     let since =
@@ -141,7 +141,7 @@ async fn assert_lock(
     })
 }
 
-/// Explains how to bind a member to a node.
+/// Returns the error message for a member without a node. The message says how to bind one.
 fn missing_node_message(detail: &MemberDetail) -> String {
     let member = printable(&detail.member.name);
     if let Some(named) = &detail.named_node_uuid {

@@ -42,7 +42,7 @@ fn list(args: NodeListArgs, environment: EnvVars) -> Result<(), Failure> {
     print(format, &text, &nodes)
 }
 
-/// Builds a query that fetches `render_fields` of the nodes that match `filter`.
+/// Builds a query that fetches `fields` of the nodes that match `filter`.
 pub(super) fn query(filter: NodeFilterArgs, fields: Vec<String>) -> NodeSearch {
     let NodeFilterArgs { maintenance, no_maintenance, owner, lessee, fault } = filter;
     let maintenance = (maintenance || no_maintenance).then_some(maintenance);

@@ -41,8 +41,8 @@ async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<()
     };
     let server = bind(http, store.clone()).await?;
     tokio::pin!(stop);
-    // New connections wait until the database is prepared. Otherwise clients could see flags that contradict
-    // the entries.
+    // The socket is bound, but requests are served only after any due backfill. Otherwise clients could see
+    // maintenance flags that contradict the entries.
     let prepared = async {
         if store.note_pin(config.server.pin_max_microversion.is_some()).await? {
             backfill(&store, &host).await?;

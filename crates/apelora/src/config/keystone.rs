@@ -47,7 +47,7 @@ settings! {
 }
 
 impl KeystoneSettings {
-    /// Returns an error if Keystone settings are given although Keystone authentication is not enabled.
+    /// Fails if a Keystone setting without a default is set. Called when Keystone authentication is off.
     pub(super) fn reject_if_set(values: &RawValues) -> Result<(), UsageError> {
         match Self::settings()
             .iter()

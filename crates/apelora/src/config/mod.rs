@@ -19,7 +19,6 @@ mod resolve;
 mod sample;
 mod server;
 mod setting;
-
 mod worker;
 
 use std::ffi::OsString;

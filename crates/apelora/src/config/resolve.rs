@@ -43,7 +43,7 @@ pub(crate) struct Value {
     pub(crate) origin: ValueSource,
 }
 
-/// The resolved values, after later sources have overridden earlier ones.
+/// The unparsed value of each setting, after later sources have overridden earlier ones.
 pub(crate) struct RawValues {
     values: BTreeMap<&'static str, Value>,
     bmc_secrets: Vec<String>,

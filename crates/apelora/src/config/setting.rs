@@ -67,8 +67,8 @@ pub(crate) const BMC_SECRET_PREFIX: &str = "APELORA_BMC_SECRET_";
 /// Declares a struct whose fields are settings.
 ///
 /// Each field is declared as `name: Type = Preset, "PLACEHOLDER", parser;` below its help text. An optional
-/// [`Exposure`] may follow the parser; the default is `Visible`. The struct implements `Configuration`, and for
-/// each field there is a function of the same name that returns its [`SettingSpec`], for error messages.
+/// [`Exposure`] may follow the parser; the default is `Visible`. The struct implements `Configuration`, and
+/// for each field there is a function of the same name that returns its [`SettingSpec`], for error messages.
 macro_rules! settings {
     ($(#[$about:meta])* struct $Group:ident { $(
         $(#[doc = $help:literal])+

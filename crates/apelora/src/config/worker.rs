@@ -127,8 +127,9 @@ impl Configuration for WorkerOptions {
     }
 }
 
-/// Loads only the Incus connection settings, without the [`IncusAttestations`]. That is all that `apelora
-/// member work` and `apelora bmc check` need.
+/// Commands such as `member work` and `bmc check` get flags only for the connection settings.
+///
+/// The [`IncusAttestations`] are still read from the file and the environment.
 impl Configuration for IncusConfig {
     fn settings() -> Vec<&'static SettingSpec> {
         IncusSettings::settings()
@@ -158,7 +159,7 @@ impl Configuration for IncusConfig {
     }
 }
 
-/// Validates the endpoints.
+/// Parses the list of Incus URLs. Fails if one is invalid, or if two name the same endpoint.
 fn incus_urls(values: &RawValues, setting: &SettingSpec) -> Result<Vec<String>, UsageError> {
     let urls = values.list(setting)?;
     let mut endpoints = Vec::new();

@@ -43,9 +43,9 @@ pub(crate) enum DemoEvent {
 /// A request to the demo.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ControlRequest {
-    /// What to do.
+    /// The failure or repair to simulate.
     pub(crate) event: DemoEvent,
-    /// The member.
+    /// The name of the affected member.
     pub(crate) member: String,
 }
 

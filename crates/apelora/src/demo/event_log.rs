@@ -42,7 +42,7 @@ impl AuditReader {
         this
     }
 
-    /// Returns the rows since the last call.
+    /// Returns the next [`BATCH_SIZE`] unread rows, or fewer.
     async fn new_rows(&mut self) -> Vec<AuditRecord> {
         let query = AuditQuery { after: self.after, limit: BATCH_SIZE, ..AuditQuery::default() };
         // After an error, the next call tries again.
@@ -78,7 +78,7 @@ pub(crate) async fn print_events<S: ToString>(
     }
 }
 
-/// Prefixes `sentence` with the timestamp `at`.
+/// Prefixes `sentence` with the time of day, and escapes it for the terminal.
 fn timestamped(at: PrimitiveDateTime, sentence: &str) -> String {
     let clock = at.format(format_description!("[hour]:[minute]:[second]")).unwrap_or_default();
     format!("{clock}  {}", printable(sentence))

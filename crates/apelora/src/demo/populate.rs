@@ -24,8 +24,8 @@ pub(crate) enum PopulateError {
 
 /// Creates the nodes and their maintenance entries.
 ///
-/// `stamp(hours)` returns new ids and a time `hours` in the past. `hardware_uuid` returns the hardware UUID of a
-/// cluster server, which becomes the UUID of its node.
+/// `stamp(hours)` returns new ids and a time `hours` in the past. `hardware_uuid` returns the hardware UUID
+/// of a cluster server, which becomes the UUID of its node.
 ///
 /// # Errors
 /// Fails on the first node or maintenance entry that the store refuses.

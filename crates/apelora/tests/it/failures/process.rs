@@ -13,7 +13,7 @@ use crate::running::address;
 /// The time after which a scenario is considered hung and fails. Passing tests never wait this long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(420);
 
-/// Polls `poll` until it returns `Some`.
+/// Calls `poll` until it returns `Some`.
 pub(crate) async fn until<T>(description: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let end = Instant::now() + TIMEOUT;
     loop {

@@ -86,7 +86,8 @@ pub(super) async fn retry_until_hit(name: &str, scenario: impl AsyncFn() -> Resu
     panic!("{name}: the step was missed {TRIES} times");
 }
 
-/// Like [`reach_step`], but fails if the worker loses leadership first, as can happen on an overloaded machine.
+/// Like [`reach_step`], but fails if the worker loses leadership first, as can happen on an overloaded
+/// machine.
 pub(super) async fn reach_step_as_leader(
     fixture: &Fixture,
     step: Step,
@@ -219,10 +220,10 @@ async fn verify_step(fixture: &Fixture, step: Step) -> Result<(), StepMissed> {
     if is_hit { Ok(()) } else { Err(StepMissed) }
 }
 
-/// Keeps the workers from writing to SQLite by holding its write lock. Reuses the lock `step_lock` if there is
-/// one.
+/// Holds SQLite's write lock to simulate a cut connection. With other engines, takes no lock.
 ///
-/// The lock stands in for a cut connection. With other engines, this function takes no lock.
+/// Returns `(step_lock, write_lock)`. With SQLite, an existing `step_lock` already is the write lock, so it
+/// moves to the second position.
 async fn block_sqlite_writes(
     fixture: &Fixture,
     step_lock: Option<DatabaseLock>,

@@ -164,7 +164,7 @@ impl Harness {
         }
     }
 
-    /// Checks that no process has exited unexpectedly.
+    /// Checks that no worker has exited unexpectedly.
     pub(super) fn check_running(&self) -> Result<(), String> {
         // A worker that watches a different cluster may refuse to run.
         let own = if self.other_site.is_some() { 1 } else { NAMES.len() };
@@ -177,7 +177,7 @@ impl Harness {
         Ok(())
     }
 
-    /// Applies the action `action` to the worker with the index `number`.
+    /// Applies `action` to the worker with the index `number`.
     pub(super) async fn control_worker(&mut self, number: usize, action: WorkerAction) -> Result<(), String> {
         let folder = self.folder.path();
         let worker = self.workers.get_mut(number).ok_or("there is only one worker; say `given 2 workers`")?;
@@ -218,7 +218,7 @@ impl Harness {
         Ok(())
     }
 
-    /// Sets the leader lease to expire `hours` from now.
+    /// Postpones the expiry of the leader lease by `hours` hours.
     pub(super) async fn prolong_lease(&self, hours: u64) -> Result<(), String> {
         let prolong =
             format!("UPDATE apelora_leader_lease SET expires_at = expires_at + {}", hours * 3_600_000_000);
@@ -268,8 +268,8 @@ impl Harness {
         }
     }
 
-    /// Returns the log lines of one worker or all workers. If `since_last_step` is set, returns only the lines written
-    /// since the scenario's latest step.
+    /// Returns the log lines of one worker or all workers. If `since_last_step` is set, returns only the
+    /// lines written since the scenario's latest step.
     pub(super) fn log_lines(&self, worker: Option<usize>, since_last_step: bool) -> Vec<String> {
         let chosen =
             self.workers.iter().enumerate().filter(|(number, _)| worker.is_none_or(|w| w == *number));

@@ -219,8 +219,8 @@ fn lost_power(site: &Site) -> Vec<(String, usize)> {
     site.cluster().members().iter().map(times).collect()
 }
 
-/// Returns why a check fails, or `None` if it passes. If `since_last_step` is set, the check sees only log lines
-/// written since the scenario's latest step.
+/// Returns why a check fails, or `None` if it passes. If `since_last_step` is set, the check sees only log
+/// lines written since the scenario's latest step.
 async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Result<Option<String>, String> {
     let site = &harness.site;
     let on = |instance: &str| site.cluster().running("default", instance);

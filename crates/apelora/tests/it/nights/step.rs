@@ -20,7 +20,7 @@ pub(super) enum Step {
     Worker { number: usize, action: WorkerAction },
     /// Blocks (`true`) or unblocks all writes to the database.
     Lock(bool),
-    /// Sets the leader lease to expire the given number of hours from now.
+    /// Postpones the expiry of the leader lease by the given number of hours.
     Lease(u64),
     /// Somebody runs `apelora`.
     Command { command: Command, fails: bool, says: Option<String> },
