@@ -1,9 +1,8 @@
 //! The history of a node. Source: tests/data/ironic/README.md section 5.
 
-use apelora_http::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Call, Page, Query, node_path};
+use crate::client::{Page, Query, node_path};
 use crate::{Client, ClientError};
 
 /// A record of a node's history.
@@ -11,17 +10,17 @@ use crate::{Client, ClientError};
 /// Fields are missing if the caller may not see them, or if an older server does not store them.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 pub struct HistoryRecord {
-    /// Its id.
+    /// The record's id.
     pub uuid: String,
     /// The creation time, as sent by the server: ISO 8601 with a UTC offset.
     pub created_at: Option<String>,
     /// `INFO` or `ERROR`.
     pub severity: Option<String>,
-    /// Its type, such as `maintenance`.
+    /// The kind of event, such as `maintenance`.
     pub event_type: Option<String>,
     /// What happened.
     pub event: Option<String>,
-    /// The service that created it.
+    /// The service that wrote the record.
     pub conductor: Option<String>,
     /// The user who caused the event.
     pub user: Option<String>,
@@ -30,12 +29,12 @@ pub struct HistoryRecord {
 }
 
 #[derive(Deserialize)]
-struct HistoryPage {
+struct HistoryAnswer {
     history: Vec<HistoryRecord>,
     next: Option<String>,
 }
 
-impl Page for HistoryPage {
+impl Page for HistoryAnswer {
     type Item = HistoryRecord;
 
     fn into_parts(self) -> (Vec<HistoryRecord>, bool) {
@@ -50,9 +49,7 @@ impl Page for HistoryPage {
 impl Client {
     /// Reads the whole history of a node, oldest record first.
     pub async fn history(&self, node: &str) -> Result<Vec<HistoryRecord>, ClientError> {
-        let mut query = Query::default();
-        query.push("detail", "True");
-        self.pages::<HistoryPage>(Call::new(Method::Get, format!("{}/history", node_path(node)?)), &query)
-            .await
+        let query = Query::new([("detail", Some("True"))]);
+        self.pages::<HistoryAnswer>(&format!("{}/history", node_path(node)?), &query).await
     }
 }

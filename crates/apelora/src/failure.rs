@@ -1,11 +1,15 @@
 //! Errors of commands, and their exit codes.
 
 use std::error::Error;
+use std::fmt::Display;
 use std::process::ExitCode;
 
+use apelora_client::ClientError;
+use apelora_server::StartError;
 use apelora_store::{ConnectError, StoreError};
 
 use crate::config::UsageError;
+use crate::printable::printable;
 
 /// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
@@ -18,7 +22,7 @@ pub(crate) enum Failure {
     Failed(String),
     /// The command was refused, and its output already says so: exit code 1.
     #[error("refused")]
-    Shown,
+    AlreadyReported,
     /// Standard output was closed early, for example by `head`. The process exits with code 1 and prints no
     /// message.
     #[error("the output was closed")]
@@ -27,38 +31,69 @@ pub(crate) enum Failure {
 
 impl Failure {
     /// Creates a failure from an error and its causes.
-    pub(crate) fn because(error: &(dyn Error + 'static)) -> Self {
-        let mut text = error.to_string();
-        let mut cause = error.source();
-        while let Some(error) = cause {
-            let next = error.to_string();
-            if !text.ends_with(&next) {
-                text.push_str(": ");
-                text.push_str(&next);
-            }
-            cause = error.source();
-        }
-        Self::Failed(text)
+    pub(crate) fn from_error(error: &(dyn Error + 'static)) -> Self {
+        Self::Failed(error_chain(error))
+    }
+
+    /// Creates a failure whose message may contain untrusted text, which is escaped.
+    pub(crate) fn escaped(message: impl Display) -> Self {
+        Self::Failed(printable(&message.to_string()).into_owned())
+    }
+
+    /// Creates the failure for an invalid option or setting.
+    pub(crate) fn usage(message: impl Display) -> Self {
+        Self::Usage(UsageError::new(message))
     }
 
     /// Returns the exit code.
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) => ExitCode::from(2),
-            Self::Failed(_) | Self::Shown | Self::OutputClosed => ExitCode::FAILURE,
+            Self::Failed(_) | Self::AlreadyReported | Self::OutputClosed => ExitCode::FAILURE,
+        }
+    }
+}
+
+/// Joins the messages of an error and its causes. Skips a cause that the previous message already ends with.
+fn error_chain(error: &(dyn Error + 'static)) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        let cause = cause.to_string();
+        if !text.ends_with(&cause) {
+            text.push_str(&format!(": {cause}"));
+        }
+    }
+    text
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Setting(_) | ClientError::Input(_) => Self::usage(error),
+            // Text from the server is untrusted.
+            _ => Self::escaped(error_chain(&error)),
+        }
+    }
+}
+
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Listen { .. } => Self::Failed(error.to_string()),
+            _ => Self::usage(error),
         }
     }
 }
 
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
-        Self::because(&error)
+        Self::from_error(&error)
     }
 }
 
 impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
-        Self::because(&error)
+        Self::from_error(&error)
     }
 }
 
@@ -67,7 +102,7 @@ impl From<std::io::Error> for Failure {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
             Self::OutputClosed
         } else {
-            Self::because(&error)
+            Self::from_error(&error)
         }
     }
 }

@@ -5,6 +5,7 @@
 
 mod cleanup;
 mod cli;
+mod commands;
 mod config;
 #[cfg(feature = "demo")]
 mod demo;
@@ -15,12 +16,12 @@ mod generated_docs;
 mod logging;
 mod output;
 mod printable;
+mod prompt;
 mod repair;
 mod signals;
 mod system;
 mod systemd;
 mod table;
-mod verb;
 
 use std::process::ExitCode;
 
@@ -28,7 +29,7 @@ use clap::Parser as _;
 
 fn main() -> ExitCode {
     let cli = cli::Cli::parse();
-    match verb::run(cli, system::environment()) {
+    match commands::run(cli, system::environment()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output::print_error(&failure);
