@@ -1,14 +1,14 @@
 //! A simulated Keystone for the validation of tokens.
 //!
 //! One service account and any registered users can log in. Token validation returns the response body that
-//! the test registered for the token. The simulator runs on [`HttpsServer`](crate::redfish::HttpsServer).
+//! the test registered for the token. The simulator runs on [`HttpsServer`](crate::https::HttpsServer).
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::{Value, json};
 
-use crate::redfish::{FullResponse, Handler, HttpReply, ReceivedRequest};
+use crate::https::{FullResponse, Handler, HttpReply, ReceivedRequest};
 
 /// A request to Keystone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -27,7 +27,7 @@ pub struct Keystone {
     state: Mutex<KeystoneState>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct KeystoneState {
     /// The `auth` object with which the service account logs in.
     account: Value,
@@ -50,14 +50,9 @@ impl Keystone {
         Self {
             state: Mutex::new(KeystoneState {
                 account: auth,
-                people: Vec::new(),
                 issued_at: "2026-11-30T00:00:00.000000Z".to_owned(),
                 expires_at: "2026-11-30T01:00:00.000000Z".to_owned(),
-                tokens: HashMap::new(),
-                own: HashSet::new(),
-                instead: HashMap::new(),
-                calls: Vec::new(),
-                logged_in: 0,
+                ..KeystoneState::default()
             }),
         }
     }
@@ -144,10 +139,8 @@ impl Handler for Keystone {
             ("GET", "/v3/auth/tokens") => KeystoneCall::Validate,
             ("DELETE", "/v3/auth/tokens") => KeystoneCall::Revoke,
             _ => {
-                let mut page =
-                    FullResponse::empty(404).with_header("Content-Type", "text/html; charset=utf-8");
-                page.body = b"<!doctype html>\n<title>404 Not Found</title>\n".to_vec();
-                return HttpReply::Whole(page);
+                let page = "<!doctype html>\n<title>404 Not Found</title>\n";
+                return HttpReply::Whole(FullResponse::text(404, "text/html; charset=utf-8", page));
             }
         };
         let mut state = self.state();

@@ -69,6 +69,7 @@ struct MaasMachine {
     switch: Arc<Switch>,
 }
 
+#[derive(Default)]
 struct MaasState {
     machines: BTreeMap<String, MaasMachine>,
     nonces: HashSet<String>,
@@ -94,19 +95,7 @@ impl Maas {
     /// Creates a MAAS without machines. `key` is the user's API key.
     #[must_use]
     pub fn new(key: &str) -> Self {
-        let state = MaasState {
-            machines: BTreeMap::new(),
-            nonces: HashSet::new(),
-            delay: Duration::ZERO,
-            fault: None,
-            dark: false,
-            asked: 0,
-            power_offs: 0,
-            queries: 0,
-            comments: Vec::new(),
-            headers: Vec::new(),
-        };
-        Self { key: key.to_owned(), started: Instant::now(), state: Mutex::new(state) }
+        Self { key: key.to_owned(), started: Instant::now(), state: Mutex::default() }
     }
 
     /// Adds a machine with the system id `system`, the hardware UUID `uuid` and a power switch.
@@ -245,7 +234,7 @@ impl Maas {
             _ => {}
         }
         machine.record["power_state"] = word.into();
-        let answer = HttpReply::Whole(FullResponse::json(200, &json!({ "state": word })));
+        let answer = HttpReply::json(200, &json!({ "state": word }));
         match fault {
             Some(MaasFault::Slow(time)) => HttpReply::Later(time, Box::new(answer)),
             _ => answer,
@@ -267,7 +256,7 @@ impl Maas {
             _ => {}
         }
         let form: BTreeMap<_, _> = form_urlencoded::parse(&request.body).into_owned().collect();
-        let answer = HttpReply::Whole(FullResponse::json(200, record));
+        let answer = HttpReply::json(200, record);
         state.comments.extend(form.get("comment").cloned());
         // A soft stop relies on the operating system, which no longer responds.
         let soft = form.get("stop_mode").is_some_and(|mode| mode == "soft");
@@ -293,14 +282,12 @@ impl Maas {
         }
         let Some(resource) = path.strip_prefix("/MAAS/api/2.0/") else { return text(404, "Not Found") };
         if !path.ends_with('/') {
-            return HttpReply::Whole(
-                FullResponse::empty(301).with_header("Location", &format!("{path}/?{query}")),
-            );
+            return HttpReply::redirect(301, &format!("{path}/?{query}"));
         }
         if resource == "version/" {
             let version =
                 json!({ "capabilities": ["authenticate-api"], "version": "3.5.4", "subversion": "" });
-            return HttpReply::Whole(FullResponse::json(200, &version));
+            return HttpReply::json(200, &version);
         }
         if let Err(why) = self.authenticate(&mut state, request) {
             return text(401, &why);
@@ -310,7 +297,7 @@ impl Maas {
         match (request.method.as_str(), machine, query) {
             ("GET", None, "op=whoami") if resource == "users/" => {
                 let user = json!({ "is_superuser": false, "username": USER, "email": "", "is_local": true });
-                HttpReply::Whole(FullResponse::json(200, &user))
+                HttpReply::json(200, &user)
             }
             ("GET", Some(system), "") => {
                 let asked = match state.fault {
@@ -322,7 +309,7 @@ impl Maas {
                 if let Some(MaasFault::Impostor(uuid)) = &state.fault {
                     record["hardware_uuid"] = uuid.as_str().into();
                 }
-                HttpReply::Whole(FullResponse::json(200, &record))
+                HttpReply::json(200, &record)
             }
             ("GET", Some(system), "op=query_power_state") => Self::query(&mut state, &system, now),
             ("POST", Some(system), "op=power_off") => Self::power_off(&mut state, &system, request, now),
@@ -334,9 +321,7 @@ impl Maas {
 const NO_MACHINE: &str = "No Machine matches the given query.";
 
 fn text(status: u16, text: &str) -> HttpReply {
-    let mut whole = FullResponse::empty(status).with_header("Content-Type", "text/plain; charset=utf-8");
-    whole.body = text.as_bytes().to_vec();
-    HttpReply::Whole(whole)
+    HttpReply::Whole(FullResponse::text(status, "text/plain; charset=utf-8", text))
 }
 
 /// Adds the header `Date` to an answer.

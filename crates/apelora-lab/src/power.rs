@@ -28,15 +28,6 @@ struct SwitchState {
 }
 
 impl SwitchState {
-    fn settle(&mut self, now: Instant) {
-        if let Some(at) = self.off_at.filter(|at| *at <= now) {
-            self.set(at, false);
-        }
-        if let Some(at) = self.on_at.filter(|at| *at <= now) {
-            self.set(at, true);
-        }
-    }
-
     fn set(&mut self, at: Instant, on: bool) {
         self.off_at = None;
         if self.on != on {
@@ -58,22 +49,18 @@ impl Switch {
 
     /// Whether the machine has power.
     pub fn is_on(&self, now: Instant) -> bool {
-        let mut state = self.lock();
-        state.settle(now);
-        state.on
+        self.lock_at(now).on
     }
 
     /// Whether the machine has power and is not being switched off.
     pub fn stays_on(&self, now: Instant) -> bool {
-        let mut state = self.lock();
-        state.settle(now);
+        let state = self.lock_at(now);
         state.on && state.off_at.is_none()
     }
 
     /// Switches the machine off after the delay `after`. Does nothing if the machine is already off.
     pub fn off(&self, now: Instant, after: Duration) {
-        let mut state = self.lock();
-        state.settle(now);
+        let mut state = self.lock_at(now);
         if after.is_zero() {
             state.set(now, false);
         } else if state.on {
@@ -83,8 +70,7 @@ impl Switch {
 
     /// Switches the machine on. Does nothing without mains power.
     pub fn on(&self, now: Instant) {
-        let mut state = self.lock();
-        state.settle(now);
+        let mut state = self.lock_at(now);
         if state.fed {
             state.set(now, true);
         }
@@ -95,8 +81,7 @@ impl Switch {
     /// Cutting the mains switches the machine off. When the mains return, the machine powers on only if
     /// automatic power-on is configured.
     pub fn set_mains(&self, now: Instant, fed: bool) {
-        let mut state = self.lock();
-        state.settle(now);
+        let mut state = self.lock_at(now);
         let returns = fed && !state.fed;
         state.fed = fed;
         if !fed {
@@ -120,9 +105,19 @@ impl Switch {
 
     /// Returns the power changes since the last call, oldest first, as `(time, is_on)`.
     pub(crate) fn changes(&self, now: Instant) -> Vec<(Instant, bool)> {
+        std::mem::take(&mut self.lock_at(now).changes)
+    }
+
+    /// Locks the state and applies the scheduled power changes that are due at `now`.
+    fn lock_at(&self, now: Instant) -> MutexGuard<'_, SwitchState> {
         let mut state = self.lock();
-        state.settle(now);
-        std::mem::take(&mut state.changes)
+        if let Some(at) = state.off_at.filter(|at| *at <= now) {
+            state.set(at, false);
+        }
+        if let Some(at) = state.on_at.filter(|at| *at <= now) {
+            state.set(at, true);
+        }
+        state
     }
 
     fn lock(&self) -> MutexGuard<'_, SwitchState> {

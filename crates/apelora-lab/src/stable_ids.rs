@@ -7,6 +7,11 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Returns the SHA-256 fingerprint of a DER certificate, in hexadecimal digits.
+pub(crate) fn fingerprint(der: &[u8]) -> String {
+    hex(&Sha256::digest(der))
+}
+
 /// Computes a digest of the parts and their lengths.
 pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 32] {
     let mut hash = Sha256::new();

@@ -87,6 +87,18 @@ pub enum AfterResponse {
     Vanish,
 }
 
+impl HttpReply {
+    /// Creates a reply that sends a complete JSON response.
+    pub(crate) fn json(status: u16, body: &Value) -> Self {
+        Self::Whole(FullResponse::json(status, body))
+    }
+
+    /// Creates a reply that redirects the client to `location`.
+    pub(crate) fn redirect(status: u16, location: &str) -> Self {
+        Self::Whole(FullResponse::empty(status).with_header("Location", location))
+    }
+}
+
 impl FullResponse {
     /// Creates an answer without a body.
     #[must_use]
@@ -104,9 +116,12 @@ impl FullResponse {
     /// Creates an answer with a JSON body.
     #[must_use]
     pub fn json(status: u16, body: &Value) -> Self {
-        let mut whole = Self::empty(status).with_header("Content-Type", "application/json");
-        whole.body = body.to_string().into_bytes();
-        whole
+        Self::text(status, "application/json", &body.to_string())
+    }
+
+    /// Creates an answer with a body of the given content type.
+    pub(crate) fn text(status: u16, content_type: &str, body: &str) -> Self {
+        Self { body: body.into(), ..Self::empty(status) }.with_header("Content-Type", content_type)
     }
 
     /// Adds a header.
@@ -214,16 +229,13 @@ async fn write_whole<S: AsyncWrite + Unpin>(
 
     let payload = framed(whole);
     let mut wire = head.into_bytes();
-    let slowly = if let Some(pace) = whole.pace {
-        Some((pace, payload))
-    } else {
+    if whole.pace.is_none() {
         wire.extend_from_slice(&payload);
-        None
-    };
+    }
     stream.write_all(&wire).await?;
     stream.flush().await?;
     written(wire.len());
-    if let Some((pace, payload)) = slowly {
+    if let Some(pace) = whole.pace {
         for byte in payload {
             sleep(pace).await;
             stream.write_all(&[byte]).await?;

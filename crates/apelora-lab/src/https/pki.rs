@@ -11,10 +11,9 @@ use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use sha2::{Digest as _, Sha256};
 
 use crate::https::client_verifier::AnyClient;
-use crate::stable_ids::hex;
+use crate::stable_ids::fingerprint;
 
 /// A certificate could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -66,16 +65,21 @@ pub struct CertificatePlan {
 }
 
 impl CertificatePlan {
-    /// A valid certificate for an address.
-    #[must_use]
-    pub fn for_address(address: IpAddr) -> Self {
+    /// A valid certificate without alternative names.
+    pub(crate) fn new(common_name: &str) -> Self {
         Self {
-            common_name: "bmc".to_owned(),
+            common_name: common_name.to_owned(),
             dns_names: Vec::new(),
-            addresses: vec![address],
+            addresses: Vec::new(),
             life: Validity::Valid,
             is_authority: false,
         }
+    }
+
+    /// A valid certificate for an address.
+    #[must_use]
+    pub fn for_address(address: IpAddr) -> Self {
+        Self { addresses: vec![address], ..Self::new("bmc") }
     }
 
     /// A BMC's self-signed factory certificate. It is marked as a CA and names no address.
@@ -83,18 +87,13 @@ impl CertificatePlan {
     /// Source: OpenBMC (`tests/data/redfish/certificates.md`).
     #[must_use]
     pub fn factory() -> Self {
-        Self {
-            common_name: "testhost".to_owned(),
-            dns_names: vec!["testhost".to_owned()],
-            addresses: Vec::new(),
-            life: Validity::Valid,
-            is_authority: true,
-        }
+        Self { dns_names: vec!["testhost".to_owned()], is_authority: true, ..Self::new("testhost") }
     }
 
     fn params(&self) -> Result<CertificateParams, rcgen::Error> {
         let mut params = CertificateParams::default();
-        params.distinguished_name = named(&self.common_name);
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(DnType::CommonName, self.common_name.as_str());
         for name in &self.dns_names {
             params.subject_alt_names.push(SanType::DnsName(name.as_str().try_into()?));
         }
@@ -118,12 +117,6 @@ impl CertificatePlan {
     }
 }
 
-fn named(common_name: &str) -> DistinguishedName {
-    let mut name = DistinguishedName::new();
-    name.push(DnType::CommonName, common_name);
-    name
-}
-
 /// A certificate authority with its key in memory.
 pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
@@ -133,14 +126,8 @@ pub struct CertificateAuthority {
 impl CertificateAuthority {
     /// Creates a certificate authority.
     pub fn new(common_name: &str) -> Result<Self, PkiError> {
-        let plan = CertificatePlan {
-            common_name: common_name.to_owned(),
-            dns_names: Vec::new(),
-            addresses: Vec::new(),
-            life: Validity::Valid,
-            is_authority: true,
-        };
-        let mut params = plan.params()?;
+        let mut params =
+            CertificatePlan { is_authority: true, ..CertificatePlan::new(common_name) }.params()?;
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
         let pem = params.self_signed(&key)?.pem();
@@ -178,16 +165,18 @@ impl TlsIdentity {
         Self { certificate: certificate.der().clone(), next: None, pem: certificate.pem(), key }
     }
 
+    fn self_sign(params: &CertificateParams, key: KeyPair) -> Result<Self, PkiError> {
+        Ok(Self::new(&params.self_signed(&key)?, key))
+    }
+
     /// Creates a self-signed certificate with the factory key that all such devices share.
     pub fn with_shared_key(plan: &CertificatePlan) -> Result<Self, PkiError> {
-        let key = KeyPair::try_from(SHARED_KEY)?;
-        Ok(Self::new(&plan.params()?.self_signed(&key)?, key))
+        Self::self_sign(&plan.params()?, KeyPair::try_from(SHARED_KEY)?)
     }
 
     /// Creates another self-signed certificate with the same key.
     pub fn with_same_key(&self, plan: &CertificatePlan) -> Result<Self, PkiError> {
-        let key = KeyPair::try_from(self.key.serialize_der())?;
-        Ok(Self::new(&plan.params()?.self_signed(&key)?, key))
+        Self::self_sign(&plan.params()?, KeyPair::try_from(self.key.serialize_der())?)
     }
 
     /// Appends the certificate of `other` to the chain that the server sends.
@@ -198,32 +187,19 @@ impl TlsIdentity {
 
     /// Creates a self-signed certificate.
     pub fn self_signed(plan: &CertificatePlan) -> Result<Self, PkiError> {
-        let key = KeyPair::generate()?;
-        let certificate = plan.params()?.self_signed(&key)?;
-        Ok(Self::new(&certificate, key))
+        Self::self_sign(&plan.params()?, KeyPair::generate()?)
     }
 
     /// Like [`self_signed`](Self::self_signed), but with an ECDSA P-384 key, like Incus.
     pub fn self_signed_p384(plan: &CertificatePlan) -> Result<Self, PkiError> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?;
-        let certificate = plan.params()?.self_signed(&key)?;
-        Ok(Self::new(&certificate, key))
+        Self::self_sign(&plan.params()?, KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?)
     }
 
     /// Creates a self-signed client certificate, like `incus remote generate-certificate`.
     pub fn client(common_name: &str) -> Result<Self, PkiError> {
-        let plan = CertificatePlan {
-            common_name: common_name.to_owned(),
-            dns_names: Vec::new(),
-            addresses: Vec::new(),
-            life: Validity::Valid,
-            is_authority: false,
-        };
-        let mut params = plan.params()?;
+        let mut params = CertificatePlan::new(common_name).params()?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?;
-        let certificate = params.self_signed(&key)?;
-        Ok(Self::new(&certificate, key))
+        Self::self_sign(&params, KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?)
     }
 
     /// Returns the same certificate with a wrong key.
@@ -255,7 +231,7 @@ impl TlsIdentity {
     /// The certificate's SHA-256 fingerprint, in hexadecimal digits.
     #[must_use]
     pub fn sha256(&self) -> String {
-        hex(&Sha256::digest(&self.certificate))
+        fingerprint(&self.certificate)
     }
 
     /// Creates the TLS configuration of a server that presents the certificate in `self`.

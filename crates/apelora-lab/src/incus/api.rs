@@ -32,6 +32,9 @@ pub(super) enum RequestStep {
     Follow(String, Option<UnixNanos>),
 }
 
+/// The next step for a request. `Err` is a step too: it lets a failed precondition return early with `?`.
+type StepResult = Result<RequestStep, RequestStep>;
+
 /// A request that is being processed.
 pub(super) struct PendingRequest<'a> {
     /// The index of the member that received the request.
@@ -48,8 +51,16 @@ impl From<Answer> for RequestStep {
     }
 }
 
+fn error(status: u16, message: &str) -> RequestStep {
+    Answer::error(status, message).into()
+}
+
+fn unknown_action(action: Option<&str>) -> RequestStep {
+    error(400, &format!("Unknown action {:?}", action.unwrap_or_default()))
+}
+
 fn not_found() -> RequestStep {
-    Answer::error(404, "not found").into()
+    error(404, "not found")
 }
 
 impl ClusterState {
@@ -58,7 +69,7 @@ impl ClusterState {
         self.try_to(asked, now).unwrap_or_else(|step| step)
     }
 
-    fn try_to(&mut self, asked: &PendingRequest<'_>, now: UnixNanos) -> Result<RequestStep, RequestStep> {
+    fn try_to(&mut self, asked: &PendingRequest<'_>, now: UnixNanos) -> StepResult {
         let restricted = self.restriction(asked.caller);
         let path: Vec<&str> = asked.call.path.iter().map(String::as_str).collect();
         let method = asked.call.method.as_str();
@@ -66,9 +77,9 @@ impl ClusterState {
             let restricted = restricted.map(|projects| projects.is_some());
             return Ok(Answer::sync(&self.show_server(asked.member, asked.caller, restricted)).into());
         }
-        let Some(projects) = restricted else { return Err(Answer::error(403, "not authorized").into()) };
+        let Some(projects) = restricted else { return Err(error(403, "not authorized")) };
         if self.failing.is_some() && self.failing.as_deref() == path.first().copied() {
-            return Err(Answer::error(500, "database is locked").into());
+            return Err(error(500, "database is locked"));
         }
         match (method, path.as_slice()) {
             ("GET", ["cluster"]) => {
@@ -196,12 +207,12 @@ impl ClusterState {
         match self.find_database(asked.member, query, asked.at, now) {
             QueryOutcome::Yes => Ok(()),
             QueryOutcome::NotYet => Err(RequestStep::Again),
-            QueryOutcome::No { status, error } => Err(Answer::error(status, error).into()),
+            QueryOutcome::No { status, error: message } => Err(error(status, message)),
         }
     }
 
     fn need_member(&self, name: &str) -> Result<usize, RequestStep> {
-        self.member(name).ok_or_else(|| Answer::error(404, "Cluster member not found").into())
+        self.member(name).ok_or_else(|| error(404, "Cluster member not found"))
     }
 
     fn need_instance(
@@ -214,8 +225,7 @@ impl ClusterState {
         let project = asked.call.project();
         need_project(projects, project)?;
         self.need_database(asked, QueryKind::Other, now)?;
-        let name = InstanceName { project: project.to_owned(), name: name.to_owned() };
-        self.find(&name).ok_or_else(|| Answer::error(404, "Instance not found").into())
+        self.find(&InstanceName::new(project, name)).ok_or_else(|| error(404, "Instance not found"))
     }
 
     /// Looks up an Incus operation. Only the member that runs the operation knows it, so that member must be
@@ -226,7 +236,7 @@ impl ClusterState {
             operation.location == asked.member
                 || self.machines.get(operation.location).is_some_and(Machine::connected)
         });
-        reached.ok_or_else(|| Answer::error(404, "Operation not found").into())
+        reached.ok_or_else(|| error(404, "Operation not found"))
     }
 
     fn location(&self, number: usize) -> usize {
@@ -240,13 +250,11 @@ impl ClusterState {
             return Ok(());
         }
         if self.is_offline(asked, to, now) {
-            return Err(Answer::error(500, "Server isn't ready yet").into());
+            return Err(error(500, "Server isn't ready yet"));
         }
         let wait = if machine.os == Os::Frozen { FORWARD_FROZEN } else { FORWARD };
-        Err(RequestStep::At(
-            now + wait,
-            Answer::error(500, "Missing event connection with target cluster member"),
-        ))
+        let answer = Answer::error(500, "Missing event connection with target cluster member");
+        Err(RequestStep::At(now + wait, answer))
     }
 
     fn show_members(&self, asked: &PendingRequest<'_>, now: UnixNanos) -> Value {
@@ -263,7 +271,7 @@ impl ClusterState {
         asked: &PendingRequest<'_>,
         projects: Option<&[String]>,
         now: UnixNanos,
-    ) -> Result<RequestStep, RequestStep> {
+    ) -> StepResult {
         let call = asked.call;
         if !call.all_projects() {
             need_project(projects, call.project())?;
@@ -273,18 +281,14 @@ impl ClusterState {
             (true, None) => true,
             (false, _) => project == call.project(),
         };
-        let listed: Vec<usize> = (0..self.instances.len())
-            .filter(|number| self.instances.get(*number).is_some_and(|i| wanted(&i.plan.project)))
-            .collect();
+        let listed = self.instances.iter().enumerate().filter(|(_, instance)| wanted(&instance.plan.project));
         if call.recursion() == 0 {
-            let urls: Value =
-                listed.iter().filter_map(|number| self.instances.get(*number)).map(Instance::url).collect();
+            let urls: Value = listed.map(|(_, instance)| instance.url()).collect();
             return Ok(Answer::sync(&urls).into());
         }
         // Listing blocks on members that are unreachable but not yet Offline.
         let mut wait = 0;
-        for number in &listed {
-            let location = self.location(*number);
+        for location in listed.clone().map(|(_, instance)| instance.location) {
             let Some(machine) = self.machines.get(location) else { continue };
             if location != asked.member
                 && !machine.connected()
@@ -299,27 +303,16 @@ impl ClusterState {
         }
         let whole = call.recursion() > 1;
         let shown: Value = listed
-            .iter()
-            .filter_map(|number| {
-                let instance = self.instances.get(*number)?;
-                let look = self.look(asked.member, *number);
-                Some(instance.show(&self.name(instance.location), look, whole))
+            .map(|(number, instance)| {
+                instance.show(&self.name(instance.location), self.look(asked.member, number), whole)
             })
             .collect();
-        Ok(if wait == 0 {
-            Answer::sync(&shown).into()
-        } else {
-            RequestStep::At(now + wait, Answer::sync(&shown))
-        })
+        let answer = Answer::sync(&shown);
+        Ok(if wait == 0 { answer.into() } else { RequestStep::At(now + wait, answer) })
     }
 
-    fn begin_move(
-        &mut self,
-        asked: &PendingRequest<'_>,
-        number: usize,
-        now: UnixNanos,
-    ) -> Result<RequestStep, RequestStep> {
-        let refuse = |text: &str| Err(Answer::error(400, text).into());
+    fn begin_move(&mut self, asked: &PendingRequest<'_>, number: usize, now: UnixNanos) -> StepResult {
+        let refuse = |text: &str| Err(error(400, text));
         let source = self.location(number);
         let lost = source != asked.member && !self.machines.get(source).is_some_and(Machine::known);
         let offline = lost && self.is_offline(asked.member, source, now);
@@ -361,12 +354,7 @@ impl ClusterState {
         Ok(Answer::operation(&self.begin(now, target, action)).into())
     }
 
-    fn change_instance(
-        &mut self,
-        asked: &PendingRequest<'_>,
-        number: usize,
-        now: UnixNanos,
-    ) -> Result<RequestStep, RequestStep> {
+    fn change_instance(&mut self, asked: &PendingRequest<'_>, number: usize, now: UnixNanos) -> StepResult {
         let location = self.location(number);
         self.forward(asked.member, location, now)?;
         let Some(instance) = self.instances.get(number).map(Instance::name) else {
@@ -375,40 +363,29 @@ impl ClusterState {
         let action = match asked.call.body["action"].as_str() {
             Some("start") => OperationKind::Start { instance },
             Some("stop") => OperationKind::Stop { instance },
-            other => {
-                let text = format!("Unknown action {:?}", other.unwrap_or_default());
-                return Err(Answer::error(400, &text).into());
-            }
+            other => return Err(unknown_action(other)),
         };
         Ok(Answer::operation(&self.begin(now, location, action)).into())
     }
 
-    fn change_member(
-        &mut self,
-        member: usize,
-        body: &Value,
-        now: UnixNanos,
-    ) -> Result<RequestStep, RequestStep> {
+    fn change_member(&mut self, member: usize, body: &Value, now: UnixNanos) -> StepResult {
         let migrate = !body["mode"].as_str().is_some_and(|mode| mode.contains("stop"));
         let action = match body["action"].as_str() {
             Some("evacuate") => OperationKind::Evacuate { migrate },
             Some("restore") => OperationKind::Restore,
-            other => {
-                let text = format!("Unknown action {:?}", other.unwrap_or_default());
-                return Err(Answer::error(400, &text).into());
-            }
+            other => return Err(unknown_action(other)),
         };
         Ok(Answer::operation(&self.begin(now, member, action)).into())
     }
 }
 
 fn not_restricted(projects: Option<&Vec<String>>, status: u16) -> Result<(), RequestStep> {
-    projects.map_or(Ok(()), |_| Err(Answer::error(status, "Certificate is restricted").into()))
+    projects.map_or(Ok(()), |_| Err(error(status, "Certificate is restricted")))
 }
 
 fn need_project(projects: Option<&[String]>, project: &str) -> Result<(), RequestStep> {
     if projects.is_none_or(|projects| projects.iter().any(|known| known == project)) {
         return Ok(());
     }
-    Err(Answer::error(403, &format!("User does not have permissions for project {project:?}")).into())
+    Err(error(403, &format!("User does not have permissions for project {project:?}")))
 }

@@ -8,12 +8,11 @@ use std::{fs, io};
 
 use rustls::ServerConfig;
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
 
-use crate::https::{CertificatePlan, PkiError, ReceivedRequest, TlsIdentity, TlsVersion, Validity};
+use crate::https::{CertificatePlan, PkiError, ReceivedRequest, TlsIdentity, TlsVersion};
 use crate::incus::call::Caller;
 use crate::incus::clock::UnixNanos;
 use crate::incus::cluster_state::ClusterState;
@@ -21,7 +20,7 @@ use crate::incus::endpoint::{MemberEndpoint, Reaction, SharedState};
 use crate::incus::event::InstanceName;
 use crate::incus::machine::Machine;
 use crate::incus::plan::ClusterPlan;
-use crate::stable_ids::hex;
+use crate::stable_ids::fingerprint;
 
 /// An error from starting or controlling a simulated cluster.
 #[derive(Debug, thiserror::Error)]
@@ -79,11 +78,8 @@ impl Cluster {
         check(&plan)?;
         // As in Incus, all members share one certificate, whose name matches none of their addresses.
         let certificate = TlsIdentity::self_signed_p384(&CertificatePlan {
-            common_name: "root@vm0".to_owned(),
             dns_names: vec!["vm0".to_owned()],
-            addresses: Vec::new(),
-            life: Validity::Valid,
-            is_authority: false,
+            ..CertificatePlan::new("root@vm0")
         })?;
         let tls = certificate.server_asking_clients(TlsVersion::V13)?;
         let mut listeners = Vec::new();
@@ -99,8 +95,7 @@ impl Cluster {
         let socket =
             |name: &String| plan.sockets.as_ref().map(|folder| folder.join(format!("{name}.socket")));
         let sockets: Vec<PathBuf> = members.iter().filter_map(socket).collect();
-        let fingerprint = hex(&Sha256::digest(certificate.der()));
-        let world = ClusterState::new(plan, &addresses, (certificate.pem().to_owned(), fingerprint));
+        let world = ClusterState::new(plan, &addresses, (certificate.pem().to_owned(), certificate.sha256()));
         let shared = SharedState::new(world);
         let door = |member, local| MemberEndpoint { shared: Arc::clone(&shared), member, local };
         let mut listening = Vec::new();
@@ -147,12 +142,12 @@ impl Cluster {
     /// Trusts a client certificate (DER form), for all projects or only for some.
     pub fn trust(&self, der: &[u8], restricted_to: Option<&[&str]>) {
         let projects = restricted_to.map(|all| all.iter().map(|name| (*name).to_owned()).collect());
-        self.shared.now().0.trusted.insert(hex(&Sha256::digest(der)), projects);
+        self.shared.now().0.trusted.insert(fingerprint(der), projects);
     }
 
     /// Stops trusting a client certificate (DER form).
     pub fn distrust(&self, der: &[u8]) {
-        self.shared.now().0.trusted.remove(&hex(&Sha256::digest(der)));
+        self.shared.now().0.trusted.remove(&fingerprint(der));
     }
 
     /// Serves an existing connection with TLS, for tests without a network.
@@ -253,7 +248,7 @@ fn check(plan: &ClusterPlan) -> Result<(), ClusterError> {
             return Err(ClusterError::UnknownMember(instance.member.clone()));
         }
         if !plan.pools.iter().any(|pool| pool.name == instance.pool) {
-            let name = InstanceName { project: instance.project.clone(), name: instance.name.clone() };
+            let name = InstanceName::new(&instance.project, &instance.name);
             return Err(ClusterError::UnknownPool { instance: name, pool: instance.pool.clone() });
         }
     }

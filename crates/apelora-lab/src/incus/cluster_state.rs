@@ -290,31 +290,25 @@ impl ClusterState {
     ///
     /// The simulator calls this one second after the member's API first answers.
     fn start_instances(&mut self, at: UnixNanos, index: usize) {
+        let has_database = self.has_database(index);
         let Some(machine) = self.machines.get_mut(index) else { return };
+        machine.starts_instances = None;
         if !machine.serves() {
-            machine.starts_instances = None;
             return;
         }
-        let evacuated = machine.status.as_deref() == Some("Evacuated");
         // The list of instances to start is in the database, so wait until the database is reachable.
-        if !self.has_database(index) {
-            if let Some(machine) = self.machines.get_mut(index) {
-                machine.starts_instances = Some(at + STARTS_AFTER);
-            }
+        if !has_database {
+            machine.starts_instances = Some(at + STARTS_AFTER);
             return;
         }
-        if let Some(machine) = self.machines.get_mut(index) {
-            machine.starts_instances = None;
+        if machine.status.as_deref() == Some("Evacuated") {
+            return;
         }
+        let should_start = |instance: &Instance| {
+            instance.location == index && instance.starts_at_boot() && !instance.runs_on.contains(&index)
+        };
         let own: Vec<usize> = (0..self.instances.len())
-            .filter(|number| {
-                self.instances.get(*number).is_some_and(|instance| {
-                    instance.location == index
-                        && instance.starts_at_boot()
-                        && !instance.runs_on.contains(&index)
-                        && !evacuated
-                })
-            })
+            .filter(|number| self.instances.get(*number).is_some_and(should_start))
             .collect();
         for number in own {
             // An instance that fails to start stays stopped. Incus does the same after three attempts.

@@ -102,13 +102,12 @@ impl Cluster {
     /// The override can be `Evacuated`, `Blocked`, or a status from a future Incus version. An Offline status
     /// takes precedence over `Blocked`, but not over the other overrides.
     pub fn set_status(&self, member: &str, status: Option<&str>) -> Result<(), ClusterError> {
-        let status = status.map(str::to_owned);
-        self.change(member, |world, index, _| world.set_status(index, status))
+        self.machine(member, |machine| machine.status = status.map(str::to_owned))
     }
 
     /// Sets how far a member's wall clock is ahead or behind.
     pub fn set_skew(&self, member: &str, ahead: bool, by: Duration) -> Result<(), ClusterError> {
-        self.change(member, |world, index, _| world.set_skew(index, ahead, by))
+        self.machine(member, |machine| machine.skew = if ahead { nanos(by) } else { -nanos(by) })
     }
 
     /// Makes all requests for a path, such as `storage-pools`, fail with a server error. `None` clears the
@@ -197,8 +196,7 @@ impl Cluster {
     #[must_use]
     pub fn running(&self, project: &str, instance: &str) -> Vec<String> {
         let (world, _) = self.shared.now();
-        let name = InstanceName { project: project.to_owned(), name: instance.to_owned() };
-        let found = world.find(&name).and_then(|number| world.instances.get(number));
+        let found = world.instance(&InstanceName::new(project, instance));
         let on = found.map(|instance| instance.runs_on.clone()).unwrap_or_default();
         on.iter().map(|machine| world.name(*machine)).collect()
     }
@@ -207,8 +205,7 @@ impl Cluster {
     #[must_use]
     pub fn location(&self, project: &str, instance: &str) -> Option<String> {
         let (world, _) = self.shared.now();
-        let name = InstanceName { project: project.to_owned(), name: instance.to_owned() };
-        let found = world.find(&name).and_then(|number| world.instances.get(number));
+        let found = world.instance(&InstanceName::new(project, instance));
         found.map(|instance| world.name(instance.location))
     }
 

@@ -2,8 +2,6 @@
 //!
 //! Source: `tests/data/incus/README.md` sections 1 and 2.
 
-use std::time::Duration;
-
 use crate::incus::clock::{MILLISECOND, SECOND, UnixNanos, nanos};
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::event::EventKind;
@@ -31,7 +29,8 @@ pub(super) struct Database {
     pub(super) election: Option<UnixNanos>,
     /// When the next round of heartbeats ends.
     pub(super) next_round: UnixNanos,
-    interval: i64,
+    /// The interval between rounds of heartbeats, in nanoseconds.
+    pub(super) interval: i64,
     /// When the quorum was lost.
     pub(super) no_quorum_since: Option<UnixNanos>,
     /// Whether the first answers after an election show healthy members as Offline.
@@ -69,22 +68,17 @@ impl Database {
             false_pictures: false,
         }
     }
-
-    /// The interval between rounds of heartbeats.
-    pub(super) fn interval(&self) -> i64 {
-        self.interval
-    }
 }
 
 impl ClusterState {
     fn has_quorum(&self) -> bool {
         let voters = self.machines.iter().filter(|machine| machine.role == DatabaseRole::Voter);
-        let (mut all, mut connected) = (0, 0);
-        for voter in voters {
-            all += 1;
-            connected += usize::from(voter.connected());
-        }
-        2 * connected > all
+        2 * voters.clone().filter(|voter| voter.connected()).count() > voters.count()
+    }
+
+    /// Returns the index of the first connected member that has `role`.
+    fn first_connected(&self, role: DatabaseRole) -> Option<usize> {
+        self.machines.iter().position(|machine| machine.role == role && machine.connected())
     }
 
     /// Re-evaluates the quorum and the database leader after a machine has changed state.
@@ -112,11 +106,7 @@ impl ClusterState {
     pub(super) fn elect(&mut self, at: UnixNanos) {
         self.database.election = None;
         let after_loss = self.database.no_quorum_since.take().is_some();
-        let next = self
-            .machines
-            .iter()
-            .position(|machine| machine.role == DatabaseRole::Voter && machine.connected());
-        let Some(leader) = next else { return };
+        let Some(leader) = self.first_connected(DatabaseRole::Voter) else { return };
         self.database.leader = Some(leader);
         self.note(at, EventKind::Leads(self.name(leader)));
         if !self.database.false_pictures {
@@ -153,13 +143,9 @@ impl ClusterState {
             self.machines.get(*index).is_some_and(|machine| machine.role == DatabaseRole::Voter)
                 && self.is_offline(leader, *index, at)
         });
-        let free =
-            |role| self.machines.iter().position(|machine| machine.role == role && machine.connected());
-        let (Some(lost), Some(next)) =
-            (lost, free(DatabaseRole::StandBy).or_else(|| free(DatabaseRole::Spare)))
-        else {
-            return;
-        };
+        let next =
+            self.first_connected(DatabaseRole::StandBy).or_else(|| self.first_connected(DatabaseRole::Spare));
+        let (Some(lost), Some(next)) = (lost, next) else { return };
         for (index, role) in [(lost, DatabaseRole::Spare), (next, DatabaseRole::Voter)] {
             if let Some(machine) = self.machines.get_mut(index) {
                 machine.role = role;
@@ -220,13 +206,6 @@ impl ClusterState {
                 error: "Failed to begin transaction: failed to create cowsql connection: no available cowsql leader \
                         server found",
             }
-        }
-    }
-
-    /// Sets how far a member's wall clock is ahead or behind.
-    pub(super) fn set_skew(&mut self, member: usize, ahead: bool, by: Duration) {
-        if let Some(machine) = self.machines.get_mut(member) {
-            machine.skew = if ahead { nanos(by) } else { -nanos(by) };
         }
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use rustls::ServerConfig;
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
@@ -21,7 +20,7 @@ use crate::incus::clock::UnixNanos;
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::envelope::Answer;
 use crate::incus::machine::{ApiFault, Os};
-use crate::stable_ids::hex;
+use crate::stable_ids::fingerprint;
 
 /// The poll interval of a request that waits for the database or for an operation.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -116,7 +115,7 @@ impl MemberEndpoint {
             return Some(Reaction::Whole(Answer::error(404, "not found")));
         };
         let asked = PendingRequest { member: self.member, caller, call: &call, at };
-        loop {
+        let answer = loop {
             self.pass(Some(boots)).await?;
             let (step, clock) = {
                 let (mut world, now) = self.shared.now();
@@ -125,20 +124,20 @@ impl MemberEndpoint {
             match step {
                 RequestStep::Answer(answer) => {
                     sleep(ClusterState::SOON).await;
-                    self.pass(Some(boots)).await?;
-                    return Some(Reaction::Whole(answer));
+                    break answer;
                 }
                 RequestStep::At(at, answer) => {
                     sleep_until(clock.instant(at)).await;
-                    self.pass(Some(boots)).await?;
-                    return Some(Reaction::Whole(answer));
+                    break answer;
                 }
                 RequestStep::Again => sleep(POLL_INTERVAL).await,
                 RequestStep::Follow(operation, until) => {
                     return Some(Reaction::Follow { call: Box::new(call), at, operation, until, boots });
                 }
             }
-        }
+        };
+        self.pass(Some(boots)).await?;
+        Some(Reaction::Whole(answer))
     }
 
     /// Waits for the end of an operation. Returns `None` if the connection ends first.
@@ -202,7 +201,7 @@ impl MemberEndpoint {
         let Some(boots) = self.pass(None).await else { return Ok(()) };
         let stream = TlsAcceptor::from(tls).accept(io).await?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let caller = Caller::Tls(shown.map(|certificate| hex(&Sha256::digest(certificate))));
+        let caller = Caller::Tls(shown.map(|certificate| fingerprint(certificate)));
         self.serve(stream, &caller, boots).await
     }
 

@@ -90,6 +90,12 @@ pub struct InstanceName {
     pub name: String,
 }
 
+impl InstanceName {
+    pub(super) fn new(project: &str, name: &str) -> Self {
+        Self { project: project.to_owned(), name: name.to_owned() }
+    }
+}
+
 impl fmt::Display for InstanceName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.project, self.name)

@@ -57,7 +57,7 @@ impl Instance {
     }
 
     pub(super) fn name(&self) -> InstanceName {
-        InstanceName { project: self.plan.project.clone(), name: self.plan.name.clone() }
+        InstanceName::new(&self.plan.project, &self.plan.name)
     }
 
     /// The instance's URL, as it appears in Incus operations.
@@ -157,23 +157,17 @@ impl Instance {
                 "project": self.plan.project,
             })
         };
-        if whole {
-            let known = look != ObservedState::Unknown;
-            shown["backups"] = if known && self.plan.backup {
-                json!([{"name": "backup0", "created_at": rfc3339(self.created), "expires_at": NEVER,
-                    "instance_only": false, "container_only": false, "optimized_storage": false}])
-            } else if known {
-                json!([])
-            } else {
-                Value::Null
-            };
-            shown["state"] = if known {
-                json!({"status": status, "status_code": code, "disk": {}, "memory": {}, "network": null, "pid": 0,
-                    "processes": 0, "cpu": {"usage": 0}})
-            } else {
-                Value::Null
-            };
-            shown["snapshots"] = if known { json!([]) } else { Value::Null };
+        if whole && look == ObservedState::Unknown {
+            for key in ["backups", "state", "snapshots"] {
+                shown[key] = Value::Null;
+            }
+        } else if whole {
+            let backup = json!({"name": "backup0", "created_at": rfc3339(self.created), "expires_at": NEVER,
+                "instance_only": false, "container_only": false, "optimized_storage": false});
+            shown["backups"] = if self.plan.backup { json!([backup]) } else { json!([]) };
+            shown["state"] = json!({"status": status, "status_code": code, "disk": {}, "memory": {},
+                "network": null, "pid": 0, "processes": 0, "cpu": {"usage": 0}});
+            shown["snapshots"] = json!([]);
         }
         shown
     }

@@ -42,6 +42,8 @@ impl OperationKind {
     }
 }
 
+type OperationResult = Result<(), OperationFailure>;
+
 /// Why an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct OperationFailure {
@@ -58,7 +60,7 @@ pub(super) struct Operation {
     pub(super) location: usize,
     created: UnixNanos,
     pub(super) ends: UnixNanos,
-    pub(super) outcome: Option<Result<(), OperationFailure>>,
+    pub(super) outcome: Option<OperationResult>,
     progress: Option<String>,
 }
 
@@ -99,12 +101,9 @@ impl ClusterState {
         let resources = match &action {
             OperationKind::Move { instance, .. }
             | OperationKind::Start { instance }
-            | OperationKind::Stop { instance } => self
-                .find(instance)
-                .and_then(|number| self.instances.get(number))
-                .map(Instance::url)
-                .into_iter()
-                .collect(),
+            | OperationKind::Stop { instance } => {
+                self.instance(instance).map(Instance::url).into_iter().collect()
+            }
             OperationKind::Evacuate { .. } | OperationKind::Restore => Vec::new(),
         };
         if matches!(action, OperationKind::Evacuate { .. }) {
@@ -124,7 +123,15 @@ impl ClusterState {
         self.instances.iter().position(|instance| instance.name() == *name)
     }
 
-    pub(super) fn set_status(&mut self, member: usize, status: Option<String>) {
+    pub(super) fn instance(&self, name: &InstanceName) -> Option<&Instance> {
+        self.instances.get(self.find(name)?)
+    }
+
+    fn instance_names(&self, filter: impl Fn(&Instance) -> bool) -> Vec<InstanceName> {
+        self.instances.iter().filter(|instance| filter(instance)).map(Instance::name).collect()
+    }
+
+    fn set_status(&mut self, member: usize, status: Option<String>) {
         if let Some(machine) = self.machines.get_mut(member) {
             machine.status = status;
         }
@@ -133,7 +140,6 @@ impl ClusterState {
     pub(super) fn end_operation(&mut self, at: UnixNanos, index: usize) {
         let Some(operation) = self.operations.get(index) else { return };
         let (action, location) = (operation.action.clone(), operation.location);
-        let mut progress = None;
         let frozen = self.machines.get(location).is_some_and(|machine| !machine.serves());
         if frozen {
             // The operation resumes when its machine resumes.
@@ -142,18 +148,12 @@ impl ClusterState {
             }
             return;
         }
-        let outcome = match action {
-            OperationKind::Move { instance, to } => self.move_instance(at, &instance, to),
-            OperationKind::Start { instance } => self.start(at, &instance, location),
-            OperationKind::Stop { instance } => self.stop(at, &instance, location),
-            OperationKind::Evacuate { migrate } => {
-                progress = self.evacuate(at, location, migrate);
-                Ok(())
-            }
-            OperationKind::Restore => {
-                progress = self.restore(at, location);
-                Ok(())
-            }
+        let (outcome, progress) = match action {
+            OperationKind::Move { instance, to } => (self.move_instance(at, &instance, to), None),
+            OperationKind::Start { instance } => (self.start(at, &instance, location), None),
+            OperationKind::Stop { instance } => (self.stop(at, &instance, location), None),
+            OperationKind::Evacuate { migrate } => (Ok(()), self.evacuate(at, location, migrate)),
+            OperationKind::Restore => (Ok(()), self.restore(at, location)),
         };
         if let Some(operation) = self.operations.get_mut(index) {
             operation.ends = at;
@@ -162,24 +162,15 @@ impl ClusterState {
         }
     }
 
-    fn move_instance(
-        &mut self,
-        at: UnixNanos,
-        name: &InstanceName,
-        to: usize,
-    ) -> Result<(), OperationFailure> {
+    fn move_instance(&mut self, at: UnixNanos, name: &InstanceName, to: usize) -> OperationResult {
         let number = self.existing(name)?;
         let source = self.instances.get(number).map_or(to, |instance| instance.location);
         let pool = self.instances.get(number).map(|instance| instance.plan.pool.clone()).unwrap_or_default();
         // Data on a local pool can only be copied if the old member is reachable.
         if !self.is_shared(&pool) && !self.machines.get(source).is_some_and(Machine::connected) {
-            return Err(OperationFailure {
-                code: 404,
-                error:
-                    "Failed loading instance storage pool: Failed getting instance storage pool name: Failed \
-                        getting instance pool: Instance storage pool not found"
-                        .to_owned(),
-            });
+            let error = "Failed loading instance storage pool: Failed getting instance storage pool name: \
+                         Failed getting instance pool: Instance storage pool not found";
+            return Err(OperationFailure { code: 404, error: error.to_owned() });
         }
         if let Some(instance) = self.instances.get_mut(number) {
             instance.location = to;
@@ -193,7 +184,7 @@ impl ClusterState {
         self.find(name).ok_or_else(|| OperationFailure { code: 404, error: "Instance not found".to_owned() })
     }
 
-    fn start(&mut self, at: UnixNanos, name: &InstanceName, on: usize) -> Result<(), OperationFailure> {
+    fn start(&mut self, at: UnixNanos, name: &InstanceName, on: usize) -> OperationResult {
         let number = self.existing(name)?;
         // The error messages for start and stop do not come from a recording of real Incus.
         if self.instances.get(number).is_some_and(|instance| instance.runs_on.contains(&on)) {
@@ -202,7 +193,7 @@ impl ClusterState {
         self.start_instance(at, number, on).map_err(|error| OperationFailure { code: 500, error })
     }
 
-    fn stop(&mut self, at: UnixNanos, name: &InstanceName, on: usize) -> Result<(), OperationFailure> {
+    fn stop(&mut self, at: UnixNanos, name: &InstanceName, on: usize) -> OperationResult {
         let number = self.existing(name)?;
         if !self.instances.get(number).is_some_and(|instance| instance.runs_on.contains(&on)) {
             return Err(OperationFailure { code: 400, error: "The instance is already stopped".to_owned() });
@@ -215,12 +206,8 @@ impl ClusterState {
     ///
     /// If `migrate` is set, the instances that can move are then started on other members.
     fn evacuate(&mut self, at: UnixNanos, member: usize, migrate: bool) -> Option<String> {
-        let running: Vec<InstanceName> = self
-            .instances
-            .iter()
-            .filter(|instance| instance.location == member && instance.runs_on.contains(&member))
-            .map(Instance::name)
-            .collect();
+        let running =
+            self.instance_names(|instance| instance.location == member && instance.runs_on.contains(&member));
         let mut progress = None;
         for name in running {
             let Some(number) = self.find(&name) else { continue };
@@ -239,17 +226,13 @@ impl ClusterState {
                 instance.evacuated = true;
                 instance.last_ran = true;
             }
-            if let (true, true, Some(target)) = (migrate, movable, target) {
-                let moved = self.move_instance(at, &name, target);
-                if moved.is_ok() {
+            if let Some(target) = target.filter(|_| migrate && movable) {
+                if self.move_instance(at, &name, target).is_ok() {
                     drop(self.start(at, &name, target));
                 }
-                progress = Some(format!(
-                    "Migrating {:?} in project {:?} to {:?}",
-                    name.name,
-                    name.project,
-                    self.name(target)
-                ));
+                let target = self.name(target);
+                progress =
+                    Some(format!("Migrating {:?} in project {:?} to {target:?}", name.name, name.project));
             }
         }
         progress
@@ -259,12 +242,7 @@ impl ClusterState {
     /// evacuation.
     fn restore(&mut self, at: UnixNanos, member: usize) -> Option<String> {
         self.set_status(member, None);
-        let stopped: Vec<InstanceName> = self
-            .instances
-            .iter()
-            .filter(|instance| instance.evacuated && instance.location == member)
-            .map(Instance::name)
-            .collect();
+        let stopped = self.instance_names(|instance| instance.evacuated && instance.location == member);
         let mut progress = None;
         for name in stopped {
             progress = Some(format!("Starting {:?} in project {:?}", name.name, name.project));

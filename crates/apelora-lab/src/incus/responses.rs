@@ -65,22 +65,17 @@ impl ClusterState {
     }
 
     pub(super) fn show_cluster(&self, asked: usize) -> Value {
-        let config: Vec<Value> = self
-            .plan
-            .pools
-            .iter()
-            .flat_map(|pool| {
-                let keys: &[&str] =
-                    if pool.driver == "lvmcluster" { &["lvm.vg_name", "source"] } else { &["source"] };
-                keys.iter().map(|key| {
-                    json!({
-                        "entity": "storage-pool", "name": pool.name, "key": key, "value": "",
-                        "description": format!("{key:?} property for storage pool {:?}", pool.name),
-                    })
+        let config = self.plan.pools.iter().flat_map(|pool| {
+            let keys: &[&str] =
+                if pool.driver == "lvmcluster" { &["lvm.vg_name", "source"] } else { &["source"] };
+            keys.iter().map(|key| {
+                json!({
+                    "entity": "storage-pool", "name": pool.name, "key": key, "value": "",
+                    "description": format!("{key:?} property for storage pool {:?}", pool.name),
                 })
             })
-            .collect();
-        json!({"server_name": self.name(asked), "enabled": true, "member_config": config})
+        });
+        json!({"server_name": self.name(asked), "enabled": true, "member_config": config.collect::<Value>()})
     }
 
     /// The answer to `GET /1.0`, depending on what the caller may see.
@@ -91,12 +86,8 @@ impl ClusterState {
         let mut shown = recorded["body"]["metadata"].take();
         let Some(restricted) = restricted else {
             if let Some(shown) = shown.as_object_mut() {
-                shown.retain(|key, _| {
-                    matches!(
-                        key.as_str(),
-                        "api_extensions" | "api_status" | "api_version" | "public" | "auth_methods"
-                    )
-                });
+                let public = ["api_extensions", "api_status", "api_version", "public", "auth_methods"];
+                shown.retain(|key, _| public.contains(&key.as_str()));
                 shown.insert("auth".to_owned(), "untrusted".into());
             }
             return shown;
@@ -182,7 +173,7 @@ impl ClusterState {
     /// Builds the cluster's list of warnings, including one for each member that misses heartbeats.
     pub(super) fn show_warnings(&self, now: UnixNanos) -> Value {
         let leader = self.database.shown_leader;
-        let interval = self.database.interval();
+        let interval = self.database.interval;
         let silent = self.machines.iter().enumerate().filter(|(index, machine)| {
             let (age, _) = self.heartbeat_age(leader, *index, now);
             *index != leader && age > interval && !machine.connected()

@@ -224,13 +224,6 @@ impl IpmiBmc {
         Self { bmc_key: Some(key.to_vec()), ..self }
     }
 
-    /// Connects the BMC to a machine's power switch.
-    #[must_use]
-    pub fn wired_to(self, switch: Arc<Switch>) -> Self {
-        self.wire(switch);
-        self
-    }
-
     /// Rewires the BMC to a different machine's power switch.
     pub fn wire(&self, switch: Arc<Switch>) {
         self.lock().switch = switch;

@@ -86,6 +86,7 @@ impl System {
     }
 }
 
+#[derive(Default)]
 struct RedfishState {
     systems: Vec<System>,
     delay: Duration,
@@ -119,24 +120,9 @@ impl RedfishBmc {
                 switch: Arc::new(Switch::new(body["PowerState"] != "Off")),
             })
             .collect();
-        let state = RedfishState {
-            systems,
-            delay: Duration::ZERO,
-            fault: None,
-            gone_until: None,
-            dark: false,
-            resets: 0,
-            power_offs: 0,
-        };
+        let state = RedfishState { systems, ..RedfishState::default() };
         let authorization = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
         Self { personality, authorization, state: Mutex::new(state) }
-    }
-
-    /// Connects the system `index` to a machine's power switch. Does nothing if there is no such system.
-    #[must_use]
-    pub fn wired_to(self, index: usize, switch: Arc<Switch>) -> Self {
-        self.wire(index, switch);
-        self
     }
 
     /// Rewires the system `index` to a different machine's power switch. Does nothing if there is no such
@@ -225,15 +211,14 @@ impl RedfishBmc {
             return FullResponse::json(404, &error("Base.1.0.ResourceMissingAtURI"));
         };
         let mut body = system.body.clone();
-        body["PowerState"] = Value::from(system.power(now).word());
+        let power = match fault {
+            Some(RedfishFault::Lying(power)) => power,
+            Some(RedfishFault::LyingUntil(power, until)) if now < until => power,
+            Some(RedfishFault::Early(_)) if !system.switch.stays_on(now) => RedfishPower::Off,
+            _ => system.power(now),
+        };
+        body["PowerState"] = Value::from(power.word());
         match fault {
-            Some(RedfishFault::Lying(power)) => body["PowerState"] = Value::from(power.word()),
-            Some(RedfishFault::LyingUntil(power, until)) if now < until => {
-                body["PowerState"] = Value::from(power.word());
-            }
-            Some(RedfishFault::Early(_)) if !system.switch.stays_on(now) => {
-                body["PowerState"] = Value::from(RedfishPower::Off.word());
-            }
             Some(RedfishFault::Says(word)) => body["PowerState"] = Value::from(word),
             Some(RedfishFault::Target(target)) => {
                 body["Actions"]["#ComputerSystem.Reset"]["target"] = Value::from(target);
@@ -249,10 +234,10 @@ impl RedfishBmc {
         let now = Instant::now();
         let (fault, delay) = (state.fault.clone(), state.delay);
         let Some(system) = state.systems.iter().find(|system| Some(system.path.as_str()) == path) else {
-            return HttpReply::Whole(FullResponse::json(404, &error("Base.1.0.ResourceMissingAtURI")));
+            return HttpReply::json(404, &error("Base.1.0.ResourceMissingAtURI"));
         };
         if request.header("content-type") != Some("application/json") {
-            return HttpReply::Whole(FullResponse::json(415, &error("Base.1.0.GeneralError")));
+            return HttpReply::json(415, &error("Base.1.0.GeneralError"));
         }
         let wanted: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         state.resets += 1;
@@ -260,16 +245,13 @@ impl RedfishBmc {
         let accepted = || HttpReply::Whole(self.recorded_answer(before));
         match (&fault, wanted["ResetType"].as_str()) {
             (Some(RedfishFault::Rejects(status)), _) => {
-                return HttpReply::Whole(FullResponse::json(*status, &error("Base.1.0.GeneralError")));
+                return HttpReply::json(*status, &error("Base.1.0.GeneralError"));
             }
             (Some(RedfishFault::Refuses(status, why)), _) => {
-                return HttpReply::Whole(FullResponse::json(
-                    *status,
-                    &explained("Base.1.8.ActionNotSupported", why),
-                ));
+                return HttpReply::json(*status, &explained("Base.1.8.ActionNotSupported", why));
             }
             (Some(RedfishFault::RefusesWhenOff), Some("ForceOff")) if before == RedfishPower::Off => {
-                return HttpReply::Whole(FullResponse::json(409, &already_off()));
+                return HttpReply::json(409, &already_off());
             }
             (Some(RedfishFault::Ignores), _) => return accepted(),
             (_, Some("ForceOff")) => {
@@ -279,21 +261,16 @@ impl RedfishBmc {
             }
             (_, Some("On")) => system.switch.on(now),
             _ => {
-                return HttpReply::Whole(FullResponse::json(
-                    400,
-                    &error("Base.1.0.ActionParameterNotSupported"),
-                ));
+                return HttpReply::json(400, &error("Base.1.0.ActionParameterNotSupported"));
             }
         }
         match fault {
             Some(RedfishFault::Hangs) => HttpReply::Drop,
-            Some(RedfishFault::Tasks) => HttpReply::Whole(
-                FullResponse::json(
-                    202,
-                    &json!({ "@odata.id": "/redfish/v1/TaskService/Tasks/1", "TaskState": "Running" }),
-                )
-                .with_header("Location", "/redfish/v1/TaskService/Monitors/1"),
-            ),
+            Some(RedfishFault::Tasks) => {
+                let task = json!({ "@odata.id": "/redfish/v1/TaskService/Tasks/1", "TaskState": "Running" });
+                let monitor = "/redfish/v1/TaskService/Monitors/1";
+                HttpReply::Whole(FullResponse::json(202, &task).with_header("Location", monitor))
+            }
             Some(RedfishFault::Restarts(time)) => {
                 state.gone_until = Some(now + time);
                 HttpReply::Whole(FullResponse {
@@ -328,10 +305,10 @@ impl Handler for RedfishBmc {
         let path = request.path.strip_suffix('/').unwrap_or(&request.path);
         let reads = request.method == "GET";
         if self.personality.wants_slash && reads && !request.path.ends_with('/') {
-            return HttpReply::Whole(FullResponse::empty(308).with_header("Location", &format!("{path}/")));
+            return HttpReply::redirect(308, &format!("{path}/"));
         }
         if path != "/redfish/v1" && request.header("authorization") != Some(self.authorization.as_str()) {
-            return HttpReply::Whole(FullResponse::json(401, &error("Base.1.0.NoValidSession")));
+            return HttpReply::json(401, &error("Base.1.0.NoValidSession"));
         }
         match (request.method.as_str(), fault) {
             (_, Some(RedfishFault::Bomb)) => HttpReply::Endless(
@@ -341,9 +318,7 @@ impl Handler for RedfishBmc {
             (_, Some(RedfishFault::HeaderBomb)) => {
                 HttpReply::Endless(b"HTTP/1.1 200 -\r\nX-Filler: ".to_vec(), vec![b'x'; 16 * 1024])
             }
-            ("GET", Some(RedfishFault::Redirect(to))) => {
-                HttpReply::Whole(FullResponse::empty(302).with_header("Location", &to))
-            }
+            ("GET", Some(RedfishFault::Redirect(to))) => HttpReply::redirect(302, &to),
             ("GET", Some(RedfishFault::Slow(wait))) => {
                 HttpReply::Later(wait, Box::new(HttpReply::Whole(self.read(&state, path))))
             }
@@ -352,7 +327,7 @@ impl Handler for RedfishBmc {
             }
             ("GET", _) => HttpReply::Whole(self.read(&state, path)),
             ("POST", _) => self.reset(&mut state, request),
-            _ => HttpReply::Whole(FullResponse::json(405, &error("Base.1.0.GeneralError"))),
+            _ => HttpReply::json(405, &error("Base.1.0.GeneralError")),
         }
     }
 

@@ -25,15 +25,11 @@ const RECORDED: [(&str, &str); 9] = [
 #[derive(Debug, thiserror::Error)]
 pub enum PersonalityError {
     /// There is no built-in recording with the given name.
-    #[error("no recorded BMC is called `{name}`; there are {known}", name = .0, known = known())]
+    #[error("no recorded BMC is called `{0}`; there are {known}", known = RECORDED.map(|(name, _)| name).join(", "))]
     Unknown(String),
     /// The recording is not valid JSON, or contains no Redfish system with a resource path.
     #[error("this is no recording of a BMC: {0}")]
     Recording(String),
-}
-
-fn known() -> String {
-    Personality::names().collect::<Vec<_>>().join(", ")
 }
 
 /// The recorded answers and behaviour of a vendor's BMC.

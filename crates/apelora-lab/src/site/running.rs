@@ -97,8 +97,8 @@ impl Site {
             let switch = cluster.switch(name)?;
             let (kind, listening, entry) = match member.bmc {
                 BmcKind::Redfish => {
-                    let bmc = redfish::RedfishBmc::new(Personality::named(PERSONALITY)?, USER, &password)
-                        .wired_to(0, switch);
+                    let bmc = redfish::RedfishBmc::new(Personality::named(PERSONALITY)?, USER, &password);
+                    bmc.wire(0, switch);
                     bmc.set_uuid(0, &uuid_text(uuid));
                     let system = bmc.path(0).unwrap_or_default();
                     let (certificate, trust) = if member.factory_certificate {
@@ -120,7 +120,8 @@ impl Site {
                 }
                 BmcKind::Ipmi => {
                     let account = Account { name: USER.to_owned(), password, level: Level::Operator };
-                    let bmc = ipmi::IpmiBmc::new(uuid, account, derive(seed, "ipmi", name)).wired_to(switch);
+                    let bmc = ipmi::IpmiBmc::new(uuid, account, derive(seed, "ipmi", name));
+                    bmc.wire(switch);
                     let bmc = Arc::new(bmc);
                     let listening = ipmi::IpmiServer::listen(Arc::clone(&bmc), at).await.map_err(listen)?;
                     let entry = json!({

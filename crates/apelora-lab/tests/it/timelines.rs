@@ -24,6 +24,11 @@ fn picture(event: &Value) -> Value {
     members.iter().map(|member| json!([member["name"], member["status"], member["roles"]])).collect()
 }
 
+/// Returns the snapshots in the recorded timeline `name`.
+fn recorded_snapshots(name: &str) -> Vec<Value> {
+    events(name).iter().filter(|event| event.get("fault").is_none()).map(picture).collect()
+}
+
 /// Polls the member list for `end` seconds, as the recording script did. Returns every result that differs
 /// from the previous one, with the elapsed seconds.
 async fn watch(cluster: &Cluster, asked: &str, end: f64) -> Vec<(f64, Value)> {
@@ -53,8 +58,7 @@ fn pictures(seen: &[(f64, Value)]) -> Vec<&Value> {
 async fn contract_incus_timelines() {
     let mut cases = 0;
     for name in ["timeline-kill-member", "timeline-cut-from-majority"] {
-        let recorded_ones: Vec<Value> =
-            events(name).iter().filter(|event| event.get("fault").is_none()).map(picture).collect();
+        let recorded_ones = recorded_snapshots(name);
         let cluster = recorded().await;
         if name.ends_with("member") { cluster.crash("m3") } else { cluster.cut("m3") }.unwrap();
         let seen = watch(&cluster, "m1", 20.0).await;
@@ -67,11 +71,7 @@ async fn contract_incus_timelines() {
 
     let cluster = recorded().await;
     cluster.set_false_pictures(true);
-    let recorded_ones: Vec<Value> = events("timeline-kill-leader")
-        .iter()
-        .filter(|event| event.get("fault").is_none())
-        .map(picture)
-        .collect();
+    let recorded_ones = recorded_snapshots("timeline-kill-leader");
     // Fail late in the heartbeat interval, so that the old leader's heartbeat has expired when its successor
     // answers.
     seconds(5.3).await;
@@ -112,11 +112,7 @@ async fn contract_incus_timelines() {
 }
 
 async fn two_dead_and_one_back() {
-    let recorded_ones: Vec<Value> = events("timeline-two-dead-and-one-back")
-        .iter()
-        .filter(|event| event.get("fault").is_none())
-        .map(picture)
-        .collect();
+    let recorded_ones = recorded_snapshots("timeline-two-dead-and-one-back");
     let cluster = recorded().await;
     cluster.set_false_pictures(true);
     // In the recording, m2 was the leader.
