@@ -16,7 +16,8 @@ impl PageTime {
     /// Shows how long ago the ISO 8601 timestamp `at` was, for example `4 min`.
     pub(crate) fn age(self, at: &str) -> Markup {
         match read_iso(at) {
-            Some(at) => element(at, &self.age_words(at)),
+            // Treat a time in the future, caused by clock skew, as now.
+            Some(at) => element(at, &in_words(Duration::try_from(self.0 - at).unwrap_or_default())),
             None => html! { (at) },
         }
     }
@@ -57,11 +58,11 @@ impl PageTime {
     fn before(self, age: Duration) -> Option<PrimitiveDateTime> {
         self.0.checked_sub(time::Duration::try_from(age).ok()?)
     }
+}
 
-    fn age_words(self, at: PrimitiveDateTime) -> String {
-        // Treat a time in the future, caused by clock skew, as now.
-        in_words(Duration::try_from(self.0 - at).unwrap_or_default())
-    }
+/// Formats a number of seconds, for example as `4 min`. Negative and invalid numbers count as zero.
+pub(crate) fn format_secs(secs: f64) -> String {
+    in_words(Duration::try_from_secs_f64(secs).unwrap_or_default())
 }
 
 fn element(at: PrimitiveDateTime, text: &str) -> Markup {

@@ -73,25 +73,20 @@ struct Heading {
 
 fn headings(events: &[Event<'_>]) -> Vec<Heading> {
     let mut headings: Vec<Heading> = Vec::new();
-    let mut is_open = false;
+    let mut start = 0;
+    let mut text = String::new();
     for (at, event) in events.iter().enumerate() {
         match event {
-            Event::Start(Tag::Heading { .. }) => {
-                is_open = true;
-                headings.push(Heading { at, text: String::new(), anchor: String::new() });
+            Event::Start(Tag::Heading { .. }) => (start, text) = (at, String::new()),
+            Event::Text(part) | Event::Code(part) => text.push_str(part),
+            Event::End(TagEnd::Heading(_)) => {
+                let base = slug(&text);
+                let duplicates = headings.iter().filter(|heading| slug(&heading.text) == base).count();
+                let anchor = if duplicates == 0 { base } else { format!("{base}-{duplicates}") };
+                headings.push(Heading { at: start, text: text.clone(), anchor });
             }
-            Event::Text(part) | Event::Code(part) if is_open => {
-                headings.last_mut().into_iter().for_each(|heading| heading.text.push_str(part));
-            }
-            Event::End(TagEnd::Heading(_)) => is_open = false,
             _ => {}
         }
-    }
-    for i in 0..headings.len() {
-        let (before, rest) = headings.split_at_mut(i);
-        let slug = slug(&rest[0].text);
-        let same = before.iter().filter(|heading| self::slug(&heading.text) == slug).count();
-        rest[0].anchor = if same == 0 { slug } else { format!("{slug}-{same}") };
     }
     headings
 }
@@ -113,10 +108,8 @@ fn render(file: &str, mut events: Vec<Event<'_>>) -> Markup {
         Event::Start(Tag::Link { dest_url, .. }) => {
             let address = address(file, dest_url);
             is_dropped = address.is_none();
-            address.is_some_and(|address| {
-                *dest_url = address.into();
-                true
-            })
+            *dest_url = address.unwrap_or_default().into();
+            !is_dropped
         }
         Event::End(TagEnd::Link) => !is_dropped,
         Event::Start(Tag::Image { dest_url, .. }) => {

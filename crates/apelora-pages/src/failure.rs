@@ -1,14 +1,12 @@
 //! Renders the timeline of a server failure, with its evidence.
 
-use apelora_api::{FenceRecord, MemberDetail, StoredProof};
+use apelora_api::{FenceRecord, Instance, MemberDetail, StoredProof};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::record::{ProofKind, RecordStatus};
 use apelora_fencing::recovery::RestartStep;
-use apelora_fencing::time::in_words;
 use maud::{Markup, html};
-use std::time::Duration;
 
-use crate::clock::PageTime;
+use crate::clock::{PageTime, format_secs};
 use crate::text::{prose, segment, sentence, server_address};
 
 /// The progress of a timeline step.
@@ -85,7 +83,7 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
         record.and_then(|record| clock.time_before(&record.intent_at, record.offline_for_secs));
     let mut steps = vec![step(Done, "Stopped answering", silent_since)];
     if let Some(record) = record {
-        let silent_for = in_words(Duration::try_from_secs_f64(record.offline_for_secs).unwrap_or_default());
+        let silent_for = format_secs(record.offline_for_secs);
         let at = clock.time_of_day(&record.intent_at);
         steps.push(step(Done, format!("Still silent after {silent_for}"), Some(at)));
     }
@@ -134,13 +132,11 @@ fn restarts(detail: &MemberDetail) -> FailureStep {
         .collect();
     let (done, total) = (steps.iter().filter(|step| **step == Some(RestartStep::Done)).count(), steps.len());
     let note = Some(html! { (done) " of " (total) " done" });
+    let state = detail.member.condition.state;
+    let will_move = |instance: &Instance| matches!(instance.plan.as_deref(), Some("restart" | "move"));
     // The first restart is recorded a few seconds after the server is proven off.
-    let is_expected = detail.member.condition.state == MemberState::RestartingElsewhere
-        || (detail.member.condition.state != MemberState::ProvenOff
-            && detail
-                .instances
-                .iter()
-                .any(|instance| matches!(instance.plan.as_deref(), Some("restart" | "move"))));
+    let is_expected = state == MemberState::RestartingElsewhere
+        || (state != MemberState::ProvenOff && detail.instances.iter().any(will_move));
     match (done, total) {
         _ if detail.member.condition.needs_person => {
             step(StepProgress::Stuck, "Restarts elsewhere wait", note)

@@ -14,7 +14,7 @@ use crate::text::{join, prose, segment, sentence, server_address};
 const OPEN_ROWS: usize = 12;
 
 /// Returns the reason, if any, why Apelora would not switch `member` off if the member failed now.
-pub(crate) fn obstacle(members: &Members, member: &Member) -> Option<String> {
+fn obstacle(members: &Members, member: &Member) -> Option<String> {
     if members.map.as_ref().is_none_or(|map| map.condition == MapCondition::None) {
         return Some("there is no BMC map".to_owned());
     }

@@ -8,7 +8,7 @@ use apelora_fencing::status::MapCondition;
 use apelora_fencing::time::in_words;
 use maud::{Markup, html};
 
-use crate::member_state::{Tone, has_failed, is_alive, was_switched_off};
+use crate::member_state::{Tone, has_failed, is_alive, is_urgent, was_switched_off};
 use crate::text::{count, join, prose, sentence, short};
 
 /// Maximum number of members described below the headline.
@@ -72,11 +72,8 @@ pub fn headline(members: &Members) -> Headline {
         return Headline::new(Tone::Wrong, title).with(leader.sentence.as_str());
     }
     if let Some(problem) = &leader.problem {
-        return Headline::new(
-            Tone::Wrong,
-            "The cluster does not answer. Nothing is switched off until it does.",
-        )
-        .with(sentence(problem));
+        let title = "The cluster does not answer. Nothing is switched off until it does.";
+        return Headline::new(Tone::Wrong, title).with(sentence(problem));
     }
     let listed: Vec<&Member> =
         members.members.iter().filter(|member| member.condition.state != MemberState::NotAMember).collect();
@@ -95,11 +92,6 @@ pub(crate) fn trouble(members: &[&Member]) -> Option<(Tone, String)> {
         return Some((Tone::Wrong, format!("{} You are needed.", urgent_title(members))));
     }
     members.iter().any(|member| has_failed(member)).then(|| failure_title(members))
-}
-
-/// Whether the member has an outage that only an operator can end.
-fn is_urgent(member: &Member) -> bool {
-    member.condition.needs_person && member.condition.state != MemberState::Unprotected
 }
 
 /// Returns the members that pass the filter, most urgent first.
@@ -196,14 +188,9 @@ fn quiet(members: &Members, listed: &[&Member]) -> Headline {
     };
     let map = members.map.as_ref();
     if let Some(map) = map.filter(|map| map.condition == MapCondition::Invalid) {
-        return Headline::new(
-            Tone::Wrong,
-            format!("{all}, but a failed one would not be switched off. You are needed."),
-        )
-        .with(format!(
-            "The BMC map is invalid: {}",
-            sentence(map.problem.as_deref().unwrap_or("see the worker's log"))
-        ));
+        let title = format!("{all}, but a failed one would not be switched off. You are needed.");
+        let problem = sentence(map.problem.as_deref().unwrap_or("see the worker's log"));
+        return Headline::new(Tone::Wrong, title).with(format!("The BMC map is invalid: {problem}"));
     }
     if map.is_none_or(|map| map.condition == MapCondition::None) {
         return Headline::new(Tone::Wait, format!("{all}. A failed one would not be switched off."))

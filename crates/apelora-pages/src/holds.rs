@@ -9,7 +9,7 @@ use crate::clock::PageTime;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::{IN_LIST, count, node_address, short};
+use crate::text::{IN_LIST, count, matches_search, node_address, short};
 
 /// Maximum number of rows shown. Users must filter to see the rest.
 const ROWS: usize = 200;
@@ -49,36 +49,18 @@ impl HoldFilter {
         filter
     }
 
-    /// Whether any filter is set.
-    fn is_set(&self) -> bool {
-        *self != Self::default()
-    }
-
     fn admits(&self, clock: PageTime, placed: &PlacedMaintenanceEntry) -> bool {
         let PlacedMaintenanceEntry { node, entry, .. } = placed;
         let is_old = |days| clock.days_since(&entry.asserted_at).is_none_or(|age| age >= days);
+        let node_fields = [&node.name, &node.owner, &node.lessee].into_iter().flatten().chain([&node.uuid]);
+        let entry_fields =
+            [&entry.reason, &entry.asserted_by, &entry.asserted_by_project].into_iter().flatten();
+        let fields =
+            node_fields.chain(entry_fields).cloned().chain(entry.extra.values().map(ToString::to_string));
         (self.entry_type.is_empty() || self.entry_type == entry.entry_type)
             && (self.user.is_empty() || entry.asserted_by.as_ref() == Some(&self.user))
             && self.days.is_none_or(is_old)
-            && (self.text.is_empty() || {
-                let wanted = self.text.to_lowercase();
-                let texts = [
-                    Some(&node.uuid),
-                    node.name.as_ref(),
-                    node.owner.as_ref(),
-                    node.lessee.as_ref(),
-                    entry.reason.as_ref(),
-                    entry.asserted_by.as_ref(),
-                    entry.asserted_by_project.as_ref(),
-                ];
-                let extra = entry.extra.values().map(ToString::to_string);
-                texts
-                    .into_iter()
-                    .flatten()
-                    .cloned()
-                    .chain(extra)
-                    .any(|text| text.to_lowercase().contains(&wanted))
-            })
+            && matches_search(&self.text, fields)
     }
 }
 
@@ -92,7 +74,7 @@ pub fn holds(reader: &Viewer, entries: &PlacedMaintenanceEntries, filter: &HoldF
     let content = html! {
         (headline(entries).show(None))
         (form(reader, filter))
-        @if found.is_empty() && filter.is_set() {
+        @if found.is_empty() && *filter != HoldFilter::default() {
             p { "No hold matches. " a href=(Section::Holds.address()) { "Show all" } }
         }
         @if !stale.is_empty() {

@@ -1,13 +1,12 @@
 //! A timeline of the last 24 hours, with one lane per server and one segment per state.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use apelora_api::{Leader, PastState};
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::time::in_words;
 use maud::{Markup, html};
 
+use crate::clock::format_secs;
 use crate::layout::Section;
 use crate::text::{count, segment, server_address};
 
@@ -109,9 +108,8 @@ fn lane(name: &str, pieces: &[Segment]) -> Markup {
 }
 
 fn period(began: f64, ended: f64) -> String {
-    let words = |secs: f64| in_words(Duration::try_from_secs_f64(secs).unwrap_or_default());
     if ended < 1.0 {
-        return format!("for {}", words(began));
+        return format!("for {}", format_secs(began));
     }
-    format!("for {}, until {} ago", words(began - ended), words(ended))
+    format!("for {}, until {} ago", format_secs(began - ended), format_secs(ended))
 }

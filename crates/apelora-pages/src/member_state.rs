@@ -3,6 +3,7 @@
 use apelora_api::Member;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::record::ProofKind;
+use apelora_fencing::view::ListedStatus;
 use maud::{Markup, html};
 
 /// The severity of a status, which determines its colour and shape.
@@ -54,9 +55,13 @@ pub(crate) fn of(member: &Member) -> (Tone, &'static str) {
         MemberState::NotAMember => (Tone::Off, "Removed"),
         MemberState::Healthy => (Tone::Fine, "Running"),
     };
-    // A running server that could not be fenced needs attention, but is not an outage.
-    let is_urgent = condition.needs_person && condition.state != MemberState::Unprotected;
-    (if is_urgent { Tone::Wrong } else { tone }, word)
+    (if is_urgent(member) { Tone::Wrong } else { tone }, word)
+}
+
+/// Whether the member has an outage that only an operator can end.
+pub(crate) fn is_urgent(member: &Member) -> bool {
+    // An unprotected server needs attention too, but it still runs.
+    member.condition.needs_person && member.condition.state != MemberState::Unprotected
 }
 
 /// Whether the member was last proven off by a power-off, rather than by a person's confirmation or a dead
@@ -67,10 +72,7 @@ pub(crate) fn was_switched_off(member: &Member) -> bool {
 
 /// Whether the cluster receives the member's heartbeats.
 pub(crate) fn is_alive(member: &Member) -> bool {
-    member
-        .status
-        .as_deref()
-        .is_some_and(|status| apelora_fencing::view::ListedStatus::from_word(status).is_alive())
+    member.status.as_deref().is_some_and(|status| ListedStatus::from_word(status).is_alive())
 }
 
 /// Whether the member has failed, or may have.

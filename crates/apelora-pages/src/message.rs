@@ -1,7 +1,5 @@
 //! A page with a single message, such as an error.
 
-use maud::html;
-
 use crate::headline::Headline;
 use crate::layout::Viewer;
 use crate::member_state::Tone;
@@ -9,5 +7,5 @@ use crate::member_state::Tone;
 /// Renders a page with a title and an explanation.
 pub fn message(reader: &Viewer, title: &str, explanation: &str) -> String {
     let headline = Headline::new(Tone::Wrong, title).with(explanation);
-    reader.page(None, title, &html! { (headline.show(None)) })
+    reader.page(None, title, &headline.show(None))
 }

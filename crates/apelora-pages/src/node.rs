@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::clock::PageTime;
-use crate::form::{FormAction, HoldChanges, submit, text_field};
+use crate::form::{Form, FormAction, HoldChanges, submit, text_field};
 use crate::headline::Headline;
 use crate::holds::{author, type_name, type_tag};
 use crate::layout::{Section, Viewer};
@@ -79,7 +79,7 @@ pub fn node(
     let content = html! {
         (headline(name, entries, changes).show(Some(trail)))
         @if !entries.is_empty() { (holds(reader, entries, changes)) }
-        @if !changes.add.is_empty() { (add_form(reader, &changes.add, "The node")) }
+        @if !changes.add.is_empty() { (add_form(reader, &changes.add)) }
         div.columns {
             @if let Some(history) = history {
                 section #history.card {
@@ -111,26 +111,30 @@ pub fn node(
     reader.page(Some(Section::Nodes), name, &content)
 }
 
-/// Shows the form for a new hold. `subject` names the nodes to take out of service.
-pub(crate) fn add_form(reader: &Viewer, types: &[&str], subject: &str) -> Markup {
+/// Renders the form that adds a hold of one of the `types` to the node.
+fn add_form(reader: &Viewer, types: &[&str]) -> Markup {
     let refused = reader.refused(FormAction::Add, None);
-    let chosen = refused.map_or(registry::OPERATOR_HOLD, |form| form.get("type"));
     html! {
         section #add.card {
             details #add-hold open[refused.is_some()] data-keep[refused.is_some()] {
                 summary { "Add a hold" }
-                p { (subject) " stays out of service until somebody releases it." }
-                form.row method="post" {
-                    label { "Type"
-                        select name="type" {
-                            @for known in types { option value=(known) selected[*known == chosen] { (type_name(known)) } }
-                        }
-                    }
-                    (text_field(refused, "reason", "Reason", "what is going on, and the ticket"))
-                    (submit(FormAction::Add, "main", "Add"))
-                }
+                p { "The node stays out of service until somebody releases it." }
+                form.row method="post" { (hold_fields(refused, types)) (submit(FormAction::Add, "main", "Add")) }
             }
         }
+    }
+}
+
+/// Renders the type and reason fields of a new hold, prefilled from the `refused` form if there is one.
+pub(crate) fn hold_fields(refused: Option<&Form>, types: &[&str]) -> Markup {
+    let chosen = refused.map_or(registry::OPERATOR_HOLD, |form| form.get("type"));
+    html! {
+        label { "Type"
+            select name="type" {
+                @for known in types { option value=(known) selected[*known == chosen] { (type_name(known)) } }
+            }
+        }
+        (text_field(refused, "reason", "Reason", "what is going on, and the ticket"))
     }
 }
 

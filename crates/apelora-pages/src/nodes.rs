@@ -4,13 +4,13 @@ use apelora_maintenance::registry;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use crate::form::{Form, FormAction, submit, text_field};
+use crate::form::{Form, FormAction, submit};
 use crate::headline::Headline;
 use crate::holds::type_name;
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, state};
-use crate::node::Node;
-use crate::text::{IN_LIST, count, join, node_address, short};
+use crate::node::{Node, hold_fields};
+use crate::text::{IN_LIST, count, join, matches_search, node_address, short};
 
 /// Maximum number of nodes per page.
 const ROWS: usize = 100;
@@ -71,18 +71,10 @@ impl NodeFilter {
 
     /// Whether the node matches the search text.
     pub fn admits(&self, node: &Node) -> bool {
-        let wanted = self.text.to_lowercase();
-        let texts = [
-            Some(&node.uuid),
-            node.name.as_ref(),
-            node.owner.as_ref(),
-            node.lessee.as_ref(),
-            node.provision_state.as_ref(),
-            node.resource_class.as_ref(),
-            node.description.as_ref(),
-            node.maintenance_reason.as_ref(),
-        ];
-        wanted.is_empty() || texts.into_iter().flatten().any(|text| text.to_lowercase().contains(&wanted))
+        let Node { uuid, name, owner, lessee, provision_state, resource_class, description, .. } = node;
+        let fields =
+            [name, owner, lessee, provision_state, resource_class, description, &node.maintenance_reason];
+        matches_search(&self.text, fields.into_iter().flatten().chain([uuid]))
     }
 
     fn address(&self, marker: &str) -> String {
@@ -112,7 +104,7 @@ pub fn nodes(
     let has_choice = choice.contains(&true);
     let table = table(shown, has_choice.then_some(&choice[..]));
     let content = html! {
-        (headline(shown, found.len() > ROWS, filter).show(None))
+        (headline(shown, is_page_full(found), filter).show(None))
         (form(filter))
         @if !shown.is_empty() {
             section #nodes.card {
@@ -124,10 +116,10 @@ pub fn nodes(
                 } @else { (table) }
             }
         }
-        @if !filter.marker.is_empty() || found.len() > ROWS {
+        @if !filter.marker.is_empty() || is_page_full(found) {
             p.actions {
                 @if !filter.marker.is_empty() { a.button href=(filter.address("")) { "First page" } }
-                @if let Some(last) = shown.last().filter(|_| found.len() > ROWS) {
+                @if let Some(last) = shown.last().filter(|_| is_page_full(found)) {
                     a.button href=(filter.address(&last.uuid)) { "Next page" }
                 }
             }
@@ -225,7 +217,6 @@ pub fn add_holds(reader: &Viewer, nodes: &[Node], types: &[&str]) -> String {
     let trail = html! { a href=(Section::Nodes.address()) { "Nodes" } " / Add a hold" };
     let names: Vec<_> = nodes.iter().map(|node| node.name.as_deref().unwrap_or(&node.uuid)).collect();
     let refused = reader.refused(FormAction::Add, None);
-    let chosen = refused.map_or("operator_hold", |form| form.get("type"));
     let headline = match names.len() {
         0 => Headline::new(Tone::Wait, "No node was chosen."),
         1 => Headline::new(Tone::Wait, format!("Take {} out of service?", names[0])),
@@ -240,12 +231,7 @@ pub fn add_holds(reader: &Viewer, nodes: &[Node], types: &[&str]) -> String {
         } @else {
             section #add.card data-keep[refused.is_some()] {
                 form.row method="post" {
-                    label { "Type"
-                        select name="type" {
-                            @for known in types { option value=(known) selected[*known == chosen] { (type_name(known)) } }
-                        }
-                    }
-                    (text_field(refused, "reason", "Reason", "what is going on, and the ticket"))
+                    (hold_fields(refused, types))
                     (submit(FormAction::Add, "main", "Add the hold"))
                     a.button href=(Section::Nodes.address()) { "Cancel" }
                 }

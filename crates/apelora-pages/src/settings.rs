@@ -49,20 +49,14 @@ fn headline(settings: &Settings) -> Headline {
         return Headline::new(Tone::Wait, "No worker has reported its settings yet.")
             .with(settings.leader.sentence.as_str());
     };
-    let headline = match map.condition.known() {
-        Some(MapCondition::Valid) => {
-            Headline::new(Tone::Fine, format!("The BMC map is valid and names the controllers of {entries}."))
-        }
-        Some(MapCondition::None) => {
-            Headline::new(Tone::Wait, "There is no BMC map, so no server is ever switched off.")
-        }
-        _ => Headline::new(
-            Tone::Wrong,
-            "The BMC map is invalid. No server is switched off until it is corrected.",
-        ),
+    let valid = format!("The BMC map is valid and names the controllers of {entries}.");
+    let (tone, title) = match map.condition.known() {
+        Some(MapCondition::Valid) => (Tone::Fine, valid.as_str()),
+        Some(MapCondition::None) => (Tone::Wait, "There is no BMC map, so no server is ever switched off."),
+        _ => (Tone::Wrong, "The BMC map is invalid. No server is switched off until it is corrected."),
     };
     let problems = map.problem.iter().chain(&map.warnings);
-    problems.fold(headline, |headline, problem| headline.with(sentence(problem)))
+    problems.fold(Headline::new(tone, title), |headline, problem| headline.with(sentence(problem)))
 }
 
 fn table(id: &str, title: &str, settings: &[Setting]) -> Markup {

@@ -53,6 +53,12 @@ pub(crate) fn join(names: &[&str]) -> String {
     }
 }
 
+/// Whether one of `fields` contains `search`, ignoring case. An empty search always matches.
+pub(crate) fn matches_search(search: &str, mut fields: impl Iterator<Item = impl AsRef<str>>) -> bool {
+    let search = search.to_lowercase();
+    search.is_empty() || fields.any(|field| field.as_ref().to_lowercase().contains(&search))
+}
+
 /// Formats a number with its noun.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
