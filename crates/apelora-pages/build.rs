@@ -8,10 +8,10 @@ fn main() -> io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut documents = vec![PathBuf::from("docs/SUMMARY.md")];
     let mut files = BTreeSet::new();
-    let mut read = 0;
-    while let Some(document) = documents.get(read) {
+    let mut scanned = 0;
+    while let Some(document) = documents.get(scanned) {
         let links = links(&root, document)?;
-        read += 1;
+        scanned += 1;
         for link in links.into_iter().filter(|link| root.join(link).is_file()) {
             if link.extension().is_none_or(|extension| extension != "md") {
                 files.insert(link);
@@ -22,8 +22,8 @@ fn main() -> io::Result<()> {
     }
     let code = format!(
         "static DOCUMENTS: &[(&str, &str)] = &[{}];\nstatic FILES: &[(&str, &[u8])] = &[{}];\n",
-        rows("include_str", &root, &documents),
-        rows("include_bytes", &root, &files),
+        table_rows("include_str", &root, &documents),
+        table_rows("include_bytes", &root, &files),
     );
     #[expect(clippy::disallowed_methods, reason = "Cargo names the output directory in the environment")]
     let out = env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?;
@@ -35,11 +35,11 @@ fn links(root: &Path, document: &Path) -> io::Result<Vec<PathBuf>> {
     println!("cargo::rerun-if-changed={}", root.join(document).display());
     let text = fs::read_to_string(root.join(document))?;
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
-    Ok(targets.filter(|target| !target.is_empty()).map(|target| join(document, target)).collect())
+    Ok(targets.filter(|target| !target.is_empty()).map(|target| resolve_link(document, target)).collect())
 }
 
 /// Resolves a relative link of a document.
-fn join(document: &Path, target: &str) -> PathBuf {
+fn resolve_link(document: &Path, target: &str) -> PathBuf {
     let mut path = document.parent().unwrap_or(Path::new("")).to_path_buf();
     for component in Path::new(target).components() {
         if component == Component::ParentDir {
@@ -53,7 +53,7 @@ fn join(document: &Path, target: &str) -> PathBuf {
 
 /// Generates Rust source with one `(path, contents)` tuple per file. `include` names the macro that embeds
 /// the file.
-fn rows<'a>(include: &str, root: &Path, paths: impl IntoIterator<Item = &'a PathBuf>) -> String {
+fn table_rows<'a>(include: &str, root: &Path, paths: impl IntoIterator<Item = &'a PathBuf>) -> String {
     let row = |path: &PathBuf| format!("({path:?}, {include}!({:?})),\n", root.join(path));
     paths.into_iter().map(row).collect()
 }

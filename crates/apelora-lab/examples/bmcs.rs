@@ -16,7 +16,7 @@
 //! `status`. Each command gets a one-line reply. The program exits at end of input.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
-mod orders;
+mod line_protocol;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ use apelora_lab::power::Switch;
 use apelora_lab::site::{BmcFault, BmcKind, Site, SitePlan};
 use tokio::task::{LocalSet, spawn_blocking, spawn_local};
 
-use self::orders::{lines, say};
+use self::line_protocol::{lines, reply};
 use tokio::time::{Instant, sleep};
 
 /// An effectively infinite power-off delay for the simulated BMCs.
@@ -40,20 +40,20 @@ const NEVER: Duration = Duration::from_secs(86_400 * 365);
 /// The poll interval for power-off requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The default delay between stopping a machine and reporting Off. The `delay` command changes it.
-const DELAY: Duration = Duration::from_secs(1);
+const DEFAULT_DELAY: Duration = Duration::from_secs(1);
 
 const USAGE: &str = "usage: bmcs FOLDER HOOK MEMBER[=maas]...";
 
 fn main() -> ExitCode {
-    let done = tokio::runtime::Builder::new_current_thread()
+    let result = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(Into::into)
         .and_then(|runtime| LocalSet::new().block_on(&runtime, run()));
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("bmcs: {why}");
+        Err(error) => {
+            eprintln!("bmcs: {error}");
             ExitCode::FAILURE
         }
     }
@@ -66,7 +66,7 @@ struct Machine {
     hook: PathBuf,
     delay: Cell<Duration>,
     /// The number of pending power-offs.
-    busy: Cell<u32>,
+    pending: Cell<u32>,
 }
 
 async fn run() -> Result<(), Box<dyn Error>> {
@@ -74,11 +74,12 @@ async fn run() -> Result<(), Box<dyn Error>> {
     let (Some(folder), Some(hook)) = (arguments.next(), arguments.next()) else { return Err(USAGE.into()) };
     let arguments: Vec<String> = arguments.collect();
     let through_maas = |argument: &String| argument.strip_suffix("=maas").map(str::to_owned);
-    let members: Vec<String> = arguments.iter().map(|one| through_maas(one).unwrap_or(one.clone())).collect();
+    let members: Vec<String> =
+        arguments.iter().map(|argument| through_maas(argument).unwrap_or(argument.clone())).collect();
     if members.is_empty() {
         return Err(USAGE.into());
     }
-    let hook = Path::new(&hook).canonicalize().map_err(|why| format!("{hook}: {why}"))?;
+    let hook = Path::new(&hook).canonicalize().map_err(|error| format!("{hook}: {error}"))?;
     let names: Vec<&str> = members.iter().map(String::as_str).collect();
     // The site's simulated cluster is unused, because the machines are external.
     let mut plan = SitePlan::new(&names, Path::new(&folder));
@@ -98,26 +99,26 @@ async fn run() -> Result<(), Box<dyn Error>> {
             name: name.clone(),
             switch: site.cluster().switch(name)?,
             hook: hook.clone(),
-            delay: Cell::new(DELAY),
-            busy: Cell::new(0),
+            delay: Cell::new(DEFAULT_DELAY),
+            pending: Cell::new(0),
         };
         machines.insert(name.clone(), Rc::new(machine));
     }
-    say(&format!("ready {}", site.bmc_map().display()))?;
+    reply(&format!("ready {}", site.bmc_map().display()))?;
 
     let mut lines = lines();
-    let mut seen: BTreeMap<&String, u32> = BTreeMap::new();
+    let mut handled_power_offs: BTreeMap<&String, u32> = BTreeMap::new();
     loop {
         tokio::select! {
             line = lines.recv() => match line {
-                Some(line) => say(&obey(&site, &machines, &line).unwrap_or_else(|why| format!("error {why}")))?,
+                Some(line) => reply(&run_command(&site, &machines, &line).unwrap_or_else(|error| format!("error {error}")))?,
                 None => return Ok(()),
             },
             () = sleep(POLL_INTERVAL) => {
                 for (name, machine) in &machines {
-                    let asked = site.bmc(name)?.power_offs();
-                    if asked > seen.insert(name, asked).unwrap_or(0) {
-                        end(machine);
+                    let power_offs = site.bmc(name)?.power_offs();
+                    if power_offs > handled_power_offs.insert(name, power_offs).unwrap_or(0) {
+                        stop_machine(machine);
                     }
                 }
             }
@@ -126,35 +127,39 @@ async fn run() -> Result<(), Box<dyn Error>> {
 }
 
 /// Runs the hook to stop the machine, then switches the simulated power off.
-fn end(machine: &Rc<Machine>) {
+fn stop_machine(machine: &Rc<Machine>) {
     let machine = Rc::clone(machine);
-    machine.busy.set(machine.busy.get() + 1);
+    machine.pending.set(machine.pending.get() + 1);
     spawn_local(async move {
         let (hook, name) = (machine.hook.clone(), machine.name.clone());
-        let ended = spawn_blocking(move || {
+        let hook_task = spawn_blocking(move || {
             Command::new(hook).arg(name).stdin(Stdio::null()).stdout(Stdio::null()).status()
         });
-        match ended.await {
+        match hook_task.await {
             Ok(Ok(status)) if status.success() => {
                 sleep(machine.delay.get()).await;
                 machine.switch.off(Instant::now(), Duration::ZERO);
             }
             failed => eprintln!("bmcs: {} stays on: its hook failed: {failed:?}", machine.name),
         }
-        machine.busy.set(machine.busy.get() - 1);
+        machine.pending.set(machine.pending.get() - 1);
     });
 }
 
-fn obey(site: &Site, machines: &BTreeMap<String, Rc<Machine>>, line: &str) -> Result<String, Box<dyn Error>> {
+fn run_command(
+    site: &Site,
+    machines: &BTreeMap<String, Rc<Machine>>,
+    line: &str,
+) -> Result<String, Box<dyn Error>> {
     let words: Vec<&str> = line.split_whitespace().collect();
     if words == ["status"] {
-        let of = |name: &String, machine: &Machine| -> Result<String, Box<dyn Error>> {
+        let member_status = |name: &String, machine: &Machine| -> Result<String, Box<dyn Error>> {
             let bmc = site.bmc(name)?;
             let power = if machine.switch.is_on(Instant::now()) { "on" } else { "off" };
-            let busy = if machine.busy.get() > 0 { ",ending" } else { "" };
-            Ok(format!("{name}={power}{busy},asked:{},off:{}", bmc.power_offs_asked(), bmc.power_offs()))
+            let pending = if machine.pending.get() > 0 { ",ending" } else { "" };
+            Ok(format!("{name}={power}{pending},asked:{},off:{}", bmc.power_offs_asked(), bmc.power_offs()))
         };
-        let all = machines.iter().map(|(name, machine)| of(name, machine));
+        let all = machines.iter().map(|(name, machine)| member_status(name, machine));
         return Ok(all.collect::<Result<Vec<_>, _>>()?.join(" "));
     }
     let (Some(verb), Some(member)) = (words.first(), words.get(1)) else {
@@ -163,12 +168,12 @@ fn obey(site: &Site, machines: &BTreeMap<String, Rc<Machine>>, line: &str) -> Re
     let machine = machines.get(*member).ok_or_else(|| format!("no member {member}"))?;
     let bmc = site.bmc(member)?;
     match (*verb, words.get(2).copied()) {
-        ("on", None) if machine.busy.get() > 0 => return Err(format!("{member} is being ended").into()),
+        ("on", None) if machine.pending.get() > 0 => return Err(format!("{member} is being ended").into()),
         ("on", None) => {
             machine.switch.set_mains(Instant::now(), true);
             machine.switch.on(Instant::now());
         }
-        ("lose", None) => end(machine),
+        ("lose", None) => stop_machine(machine),
         ("delay", Some(seconds)) => machine.delay.set(Duration::try_from_secs_f64(seconds.parse()?)?),
         ("trouble", Some("unreachable")) => bmc.set_trouble(Some(&BmcFault::Unreachable)),
         ("trouble", Some("rejects")) => bmc.set_trouble(Some(&BmcFault::Rejects)),

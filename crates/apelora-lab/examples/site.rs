@@ -13,7 +13,7 @@
 //! each BMC received, and how often an instance ran twice. The program exits at end of input.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
-mod orders;
+mod line_protocol;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -27,7 +27,7 @@ use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{Site, SitePlan};
 use serde_json::json;
 
-use self::orders::{lines, say};
+use self::line_protocol::{lines, reply};
 
 const USAGE: &str = "usage: site ADDRESS FOLDER MEMBER...";
 const PROJECT: &str = "default";
@@ -49,11 +49,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     plan.cluster.boot_time = Duration::from_secs(2);
     let site = Site::start(plan).await?;
     write_settings(&site, Path::new(&folder))?;
-    say("ready")?;
+    reply("ready")?;
 
     let mut lines = lines();
     while let Some(line) = lines.recv().await {
-        say(&obey(&site, &members, &line).unwrap_or_else(|why| format!("error {why}")))?;
+        reply(&run_command(&site, &members, &line).unwrap_or_else(|error| format!("error {error}")))?;
     }
     Ok(())
 }
@@ -75,19 +75,21 @@ fn write_settings(site: &Site, folder: &Path) -> io::Result<()> {
     fs::write(folder.join("worker.env"), text)
 }
 
-fn obey(site: &Site, members: &[String], line: &str) -> Result<String, Box<dyn Error>> {
+fn run_command(site: &Site, members: &[String], line: &str) -> Result<String, Box<dyn Error>> {
     let cluster = site.cluster();
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         ["lose", member] => cluster.lose_power(member)?,
         ["cut", member] => cluster.cut_off(member)?,
         ["heal", member] => cluster.heal(member)?,
         ["truth"] => {
-            let (mut runs, mut asked) = (BTreeMap::new(), BTreeMap::new());
+            let (mut runs, mut requests) = (BTreeMap::new(), BTreeMap::new());
             for member in members {
                 runs.insert(member, cluster.running(PROJECT, member));
-                asked.insert(member, site.bmc(member)?.power_offs_asked());
+                requests.insert(member, site.bmc(member)?.power_offs_asked());
             }
-            return Ok(json!({"runs": runs, "asked": asked, "twice": cluster.ran_twice().len()}).to_string());
+            return Ok(
+                json!({"runs": runs, "asked": requests, "twice": cluster.ran_twice().len()}).to_string()
+            );
         }
         _ => return Err(format!("unknown: {line}").into()),
     }

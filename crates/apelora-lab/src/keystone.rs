@@ -32,14 +32,14 @@ struct KeystoneState {
     /// The `auth` object with which the service account logs in.
     account: Value,
     /// The registered users: each user's `auth` object, and the token issued on login.
-    people: Vec<(Value, String)>,
+    users: Vec<(Value, String)>,
     issued_at: String,
     expires_at: String,
     tokens: HashMap<String, (Value, bool)>,
-    own: HashSet<String>,
-    instead: HashMap<KeystoneCall, HttpReply>,
+    service_tokens: HashSet<String>,
+    overrides: HashMap<KeystoneCall, HttpReply>,
     calls: Vec<(KeystoneCall, ReceivedRequest)>,
-    logged_in: usize,
+    login_count: usize,
 }
 
 impl Keystone {
@@ -68,29 +68,34 @@ impl Keystone {
     }
 
     /// Registers a token, and the response body returned when it is validated.
+    // RENAME add_token
     pub fn know(&self, token: &str, body: Value) {
         self.state().tokens.insert(token.to_owned(), (body, false));
     }
 
     /// Registers a user. Logging in with `auth` returns `token`, and validating the token returns `body`.
+    // RENAME add_user
     pub fn admit(&self, auth: Value, token: &str, body: Value) {
-        self.state().people.push((auth, token.to_owned()));
+        self.state().users.push((auth, token.to_owned()));
         self.know(token, body);
     }
 
     /// Registers an expired token. Validation finds the token only if the request allows expired tokens.
+    // RENAME add_expired_token
     pub fn know_expired(&self, token: &str, body: Value) {
         self.state().tokens.insert(token.to_owned(), (body, true));
     }
 
     /// Removes a token, as if it was revoked.
+    // RENAME revoke_token
     pub fn forget(&self, token: &str) {
         self.state().tokens.remove(token);
     }
 
     /// Revokes all tokens of the service account.
+    // RENAME revoke_service_tokens
     pub fn forget_own(&self) {
-        self.state().own.clear();
+        self.state().service_tokens.clear();
     }
 
     /// Replaces the service account.
@@ -99,6 +104,7 @@ impl Keystone {
     }
 
     /// Sets the issue and expiry times of the service account's new tokens.
+    // RENAME set_token_lifetime
     pub fn set_life(&self, issued_at: &str, expires_at: &str) {
         let mut state = self.state();
         state.issued_at = issued_at.to_owned();
@@ -106,24 +112,25 @@ impl Keystone {
     }
 
     /// Overrides the reply to all requests of the kind `call`. `None` removes the override.
+    // RENAME override_reply
     pub fn set_instead(&self, call: KeystoneCall, reply: Option<HttpReply>) {
-        let instead = &mut self.state().instead;
+        let overrides = &mut self.state().overrides;
         match reply {
-            Some(reply) => drop(instead.insert(call, reply)),
-            None => drop(instead.remove(&call)),
+            Some(reply) => drop(overrides.insert(call, reply)),
+            None => drop(overrides.remove(&call)),
         }
     }
 
     /// The number of received requests of the kind `call`.
     #[must_use]
     pub fn count(&self, call: KeystoneCall) -> usize {
-        self.state().calls.iter().filter(|(known, _)| *known == call).count()
+        self.state().calls.iter().filter(|(kind, _)| *kind == call).count()
     }
 
     /// The last received request of the kind `call`.
     #[must_use]
     pub fn last(&self, call: KeystoneCall) -> Option<ReceivedRequest> {
-        self.state().calls.iter().rev().find(|(known, _)| *known == call).map(|(_, seen)| seen.clone())
+        self.state().calls.iter().rev().find(|(kind, _)| *kind == call).map(|(_, request)| request.clone())
     }
 
     fn state(&self) -> MutexGuard<'_, KeystoneState> {
@@ -145,7 +152,7 @@ impl Handler for Keystone {
         };
         let mut state = self.state();
         state.calls.push((call, request.clone()));
-        if let Some(reply) = state.instead.get(&call) {
+        if let Some(reply) = state.overrides.get(&call) {
             return reply.clone();
         }
         HttpReply::Whole(match call {
@@ -159,13 +166,13 @@ impl Handler for Keystone {
 impl KeystoneState {
     fn log_in(&mut self, body: &[u8]) -> FullResponse {
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
-        let person = self.people.iter().find(|(auth, _)| body["auth"] == *auth);
-        let token = match person {
+        let user = self.users.iter().find(|(auth, _)| body["auth"] == *auth);
+        let token = match user {
             Some((_, token)) => token.clone(),
             None if body["auth"] == self.account => {
-                self.logged_in += 1;
-                let token = format!("own-token-{}", self.logged_in);
-                self.own.insert(token.clone());
+                self.login_count += 1;
+                let token = format!("own-token-{}", self.login_count);
+                self.service_tokens.insert(token.clone());
                 token
             }
             None => return error(401, "The request you have made requires authentication."),
@@ -184,15 +191,17 @@ impl KeystoneState {
     }
 
     fn validate(&self, request: &ReceivedRequest, query: &str) -> FullResponse {
-        if !request.header("x-auth-token").is_some_and(|own| self.own.contains(own)) {
+        if !request.header("x-auth-token").is_some_and(|token| self.service_tokens.contains(token)) {
             return error(401, "The request you have made requires authentication.");
         }
         let subject = request.header("x-subject-token").unwrap_or_default();
-        let expired_too = query.split('&').any(|part| part == "allow_expired=1");
-        let rules_too = request.header("openstack-identity-access-rules") == Some("1.0");
+        let allow_expired = query.split('&').any(|part| part == "allow_expired=1");
+        let supports_access_rules = request.header("openstack-identity-access-rules") == Some("1.0");
         match self.tokens.get(subject) {
-            Some((_, true)) if !expired_too => error(404, "Failed to validate token"),
-            Some((body, _)) if has_rules(body) && !rules_too => error(404, "Failed to validate token"),
+            Some((_, true)) if !allow_expired => error(404, "Failed to validate token"),
+            Some((body, _)) if has_rules(body) && !supports_access_rules => {
+                error(404, "Failed to validate token")
+            }
             Some((body, _)) => FullResponse::json(200, body).with_header("X-Subject-Token", subject),
             // The real Keystone also echoes the token in this error.
             None => error(404, &format!("Could not find token: {subject}.")),

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 #[derive(Debug)]
 pub struct ListenerHandle {
     pub(crate) address: SocketAddr,
-    pub(crate) serving: JoinHandle<()>,
+    pub(crate) task: JoinHandle<()>,
 }
 
 impl ListenerHandle {
@@ -22,7 +22,7 @@ impl ListenerHandle {
 
 impl Drop for ListenerHandle {
     fn drop(&mut self) {
-        self.serving.abort();
+        self.task.abort();
     }
 }
 
@@ -35,8 +35,8 @@ pub(crate) fn require_test_address(address: SocketAddr) -> io::Result<()> {
     if address.ip().is_loopback() || is_test_network {
         return Ok(());
     }
-    let why = format!("{address}: a simulated BMC listens on loopback or in 198.18.0.0/15 only");
-    Err(io::Error::new(io::ErrorKind::InvalidInput, why))
+    let message = format!("{address}: a simulated BMC listens on loopback or in 198.18.0.0/15 only");
+    Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
 #[cfg(test)]

@@ -16,14 +16,14 @@ use crate::https::{FullResponse, Handler, HttpReply, ReceivedRequest};
 use crate::power::Switch;
 
 /// A machine description recorded from a real MAAS, used as the template for all simulated machines.
-const RECORDED: &str = include_str!("../../../tests/data/maas/machine-ipmi-hpe.json");
+const MACHINE_TEMPLATE: &str = include_str!("../../../tests/data/maas/machine-ipmi-hpe.json");
 
 /// The initial time of the simulated MAAS clock. It differs from real time, to catch clients that rely on
 /// their own clock.
 const START: OffsetDateTime = datetime!(2026-02-28 23:59:00 UTC);
 
 /// Maximum age of an OAuth header's timestamp, in seconds.
-const OLDEST: i64 = 300;
+const MAX_TIMESTAMP_AGE: i64 = 300;
 
 /// The user of the API key, who owns all machines.
 pub const USER: &str = "apelora";
@@ -32,6 +32,7 @@ pub const USER: &str = "apelora";
 #[derive(Debug, Clone)]
 pub enum MaasFault {
     /// Accepts no connections, and closes existing ones without an answer.
+    // RENAME Unreachable
     Gone,
     /// Takes the given time to query a BMC's power state.
     Slow(Duration),
@@ -44,6 +45,7 @@ pub enum MaasFault {
     /// delay.
     Early(Duration),
     /// MAAS cannot reach the BMCs. Every request that needs a BMC fails with the given status and message.
+    // RENAME BmcUnreachable
     Cut(u16, String),
     /// Refuses power-offs with the given status and text.
     Refuses(u16, String),
@@ -60,6 +62,7 @@ pub enum MaasFault {
     /// Always returns its first machine, regardless of which one was requested.
     Neighbour,
     /// Sends the given reply to every request.
+    // RENAME FixedReply
     Instead(HttpReply),
 }
 
@@ -76,8 +79,8 @@ struct MaasState {
     delay: Duration,
     fault: Option<MaasFault>,
     /// Whether the MAAS server itself has no power.
-    dark: bool,
-    asked: u32,
+    unpowered: bool,
+    power_off_requests: u32,
     power_offs: u32,
     queries: u32,
     comments: Vec<String>,
@@ -99,8 +102,9 @@ impl Maas {
     }
 
     /// Adds a machine with the system id `system`, the hardware UUID `uuid` and a power switch.
+    // RENAME add_machine
     pub fn add(&self, system: &str, uuid: &str, switch: Arc<Switch>) {
-        let mut recorded: Value = serde_json::from_str(RECORDED).unwrap_or_default();
+        let mut recorded: Value = serde_json::from_str(MACHINE_TEMPLATE).unwrap_or_default();
         let record = recorded["body"].take();
         self.lock().machines.insert(system.to_owned(), MaasMachine { record, switch });
         for (field, value) in [
@@ -115,6 +119,7 @@ impl Maas {
     }
 
     /// Changes a field of a machine, such as `locked`. Ignores an unknown machine.
+    // RENAME set_field
     pub fn set(&self, system: &str, field: &str, value: Value) {
         if let Some(machine) = self.lock().machines.get_mut(system) {
             machine.record[field] = value;
@@ -139,14 +144,15 @@ impl Maas {
     }
 
     /// Cuts or restores the power of the MAAS server itself. An unpowered server never answers.
-    pub fn set_dark(&self, dark: bool) {
-        self.lock().dark = dark;
+    pub fn set_unpowered(&self, unpowered: bool) {
+        self.lock().unpowered = unpowered;
     }
 
     /// The number of received power-offs.
     #[must_use]
+    // RENAME power_off_requests
     pub fn power_offs_asked(&self) -> u32 {
-        self.lock().asked
+        self.lock().power_off_requests
     }
 
     /// The number of power-offs that were started or completed.
@@ -204,12 +210,12 @@ impl Maas {
         }
         if get("oauth_signature_method")? != "PLAINTEXT" || get("oauth_signature")? != format!("%26{secret}")
         {
-            let words = "Invalid signature. Expected signature base string";
-            return Err(format!("Authorization Error: '{words}: &{secret}'"));
+            let message = "Invalid signature. Expected signature base string";
+            return Err(format!("Authorization Error: '{message}: &{secret}'"));
         }
-        let given: i64 = get("oauth_timestamp")?.parse().map_err(|_| "Forbidden")?;
-        if self.now().unix_timestamp() - given > OLDEST {
-            return Err(format!("Authorization Error: 'Expired timestamp: given {given}'"));
+        let timestamp: i64 = get("oauth_timestamp")?.parse().map_err(|_| "Forbidden")?;
+        if self.now().unix_timestamp() - timestamp > MAX_TIMESTAMP_AGE {
+            return Err(format!("Authorization Error: 'Expired timestamp: given {timestamp}'"));
         }
         let nonce = get("oauth_nonce")?;
         if !state.nonces.insert(nonce.to_owned()) {
@@ -218,7 +224,7 @@ impl Maas {
         Ok(())
     }
 
-    fn query(state: &mut MaasState, system: &str, now: Instant) -> HttpReply {
+    fn query_power(state: &mut MaasState, system: &str, now: Instant) -> HttpReply {
         state.queries += 1;
         let fault = state.fault.clone();
         let Some(machine) = state.machines.get_mut(system) else { return text(404, NO_MACHINE) };
@@ -226,15 +232,15 @@ impl Maas {
             Some(MaasFault::Early(_)) => machine.switch.stays_on(now),
             _ => machine.switch.is_on(now),
         };
-        let mut word = if is_on { "on" } else { "off" };
+        let mut power = if is_on { "on" } else { "off" };
         match &fault {
-            Some(MaasFault::Says(says)) => word = says,
-            Some(MaasFault::SaysUntil(says, until)) if now < *until => word = says,
-            Some(MaasFault::Cut(status, why)) => return text(*status, why),
+            Some(MaasFault::Says(reported)) => power = reported,
+            Some(MaasFault::SaysUntil(reported, until)) if now < *until => power = reported,
+            Some(MaasFault::Cut(status, message)) => return text(*status, message),
             _ => {}
         }
-        machine.record["power_state"] = word.into();
-        let answer = HttpReply::json(200, &json!({ "state": word }));
+        machine.record["power_state"] = power.into();
+        let answer = HttpReply::json(200, &json!({ "state": power }));
         match fault {
             Some(MaasFault::Slow(time)) => HttpReply::Later(time, Box::new(answer)),
             _ => answer,
@@ -242,7 +248,7 @@ impl Maas {
     }
 
     fn power_off(state: &mut MaasState, system: &str, request: &ReceivedRequest, now: Instant) -> HttpReply {
-        state.asked += 1;
+        state.power_off_requests += 1;
         let (fault, delay) = (state.fault.clone(), state.delay);
         let Some(machine) = state.machines.get(system) else { return text(404, NO_MACHINE) };
         let record = &machine.record;
@@ -251,7 +257,9 @@ impl Maas {
         }
         let is_on = machine.switch.is_on(now);
         match &fault {
-            Some(MaasFault::Cut(status, why) | MaasFault::Refuses(status, why)) => return text(*status, why),
+            Some(MaasFault::Cut(status, message) | MaasFault::Refuses(status, message)) => {
+                return text(*status, message);
+            }
             Some(MaasFault::RefusesWhenOff) if !is_on => return text(500, "exit status 1"),
             _ => {}
         }
@@ -263,8 +271,9 @@ impl Maas {
         if soft || matches!(fault, Some(MaasFault::Ignores)) {
             return answer;
         }
-        let late = if let Some(MaasFault::Early(late)) = fault { late } else { Duration::ZERO };
-        machine.switch.off(now, delay + late);
+        let extra_delay =
+            if let Some(MaasFault::Early(extra_delay)) = fault { extra_delay } else { Duration::ZERO };
+        machine.switch.off(now, delay + extra_delay);
         state.power_offs += 1;
         match fault {
             Some(MaasFault::LosesAnswer) => HttpReply::Drop,
@@ -289,8 +298,8 @@ impl Maas {
                 json!({ "capabilities": ["authenticate-api"], "version": "3.5.4", "subversion": "" });
             return HttpReply::json(200, &version);
         }
-        if let Err(why) = self.authenticate(&mut state, request) {
-            return text(401, &why);
+        if let Err(message) = self.authenticate(&mut state, request) {
+            return text(401, &message);
         }
         let machine = resource.strip_prefix("machines/").map(|rest| rest.trim_end_matches('/').to_owned());
         let now = Instant::now();
@@ -300,18 +309,18 @@ impl Maas {
                 HttpReply::json(200, &user)
             }
             ("GET", Some(system), "") => {
-                let asked = match state.fault {
+                let machine = match state.fault {
                     Some(MaasFault::Neighbour) => state.machines.values().next(),
                     _ => state.machines.get(&system),
                 };
-                let Some(machine) = asked else { return text(404, NO_MACHINE) };
+                let Some(machine) = machine else { return text(404, NO_MACHINE) };
                 let mut record = machine.record.clone();
                 if let Some(MaasFault::Impostor(uuid)) = &state.fault {
                     record["hardware_uuid"] = uuid.as_str().into();
                 }
                 HttpReply::json(200, &record)
             }
-            ("GET", Some(system), "op=query_power_state") => Self::query(&mut state, &system, now),
+            ("GET", Some(system), "op=query_power_state") => Self::query_power(&mut state, &system, now),
             ("POST", Some(system), "op=power_off") => Self::power_off(&mut state, &system, request, now),
             (method, ..) => text(400, &format!("Unrecognised signature: method={method} {query}")),
         }
@@ -325,10 +334,10 @@ fn text(status: u16, text: &str) -> HttpReply {
 }
 
 /// Adds the header `Date` to an answer.
-fn dated(reply: HttpReply, date: &str) -> HttpReply {
+fn with_date(reply: HttpReply, date: &str) -> HttpReply {
     match reply {
-        HttpReply::Whole(whole) => HttpReply::Whole(whole.with_header("Date", date)),
-        HttpReply::Later(time, reply) => HttpReply::Later(time, Box::new(dated(*reply, date))),
+        HttpReply::Whole(response) => HttpReply::Whole(response.with_header("Date", date)),
+        HttpReply::Later(time, reply) => HttpReply::Later(time, Box::new(with_date(*reply, date))),
         other => other,
     }
 }
@@ -341,11 +350,11 @@ impl Handler for Maas {
         let form = format_description!(
             "[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT"
         );
-        dated(self.reply(request), &self.now().format(form).unwrap_or_default())
+        with_date(self.reply(request), &self.now().format(form).unwrap_or_default())
     }
 
     fn accepts(&self) -> bool {
         let state = self.lock();
-        !state.dark && !matches!(state.fault, Some(MaasFault::Gone))
+        !state.unpowered && !matches!(state.fault, Some(MaasFault::Gone))
     }
 }

@@ -15,7 +15,7 @@ pub struct Switch {
 struct SwitchState {
     on: bool,
     /// Whether there is mains power.
-    fed: bool,
+    has_mains: bool,
     /// When the machine will power off.
     off_at: Option<Instant>,
     /// When the machine will power on again automatically.
@@ -23,7 +23,7 @@ struct SwitchState {
     /// The delay before the machine powers on automatically.
     ///
     /// The delay starts after a power-off, or when the mains power returns.
-    restore: Option<Duration>,
+    restore_delay: Option<Duration>,
     changes: Vec<(Instant, bool)>,
 }
 
@@ -33,7 +33,7 @@ impl SwitchState {
         if self.on != on {
             self.on = on;
             self.changes.push((at, on));
-            self.on_at = self.restore.filter(|_| !on && self.fed).map(|after| at + after);
+            self.on_at = self.restore_delay.filter(|_| !on && self.has_mains).map(|delay| at + delay);
         }
     }
 }
@@ -42,8 +42,14 @@ impl Switch {
     /// Creates a switch in the given state, with mains power present.
     #[must_use]
     pub fn new(on: bool) -> Self {
-        let state =
-            SwitchState { on, fed: true, off_at: None, on_at: None, restore: None, changes: Vec::new() };
+        let state = SwitchState {
+            on,
+            has_mains: true,
+            off_at: None,
+            on_at: None,
+            restore_delay: None,
+            changes: Vec::new(),
+        };
         Self { state: Mutex::new(state) }
     }
 
@@ -58,20 +64,22 @@ impl Switch {
         state.on && state.off_at.is_none()
     }
 
-    /// Switches the machine off after the delay `after`. Does nothing if the machine is already off.
-    pub fn off(&self, now: Instant, after: Duration) {
+    /// Switches the machine off after the delay `delay`. Does nothing if the machine is already off.
+    // RENAME power_off
+    pub fn off(&self, now: Instant, delay: Duration) {
         let mut state = self.lock_at(now);
-        if after.is_zero() {
+        if delay.is_zero() {
             state.set(now, false);
         } else if state.on {
-            state.off_at = Some(now + after);
+            state.off_at = Some(now + delay);
         }
     }
 
     /// Switches the machine on. Does nothing without mains power.
+    // RENAME power_on
     pub fn on(&self, now: Instant) {
         let mut state = self.lock_at(now);
-        if state.fed {
+        if state.has_mains {
             state.set(now, true);
         }
     }
@@ -80,31 +88,32 @@ impl Switch {
     ///
     /// Cutting the mains switches the machine off. When the mains return, the machine powers on only if
     /// automatic power-on is configured.
-    pub fn set_mains(&self, now: Instant, fed: bool) {
+    pub fn set_mains(&self, now: Instant, has_mains: bool) {
         let mut state = self.lock_at(now);
-        let returns = fed && !state.fed;
-        state.fed = fed;
-        if !fed {
+        let returns = has_mains && !state.has_mains;
+        state.has_mains = has_mains;
+        if !has_mains {
             state.set(now, false);
             state.on_at = None;
         } else if returns && !state.on {
-            state.on_at = state.restore.map(|after| now + after);
+            state.on_at = state.restore_delay.map(|delay| now + delay);
         }
     }
 
     /// Sets the delay after which the machine powers on automatically, or `None` for never.
     ///
     /// It applies after each power-off and after the return of mains power.
-    pub fn set_restore(&self, after: Option<Duration>) {
+    // RENAME set_restore_delay
+    pub fn set_restore(&self, delay: Option<Duration>) {
         let mut state = self.lock();
-        state.restore = after;
-        if after.is_none() {
+        state.restore_delay = delay;
+        if delay.is_none() {
             state.on_at = None;
         }
     }
 
     /// Returns the power changes since the last call, oldest first, as `(time, is_on)`.
-    pub(crate) fn changes(&self, now: Instant) -> Vec<(Instant, bool)> {
+    pub(crate) fn take_changes(&self, now: Instant) -> Vec<(Instant, bool)> {
         std::mem::take(&mut self.lock_at(now).changes)
     }
 
@@ -149,7 +158,7 @@ mod tests {
         switch.set_mains(at(200), true);
         assert!(!switch.is_on(at(204)) && switch.is_on(at(205)));
         let changes: Vec<_> =
-            switch.changes(at(300)).iter().map(|(at, on)| ((*at - start).as_secs(), *on)).collect();
+            switch.take_changes(at(300)).iter().map(|(at, on)| ((*at - start).as_secs(), *on)).collect();
         assert_eq!(changes, [(0, false), (100, true), (120, false), (125, true), (130, false), (205, true)]);
     }
 }

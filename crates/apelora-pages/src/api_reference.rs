@@ -9,7 +9,7 @@ use crate::member_state::Tone;
 use crate::text::prose;
 
 /// The prefix of `$ref` values that point to schemas.
-const SCHEMAS: &str = "#/components/schemas/";
+const SCHEMA_REF_PREFIX: &str = "#/components/schemas/";
 /// The methods in the order in which they are shown.
 const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
 /// The groups of routes: title, path prefix and description. The first matching prefix wins.
@@ -29,21 +29,21 @@ const GROUPS: [(&str, &str, &str); 4] = [
 ];
 
 /// Renders the API reference page from the OpenAPI `document`.
-pub fn api_reference(reader: &Viewer, document: &Value) -> String {
-    let title = Headline::new(Tone::Fine, "The API, for programs").with(
+pub fn api_reference(viewer: &Viewer, document: &Value) -> String {
+    let title = Headline::new(Tone::Fine, "The API, for programs").with_detail(
         "Everything on these pages can also be done by programs. `apelora` and the `openstack` command use the same API.",
     );
     let content = html! {
-        (title.show(None))
+        (title.render(None))
         p { "For code generators: " a href="/openapi.json" { "openapi.json" } }
-        @for (i, (title, _, purpose)) in GROUPS.iter().enumerate() {
+        @for (i, (title, _, description)) in GROUPS.iter().enumerate() {
             section.card {
                 h2 { (title) }
-                p.quiet { (purpose) }
+                p.quiet { (description) }
                 ul.audit {
-                    @for (path, item) in entries(&document["paths"]).filter(|(path, _)| group(path) == Some(i)) {
+                    @for (path, item) in entries(&document["paths"]).filter(|(path, _)| group_index(path) == Some(i)) {
                         @for method in METHODS {
-                            @if let Some(described) = item.get(method) { li { (operation(method, path, described)) } }
+                            @if let Some(spec) = item.get(method) { li { (operation_details(method, path, spec)) } }
                         }
                     }
                 }
@@ -56,66 +56,66 @@ pub fn api_reference(reader: &Viewer, document: &Value) -> String {
                 dl.facts {
                     @for (name, error) in entries(errors) {
                         dt { code { (name.trim_start_matches("Error")) } }
-                        dd { (prose(text(&error["description"]))) }
+                        dd { (prose(str_or_empty(&error["description"]))) }
                     }
                 }
             }
         }
         section.card {
             h2 { "Objects" }
-            @for (name, schema) in entries(&document["components"]["schemas"]) { (object(name, schema)) }
+            @for (name, schema) in entries(&document["components"]["schemas"]) { (schema_details(name, schema)) }
         }
     };
-    reader.page(None, "API", &content)
+    viewer.page(None, "API", &content)
 }
 
-fn group(path: &str) -> Option<usize> {
-    GROUPS.iter().position(|(_, begin, _)| path.starts_with(begin))
+fn group_index(path: &str) -> Option<usize> {
+    GROUPS.iter().position(|(_, prefix, _)| path.starts_with(prefix))
 }
 
 fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flatten()
 }
 
-fn list(value: &Value) -> &[Value] {
+fn array_items(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-fn text(value: &Value) -> &str {
+fn str_or_empty(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn operation(method: &str, path: &str, described: &Value) -> Markup {
+fn operation_details(method: &str, path: &str, spec: &Value) -> Markup {
     // Omit the version header, which all requests share.
     let parameters: Vec<_> =
-        list(&described["parameters"]).iter().filter(|parameter| parameter["in"] != "header").collect();
+        array_items(&spec["parameters"]).iter().filter(|parameter| parameter["in"] != "header").collect();
     html! {
         details {
             summary.operation {
                 code.tag { (method.to_uppercase()) }
                 code.long { (path) }
-                span { (text(&described["summary"])) }
+                span { (str_or_empty(&spec["summary"])) }
             }
-            p { (prose(text(&described["description"]))) }
+            p { (prose(str_or_empty(&spec["description"]))) }
             @if !parameters.is_empty() {
                 dl.facts {
                     @for parameter in parameters {
-                        dt { code { (text(&parameter["name"])) } }
+                        dt { code { (str_or_empty(&parameter["name"])) } }
                         dd {
-                            @if parameter["in"] == "path" { "in the path" } @else { (kind(&parameter["schema"])) }
-                            @if let Some(meaning) = parameter["description"].as_str() { ". " (prose(meaning)) }
+                            @if parameter["in"] == "path" { "in the path" } @else { (schema_type(&parameter["schema"])) }
+                            @if let Some(description) = parameter["description"].as_str() { ". " (prose(description)) }
                         }
                     }
                 }
             }
-            @if !described["requestBody"].is_null() { p { "Body: " (content(&described["requestBody"])) } }
+            @if !spec["requestBody"].is_null() { p { "Body: " (body_types(&spec["requestBody"])) } }
             dl.facts {
                 // Skip `$ref` responses: they are the errors common to all requests.
-                @for (status, response) in entries(&described["responses"]).filter(|(_, response)| response["$ref"].is_null()) {
+                @for (status, response) in entries(&spec["responses"]).filter(|(_, response)| response["$ref"].is_null()) {
                     dt { code { (status) } }
                     dd {
-                        (prose(text(&response["description"])))
-                        @if !response["content"].is_null() { ": " (content(response)) }
+                        (prose(str_or_empty(&response["description"])))
+                        @if !response["content"].is_null() { ": " (body_types(response)) }
                     }
                 }
             }
@@ -124,40 +124,42 @@ fn operation(method: &str, path: &str, described: &Value) -> Markup {
 }
 
 /// Renders the data types of a request or response body. Media types with the same schema are listed once.
-fn content(body: &Value) -> Markup {
-    let mut kinds: Vec<String> = Vec::new();
+fn body_types(body: &Value) -> Markup {
+    let mut types: Vec<String> = Vec::new();
     for (media_type, content) in entries(&body["content"]) {
-        let known = match &content["schema"] {
+        let rendered = match &content["schema"] {
             Value::Null => html! { code { (media_type) } },
-            schema => kind(schema),
+            schema => schema_type(schema),
         };
-        let known = known.into_string();
-        if !kinds.contains(&known) {
-            kinds.push(known);
+        let rendered = rendered.into_string();
+        if !types.contains(&rendered) {
+            types.push(rendered);
         }
     }
-    maud::PreEscaped(kinds.join(" or "))
+    maud::PreEscaped(types.join(" or "))
 }
 
 /// Renders the name of the type that a JSON schema describes.
-fn kind(schema: &Value) -> Markup {
-    if let Some(name) = schema["$ref"].as_str().and_then(|reference| reference.strip_prefix(SCHEMAS)) {
+fn schema_type(schema: &Value) -> Markup {
+    if let Some(name) =
+        schema["$ref"].as_str().and_then(|reference| reference.strip_prefix(SCHEMA_REF_PREFIX))
+    {
         return html! { a href={ "#" (name) } { (name) } };
     }
-    for several in ["oneOf", "anyOf", "allOf"] {
-        let kinds = list(&schema[several]);
-        if !kinds.is_empty() {
-            return html! { @for (i, one) in kinds.iter().enumerate() { @if i > 0 { " or " } (kind(one)) } };
+    for combinator in ["oneOf", "anyOf", "allOf"] {
+        let types = array_items(&schema[combinator]);
+        if !types.is_empty() {
+            return html! { @for (i, variant) in types.iter().enumerate() { @if i > 0 { " or " } (schema_type(variant)) } };
         }
     }
-    if let Some(words) = schema["enum"].as_array() {
-        return html! { @for (i, word) in words.iter().enumerate() { @if i > 0 { ", " } code { (text(word)) } } };
+    if let Some(values) = schema["enum"].as_array() {
+        return html! { @for (i, value) in values.iter().enumerate() { @if i > 0 { ", " } code { (str_or_empty(value)) } } };
     }
     match &schema["type"] {
-        Value::String(name) if name == "array" => html! { "list of " (kind(&schema["items"])) },
+        Value::String(name) if name == "array" => html! { "list of " (schema_type(&schema["items"])) },
         Value::String(name) => html! { (type_name(name)) },
         Value::Array(names) => {
-            html! { @for (i, name) in names.iter().enumerate() { @if i > 0 { " or " } (type_name(text(name))) } }
+            html! { @for (i, name) in names.iter().enumerate() { @if i > 0 { " or " } (type_name(str_or_empty(name))) } }
         }
         _ => html! { "any value" },
     }
@@ -172,22 +174,22 @@ fn type_name(name: &str) -> &str {
     }
 }
 
-fn object(name: &str, schema: &Value) -> Markup {
+fn schema_details(name: &str, schema: &Value) -> Markup {
     let mut fields = Map::new();
-    for part in std::iter::once(schema).chain(list(&schema["allOf"])) {
+    for part in std::iter::once(schema).chain(array_items(&schema["allOf"])) {
         fields.extend(part["properties"].as_object().cloned().unwrap_or_default());
     }
     html! {
         details id=(name) {
             summary { (name) }
-            @if let Some(meaning) = schema["description"].as_str() { p { (prose(meaning)) } }
-            @if fields.is_empty() { p { (kind(schema)) } }
+            @if let Some(description) = schema["description"].as_str() { p { (prose(description)) } }
+            @if fields.is_empty() { p { (schema_type(schema)) } }
             dl.facts {
                 @for (field, schema) in &fields {
                     dt { code { (field) } }
                     dd {
-                        (kind(schema))
-                        @if let Some(meaning) = schema["description"].as_str() { ". " (prose(meaning)) }
+                        (schema_type(schema))
+                        @if let Some(description) = schema["description"].as_str() { ". " (prose(description)) }
                     }
                 }
             }
@@ -203,15 +205,15 @@ mod tests {
 
     #[test]
     fn types_are_named_for_people() {
-        let named = |schema: Value| kind(&schema).into_string();
-        assert_eq!(named(json!({"$ref": "#/components/schemas/Node"})), "<a href=\"#Node\">Node</a>");
-        assert_eq!(named(json!({"type": ["string", "null"]})), "text or null");
-        assert_eq!(named(json!({"type": "array", "items": {"type": "integer"}})), "list of whole number");
+        let render = |schema: Value| schema_type(&schema).into_string();
+        assert_eq!(render(json!({"$ref": "#/components/schemas/Node"})), "<a href=\"#Node\">Node</a>");
+        assert_eq!(render(json!({"type": ["string", "null"]})), "text or null");
+        assert_eq!(render(json!({"type": "array", "items": {"type": "integer"}})), "list of whole number");
         assert_eq!(
-            named(json!({"oneOf": [{"type": "null"}, {"$ref": "#/components/schemas/A"}]})),
+            render(json!({"oneOf": [{"type": "null"}, {"$ref": "#/components/schemas/A"}]})),
             "null or <a href=\"#A\">A</a>"
         );
-        assert_eq!(named(json!({"enum": ["a", "<b>"]})), "<code>a</code>, <code>&lt;b&gt;</code>");
-        assert_eq!(named(json!({})), "any value");
+        assert_eq!(render(json!({"enum": ["a", "<b>"]})), "<code>a</code>, <code>&lt;b&gt;</code>");
+        assert_eq!(render(json!({})), "any value");
     }
 }

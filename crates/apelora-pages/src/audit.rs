@@ -3,15 +3,15 @@
 use apelora_api::{AuditRow, AuditTrail};
 use maud::{Markup, html};
 
-use crate::clock::PageTime;
-use crate::event;
+use crate::audit_text;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
 use crate::text::prose;
+use crate::time_format::PageTime;
 
 /// Maximum number of rows per page.
-const ROWS: u32 = 50;
+const PAGE_SIZE: u32 = 50;
 /// Export formats with their names.
 const FORMATS: [(&str, &str); 2] = [("csv", "CSV"), ("json", "JSON")];
 /// Maximum number of bytes of an audit row's evidence shown on the page. Exports are not truncated.
@@ -26,39 +26,40 @@ impl AuditFilter {
 
     /// Parses the query string of the page's URL. Empty and unknown arguments are ignored.
     pub fn parse(query: &str) -> Self {
-        let mut set = Vec::new();
+        let mut pairs = Vec::new();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
             let known = Self::NAMES.into_iter().find(|known| *known == name);
             if let Some(name) = known.filter(|_| !value.trim().is_empty())
-                && !set.iter().any(|(other, _)| *other == name)
+                && !pairs.iter().any(|(other, _)| *other == name)
             {
-                set.push((name, value.trim().to_owned()));
+                pairs.push((name, value.trim().to_owned()));
             }
         }
-        Self(set)
+        Self(pairs)
     }
 
     /// The API URL that returns the rows of the page.
+    // RENAME api_url
     pub fn source(&self) -> String {
-        self.address("/apelora/v1/audit", &[("sort_dir", "desc"), ("limit", &ROWS.to_string())], true)
+        self.url("/apelora/v1/audit", &[("sort_dir", "desc"), ("limit", &PAGE_SIZE.to_string())], true)
     }
 
     fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value)
     }
 
-    fn address(&self, path: &str, more: &[(&str, &str)], with_marker: bool) -> String {
+    fn url(&self, path: &str, extra_pairs: &[(&str, &str)], with_marker: bool) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
-        let set = self.0.iter().filter(|(name, _)| with_marker || *name != "marker");
-        query.extend_pairs(set.map(|(name, value)| (*name, value.as_str())));
-        query.extend_pairs(more);
+        let pairs = self.0.iter().filter(|(name, _)| with_marker || *name != "marker");
+        query.extend_pairs(pairs.map(|(name, value)| (*name, value.as_str())));
+        query.extend_pairs(extra_pairs);
         format!("{path}?{}", query.finish())
     }
 }
 
 /// Renders a page of the audit trail.
-pub fn audit(reader: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> String {
-    let clock = reader.clock();
+pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> String {
+    let clock = viewer.clock();
     let title = match filter.get("member") {
         _ if trail.audit.is_empty() && filter.0.is_empty() => "Nothing has happened yet.".to_owned(),
         _ if trail.audit.is_empty() => "Nothing matches.".to_owned(),
@@ -66,28 +67,28 @@ pub fn audit(reader: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
         member => format!("What happened to {member}, newest first"),
     };
     let content = html! {
-        (Headline::new(Tone::Fine, title).show(None))
-        (form(filter))
+        (Headline::new(Tone::Fine, title).render(None))
+        (filter_form(filter))
         @if !trail.audit.is_empty() {
             section #rows.card {
-                ol.audit { @for row in &trail.audit { li id=(format!("row-{}", row.seq)) { (entry(clock, row)) } } }
+                ol.audit { @for row in &trail.audit { li id=(format!("row-{}", row.seq)) { (row_details(clock, row)) } } }
             }
             nav.actions aria-label="More" {
                 @if let Some(last) = trail.audit.last().filter(|_| trail.next.is_some()) {
-                    a.button href=(filter.address(Section::Audit.address(), &[("marker", &last.seq.to_string())], false)) { "Older" }
+                    a.button href=(filter.url(Section::Audit.address(), &[("marker", &last.seq.to_string())], false)) { "Older" }
                 }
                 @for (format, name) in FORMATS {
-                    a.button href=(filter.address("/apelora/v1/audit", &[("sort_dir", "desc"), ("format", format)], false)) {
+                    a.button href=(filter.url("/apelora/v1/audit", &[("sort_dir", "desc"), ("format", format)], false)) {
                         "Newest 1,000 as " (name)
                     }
                 }
             }
         }
     };
-    reader.page(Some(Section::Audit), "Audit", &content)
+    viewer.page(Some(Section::Audit), "Audit", &content)
 }
 
-fn form(filter: &AuditFilter) -> Markup {
+fn filter_form(filter: &AuditFilter) -> Markup {
     let outcome = filter.get("outcome");
     html! {
         form #filter.card.row role="search" action=(Section::Audit.address()) {
@@ -97,8 +98,8 @@ fn form(filter: &AuditFilter) -> Markup {
             label { "Outcome"
                 select name="outcome" {
                     option value="" { "any" }
-                    @for known in ["success", "refused", "failed"] {
-                        option value=(known) selected[outcome == known] { (known) }
+                    @for choice in ["success", "refused", "failed"] {
+                        option value=(choice) selected[outcome == choice] { (choice) }
                     }
                 }
             }
@@ -109,22 +110,22 @@ fn form(filter: &AuditFilter) -> Markup {
     }
 }
 
-fn entry(clock: PageTime, row: &AuditRow) -> Markup {
-    let (text, subject) = (event::sentence_of(row), event::subject(row));
+fn row_details(clock: PageTime, row: &AuditRow) -> Markup {
+    let (text, subject) = (audit_text::describe(row), audit_text::subject(row));
     let evidence = row.evidence.as_ref().and_then(|evidence| serde_json::to_string_pretty(evidence).ok());
     html! {
         details {
             summary {
                 span.at { (clock.time_of_day(&row.at)) }
                 span {
-                    (event::outcome(row))
+                    (audit_text::outcome_badge(row))
                     @if let Some((name, _)) = subject.as_ref().filter(|(name, _)| !text.contains(*name)) { (name) ": " }
                     (prose(&text))
                 }
-                span.quiet { (event::actor(&row.user)) }
+                span.quiet { (audit_text::actor(&row.user)) }
             }
             dl.facts {
-                @if let Some((name, address)) = &subject { dt { "About" } dd { a href=(address) { (name) } } }
+                @if let Some((name, url)) = &subject { dt { "About" } dd { a href=(url) { (name) } } }
                 dt { "Action" } dd { code.long { (row.action) } }
                 @if let Some(code) = &row.reason_code { dt { "Reason" } dd { code.long { (code) } } }
                 @if !row.project.is_empty() { dt { "Project" } dd.long { (row.project) } }

@@ -7,11 +7,11 @@ use apelora_fencing::view::ListedStatus;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
-use crate::member_state::{Tone, is_alive, state};
-use crate::text::{join, prose, segment, sentence, server_address};
+use crate::member_state::{Tone, badge, is_alive};
+use crate::text::{join, prose, sentence, server_url, url_encode};
 
 /// Maximum number of rows shown expanded.
-const OPEN_ROWS: usize = 12;
+const MAX_EXPANDED_ROWS: usize = 12;
 
 /// Returns the reason, if any, why Apelora would not switch `member` off if the member failed now.
 fn obstacle(members: &Members, member: &Member) -> Option<String> {
@@ -28,16 +28,16 @@ fn obstacle(members: &Members, member: &Member) -> Option<String> {
         return Some("the BMC map does not name its controller".to_owned());
     }
     if !member.power_locks.is_empty() || member.held {
-        let people: Vec<_> = member.power_locks.iter().map(|lock| lock.asserted_by.as_str()).collect();
-        return Some(if people.is_empty() {
+        let authors: Vec<_> = member.power_locks.iter().map(|lock| lock.asserted_by.as_str()).collect();
+        return Some(if authors.is_empty() {
             "a power lock keeps it on".to_owned()
         } else {
-            format!("power lock by {}", join(&people))
+            format!("power lock by {}", join(&authors))
         });
     }
     if member.condition.state == MemberState::Unprotected {
-        let why = member.condition.sentence.trim_start_matches("running, but ");
-        return Some(why.trim_start_matches("if it fails, ").to_owned());
+        let reason = member.condition.sentence.trim_start_matches("running, but ");
+        return Some(reason.trim_start_matches("if it fails, ").to_owned());
     }
     if let Some(reason) = member.check.as_ref().and_then(|check| check.reason.as_ref()) {
         return Some(reason.sentence.clone().unwrap_or_else(|| reason.code.to_string()));
@@ -57,21 +57,21 @@ pub(crate) fn table(members: &Members) -> Markup {
         groups.entry(obstacle(members, member)).or_default().push(member);
     }
     let total: usize = groups.values().map(Vec::len).sum();
-    let is_open = |servers: &[&Member]| total <= OPEN_ROWS || servers.len() <= OPEN_ROWS / 4;
+    let is_open = |servers: &[&Member]| total <= MAX_EXPANDED_ROWS || servers.len() <= MAX_EXPANDED_ROWS / 4;
     // `None` sorts first.
-    let (open, folded): (Vec<_>, Vec<_>) = groups.iter().rev().partition(|(_, servers)| is_open(servers));
+    let (open, collapsed): (Vec<_>, Vec<_>) = groups.iter().rev().partition(|(_, servers)| is_open(servers));
     html! {
         @if total > 0 {
             section #prospect.card {
                 h2 { "If a server failed now" }
                 @if !open.is_empty() { (rows_table(&open)) }
-                @for group in &folded {
-                    details id=(format!("prospect-{}", segment(group.0.as_deref().unwrap_or_default()))) {
+                @for group in &collapsed {
+                    details id=(format!("prospect-{}", url_encode(group.0.as_deref().unwrap_or_default()))) {
                         summary {
                             (group.1.len())
                             @match group.0 {
                                 None => " would be switched off, and their instances restart elsewhere",
-                                Some(why) => { " would not be switched off: " (prose(why)) }
+                                Some(reason) => { " would not be switched off: " (prose(reason)) }
                             }
                         }
                         (rows_table(std::slice::from_ref(group)))
@@ -87,17 +87,17 @@ fn rows_table(groups: &[(&Option<String>, &Vec<&Member>)]) -> Markup {
         table.stacked {
             thead { tr { th { "Server" } th { "Would be switched off" } th { "Move elsewhere" } th { "Wait for its return" } } }
             tbody {
-                @for (obstacle, member) in groups.iter().flat_map(|(why, servers)| servers.iter().map(move |member| (why, member))) {
+                @for (obstacle, member) in groups.iter().flat_map(|(reason, servers)| servers.iter().map(move |member| (reason, member))) {
                     tr {
-                        th scope="row" { a href=(server_address(&member.name)) { (member.name) } }
+                        th scope="row" { a href=(server_url(&member.name)) { (member.name) } }
                         td data-label="Switched off" {
                             @match obstacle {
-                                None => (state(Tone::Fine, "Yes")),
-                                Some(why) => { (state(Tone::Wait, "No")) " " span.quiet { (prose(&sentence(why))) } }
+                                None => (badge(Tone::Fine, "Yes")),
+                                Some(reason) => { (badge(Tone::Wait, "No")) " " span.quiet { (prose(&sentence(reason))) } }
                             }
                         }
-                        td data-label="Move elsewhere" { (instances(member.instances.restart + member.instances.moved)) }
-                        td data-label="Wait for it" { (instances(member.instances.stay)) }
+                        td data-label="Move elsewhere" { (instance_count(member.instances.restart + member.instances.moved)) }
+                        td data-label="Wait for it" { (instance_count(member.instances.stay)) }
                     }
                 }
             }
@@ -105,6 +105,6 @@ fn rows_table(groups: &[(&Option<String>, &Vec<&Member>)]) -> Markup {
     }
 }
 
-fn instances(number: usize) -> Markup {
+fn instance_count(number: usize) -> Markup {
     html! { @if number == 0 { span.quiet { "none" } } @else { (number) } }
 }

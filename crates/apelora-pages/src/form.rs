@@ -29,8 +29,9 @@ impl Form {
     }
 
     /// Returns the values of all fields called `name`.
+    // RENAME get_all
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(move |(known, _)| known == name).map(|(_, text)| text.trim())
+        self.0.iter().filter(move |(candidate, _)| candidate == name).map(|(_, text)| text.trim())
     }
 
     /// Returns the action that the submitted form requests, or `None` if the action is missing or unknown.
@@ -73,6 +74,7 @@ impl FormAction {
     ];
 
     /// The action's identifier, used in forms and in the URL of the success page.
+    // RENAME as_str
     pub const fn word(self) -> &'static str {
         match self {
             Self::Add => "add",
@@ -87,11 +89,11 @@ impl FormAction {
     }
 
     /// Parses an action identifier.
-    pub fn parse(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|action| action.word() == word)
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|action| action.word() == name)
     }
 
-    const fn done(self) -> &'static str {
+    const fn success_message(self) -> &'static str {
         match self {
             Self::Add => "The hold was added.",
             Self::Release => "Released.",
@@ -116,8 +118,9 @@ pub struct FlashMessage {
 
 impl FlashMessage {
     /// Creates a success notice.
+    // RENAME success
     pub fn done(action: FormAction) -> Self {
-        Self { tone: Tone::Fine, text: action.done().to_owned() }
+        Self { tone: Tone::Fine, text: action.success_message().to_owned() }
     }
 
     /// Creates a notice for a refused action, or for one that needs the user's attention.
@@ -126,7 +129,7 @@ impl FlashMessage {
     }
 
     /// Renders the notice at the top of the page. If `notice` is `None`, the notice area stays empty.
-    pub(crate) fn show(notice: Option<&Self>) -> Markup {
+    pub(crate) fn render(notice: Option<&Self>) -> Markup {
         html! {
             @match notice {
                 // `live.js` does not update elements that have `data-keep`.
@@ -138,10 +141,10 @@ impl FlashMessage {
 }
 
 /// Renders a text field, prefilled with the submitted value if the form was refused.
-pub(crate) fn text_field(refused: Option<&Form>, name: &str, label: &str, example: &str) -> Markup {
-    let typed = refused.map_or("", |form| form.get(name));
+pub(crate) fn text_field(refused: Option<&Form>, name: &str, label: &str, placeholder: &str) -> Markup {
+    let submitted = refused.map_or("", |form| form.get(name));
     html! {
-        label.wide { (label) input name=(name) value=(typed) placeholder=(example) autocomplete="off" required; }
+        label.wide { (label) input name=(name) value=(submitted) placeholder=(placeholder) autocomplete="off" required; }
     }
 }
 
@@ -152,6 +155,7 @@ pub(crate) fn submit(action: FormAction, class: &str, text: &str) -> Markup {
 
 /// The changes that the user may make to a node's holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// RENAME HoldPermissions
 pub struct HoldChanges {
     /// The types that the reader may add.
     pub add: Vec<&'static str>,
@@ -161,7 +165,7 @@ pub struct HoldChanges {
 
 impl HoldChanges {
     pub(crate) fn may_release(&self, uuid: &str) -> bool {
-        self.release.iter().any(|known| known == uuid)
+        self.release.iter().any(|candidate| candidate == uuid)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::text::prose;
 
 /// Describes a satisfied guard (a condition for a power-off). Returns `None` if this version of Apelora does
 /// not know the guard.
-fn meaning(guard: &str) -> Option<&'static str> {
+fn description(guard: &str) -> Option<&'static str> {
     Some(match guard {
         "configuration" => "The waiting time before a power-off is long enough",
         "view" => "The cluster's member list can be read",
@@ -37,12 +37,12 @@ fn meaning(guard: &str) -> Option<&'static str> {
 
 /// Lists the unmet conditions for a power-off, each with its remedy. Satisfied conditions are collapsed.
 ///
-/// Guards named in `obvious` are not listed as unmet.
-pub(crate) fn list(guards: &[Guard], obvious: &[&str]) -> Markup {
-    let (holding, refusing): (Vec<_>, Vec<_>) = guards.iter().partition(|guard| guard.holds);
+/// Guards named in `hidden` are not listed as unmet.
+pub(crate) fn list(guards: &[Guard], hidden: &[&str]) -> Markup {
+    let (met, unmet): (Vec<_>, Vec<_>) = guards.iter().partition(|guard| guard.holds);
     html! {
         ul.checks {
-            @for guard in refusing.iter().filter(|guard| !obvious.contains(&guard.guard.as_str())) {
+            @for guard in unmet.iter().filter(|guard| !hidden.contains(&guard.guard.as_str())) {
                 li.no {
                     div {
                         b { (prose(&guard.sentence)) }
@@ -51,12 +51,12 @@ pub(crate) fn list(guards: &[Guard], obvious: &[&str]) -> Markup {
                 }
             }
         }
-        @if !holding.is_empty() {
+        @if !met.is_empty() {
             details #guards {
-                summary { (holding.len()) " conditions for a power-off are met" }
+                summary { (met.len()) " conditions for a power-off are met" }
                 ul.checks {
-                    @for guard in holding {
-                        li.yes { div { (holds(guard)) } }
+                    @for guard in met {
+                        li.yes { div { (met_guard(guard)) } }
                     }
                 }
             }
@@ -65,12 +65,12 @@ pub(crate) fn list(guards: &[Guard], obvious: &[&str]) -> Markup {
 }
 
 /// Describes a satisfied guard, with its measured values.
-fn holds(guard: &Guard) -> Markup {
+fn met_guard(guard: &Guard) -> Markup {
     let values = guard.sentence.split_once(" holds").map(|(_, values)| values.trim_end_matches('.'));
     html! {
-        @match (meaning(&guard.guard), values) {
-            (Some(meaning), Some(values)) => { (meaning) span.quiet { (values) } }
-            (Some(meaning), None) => (meaning),
+        @match (description(&guard.guard), values) {
+            (Some(description), Some(values)) => { (description) span.quiet { (values) } }
+            (Some(description), None) => (description),
             (None, _) => (prose(&guard.sentence)),
         }
     }

@@ -9,7 +9,7 @@ use apelora_fencing::time::in_words;
 use maud::{Markup, html};
 
 use crate::member_state::{Tone, has_failed, is_alive, is_urgent, was_switched_off};
-use crate::text::{count, join, prose, sentence, short};
+use crate::text::{count, join, prose, sentence, truncate};
 
 /// Maximum number of members described below the headline.
 const DESCRIBED_MAX: usize = 3;
@@ -17,7 +17,7 @@ const DESCRIBED_MAX: usize = 3;
 ///
 /// The sentence can be long, because it may quote the reason that a user gave for a power lock.
 const CONDITION_MAX: usize = 1_000;
-const NOBODY: &str = "Nothing is needed from you.";
+const NO_ACTION_NEEDED: &str = "Nothing is needed from you.";
 
 /// The headline of a page, with its explanations.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,16 +35,16 @@ impl Headline {
         Self { tone, title: title.into(), details: Vec::new() }
     }
 
-    pub(crate) fn with(mut self, detail: impl Into<String>) -> Self {
+    pub(crate) fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.details.push(detail.into());
         self
     }
 
-    /// Renders the headline. `trail` is the breadcrumb navigation.
-    pub(crate) fn show(&self, trail: Option<Markup>) -> Markup {
+    /// Renders the headline. `breadcrumbs` is the breadcrumb navigation.
+    pub(crate) fn render(&self, breadcrumbs: Option<Markup>) -> Markup {
         html! {
             section #now.now.(self.tone.class()) {
-                @if let Some(trail) = trail { p.trail { (trail) } }
+                @if let Some(breadcrumbs) = breadcrumbs { p.trail { (breadcrumbs) } }
                 h1 { (self.title) }
                 @for detail in &self.details { p { (prose(detail)) } }
             }
@@ -56,11 +56,11 @@ impl Headline {
 pub fn headline(members: &Members) -> Headline {
     let leader = &members.leader;
     if members.members.is_empty() {
-        return Headline::new(Tone::Wait, "No server is known yet.").with(leader.sentence.as_str());
+        return Headline::new(Tone::Wait, "No server is known yet.").with_detail(leader.sentence.as_str());
     }
     if leader.state.known() == Some(LeaderState::Unknown) {
         return Headline::new(Tone::Wrong, "This host is cut off and does not know how the servers are.")
-            .with(leader.sentence.as_str());
+            .with_detail(leader.sentence.as_str());
     }
     if !leader.current {
         let title = match leader.pass_age_secs.map(Duration::try_from_secs_f64) {
@@ -69,25 +69,25 @@ pub fn headline(members: &Members) -> Headline {
             }
             _ => "Nobody watches the servers yet.".to_owned(),
         };
-        return Headline::new(Tone::Wrong, title).with(leader.sentence.as_str());
+        return Headline::new(Tone::Wrong, title).with_detail(leader.sentence.as_str());
     }
     if let Some(problem) = &leader.problem {
         let title = "The cluster does not answer. Nothing is switched off until it does.";
-        return Headline::new(Tone::Wrong, title).with(sentence(problem));
+        return Headline::new(Tone::Wrong, title).with_detail(sentence(problem));
     }
     let listed: Vec<&Member> =
         members.members.iter().filter(|member| member.condition.state != MemberState::NotAMember).collect();
-    for found in [most_urgent(&listed, is_urgent), most_urgent(&listed, has_failed)] {
-        if let Some((tone, title)) = trouble(&found) {
-            return about(tone, &title, &found, &listed);
+    for matching in [filter_by_urgency(&listed, is_urgent), filter_by_urgency(&listed, has_failed)] {
+        if let Some((tone, title)) = problem_title(&matching) {
+            return members_headline(tone, &title, &matching, &listed);
         }
     }
-    quiet(members, &listed)
+    no_failure_headline(members, &listed)
 }
 
 /// Summarizes the problems of `members` and says whether the user must act. Returns `None` if there is no
 /// problem.
-pub(crate) fn trouble(members: &[&Member]) -> Option<(Tone, String)> {
+pub(crate) fn problem_title(members: &[&Member]) -> Option<(Tone, String)> {
     if members.iter().any(|member| is_urgent(member)) {
         return Some((Tone::Wrong, format!("{} You are needed.", urgent_title(members))));
     }
@@ -95,13 +95,13 @@ pub(crate) fn trouble(members: &[&Member]) -> Option<(Tone, String)> {
 }
 
 /// Returns the members that pass the filter, most urgent first.
-fn most_urgent<'a>(members: &[&'a Member], filter: impl Fn(&Member) -> bool) -> Vec<&'a Member> {
-    let mut found: Vec<_> = members.iter().copied().filter(|member| filter(member)).collect();
-    found.sort_by_key(|member| member.condition.state);
-    found
+fn filter_by_urgency<'a>(members: &[&'a Member], filter: impl Fn(&Member) -> bool) -> Vec<&'a Member> {
+    let mut matching: Vec<_> = members.iter().copied().filter(|member| filter(member)).collect();
+    matching.sort_by_key(|member| member.condition.state);
+    matching
 }
 
-fn names(members: &[&Member]) -> String {
+fn joined_names(members: &[&Member]) -> String {
     join(&members.iter().map(|member| member.name.as_str()).collect::<Vec<_>>())
 }
 
@@ -112,7 +112,7 @@ fn common_state(members: &[&Member]) -> Option<MemberState> {
 }
 
 fn urgent_title(members: &[&Member]) -> String {
-    let names = names(members);
+    let names = joined_names(members);
     let (is, was, stays, its) =
         if members.len() == 1 { ("is", "was", "stays", "its") } else { ("are", "were", "stay", "their") };
     match common_state(members) {
@@ -127,44 +127,47 @@ fn urgent_title(members: &[&Member]) -> String {
 }
 
 fn failure_title(members: &[&Member]) -> (Tone, String) {
-    let names = names(members);
+    let names = joined_names(members);
     let (is, was) = if members.len() == 1 { ("is", "was") } else { ("are", "were") };
     let will_be_off = members.iter().all(|member| member.condition.will_be_switched_off);
     match common_state(members) {
         Some(MemberState::ProvenOff | MemberState::RestartingElsewhere) => {
             let all_switched_off = members.iter().all(|member| was_switched_off(member));
             let off = if all_switched_off { format!("{was} switched off") } else { format!("{is} off") };
-            (Tone::Wait, format!("{names} failed and {off}. {NOBODY}"))
+            (Tone::Wait, format!("{names} failed and {off}. {NO_ACTION_NEEDED}"))
         }
         Some(MemberState::BeingSwitchedOff) => {
-            (Tone::Wait, format!("{names} failed and {is} being switched off. {NOBODY}"))
+            (Tone::Wait, format!("{names} failed and {is} being switched off. {NO_ACTION_NEEDED}"))
         }
-        Some(MemberState::Silent) if will_be_off => (Tone::Wait, format!("{names} {is} silent. {NOBODY}")),
+        Some(MemberState::Silent) if will_be_off => {
+            (Tone::Wait, format!("{names} {is} silent. {NO_ACTION_NEEDED}"))
+        }
         Some(MemberState::Silent) => {
             (Tone::Wrong, format!("{names} {is} silent and cannot be switched off. You may be needed soon."))
         }
-        Some(MemberState::Booting) => (Tone::Wait, format!("{names} {is} booting. {NOBODY}")),
+        Some(MemberState::Booting) => (Tone::Wait, format!("{names} {is} booting. {NO_ACTION_NEEDED}")),
         Some(MemberState::Locked) => {
-            (Tone::Wait, format!("{names} {is} silent while somebody works there. {NOBODY}"))
+            (Tone::Wait, format!("{names} {is} silent while somebody works there. {NO_ACTION_NEEDED}"))
         }
-        _ => (Tone::Wait, format!("{names} failed. {NOBODY}")),
+        _ => (Tone::Wait, format!("{names} failed. {NO_ACTION_NEEDED}")),
     }
 }
 
 /// Builds a headline that explains the condition of `members`.
 ///
 /// If the remaining servers in `all` are running, the headline says so.
-fn about(tone: Tone, title: &str, members: &[&Member], all: &[&Member]) -> Headline {
+fn members_headline(tone: Tone, title: &str, members: &[&Member], all: &[&Member]) -> Headline {
     let mut headline = Headline::new(tone, title);
-    let is_alone = members.len() == 1;
+    let is_single = members.len() == 1;
     for member in members.iter().take(DESCRIBED_MAX) {
         let clause = explanation(member);
-        headline = headline.with(if is_alone { clause } else { format!("{}: {clause}", member.name) });
+        headline =
+            headline.with_detail(if is_single { clause } else { format!("{}: {clause}", member.name) });
     }
     let running = all.iter().filter(|member| is_alive(member)).count();
     let others = all.len().saturating_sub(members.len());
     if others > 0 && running == others {
-        headline = headline.with(match others {
+        headline = headline.with_detail(match others {
             1 => "The other server runs.".to_owned(),
             _ => format!("The other {others} servers run."),
         });
@@ -176,11 +179,11 @@ fn about(tone: Tone, title: &str, members: &[&Member], all: &[&Member]) -> Headl
 /// it separately.
 pub(crate) fn explanation(member: &Member) -> String {
     let clause = member.condition.sentence.trim_start_matches("NOT PROVEN OFF, ");
-    sentence(&short(clause, CONDITION_MAX))
+    sentence(&truncate(clause, CONDITION_MAX))
 }
 
 /// Builds the headline for a cluster in which no server has failed.
-fn quiet(members: &Members, listed: &[&Member]) -> Headline {
+fn no_failure_headline(members: &Members, listed: &[&Member]) -> Headline {
     let total = listed.len();
     let all = match total {
         1 => "The server runs".to_owned(),
@@ -190,41 +193,44 @@ fn quiet(members: &Members, listed: &[&Member]) -> Headline {
     if let Some(map) = map.filter(|map| map.condition == MapCondition::Invalid) {
         let title = format!("{all}, but a failed one would not be switched off. You are needed.");
         let problem = sentence(map.problem.as_deref().unwrap_or("see the worker's log"));
-        return Headline::new(Tone::Wrong, title).with(format!("The BMC map is invalid: {problem}"));
+        return Headline::new(Tone::Wrong, title).with_detail(format!("The BMC map is invalid: {problem}"));
     }
     if map.is_none_or(|map| map.condition == MapCondition::None) {
         return Headline::new(Tone::Wait, format!("{all}. A failed one would not be switched off."))
-            .with("There is no BMC map, so Apelora only watches.");
+            .with_detail("There is no BMC map, so Apelora only watches.");
     }
     if members.leader.dry_run == Some(true) {
         return Headline::new(Tone::Wait, format!("{all}. A failed one would not be switched off."))
-            .with("The worker runs with `--dry-run` and only watches.");
+            .with_detail("The worker runs with `--dry-run` and only watches.");
     }
-    let exposed = most_urgent(listed, |member| member.condition.state == MemberState::Unprotected);
-    if !exposed.is_empty() {
-        let title =
-            format!("{all}, but {} could not be replaced if it failed. Look at it today.", names(&exposed));
-        return about(Tone::Wait, &title, &exposed, listed);
+    let unprotected = filter_by_urgency(listed, |member| member.condition.state == MemberState::Unprotected);
+    if !unprotected.is_empty() {
+        let title = format!(
+            "{all}, but {} could not be replaced if it failed. Look at it today.",
+            joined_names(&unprotected)
+        );
+        return members_headline(Tone::Wait, &title, &unprotected, listed);
     }
-    let away = most_urgent(listed, |member| {
+    let in_maintenance = filter_by_urgency(listed, |member| {
         matches!(member.condition.state, MemberState::Locked | MemberState::Evacuated)
     });
-    if !away.is_empty() {
-        let verb = if away.len() == 1 { "is" } else { "are" };
-        let title = format!("No server has failed. {} {verb} in planned work.", names(&away));
-        return about(Tone::Fine, &title, &away, listed);
+    if !in_maintenance.is_empty() {
+        let verb = if in_maintenance.len() == 1 { "is" } else { "are" };
+        let title =
+            format!("No server has failed. {} {verb} in planned work.", joined_names(&in_maintenance));
+        return members_headline(Tone::Fine, &title, &in_maintenance, listed);
     }
     if listed.iter().any(|member| member.condition.state != MemberState::Healthy) {
         return Headline::new(Tone::Wait, "The state of some servers is not known.")
-            .with(members.leader.sentence.as_str());
+            .with_detail(members.leader.sentence.as_str());
     }
-    Headline::new(Tone::Fine, format!("{all}. {NOBODY}")).with(format!(
+    Headline::new(Tone::Fine, format!("{all}. {NO_ACTION_NEEDED}")).with_detail(format!(
         "If one fails, it is switched off and its instances restart on the others. {}",
-        count_instances(listed)
+        instance_summary(listed)
     ))
 }
 
-fn count_instances(members: &[&Member]) -> String {
+fn instance_summary(members: &[&Member]) -> String {
     let (elsewhere, stay) = members.iter().fold((0, 0), |(elsewhere, stay), member| {
         (elsewhere + member.instances.restart + member.instances.moved, stay + member.instances.stay)
     });

@@ -5,19 +5,19 @@ use apelora_maintenance::{Scope, registry};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 
-use crate::clock::PageTime;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::{IN_LIST, count, matches_search, node_address, short};
+use crate::text::{LIST_TEXT_MAX, count, matches_search, node_url, truncate};
+use crate::time_format::PageTime;
 
 /// Maximum number of rows shown. Users must filter to see the rest.
-const ROWS: usize = 200;
+const MAX_ROWS: usize = 200;
 /// The choices for the minimum-age filter, in days.
-const AGES: [i64; 4] = [1, 10, 30, 90];
+const AGE_CHOICES: [i64; 4] = [1, 10, 30, 90];
 
 /// The page that releases the chosen holds.
-const RELEASE: &str = "/ui/holds/release";
+const RELEASE_URL: &str = "/ui/holds/release";
 
 /// The filters in the URL of the Holds page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl HoldFilter {
         filter
     }
 
-    fn admits(&self, clock: PageTime, placed: &PlacedMaintenanceEntry) -> bool {
+    fn matches(&self, clock: PageTime, placed: &PlacedMaintenanceEntry) -> bool {
         let PlacedMaintenanceEntry { node, entry, .. } = placed;
         let is_old = |days| clock.days_since(&entry.asserted_at).is_none_or(|age| age >= days);
         let node_fields = [&node.name, &node.owner, &node.lessee].into_iter().flatten().chain([&node.uuid]);
@@ -65,39 +65,40 @@ impl HoldFilter {
 }
 
 /// Renders the Holds page. `entries` contains only the oldest holds if the API truncated the list.
-pub fn holds(reader: &Viewer, entries: &PlacedMaintenanceEntries, filter: &HoldFilter) -> String {
-    let clock = reader.clock();
+pub fn holds(viewer: &Viewer, entries: &PlacedMaintenanceEntries, filter: &HoldFilter) -> String {
+    let clock = viewer.clock();
     // The API returns the oldest first. People look for the newest.
-    let found: Vec<_> =
-        entries.maintenance.iter().rev().filter(|placed| filter.admits(clock, placed)).collect();
-    let (stale, others): (Vec<_>, Vec<_>) = found.iter().take(ROWS).copied().partition(|placed| placed.stale);
+    let matching: Vec<_> =
+        entries.maintenance.iter().rev().filter(|placed| filter.matches(clock, placed)).collect();
+    let (stale, others): (Vec<_>, Vec<_>) =
+        matching.iter().take(MAX_ROWS).copied().partition(|placed| placed.stale);
     let content = html! {
-        (headline(entries).show(None))
-        (form(reader, filter))
-        @if found.is_empty() && *filter != HoldFilter::default() {
+        (headline(entries).render(None))
+        (filter_form(viewer, filter))
+        @if matching.is_empty() && *filter != HoldFilter::default() {
             p { "No hold matches. " a href=(Section::Holds.address()) { "Show all" } }
         }
         @if !stale.is_empty() {
             section #stale.card {
                 h2 { "Without an owner " span.quiet { (stale.len()) } }
                 p.quiet { "Their project neither owns nor leases the node any more. Only an operator can release them." }
-                (selection(clock, &stale))
+                (selectable_table(clock, &stale))
             }
         }
         @if !others.is_empty() {
             section #others.card {
                 h2 { @if stale.is_empty() { "Holds" } @else { "Others" } " " span.quiet { (others.len()) } }
-                (selection(clock, &others))
+                (selectable_table(clock, &others))
             }
         }
         @if entries.next.is_some() {
             p { "There are too many holds for this page. Only the oldest " (entries.maintenance.len()) " were searched." }
         }
-        @if found.len() > ROWS {
-            p { "These are the newest " (ROWS) " of " (found.len()) " that were found. Search to find the others." }
+        @if matching.len() > MAX_ROWS {
+            p { "These are the newest " (MAX_ROWS) " of " (matching.len()) " that were found. Search to find the others." }
         }
     };
-    reader.page(Some(Section::Holds), "Holds", &content)
+    viewer.page(Some(Section::Holds), "Holds", &content)
 }
 
 fn headline(entries: &PlacedMaintenanceEntries) -> Headline {
@@ -111,31 +112,31 @@ fn headline(entries: &PlacedMaintenanceEntries) -> Headline {
     };
     match stale {
         0 => Headline::new(Tone::Fine, out_of_service)
-            .with("A node returns to service when its last hold is released."),
+            .with_detail("A node returns to service when its last hold is released."),
         1 => Headline::new(Tone::Wait, format!("{out_of_service} 1 hold has no owner any more.")),
         stale => Headline::new(Tone::Wait, format!("{out_of_service} {stale} holds have no owner any more.")),
     }
 }
 
-fn form(reader: &Viewer, filter: &HoldFilter) -> Markup {
+fn filter_form(viewer: &Viewer, filter: &HoldFilter) -> Markup {
     html! {
         form #filter.card.row role="search" action=(Section::Holds.address()) {
             label.wide { "Search" input type="search" name="text" value=(filter.text) placeholder="node, reason, ticket, person"; }
             label { "Type"
                 select name="type" {
                     option value="" { "all types" }
-                    @for known in registry::TYPES {
-                        option value=(known.name) selected[filter.entry_type == known.name] { (type_name(known.name)) }
+                    @for entry_type in registry::TYPES {
+                        option value=(entry_type.name) selected[filter.entry_type == entry_type.name] { (type_name(entry_type.name)) }
                     }
                 }
             }
             label { "Held by"
                 select name="user" {
                     option value="" { "anybody" }
-                    @if !reader.name.is_empty() {
-                        option value=(reader.name) selected[filter.user == reader.name] { "me" }
+                    @if !viewer.name.is_empty() {
+                        option value=(viewer.name) selected[filter.user == viewer.name] { "me" }
                     }
-                    @if !filter.user.is_empty() && filter.user != reader.name {
+                    @if !filter.user.is_empty() && filter.user != viewer.name {
                         option value=(filter.user) selected { (filter.user) }
                     }
                 }
@@ -143,7 +144,7 @@ fn form(reader: &Viewer, filter: &HoldFilter) -> Markup {
             label { "Older than"
                 select name="days" {
                     option value="" { "any age" }
-                    @for days in AGES {
+                    @for days in AGE_CHOICES {
                         option value=(days) selected[filter.days == Some(days)] { (count(usize::try_from(days).unwrap_or_default(), "day")) }
                     }
                 }
@@ -159,11 +160,11 @@ pub(crate) fn is_releasable(placed: &PlacedMaintenanceEntry) -> bool {
 }
 
 /// Renders a table of holds in which the user can select the ones they may release.
-fn selection(clock: PageTime, rows: &[&PlacedMaintenanceEntry]) -> Markup {
+fn selectable_table(clock: PageTime, rows: &[&PlacedMaintenanceEntry]) -> Markup {
     let releasable = rows.iter().any(|placed| is_releasable(placed));
     html! {
         @if releasable {
-            form action=(RELEASE) {
+            form action=(RELEASE_URL) {
                 (table(clock, rows, true))
                 div.actions {
                     button { "Release the chosen…" }
@@ -174,16 +175,16 @@ fn selection(clock: PageTime, rows: &[&PlacedMaintenanceEntry]) -> Markup {
     }
 }
 
-fn table(clock: PageTime, rows: &[&PlacedMaintenanceEntry], has_choice: bool) -> Markup {
+fn table(clock: PageTime, rows: &[&PlacedMaintenanceEntry], has_checkboxes: bool) -> Markup {
     html! {
         table.stacked {
-            thead { tr { @if has_choice { th { span.unseen { "Choose" } } } th { "Node" } th { "Type" } th { "Reason" } th { "By" } th { "For" } } }
+            thead { tr { @if has_checkboxes { th { span.unseen { "Choose" } } } th { "Node" } th { "Type" } th { "Reason" } th { "By" } th { "For" } } }
             tbody {
                 @for placed in rows {
                     @let PlacedMaintenanceEntry { node, entry, .. } = placed;
                     @let name = node.name.as_deref().unwrap_or(&node.uuid);
                     tr id=(format!("hold-{}", entry.uuid)) {
-                        @if has_choice {
+                        @if has_checkboxes {
                             td.choice {
                                 @if is_releasable(placed) {
                                     input type="checkbox" name="hold" value=(entry.uuid)
@@ -191,9 +192,9 @@ fn table(clock: PageTime, rows: &[&PlacedMaintenanceEntry], has_choice: bool) ->
                                 }
                             }
                         }
-                        th scope="row" { a href=(node_address(&node.uuid)) { (name) } }
+                        th scope="row" { a href=(node_url(&node.uuid)) { (name) } }
                         td data-label="Type" { (type_tag(&entry.entry_type)) }
-                        td.reason data-label="Reason" { (short(entry.reason.as_deref().unwrap_or_default(), IN_LIST)) }
+                        td.reason data-label="Reason" { (truncate(entry.reason.as_deref().unwrap_or_default(), LIST_TEXT_MAX)) }
                         td data-label="By" { (author(entry)) }
                         td data-label="For" { (clock.age(&entry.asserted_at)) }
                     }

@@ -3,8 +3,8 @@
 use maud::{DOCTYPE, Markup, html};
 use time::PrimitiveDateTime;
 
-use crate::clock::PageTime;
 use crate::form::{FlashMessage, Form, FormAction};
+use crate::time_format::PageTime;
 
 /// A page in the navigation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,7 @@ impl Section {
     pub const ALL: [Self; 5] = [Self::Servers, Self::Holds, Self::Nodes, Self::Audit, Self::Settings];
 
     /// The address of the section's first page.
+    // RENAME url
     pub const fn address(self) -> &'static str {
         match self {
             Self::Servers => "/ui/",
@@ -85,9 +86,9 @@ impl Viewer {
     /// Returns the form that the user submitted for `action`, if the submission was refused.
     ///
     /// If `hold` is given, a form that concerns a different hold is ignored.
-    pub(crate) fn refused(&self, action: FormAction, hold: Option<&str>) -> Option<&Form> {
-        let is_about = |form: &&Form| hold.is_none_or(|hold| form.get("hold") == hold);
-        Some(&self.form).filter(|form| form.action() == Some(action)).filter(is_about)
+    pub(crate) fn refused_form(&self, action: FormAction, hold: Option<&str>) -> Option<&Form> {
+        let concerns_hold = |form: &&Form| hold.is_none_or(|hold| form.get("hold") == hold);
+        Some(&self.form).filter(|form| form.action() == Some(action)).filter(concerns_hold)
     }
 
     pub(crate) fn clock(&self) -> PageTime {
@@ -127,7 +128,7 @@ impl Viewer {
                             }
                         }
                     }
-                    main #main { (FlashMessage::show(self.notice.as_ref())) (content) }
+                    main #main { (FlashMessage::render(self.notice.as_ref())) (content) }
                     footer {
                         a href="/ui/docs/" { "Documents" }
                         @if !self.sections.is_empty() { " · " a href="/ui/api" { "API reference" } }

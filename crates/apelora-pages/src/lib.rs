@@ -5,16 +5,14 @@
 
 mod api_reference;
 mod audit;
-mod clock;
+mod audit_text;
 mod documents;
-mod event;
-mod failure;
+mod failure_timeline;
 mod forecast;
 mod form;
 mod guards;
 mod headline;
 mod holds;
-mod lanes;
 mod layout;
 mod login;
 mod member_state;
@@ -26,7 +24,9 @@ mod server;
 mod servers;
 mod settings;
 mod simulation;
+mod state_timeline;
 mod text;
+mod time_format;
 
 pub use api_reference::api_reference;
 pub use audit::{AuditFilter, audit};

@@ -22,14 +22,14 @@ function localize(root) {
     const at = new Date(element.dateTime);
     if (Number.isNaN(at.getTime())) continue;
     element.title = at.toLocaleString();
-    if (element.classList.contains("clock")) element.textContent = clock(at, today);
+    if (element.classList.contains("clock")) element.textContent = formatTime(at, today);
   }
   showAges(root);
   const zone = root.querySelector("#zone");
   if (zone) zone.textContent = Intl.DateTimeFormat().resolvedOptions().timeZone;
 }
 
-function clock(at, today) {
+function formatTime(at, today) {
   const time = at.toLocaleTimeString("en-GB");
   if (at.toDateString() === today) return time;
   return `${at.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${time}`;
@@ -72,20 +72,20 @@ function update(old, fresh) {
     if (child.id && !ids.has(child.id)) child.remove();
   }
   children.forEach((child, i) => {
-    const there = old.childNodes[i];
-    const match = child.id ? [...old.childNodes].slice(i).find(({ id }) => id === child.id) : there;
-    if (!match || (match.id ?? "") !== (child.id ?? "")) return void old.insertBefore(child, there ?? null);
-    if (match !== there) old.insertBefore(match, there);
+    const existing = old.childNodes[i];
+    const match = child.id ? [...old.childNodes].slice(i).find(({ id }) => id === child.id) : existing;
+    if (!match || (match.id ?? "") !== (child.id ?? "")) return void old.insertBefore(child, existing ?? null);
+    if (match !== existing) old.insertBefore(match, existing);
     update(match, child);
   });
   while (old.childNodes.length > children.length) old.lastChild.remove();
 }
 
 /** Shows whether the page is up to date. */
-function show(isLive) {
+function showLiveStatus(isLive) {
   if (isLive) lostAt = null;
   else lostAt ??= new Date();
-  const text = isLive ? "live" : `not live since ${clock(lostAt, lostAt.toDateString())}`;
+  const text = isLive ? "live" : `not live since ${formatTime(lostAt, lostAt.toDateString())}`;
   if (live.textContent !== text) live.textContent = text;
   live.className = isLive ? "live" : "live lost";
 }
@@ -97,27 +97,27 @@ async function refresh() {
   isRefreshing = true;
   while (isStale) {
     isStale = false;
-    await replace();
+    await fetchAndPatch();
   }
   isRefreshing = false;
 }
 
-async function replace() {
+async function fetchAndPatch() {
   try {
     const response = await fetch(location.href, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-    if (response.status === 401) return sayLoggedOut();
+    if (response.status === 401) return showLoggedOut();
     if (response.status >= 500) throw new Error(response.statusText);
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     localize(page);
     update(document.getElementById("main"), page.getElementById("main"));
-    show(true);
+    showLiveStatus(true);
   } catch {
-    show(false);
+    showLiveStatus(false);
   }
 }
 
 /** What the reader has typed stays on the page. */
-function sayLoggedOut() {
+function showLoggedOut() {
   const link = document.createElement("a");
   link.href = location.href;
   link.textContent = "log in again";
@@ -132,15 +132,15 @@ function listen() {
   if (document.hidden) return;
   events = new EventSource("/ui/changes");
   events.onmessage = () => {
-    expectMore();
+    resetSilenceTimer();
     refresh();
   };
-  events.addEventListener("alive", expectMore);
+  events.addEventListener("alive", resetSilenceTimer);
   events.onerror = retry;
-  expectMore();
+  resetSilenceTimer();
 }
 
-function expectMore() {
+function resetSilenceTimer() {
   clearTimeout(timer);
   timer = setTimeout(retry, SILENCE_MS);
 }
@@ -154,17 +154,17 @@ function retry() {
 }
 
 /** Removes the completed action from the URL, so that its notice is shown only once. */
-function forgetReport() {
+function removeNoticeFromUrl() {
   const address = new URL(location.href);
   if (!address.searchParams.has("done")) return;
   address.searchParams.delete("done");
   history.replaceState(null, "", address);
 }
 
-forgetReport();
+removeNoticeFromUrl();
 localize(document);
 if (live) {
-  show(true);
+  showLiveStatus(true);
   listen();
   document.addEventListener("visibilitychange", listen);
   setInterval(() => showAges(document), 1000);

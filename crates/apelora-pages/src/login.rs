@@ -9,15 +9,17 @@ use crate::layout::Viewer;
 #[derive(Clone, Copy, Debug)]
 pub struct LoginForm<'a> {
     /// Why the last login attempt failed, or an empty string if no attempt has failed.
+    // RENAME error
     pub problem: &'a str,
     /// The URL to open after a successful login.
     pub next: &'a str,
     /// The form of the failed login. The page shows it again without the password.
+    // RENAME submitted
     pub typed: &'a Form,
 }
 
 /// Renders the page for logging in.
-pub fn login(reader: &Viewer, LoginForm { problem, next, typed }: &LoginForm<'_>) -> String {
+pub fn login(viewer: &Viewer, LoginForm { problem, next, typed }: &LoginForm<'_>) -> String {
     let has_project = !typed.get("project").is_empty() || !problem.is_empty();
     let content = html! {
         section #login.card {
@@ -51,5 +53,5 @@ pub fn login(reader: &Viewer, LoginForm { problem, next, typed }: &LoginForm<'_>
             p.quiet { "With your account in Keystone, as on the OpenStack command line." }
         }
     };
-    reader.page(None, "Log in", &content)
+    viewer.page(None, "Log in", &content)
 }

@@ -32,15 +32,15 @@ impl Tone {
 }
 
 /// Renders a label with the colour and shape for `tone`.
-pub(crate) fn state(tone: Tone, word: &str) -> Markup {
-    html! { span.state.(tone.class()) { (word) } }
+pub(crate) fn badge(tone: Tone, label: &str) -> Markup {
+    html! { span.state.(tone.class()) { (label) } }
 }
 
 /// Returns the severity and label of a server's status badge.
-pub(crate) fn of(member: &Member) -> (Tone, &'static str) {
+pub(crate) fn tone_and_label(member: &Member) -> (Tone, &'static str) {
     let condition = &member.condition;
     let off = if was_switched_off(member) { "Switched off" } else { "Proven off" };
-    let (tone, word) = match condition.state {
+    let (tone, label) = match condition.state {
         MemberState::NotProvenOff => (Tone::Wrong, "Not proven off"),
         MemberState::ProvenOff | MemberState::RestartingElsewhere => (Tone::Off, off),
         MemberState::BeingSwitchedOff => (Tone::Wait, "Being switched off"),
@@ -55,7 +55,7 @@ pub(crate) fn of(member: &Member) -> (Tone, &'static str) {
         MemberState::NotAMember => (Tone::Off, "Removed"),
         MemberState::Healthy => (Tone::Fine, "Running"),
     };
-    (if is_urgent(member) { Tone::Wrong } else { tone }, word)
+    (if is_urgent(member) { Tone::Wrong } else { tone }, label)
 }
 
 /// Whether the member has an outage that only an operator can end.

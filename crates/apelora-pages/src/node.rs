@@ -6,13 +6,13 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::clock::PageTime;
 use crate::form::{Form, FormAction, HoldChanges, submit, text_field};
 use crate::headline::Headline;
 use crate::holds::{author, type_name, type_tag};
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::{IN_LIST, sentence, short};
+use crate::text::{LIST_TEXT_MAX, sentence, truncate};
+use crate::time_format::PageTime;
 
 /// The fields of a node that its page shows. Fields that the user may not see are null or missing.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -63,30 +63,30 @@ pub struct HistoryRecord {
 
 /// Renders the page of a node.
 ///
-/// `changes` lists what the user is allowed to change. `history` is `None` if the user may not read the
+/// `permissions` lists what the user is allowed to change. `history` is `None` if the user may not read the
 /// history.
 pub fn node(
-    reader: &Viewer,
+    viewer: &Viewer,
     node: &Node,
     entries: &MaintenanceEntries,
-    changes: &HoldChanges,
+    permissions: &HoldChanges,
     history: Option<&NodeHistory>,
 ) -> String {
-    let clock = reader.clock();
+    let clock = viewer.clock();
     let name = node.name.as_deref().unwrap_or(&node.uuid);
-    let trail = html! { a href=(Section::Nodes.address()) { "Nodes" } " / " (name) };
+    let breadcrumbs = html! { a href=(Section::Nodes.address()) { "Nodes" } " / " (name) };
     let entries = &entries.maintenance;
     let content = html! {
-        (headline(name, entries, changes).show(Some(trail)))
-        @if !entries.is_empty() { (holds(reader, entries, changes)) }
-        @if !changes.add.is_empty() { (add_form(reader, &changes.add)) }
+        (headline(name, entries, permissions).render(Some(breadcrumbs)))
+        @if !entries.is_empty() { (holds_table(viewer, entries, permissions)) }
+        @if !permissions.add.is_empty() { (add_hold_form(viewer, &permissions.add)) }
         div.columns {
             @if let Some(history) = history {
                 section #history.card {
                     h2 { "History" }
                     @if history.history.is_empty() { p.quiet { "Nothing yet." } }
                     ol.events {
-                        @for record in &history.history { (event(clock, record)) }
+                        @for record in &history.history { (history_item(clock, record)) }
                     }
                 }
             }
@@ -108,12 +108,12 @@ pub fn node(
             }
         }
     };
-    reader.page(Some(Section::Nodes), name, &content)
+    viewer.page(Some(Section::Nodes), name, &content)
 }
 
 /// Renders the form that adds a hold of one of the `types` to the node.
-fn add_form(reader: &Viewer, types: &[&str]) -> Markup {
-    let refused = reader.refused(FormAction::Add, None);
+fn add_hold_form(viewer: &Viewer, types: &[&str]) -> Markup {
+    let refused = viewer.refused_form(FormAction::Add, None);
     html! {
         section #add.card {
             details #add-hold open[refused.is_some()] data-keep[refused.is_some()] {
@@ -127,11 +127,11 @@ fn add_form(reader: &Viewer, types: &[&str]) -> Markup {
 
 /// Renders the type and reason fields of a new hold, prefilled from the `refused` form if there is one.
 pub(crate) fn hold_fields(refused: Option<&Form>, types: &[&str]) -> Markup {
-    let chosen = refused.map_or(registry::OPERATOR_HOLD, |form| form.get("type"));
+    let selected_type = refused.map_or(registry::OPERATOR_HOLD, |form| form.get("type"));
     html! {
         label { "Type"
             select name="type" {
-                @for known in types { option value=(known) selected[*known == chosen] { (type_name(known)) } }
+                @for entry_type in types { option value=(entry_type) selected[*entry_type == selected_type] { (type_name(entry_type)) } }
             }
         }
         (text_field(refused, "reason", "Reason", "what is going on, and the ticket"))
@@ -139,33 +139,35 @@ pub(crate) fn hold_fields(refused: Option<&Form>, types: &[&str]) -> Markup {
 }
 
 /// Whether the page offers to release the entry. Fault entries are excluded: Apelora releases them itself.
-fn is_releasable(entry: &MaintenanceEntry, changes: &HoldChanges) -> bool {
-    entry.entry_type != registry::FAULT && changes.may_release(&entry.uuid)
+fn is_releasable(entry: &MaintenanceEntry, permissions: &HoldChanges) -> bool {
+    entry.entry_type != registry::FAULT && permissions.may_release(&entry.uuid)
 }
 
-fn headline(name: &str, entries: &[MaintenanceEntry], changes: &HoldChanges) -> Headline {
-    let releasable = entries.iter().filter(|entry| is_releasable(entry, changes)).count();
+fn headline(name: &str, entries: &[MaintenanceEntry], permissions: &HoldChanges) -> Headline {
+    let releasable = entries.iter().filter(|entry| is_releasable(entry, permissions)).count();
     match (entries.len(), releasable) {
         (0, _) => Headline::new(Tone::Fine, format!("{name} is in service.")),
         (1, 0) => Headline::new(Tone::Wait, format!("{name} is out of service. You cannot release it.")),
         (1, _) => Headline::new(Tone::Wait, format!("{name} is out of service. You can release it.")),
         (all, releasable) => {
-            let yours = match releasable {
+            let releasable_text = match releasable {
                 0 => "none".to_owned(),
-                some if some == all => "all".to_owned(),
-                some => some.to_string(),
+                count if count == all => "all".to_owned(),
+                count => count.to_string(),
             };
             Headline::new(
                 Tone::Wait,
-                format!("{name} is out of service for {all} reasons. You can release {yours} of them."),
+                format!(
+                    "{name} is out of service for {all} reasons. You can release {releasable_text} of them."
+                ),
             )
-            .with("It returns to service when the last one is released.")
+            .with_detail("It returns to service when the last one is released.")
         }
     }
 }
 
-fn holds(reader: &Viewer, entries: &[MaintenanceEntry], changes: &HoldChanges) -> Markup {
-    let clock = reader.clock();
+fn holds_table(viewer: &Viewer, entries: &[MaintenanceEntry], permissions: &HoldChanges) -> Markup {
+    let clock = viewer.clock();
     html! {
         section #holds.card {
             h2 { "Holds" }
@@ -177,11 +179,11 @@ fn holds(reader: &Viewer, entries: &[MaintenanceEntry], changes: &HoldChanges) -
                             td data-label="Type" { (type_tag(&entry.entry_type)) }
                             td.reason data-label="Reason" {
                                 (entry.reason.as_deref().unwrap_or_default())
-                                @for (key, value) in &entry.extra { p.quiet { (key.replace('_', " ")) ": " (plain(value)) } }
+                                @for (key, value) in &entry.extra { p.quiet { (key.replace('_', " ")) ": " (display_value(value)) } }
                             }
                             td data-label="By" { (author(entry)) }
                             td data-label="For" { (clock.age(&entry.asserted_at)) }
-                            td data-label="End" { (end(reader, entry, changes)) }
+                            td data-label="End" { (release_cell(viewer, entry, permissions)) }
                         }
                     }
                 }
@@ -192,12 +194,12 @@ fn holds(reader: &Viewer, entries: &[MaintenanceEntry], changes: &HoldChanges) -
 
 /// Renders the release button of a maintenance entry. A user who cannot release the entry instead sees who or
 /// what can.
-fn end(reader: &Viewer, entry: &MaintenanceEntry, changes: &HoldChanges) -> Markup {
+fn release_cell(viewer: &Viewer, entry: &MaintenanceEntry, permissions: &HoldChanges) -> Markup {
     html! {
         @if entry.entry_type == registry::FAULT {
             span.quiet { "ends when the fault is over" }
-        } @else if is_releasable(entry, changes) {
-            (release_form(reader, entry))
+        } @else if is_releasable(entry, permissions) {
+            (release_form(viewer, entry))
         } @else if entry.scope == Scope::System {
             span.quiet { "only an operator releases it" }
         } @else {
@@ -207,13 +209,13 @@ fn end(reader: &Viewer, entry: &MaintenanceEntry, changes: &HoldChanges) -> Mark
 }
 
 /// Renders the release button. A power lock needs a second click, because releasing it allows a power-off.
-fn release_form(reader: &Viewer, entry: &MaintenanceEntry) -> Markup {
+fn release_form(viewer: &Viewer, entry: &MaintenanceEntry) -> Markup {
     let hold = html! { input type="hidden" name="hold" value=(entry.uuid); };
     if !registry::locks_power(&entry.entry_type) {
         return html! { form method="post" { (hold) (submit(FormAction::Release, "", "Release")) } };
     }
-    let refused = reader.refused(FormAction::Release, Some(&entry.uuid));
-    let author = entry.asserted_by.as_ref().filter(|author| **author != reader.name);
+    let refused = viewer.refused_form(FormAction::Release, Some(&entry.uuid));
+    let author = entry.asserted_by.as_ref().filter(|author| **author != viewer.name);
     html! {
         details id=(format!("release-{}", entry.uuid)) open[refused.is_some()] data-keep[refused.is_some()] {
             summary { "Release" }
@@ -231,19 +233,19 @@ fn release_form(reader: &Viewer, entry: &MaintenanceEntry) -> Markup {
 }
 
 /// Formats a string without quotes, and any other value as JSON.
-fn plain(value: &Value) -> String {
+fn display_value(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn event(clock: PageTime, record: &HistoryRecord) -> Markup {
+fn history_item(clock: PageTime, record: &HistoryRecord) -> Markup {
     let text = record.event.as_deref().unwrap_or_default();
-    let text = in_plain_words(text).unwrap_or_else(|| sentence(text));
+    let text = describe_entry_event(text).unwrap_or_else(|| sentence(text));
     html! {
         li {
             span.at { @if let Some(at) = &record.created_at { (clock.time_of_day(at)) } }
             span {
-                bdi { (short(&text, IN_LIST)) }
-                @if let Some(user) = &record.user { span.quiet { " " (crate::event::actor(user)) } }
+                bdi { (truncate(&text, LIST_TEXT_MAX)) }
+                @if let Some(user) = &record.user { span.quiet { " " (crate::audit_text::actor(user)) } }
             }
         }
     }
@@ -253,11 +255,11 @@ fn event(clock: PageTime, record: &HistoryRecord) -> Markup {
 /// `Maintenance asserted: operator_hold (scope system, entry 5d…): new disk`.
 ///
 /// Returns `None` if `event` does not have that form.
-fn in_plain_words(event: &str) -> Option<String> {
-    let (what, rest) = event.strip_prefix("Maintenance ")?.split_once(": ")?;
+fn describe_entry_event(event: &str) -> Option<String> {
+    let (action, rest) = event.strip_prefix("Maintenance ")?.split_once(": ")?;
     let (entry_type, rest) = rest.split_once(" (scope ")?;
     let (_, reason) = rest.split_once(')')?;
-    let verb = match what {
+    let verb = match action {
         "asserted" => "added",
         "reason changed" => "changed",
         "released" => "released",
@@ -272,7 +274,7 @@ mod tests {
 
     #[test]
     fn events_of_entries_are_plain() {
-        let plain = |event: &str| in_plain_words(event);
+        let plain = |event: &str| describe_entry_event(event);
         assert_eq!(
             plain("Maintenance asserted: hardware_failure (scope system, entry 5d): disk (3): bad")
                 .as_deref(),

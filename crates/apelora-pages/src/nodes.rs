@@ -8,18 +8,18 @@ use crate::form::{Form, FormAction, submit};
 use crate::headline::Headline;
 use crate::holds::type_name;
 use crate::layout::{Section, Viewer};
-use crate::member_state::{Tone, state};
+use crate::member_state::{Tone, badge};
 use crate::node::{Node, hold_fields};
-use crate::text::{IN_LIST, count, join, matches_search, node_address, short};
+use crate::text::{LIST_TEXT_MAX, count, join, matches_search, node_url, truncate};
 
 /// Maximum number of nodes per page.
-const ROWS: usize = 100;
+const PAGE_SIZE: usize = 100;
 /// The number of nodes fetched per API request during a search.
-const SEARCH_ROWS: usize = 1_000;
+const SEARCH_BATCH_SIZE: usize = 1_000;
 /// The fields that the page shows or searches.
 const FIELDS: &str = "uuid,name,owner,lessee,provision_state,power_state,resource_class,description,maintenance,maintenance_reason";
 /// The page that adds a hold to the chosen nodes.
-const ADD: &str = "/ui/holds/add";
+const ADD_HOLD_URL: &str = "/ui/holds/add";
 
 /// A page of the node list of the Bare Metal API.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -57,8 +57,9 @@ impl NodeFilter {
     }
 
     /// Returns the API URL that lists the nodes after `marker`, sorted by name.
+    // RENAME api_url
     pub fn source(&self, marker: &str) -> String {
-        let limit = if self.text.is_empty() { ROWS + 1 } else { SEARCH_ROWS }.to_string();
+        let limit = if self.text.is_empty() { PAGE_SIZE + 1 } else { SEARCH_BATCH_SIZE }.to_string();
         let pairs = [
             ("fields", FIELDS),
             ("sort_key", "name"),
@@ -66,10 +67,11 @@ impl NodeFilter {
             ("maintenance", &self.maintenance),
             ("marker", marker),
         ];
-        format!("/v1/nodes?{}", query(&pairs))
+        format!("/v1/nodes?{}", query_string(&pairs))
     }
 
     /// Whether the node matches the search text.
+    // RENAME matches
     pub fn admits(&self, node: &Node) -> bool {
         let Node { uuid, name, owner, lessee, provision_state, resource_class, description, .. } = node;
         let fields =
@@ -77,84 +79,84 @@ impl NodeFilter {
         matches_search(&self.text, fields.into_iter().flatten().chain([uuid]))
     }
 
-    fn address(&self, marker: &str) -> String {
+    fn page_url(&self, marker: &str) -> String {
         let pairs = [("text", self.text.as_str()), ("maintenance", &self.maintenance), ("marker", marker)];
-        format!("{}?{}", Section::Nodes.address(), query(&pairs))
+        format!("{}?{}", Section::Nodes.address(), query_string(&pairs))
     }
 }
 
 /// Builds a query string from `pairs`, skipping pairs whose value is empty.
-fn query(pairs: &[(&str, &str)]) -> String {
+fn query_string(pairs: &[(&str, &str)]) -> String {
     let pairs = pairs.iter().filter(|(_, value)| !value.is_empty());
     form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }
 
 /// Renders the Nodes page.
 ///
-/// `found` holds the matching nodes after the filter's pagination marker; only the first page is shown.
+/// `matching` holds the matching nodes after the filter's pagination marker; only the first page is shown.
 /// `may_add` says whether the user may add a hold to a node.
 pub fn nodes(
-    reader: &Viewer,
-    found: &[Node],
+    viewer: &Viewer,
+    matching: &[Node],
     filter: &NodeFilter,
     may_add: impl Fn(&Node) -> bool,
 ) -> String {
-    let shown = &found[..found.len().min(ROWS)];
-    let choice: Vec<bool> = shown.iter().map(may_add).collect();
-    let has_choice = choice.contains(&true);
-    let table = table(shown, has_choice.then_some(&choice[..]));
+    let visible = &matching[..matching.len().min(PAGE_SIZE)];
+    let selectable: Vec<bool> = visible.iter().map(may_add).collect();
+    let has_checkboxes = selectable.contains(&true);
+    let table = table(visible, has_checkboxes.then_some(&selectable[..]));
     let content = html! {
-        (headline(shown, is_page_full(found), filter).show(None))
-        (form(filter))
-        @if !shown.is_empty() {
+        (headline(visible, is_page_full(matching), filter).render(None))
+        (filter_form(filter))
+        @if !visible.is_empty() {
             section #nodes.card {
-                @if has_choice {
-                    form action=(ADD) {
+                @if has_checkboxes {
+                    form action=(ADD_HOLD_URL) {
                         (table)
                         div.actions { button { "Add a hold to the chosen…" } }
                     }
                 } @else { (table) }
             }
         }
-        @if !filter.marker.is_empty() || is_page_full(found) {
+        @if !filter.marker.is_empty() || is_page_full(matching) {
             p.actions {
-                @if !filter.marker.is_empty() { a.button href=(filter.address("")) { "First page" } }
-                @if let Some(last) = shown.last().filter(|_| is_page_full(found)) {
-                    a.button href=(filter.address(&last.uuid)) { "Next page" }
+                @if !filter.marker.is_empty() { a.button href=(filter.page_url("")) { "First page" } }
+                @if let Some(last) = visible.last().filter(|_| is_page_full(matching)) {
+                    a.button href=(filter.page_url(&last.uuid)) { "Next page" }
                 }
             }
         }
     };
-    reader.page(Some(Section::Nodes), "Nodes", &content)
+    viewer.page(Some(Section::Nodes), "Nodes", &content)
 }
 
-/// Whether `found` has enough nodes to fill a page and to show that a next page exists.
-pub fn is_page_full(found: &[Node]) -> bool {
-    found.len() > ROWS
+/// Whether `matching` has enough nodes to fill a page and to show that a next page exists.
+pub fn is_page_full(matching: &[Node]) -> bool {
+    matching.len() > PAGE_SIZE
 }
 
-fn headline(shown: &[Node], has_more: bool, filter: &NodeFilter) -> Headline {
+fn headline(visible: &[Node], has_more: bool, filter: &NodeFilter) -> Headline {
     let is_filtered = *filter != NodeFilter::default();
-    let away = shown.iter().filter(|node| node.maintenance == Some(true)).count();
-    let title = match (shown.len(), is_filtered) {
+    let out_of_service = visible.iter().filter(|node| node.maintenance == Some(true)).count();
+    let title = match (visible.len(), is_filtered) {
         (0, true) => "No node matches.".to_owned(),
         (0, false) => {
             return Headline::new(Tone::Wait, "There is no node yet.")
-                .with("`apelora node create` makes one.");
+                .with_detail("`apelora node create` makes one.");
         }
         (number, _) if has_more => format!("The first {}.", count(number, "node")),
         (number, true) => format!("{} found.", count(number, "node")),
         (number, false) => format!("{}.", count(number, "node")),
     };
     let headline = Headline::new(Tone::Fine, title);
-    match away {
+    match out_of_service {
         0 => headline,
-        1 => headline.with("1 of them is out of service."),
-        _ => headline.with(format!("{away} of them are out of service.")),
+        1 => headline.with_detail("1 of them is out of service."),
+        _ => headline.with_detail(format!("{out_of_service} of them are out of service.")),
     }
 }
 
-fn form(filter: &NodeFilter) -> Markup {
+fn filter_form(filter: &NodeFilter) -> Markup {
     html! {
         form #filter.card.row role="search" action=(Section::Nodes.address()) {
             label.wide { "Search" input type="search" name="text" value=(filter.text) placeholder="name, project, class, reason"; }
@@ -171,37 +173,37 @@ fn form(filter: &NodeFilter) -> Markup {
 }
 
 /// Returns the node's maintenance reason, with entry types replaced by their display names.
-fn reasons(node: &Node) -> String {
-    let plain = |reason: &str| match reason.split_once(": ") {
-        Some((word, rest)) if registry::TYPES.iter().any(|known| known.name == word) => {
-            format!("{}: {rest}", type_name(word))
+fn display_reasons(node: &Node) -> String {
+    let display = |reason: &str| match reason.split_once(": ") {
+        Some((prefix, rest)) if registry::TYPES.iter().any(|entry_type| entry_type.name == prefix) => {
+            format!("{}: {rest}", type_name(prefix))
         }
         _ => reason.to_owned(),
     };
     let all = node.maintenance_reason.as_deref().unwrap_or_default();
-    all.split("; ").map(plain).collect::<Vec<_>>().join("; ")
+    all.split("; ").map(display).collect::<Vec<_>>().join("; ")
 }
 
-/// Renders a table of nodes. `choice` says which rows are selectable.
-fn table(nodes: &[Node], choice: Option<&[bool]>) -> Markup {
+/// Renders a table of nodes. `selectable` says which rows are selectable.
+fn table(nodes: &[Node], selectable: Option<&[bool]>) -> Markup {
     html! {
         table.stacked {
             thead { tr {
-                @if choice.is_some() { th { span.unseen { "Choose" } } }
+                @if selectable.is_some() { th { span.unseen { "Choose" } } }
                 th { "Node" } th { "Service" } th { "Reason" } th { "Owner" } th { "Lessee" } th { "State" }
             } }
             tbody {
                 @for (i, node) in nodes.iter().enumerate() {
                     @let name = node.name.as_deref().unwrap_or(&node.uuid);
                     tr id=(format!("node-{}", node.uuid)) {
-                        @if let Some(choice) = choice {
-                            td.choice { @if choice[i] { input type="checkbox" name="node" value=(node.uuid) aria-label=(name); } }
+                        @if let Some(selectable) = selectable {
+                            td.choice { @if selectable[i] { input type="checkbox" name="node" value=(node.uuid) aria-label=(name); } }
                         }
-                        th scope="row" { a href=(node_address(&node.uuid)) { (name) } }
+                        th scope="row" { a href=(node_url(&node.uuid)) { (name) } }
                         td data-label="Service" {
-                            @if node.maintenance == Some(true) { (state(Tone::Wait, "out of service")) } @else { (state(Tone::Fine, "in service")) }
+                            @if node.maintenance == Some(true) { (badge(Tone::Wait, "out of service")) } @else { (badge(Tone::Fine, "in service")) }
                         }
-                        td.reason data-label="Reason" { (short(&reasons(node), IN_LIST)) }
+                        td.reason data-label="Reason" { (truncate(&display_reasons(node), LIST_TEXT_MAX)) }
                         td data-label="Owner" { (node.owner.as_deref().unwrap_or_default()) }
                         td data-label="Lessee" { (node.lessee.as_deref().unwrap_or_default()) }
                         td data-label="State" { (node.provision_state.as_deref().unwrap_or_default()) }
@@ -213,19 +215,18 @@ fn table(nodes: &[Node], choice: Option<&[bool]>) -> Markup {
 }
 
 /// Renders the page that adds a hold to several nodes. `types` lists the hold types that the user may add.
-pub fn add_holds(reader: &Viewer, nodes: &[Node], types: &[&str]) -> String {
-    let trail = html! { a href=(Section::Nodes.address()) { "Nodes" } " / Add a hold" };
+pub fn add_holds(viewer: &Viewer, nodes: &[Node], types: &[&str]) -> String {
+    let breadcrumbs = html! { a href=(Section::Nodes.address()) { "Nodes" } " / Add a hold" };
     let names: Vec<_> = nodes.iter().map(|node| node.name.as_deref().unwrap_or(&node.uuid)).collect();
-    let refused = reader.refused(FormAction::Add, None);
+    let refused = viewer.refused_form(FormAction::Add, None);
     let headline = match names.len() {
         0 => Headline::new(Tone::Wait, "No node was chosen."),
         1 => Headline::new(Tone::Wait, format!("Take {} out of service?", names[0])),
-        number => {
-            Headline::new(Tone::Wait, format!("Take {number} nodes out of service?")).with(join(&names))
-        }
+        number => Headline::new(Tone::Wait, format!("Take {number} nodes out of service?"))
+            .with_detail(join(&names)),
     };
     let content = html! {
-        (headline.show(Some(trail)))
+        (headline.render(Some(breadcrumbs)))
         @if names.is_empty() {
             p { a href=(Section::Nodes.address()) { "Choose some" } }
         } @else {
@@ -238,5 +239,5 @@ pub fn add_holds(reader: &Viewer, nodes: &[Node], types: &[&str]) -> String {
             }
         }
     };
-    reader.page(Some(Section::Nodes), "Add a hold", &content)
+    viewer.page(Some(Section::Nodes), "Add a hold", &content)
 }

@@ -7,21 +7,22 @@ use apelora_fencing::recovery::RestartStep;
 use apelora_maintenance::registry::POWER_LOCK;
 use maud::{Markup, html};
 
-use crate::clock::PageTime;
-use crate::failure::{self, protocol};
+use crate::failure_timeline::{self, protocol_name};
 use crate::form::{FormAction, HoldChanges, submit, text_field};
 use crate::guards;
-use crate::headline::{Headline, explanation, trouble};
-use crate::lanes;
+use crate::headline::{Headline, explanation, problem_title};
 use crate::layout::{Section, Viewer};
-use crate::member_state::{Tone, has_failed, is_alive, state};
-use crate::text::{IN_LIST, count, node_address, prose, segment, sentence, server_address, short};
+use crate::member_state::{Tone, badge, has_failed, is_alive};
+use crate::state_timeline;
+use crate::text::{LIST_TEXT_MAX, count, node_url, prose, sentence, server_url, truncate, url_encode};
+use crate::time_format::PageTime;
 
 /// The durations that the form offers for planned work, in hours.
 const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
 
 /// The changes that the reader may make on a server's page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// RENAME ServerPermissions
 pub struct ServerChanges {
     /// Confirm that the server is off.
     pub confirm_off: bool,
@@ -35,42 +36,47 @@ pub struct ServerChanges {
 
 /// Renders the page of a server.
 ///
-/// `past` is the server's state history for the last 24 hours. `changes` lists what the user is allowed to
+/// `past_states` is the server's state history for the last 24 hours. `permissions` lists what the user is allowed to
 /// change.
-pub fn server(reader: &Viewer, detail: &MemberDetail, past: &[PastState], changes: &ServerChanges) -> String {
-    let clock = reader.clock();
+pub fn server(
+    viewer: &Viewer,
+    detail: &MemberDetail,
+    past_states: &[PastState],
+    permissions: &ServerChanges,
+) -> String {
+    let clock = viewer.clock();
     let member = &detail.member;
-    let trail = html! { a href=(Section::Servers.address()) { "Servers" } " / " (member.name) };
+    let breadcrumbs = html! { a href=(Section::Servers.address()) { "Servers" } " / " (member.name) };
     let content = html! {
-        (headline(detail).show(Some(trail)))
-        @if changes.confirm_off && may_be_confirmed(member) { (confirmation(reader, member)) }
-        @if changes.end_boot && member.condition.state == MemberState::Booting { (end_boot(reader, member)) }
-        @if has_failed(member) { (failure::card(clock, detail, true)) }
-        @if !member.power_locks.is_empty() { (planned_work(reader, member, &changes.holds)) }
+        (headline(detail).render(Some(breadcrumbs)))
+        @if permissions.confirm_off && may_be_confirmed(member) { (confirmation_card(viewer, member)) }
+        @if permissions.end_boot && member.condition.state == MemberState::Booting { (end_boot_card(viewer, member)) }
+        @if has_failed(member) { (failure_timeline::card(clock, detail, true)) }
+        @if !member.power_locks.is_empty() { (planned_work_card(viewer, member, &permissions.holds)) }
         div.columns {
-            (decision(clock, detail))
-            (controller(reader, detail, changes.trust))
+            (decision_card(clock, detail))
+            (controller_card(viewer, detail, permissions.trust))
         }
-        (instances(detail))
-        (lanes::card(&detail.leader, past))
-        @if member.power_locks.is_empty() { (planned_work(reader, member, &changes.holds)) }
+        (instances_card(detail))
+        (state_timeline::card(&detail.leader, past_states))
+        @if member.power_locks.is_empty() { (planned_work_card(viewer, member, &permissions.holds)) }
         @if !detail.records.is_empty() {
             section #records.card {
                 h2 { "Earlier and current power-offs" }
-                (failure::records(clock, &detail.records))
+                (failure_timeline::records(clock, &detail.records))
             }
         }
         section #more.card {
             h2 { "More" }
             ul.links {
-                @if let Some(uuid) = &detail.node_uuid { li { a href=(node_address(uuid)) { "Its node: holds and history" } } }
-                @if reader.sections.contains(&Section::Audit) {
-                    li { a href={ (Section::Audit.address()) "?member=" (segment(&member.name)) } { "Its full history" } }
+                @if let Some(uuid) = &detail.node_uuid { li { a href=(node_url(uuid)) { "Its node: holds and history" } } }
+                @if viewer.sections.contains(&Section::Audit) {
+                    li { a href={ (Section::Audit.address()) "?member=" (url_encode(&member.name)) } { "Its full history" } }
                 }
             }
         }
     };
-    reader.page(Some(Section::Servers), &member.name, &content)
+    viewer.page(Some(Section::Servers), &member.name, &content)
 }
 
 fn headline(detail: &MemberDetail) -> Headline {
@@ -78,9 +84,9 @@ fn headline(detail: &MemberDetail) -> Headline {
     let name = &member.name;
     if !detail.leader.current {
         let title = format!("The state of {name} is not known: nobody watches the servers.");
-        return Headline::new(Tone::Wrong, title).with(detail.leader.sentence.as_str());
+        return Headline::new(Tone::Wrong, title).with_detail(detail.leader.sentence.as_str());
     }
-    let (tone, title) = trouble(&[member]).unwrap_or_else(|| match member.condition.state {
+    let (tone, title) = problem_title(&[member]).unwrap_or_else(|| match member.condition.state {
         MemberState::Healthy => (Tone::Fine, format!("{name} runs.")),
         MemberState::Unprotected => {
             (Tone::Wait, format!("{name} runs, but it could not be replaced if it failed. Look at it today."))
@@ -96,18 +102,18 @@ fn headline(detail: &MemberDetail) -> Headline {
         // The page shows the command separately.
         MemberState::NotProvenOff => {
             let text = explanation(member);
-            let why = text.split_once("; if it is off:").map_or(text.as_str(), |(why, _)| why);
-            headline.with(sentence(why))
+            let reason = text.split_once("; if it is off:").map_or(text.as_str(), |(reason, _)| reason);
+            headline.with_detail(sentence(reason))
         }
-        _ => headline.with(explanation(member)),
+        _ => headline.with_detail(explanation(member)),
     }
 }
 
 /// Shows which conditions prevent a power-off.
-fn decision(clock: PageTime, detail: &MemberDetail) -> Markup {
+fn decision_card(clock: PageTime, detail: &MemberDetail) -> Markup {
     let member = &detail.member;
     // Do not list obvious reasons as problems, such as that the server is healthy or already off.
-    let (title, note, obvious): (_, _, &[&str]) = if member.fenced {
+    let (title, note, hidden_guards): (_, _, &[&str]) = if member.fenced {
         (
             "Power-off",
             "It is proven off, so it is not switched off again.",
@@ -124,9 +130,9 @@ fn decision(clock: PageTime, detail: &MemberDetail) -> Markup {
         section #decision.card {
             h2 { (title) }
             @if !note.is_empty() { p { (note) } }
-            (guards::list(&detail.guards, obvious))
+            (guards::list(&detail.guards, hidden_guards))
             @match &member.last_judged {
-                Some(judged) => p.quiet { "Decided " (clock.age_secs(judged.age_secs)) " ago" },
+                Some(judgement) => p.quiet { "Decided " (clock.age_secs(judgement.age_secs)) " ago" },
                 None => p.quiet { "No worker has checked it yet." },
             }
         }
@@ -135,17 +141,18 @@ fn decision(clock: PageTime, detail: &MemberDetail) -> Markup {
 
 /// Whether the server's instances can restart only after an operator confirms that the server is off.
 fn may_be_confirmed(member: &Member) -> bool {
-    let waits_for_nothing = matches!(member.condition.state, MemberState::NotProvenOff | MemberState::Locked)
-        || (member.condition.state == MemberState::Silent && !member.condition.will_be_switched_off);
-    waits_for_nothing && !member.online && !member.fenced && !is_alive(member)
+    let no_power_off_pending =
+        matches!(member.condition.state, MemberState::NotProvenOff | MemberState::Locked)
+            || (member.condition.state == MemberState::Silent && !member.condition.will_be_switched_off);
+    no_power_off_pending && !member.online && !member.fenced && !is_alive(member)
 }
 
 /// Renders the form with which the user confirms that the server is off.
 ///
 /// The form opens in a dialog. If a submission was refused, the form is shown inline instead.
-fn confirmation(reader: &Viewer, member: &Member) -> Markup {
+fn confirmation_card(viewer: &Viewer, member: &Member) -> Markup {
     let name = &member.name;
-    let refused = reader.refused(FormAction::ConfirmOff, None);
+    let refused = viewer.refused_form(FormAction::ConfirmOff, None);
     html! {
         section #confirm.card.grave data-keep[refused.is_some()] {
             h2 { "If you know that " (name) " is off" }
@@ -154,21 +161,21 @@ fn confirmation(reader: &Viewer, member: &Member) -> Markup {
                 @if member.instances.restart > 0 { " Then its instances can restart elsewhere." }
             }
             @if refused.is_some() {
-                (confirmation_form(reader, member))
+                (confirmation_form(viewer, member))
             } @else {
                 button.grave type="button" popovertarget="confirm-dialog" { (name) " is off…" }
                 div #confirm-dialog.dialog popover role="dialog" aria-labelledby="confirm-title" {
                     h2 #confirm-title { "Confirm that " (name) " is off" }
-                    (confirmation_form(reader, member))
+                    (confirmation_form(viewer, member))
                 }
             }
         }
     }
 }
 
-fn confirmation_form(reader: &Viewer, member: &Member) -> Markup {
+fn confirmation_form(viewer: &Viewer, member: &Member) -> Markup {
     let name = &member.name;
-    let refused = reader.refused(FormAction::ConfirmOff, None);
+    let refused = viewer.refused_form(FormAction::ConfirmOff, None);
     let power = member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerState::is_running));
     let (restart, danger) = match member.instances.restart {
         1 => ("Its instance restarts elsewhere.".to_owned(), "it runs twice, and its"),
@@ -190,7 +197,7 @@ fn confirmation_form(reader: &Viewer, member: &Member) -> Markup {
             (text_field(refused, "member", "Type the name of the server", name))
             (text_field(refused, "reason", "How do you know that it is off?", "both power cables pulled, rack 4"))
             @if let Some(power) = power {
-                p { (state(Tone::Wrong, "Its controller reads On")) span.quiet { " " (reader.clock().age_secs(power.age_secs)) " ago" } }
+                p { (badge(Tone::Wrong, "Its controller reads On")) span.quiet { " " (viewer.clock().age_secs(power.age_secs)) " ago" } }
             }
             @if power.is_some() || refused.is_some() {
                 label.tick {
@@ -209,8 +216,8 @@ fn confirmation_form(reader: &Viewer, member: &Member) -> Markup {
 }
 
 /// Lets the reader confirm that the server hangs.
-fn end_boot(reader: &Viewer, member: &Member) -> Markup {
-    let refused = reader.refused(FormAction::EndBoot, None);
+fn end_boot_card(viewer: &Viewer, member: &Member) -> Markup {
+    let refused = viewer.refused_form(FormAction::EndBoot, None);
     html! {
         section #boot.card {
             details #end-boot open[refused.is_some()] data-keep[refused.is_some()] {
@@ -226,7 +233,7 @@ fn end_boot(reader: &Viewer, member: &Member) -> Markup {
 }
 
 /// Quotes an argument for a shell if necessary.
-fn quoted(text: &str) -> String {
+fn shell_quote(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
         return text.to_owned();
@@ -235,10 +242,10 @@ fn quoted(text: &str) -> String {
 }
 
 /// Renders the "Planned work" section: the server's power locks, and forms to add or release one.
-fn planned_work(reader: &Viewer, member: &Member, changes: &HoldChanges) -> Markup {
-    let clock = reader.clock();
+fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldChanges) -> Markup {
+    let clock = viewer.clock();
     let may_begin = member.power_locks.is_empty()
-        && changes.add.contains(&POWER_LOCK)
+        && permissions.add.contains(&POWER_LOCK)
         && member.condition.state != MemberState::NotAMember;
     html! {
         @if !member.power_locks.is_empty() || may_begin {
@@ -248,16 +255,16 @@ fn planned_work(reader: &Viewer, member: &Member, changes: &HoldChanges) -> Mark
                     @let PowerLock { entry_uuid, reason, asserted_by, asserted_at, until, overdue, .. } = lock;
                     div id=(format!("lock-{entry_uuid}")) {
                         p {
-                            (state(if *overdue { Tone::Wrong } else { Tone::Wait }, if *overdue { "Overdue" } else { "Power lock" }))
+                            (badge(if *overdue { Tone::Wrong } else { Tone::Wait }, if *overdue { "Overdue" } else { "Power lock" }))
                             " by " b { (asserted_by) } " for " (clock.age(asserted_at))
-                            @if let Some(reason) = reason { ": " bdi { (short(reason, IN_LIST)) } }
+                            @if let Some(reason) = reason { ": " bdi { (truncate(reason, LIST_TEXT_MAX)) } }
                             @if let Some(until) = until { ", planned until " (clock.time_of_day(until)) }
                         }
-                        @if changes.may_release(entry_uuid) { (end_work(reader, member, lock)) }
+                        @if permissions.may_release(entry_uuid) { (end_work_form(viewer, member, lock)) }
                     }
                 }
                 @if member.power_locks.is_empty() {
-                    (begin_work(reader, member))
+                    (start_work_form(viewer, member))
                 } @else {
                     p.quiet { "It is not switched off while it is locked, even if it fails." }
                 }
@@ -266,8 +273,8 @@ fn planned_work(reader: &Viewer, member: &Member, changes: &HoldChanges) -> Mark
     }
 }
 
-fn begin_work(reader: &Viewer, member: &Member) -> Markup {
-    let refused = reader.refused(FormAction::StartWork, None);
+fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
+    let refused = viewer.refused_form(FormAction::StartWork, None);
     let hours = refused.map_or("", |form| form.get("hours"));
     html! {
         details #begin-work open[refused.is_some()] data-keep[refused.is_some()] {
@@ -275,15 +282,15 @@ fn begin_work(reader: &Viewer, member: &Member) -> Markup {
             p { "Restart it, switch it off, unplug it: Apelora does not switch it off before you end the work." }
             p.quiet {
                 "Its instances stop with the server. This command moves them away first: "
-                code { "apelora member work start " (quoted(&member.name)) " --reason WHY --evacuate" }
+                code { "apelora member work start " (shell_quote(&member.name)) " --reason WHY --evacuate" }
             }
             form.row method="post" {
                 (text_field(refused, "reason", "What work are you doing?", "new disk, HW-3801"))
                 label { "Planned for"
                     select name="hours" {
                         option value="" { "no fixed time" }
-                        @for known in WORK_HOURS {
-                            option value=(known) selected[hours == known.to_string()] { (count(usize::from(known), "hour")) }
+                        @for choice in WORK_HOURS {
+                            option value=(choice) selected[hours == choice.to_string()] { (count(usize::from(choice), "hour")) }
                         }
                     }
                 }
@@ -294,21 +301,22 @@ fn begin_work(reader: &Viewer, member: &Member) -> Markup {
 }
 
 /// Whether Apelora would switch `member` off as soon as its power lock is released.
+// RENAME is_switched_off_on_release
 pub fn falls_without_lock(member: &Member) -> bool {
-    let is_away = member.status.as_deref().map_or(!member.online, |status| status == "Offline");
-    is_away && !member.fenced
+    let is_offline = member.status.as_deref().map_or(!member.online, |status| status == "Offline");
+    is_offline && !member.fenced
 }
 
-fn end_work(reader: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
+fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
     if lock.evacuated {
         return html! {
             p { "Its instances were moved away. This command ends the work and brings them back:" }
-            pre { code { "apelora member work stop " (quoted(&member.name)) } }
+            pre { code { "apelora member work stop " (shell_quote(&member.name)) } }
         };
     }
-    let refused = reader.refused(FormAction::EndWork, Some(&lock.entry_uuid));
-    let is_foreign = lock.asserted_by != reader.name;
-    let falls = falls_without_lock(member);
+    let refused = viewer.refused_form(FormAction::EndWork, Some(&lock.entry_uuid));
+    let is_foreign = lock.asserted_by != viewer.name;
+    let would_switch_off = falls_without_lock(member);
     let form = html! {
         form.stack method="post" {
             input type="hidden" name="hold" value=(lock.entry_uuid);
@@ -316,7 +324,7 @@ fn end_work(reader: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
                 p { (lock.asserted_by) " may be working there." }
                 (text_field(refused, "note", "How do you know that it is safe?", ""))
             }
-            @if falls {
+            @if would_switch_off {
                 p { (member.name) " does not answer. Without the lock it is switched off at once, even while it boots." }
                 label.tick {
                     input type="checkbox" name="switch_off" value="true" required;
@@ -327,7 +335,7 @@ fn end_work(reader: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
         }
     };
     html! {
-        @if is_foreign || falls {
+        @if is_foreign || would_switch_off {
             details id=(format!("end-{}", lock.entry_uuid)) open[refused.is_some()] data-keep[refused.is_some()] {
                 summary { "End the work" }
                 (form)
@@ -336,10 +344,10 @@ fn end_work(reader: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
     }
 }
 
-fn controller(reader: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
-    let clock = reader.clock();
+fn controller_card(viewer: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
+    let clock = viewer.clock();
     let member = &detail.member;
-    let refused = reader.refused(FormAction::Trust, None);
+    let refused = viewer.refused_form(FormAction::Trust, None);
     let Some(entry) = &detail.mapped else {
         return html! {
             section #controller.card {
@@ -352,11 +360,11 @@ fn controller(reader: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup
         section #controller.card {
             h2 { "Controller" }
             dl.facts {
-                dt { "Address" } dd { (protocol(&entry.provider)) " · " span.long { (entry.target) } }
+                dt { "Address" } dd { (protocol_name(&entry.provider)) " · " span.long { (entry.target) } }
                 dt { "Hardware" } dd { @match &entry.uuid { Some(uuid) => code.long { (uuid) }, None => "not known" } }
                 dt { "Power" } dd {
                     @match &member.power {
-                        Some(power) => { (power_state(power.state.known(), &power.state.to_string())) span.quiet { " read " (clock.age_secs(power.age_secs)) " ago" } }
+                        Some(power) => { (power_badge(power.state.known(), &power.state.to_string())) span.quiet { " read " (clock.age_secs(power.age_secs)) " ago" } }
                         None => span.quiet { "not read yet" },
                     }
                 }
@@ -364,8 +372,8 @@ fn controller(reader: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup
                     @match &member.check {
                         Some(check) => {
                             @match &check.reason {
-                                None => (state(Tone::Fine, "good")),
-                                Some(reason) => { (state(Tone::Wrong, "failed")) " " (prose(reason.sentence.as_deref().unwrap_or(&check.detail))) }
+                                None => (badge(Tone::Fine, "good")),
+                                Some(reason) => { (badge(Tone::Wrong, "failed")) " " (prose(reason.sentence.as_deref().unwrap_or(&check.detail))) }
                             }
                             span.quiet { " " (clock.age_secs(check.age_secs)) " ago" }
                         }
@@ -377,7 +385,7 @@ fn controller(reader: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup
                 }
             }
             @if member.distrusted {
-                p { (state(Tone::Wrong, "Not trusted")) " It said Off while the cluster saw the server run. Correct its cables or its entry in the BMC map." }
+                p { (badge(Tone::Wrong, "Not trusted")) " It said Off while the cluster saw the server run. Correct its cables or its entry in the BMC map." }
                 @if may_trust {
                     details #trust open[refused.is_some()] data-keep[refused.is_some()] {
                         summary { "It is corrected" }
@@ -392,18 +400,18 @@ fn controller(reader: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup
     }
 }
 
-fn power_state(power: Option<PowerState>, word: &str) -> Markup {
+fn power_badge(power: Option<PowerState>, label: &str) -> Markup {
     let tone = match power {
         Some(PowerState::On) => Tone::Fine,
         Some(PowerState::Off) => Tone::Off,
         _ => Tone::Wait,
     };
-    state(tone, word)
+    badge(tone, label)
 }
 
-fn instances(detail: &MemberDetail) -> Markup {
+fn instances_card(detail: &MemberDetail) -> Markup {
     let member = &detail.member;
-    let has_reasons = !detail.instances.iter().all(is_simple);
+    let has_reasons = !detail.instances.iter().all(is_plain_restart);
     html! {
         section #instances.card {
             h2 { @if is_alive(member) { "What it runs, and what happens to it if the server fails" } @else { "What it ran, and what happens to it" } }
@@ -417,9 +425,9 @@ fn instances(detail: &MemberDetail) -> Markup {
                             tr {
                                 th scope="row" { (instance.name) }
                                 td data-label="Project" { (instance.project) }
-                                td data-label="Then" { (fate(instance, member)) }
+                                td data-label="Then" { (recovery_status(instance, member)) }
                                 @if has_reasons {
-                                    td.quiet data-label="Why" { @if !is_simple(instance) { (prose(&sentence(&instance.sentence))) } }
+                                    td.quiet data-label="Why" { @if !is_plain_restart(instance) { (prose(&sentence(&instance.sentence))) } }
                                 }
                             }
                         }
@@ -431,21 +439,21 @@ fn instances(detail: &MemberDetail) -> Markup {
 }
 
 /// Describes what happens to an instance when its server fails.
-fn fate(instance: &Instance, member: &Member) -> Markup {
+fn recovery_status(instance: &Instance, member: &Member) -> Markup {
     let target = html! {
         @match &instance.target {
-            Some(target) => a href=(server_address(target)) { (target) },
+            Some(target) => a href=(server_url(target)) { (target) },
             None => "another server",
         }
     };
     let step = instance.recovery.as_ref().filter(|recovery| recovery.incarnation == member.incarnation);
     html! {
         @match (step.and_then(|recovery| recovery.step.known()), instance.plan.as_deref()) {
-            (Some(RestartStep::Done), _) => { (state(Tone::Fine, "moved")) " to " (target) }
-            (Some(RestartStep::GaveUp | RestartStep::ProofLost), _) => { (state(Tone::Wrong, "given up")) }
-            (Some(RestartStep::Planned), _) if instance.target.is_none() => { (state(Tone::Wrong, "waits")) }
+            (Some(RestartStep::Done), _) => { (badge(Tone::Fine, "moved")) " to " (target) }
+            (Some(RestartStep::GaveUp | RestartStep::ProofLost), _) => { (badge(Tone::Wrong, "given up")) }
+            (Some(RestartStep::Planned), _) if instance.target.is_none() => { (badge(Tone::Wrong, "waits")) }
             (Some(RestartStep::Stays), _) | (_, Some("stay")) => { "stays on " (member.name) }
-            (Some(_), _) => { (state(Tone::Wait, "restarting")) " on " (target) }
+            (Some(_), _) => { (badge(Tone::Wait, "restarting")) " on " (target) }
             (None, Some("restart")) => { "restarts on " (target) }
             (None, Some("move")) => { "moves to " (target) ", stays stopped" }
             (None, _) => { "nothing planned" }
@@ -454,6 +462,6 @@ fn fate(instance: &Instance, member: &Member) -> Markup {
 }
 
 /// Whether an instance would simply restart elsewhere, so that nothing needs an explanation.
-fn is_simple(instance: &Instance) -> bool {
+fn is_plain_restart(instance: &Instance) -> bool {
     instance.recovery.is_none() && instance.plan.as_deref() == Some("restart")
 }

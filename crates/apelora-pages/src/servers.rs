@@ -3,63 +3,63 @@
 use apelora_api::{AuditRow, Leader, LeaderState, Member, MemberDetail, Members, PastState};
 use maud::{Markup, html};
 
-use crate::event;
-use crate::failure;
+use crate::audit_text;
+use crate::failure_timeline;
 use crate::forecast;
 use crate::headline::{explanation, headline};
-use crate::lanes;
 use crate::layout::{Section, Viewer};
-use crate::member_state::{self, Tone, state};
+use crate::member_state::{self, Tone, badge};
 use crate::simulation::{self, SimulatedServer};
-use crate::text::{count, server_address};
+use crate::state_timeline;
+use crate::text::{count, server_url};
 
 /// Maximum number of failure timelines shown. Further failures appear only on their server's page.
-const FAILURES: usize = 3;
+const MAX_TIMELINES: usize = 3;
 /// The cluster size from which the page draws healthy servers as small squares.
-const DENSE: usize = 25;
+const DENSE_GRID_MIN: usize = 25;
 
 /// Returns the names of the failed servers that are shown in detail on the Servers page.
 pub fn failures(members: &Members) -> Vec<&str> {
     let mut failed: Vec<&Member> =
         members.members.iter().filter(|member| member_state::has_failed(member)).collect();
     failed.sort_by_key(|member| (!member.condition.needs_person, member.condition.state));
-    failed.iter().take(FAILURES).map(|member| member.name.as_str()).collect()
+    failed.iter().take(MAX_TIMELINES).map(|member| member.name.as_str()).collect()
 }
 
 /// Renders the Servers page.
 ///
-/// `failures` has the details of each member returned by [`failures()`]. `past` is the state history of the
-/// last 24 hours. `latest` has the latest audit rows, newest first, and is empty if the user may not read the
+/// `failures` has the details of each member returned by [`failures()`]. `past_states` is the state history of the
+/// last 24 hours. `audit_rows` has the latest audit rows, newest first, and is empty if the user may not read the
 /// audit trail. `simulated` lists the demo servers on which the user can simulate a failure.
 pub fn servers(
-    reader: &Viewer,
+    viewer: &Viewer,
     members: &Members,
     failures: &[MemberDetail],
-    past: &[PastState],
-    latest: &[AuditRow],
+    past_states: &[PastState],
+    audit_rows: &[AuditRow],
     simulated: &[SimulatedServer],
 ) -> String {
-    let clock = reader.clock();
+    let clock = viewer.clock();
     let headline = headline(members);
     let content = html! {
-        (headline.show(None))
-        (simulation::form(reader, simulated))
-        @for detail in failures { (failure::card(clock, detail, false)) }
-        (fleet(&members.members))
-        (lanes::card(&members.leader, past))
+        (headline.render(None))
+        (simulation::form(viewer, simulated))
+        @for detail in failures { (failure_timeline::card(clock, detail, false)) }
+        (server_grid(&members.members))
+        (state_timeline::card(&members.leader, past_states))
         (forecast::table(members))
-        (event::latest(clock, latest))
-        p.quiet { (watcher(&members.leader)) }
+        (audit_text::recent_events(clock, audit_rows))
+        p.quiet { (leader_summary(&members.leader)) }
     };
-    reader.page(Some(Section::Servers), "Servers", &content)
+    viewer.page(Some(Section::Servers), "Servers", &content)
 }
 
 /// Names the leading worker. The age of its last report is shown only if the report is stale.
-fn watcher(leader: &Leader) -> String {
-    let is_well =
+fn leader_summary(leader: &Leader) -> String {
+    let is_healthy =
         leader.current && leader.state.known() == Some(LeaderState::Leading) && leader.problem.is_none();
     match &leader.worker {
-        Some(worker) if is_well && leader.dry_run != Some(true) => {
+        Some(worker) if is_healthy && leader.dry_run != Some(true) => {
             format!("Worker {worker} watches the servers.")
         }
         _ => leader.sentence.clone(),
@@ -67,10 +67,10 @@ fn watcher(leader: &Leader) -> String {
 }
 
 /// Renders a grid with one cell per server. In a large cluster, servers with problems come first.
-fn fleet(members: &[Member]) -> Markup {
-    let is_dense = members.len() >= DENSE;
+fn server_grid(members: &[Member]) -> Markup {
+    let is_dense = members.len() >= DENSE_GRID_MIN;
     let (large, small): (Vec<_>, Vec<_>) =
-        members.iter().partition(|member| !is_dense || member_state::of(member).0 != Tone::Fine);
+        members.iter().partition(|member| !is_dense || member_state::tone_and_label(member).0 != Tone::Fine);
     html! {
         section #fleet {
             h2.unseen { "All servers" }
@@ -80,7 +80,7 @@ fn fleet(members: &[Member]) -> Markup {
             @if !small.is_empty() {
                 ul.fleet.small aria-label="Running servers" {
                     @for member in &small {
-                        li { a href=(server_address(&member.name)) title=(member.name) { span { (member.name) } } }
+                        li { a href=(server_url(&member.name)) title=(member.name) { span { (member.name) } } }
                     }
                 }
                 p.quiet { (count(small.len(), "server")) " without problems" }
@@ -90,11 +90,11 @@ fn fleet(members: &[Member]) -> Markup {
 }
 
 fn cell(member: &Member) -> Markup {
-    let (tone, word) = member_state::of(member);
+    let (tone, label) = member_state::tone_and_label(member);
     let counts = member.instances;
     html! {
-        a.(tone.class()) href=(server_address(&member.name)) title=(explanation(member)) {
-            span.name { span { (member.name) } (state(tone, word)) }
+        a.(tone.class()) href=(server_url(&member.name)) title=(explanation(member)) {
+            span.name { span { (member.name) } (badge(tone, label)) }
             span.quiet {
                 (count(counts.restart + counts.moved + counts.stay, "instance"))
                 @if !member_state::is_alive(member) && counts.stay > 0 {

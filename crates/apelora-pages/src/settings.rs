@@ -4,16 +4,16 @@ use apelora_api::{Setting, Settings};
 use apelora_fencing::status::MapCondition;
 use maud::{Markup, html};
 
-use crate::failure::protocol;
+use crate::failure_timeline::protocol_name;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::{count, sentence, server_address};
+use crate::text::{count, sentence, server_url};
 
 /// Renders the Settings page.
-pub fn settings(reader: &Viewer, settings: &Settings) -> String {
+pub fn settings(viewer: &Viewer, settings: &Settings) -> String {
     let content = html! {
-        (headline(settings).show(None))
+        (headline(settings).render(None))
         section #map.card {
             h2 { "Controllers of the servers" }
             @if settings.map_entries.is_empty() {
@@ -24,8 +24,8 @@ pub fn settings(reader: &Viewer, settings: &Settings) -> String {
                     tbody {
                         @for entry in &settings.map_entries {
                             tr {
-                                th scope="row" { a href=(server_address(&entry.member)) { (entry.member) } }
-                                td data-label="Controller" { (protocol(&entry.provider)) " · " span.long { (entry.target) } }
+                                th scope="row" { a href=(server_url(&entry.member)) { (entry.member) } }
+                                td data-label="Controller" { (protocol_name(&entry.provider)) " · " span.long { (entry.target) } }
                                 td data-label="Hardware" { @if let Some(uuid) = &entry.uuid { code.long { (uuid) } } }
                                 td data-label="Secrets" { @for secret in &entry.secrets { code.long { (secret) } " " } }
                             }
@@ -40,14 +40,14 @@ pub fn settings(reader: &Viewer, settings: &Settings) -> String {
         (table("worker", "Worker", &settings.worker))
         (table("server", "This server", &settings.server))
     };
-    reader.page(Some(Section::Settings), "Settings", &content)
+    viewer.page(Some(Section::Settings), "Settings", &content)
 }
 
 fn headline(settings: &Settings) -> Headline {
     let entries = count(settings.map_entries.len(), "server");
     let Some(map) = &settings.map else {
         return Headline::new(Tone::Wait, "No worker has reported its settings yet.")
-            .with(settings.leader.sentence.as_str());
+            .with_detail(settings.leader.sentence.as_str());
     };
     let valid = format!("The BMC map is valid and names the controllers of {entries}.");
     let (tone, title) = match map.condition.known() {
@@ -56,7 +56,7 @@ fn headline(settings: &Settings) -> Headline {
         _ => (Tone::Wrong, "The BMC map is invalid. No server is switched off until it is corrected."),
     };
     let problems = map.problem.iter().chain(&map.warnings);
-    problems.fold(Headline::new(tone, title), |headline, problem| headline.with(sentence(problem)))
+    problems.fold(Headline::new(tone, title), |headline, problem| headline.with_detail(sentence(problem)))
 }
 
 fn table(id: &str, title: &str, settings: &[Setting]) -> Markup {
@@ -73,7 +73,7 @@ fn table(id: &str, title: &str, settings: &[Setting]) -> Markup {
                                 td data-label="Value" {
                                     @if setting.value.is_empty() { span.quiet { "not set" } } @else { span.long { (setting.value) } }
                                 }
-                                td data-label="From" { (source(&setting.source)) }
+                                td data-label="From" { (source_label(&setting.source)) }
                             }
                         }
                     }
@@ -83,7 +83,7 @@ fn table(id: &str, title: &str, settings: &[Setting]) -> Markup {
     }
 }
 
-fn source(source: &str) -> Markup {
+fn source_label(source: &str) -> Markup {
     html! {
         @match source {
             "default" => span.quiet { "default" },

@@ -24,8 +24,8 @@ pub struct SimulatedServer {
 
 /// Renders the form for simulating failures, with one button per server. Renders nothing if `servers` is
 /// empty.
-pub(crate) fn form(reader: &Viewer, servers: &[SimulatedServer]) -> Markup {
-    let chosen = reader.refused(FormAction::Simulate, None).map_or("", |form| form.get("failure"));
+pub(crate) fn form(viewer: &Viewer, servers: &[SimulatedServer]) -> Markup {
+    let selected_key = viewer.refused_form(FormAction::Simulate, None).map_or("", |form| form.get("failure"));
     html! {
         @if !servers.is_empty() {
             section #simulation.card {
@@ -34,7 +34,7 @@ pub(crate) fn form(reader: &Viewer, servers: &[SimulatedServer]) -> Markup {
                     input type="hidden" name="action" value=(FormAction::Simulate.word());
                     label { "What happens to it"
                         select name="failure" {
-                            @for (word, text) in FAILURES { option value=(word) selected[word == chosen] { (text) } }
+                            @for (key, text) in FAILURES { option value=(key) selected[key == selected_key] { (text) } }
                         }
                     }
                     div.actions {

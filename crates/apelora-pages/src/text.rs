@@ -9,10 +9,10 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Maximum length of user-supplied text in a list, in characters.
-pub(crate) const IN_LIST: usize = 300;
+pub(crate) const LIST_TEXT_MAX: usize = 300;
 
 /// Truncates `text` to `max` characters, and marks the cut with an ellipsis.
-pub(crate) fn short(text: &str, max: usize) -> Cow<'_, str> {
+pub(crate) fn truncate(text: &str, max: usize) -> Cow<'_, str> {
     match text.char_indices().nth(max) {
         Some((end, _)) => format!("{}…", text[..end].trim_end()).into(),
         None => text.into(),
@@ -66,17 +66,17 @@ pub(crate) fn count(number: usize, noun: &str) -> String {
 }
 
 /// The address of a server's page.
-pub(crate) fn server_address(name: &str) -> String {
-    format!("/ui/servers/{}", segment(name))
+pub(crate) fn server_url(name: &str) -> String {
+    format!("/ui/servers/{}", url_encode(name))
 }
 
 /// The address of a node's page.
-pub(crate) fn node_address(uuid: &str) -> String {
-    format!("/ui/nodes/{}", segment(uuid))
+pub(crate) fn node_url(uuid: &str) -> String {
+    format!("/ui/nodes/{}", url_encode(uuid))
 }
 
 /// Encodes text for a path or a query.
-pub(crate) fn segment(text: &str) -> String {
+pub(crate) fn url_encode(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
 }
 
@@ -100,9 +100,9 @@ mod tests {
 
     #[test]
     fn long_texts_are_shortened() {
-        assert_eq!(short("été", 3), "été");
-        assert_eq!(short("été à", 4), "été…");
-        assert_eq!(short("", 0), "");
+        assert_eq!(truncate("été", 3), "été");
+        assert_eq!(truncate("été à", 4), "été…");
+        assert_eq!(truncate("", 0), "");
     }
 
     #[test]
@@ -119,6 +119,6 @@ mod tests {
         assert_eq!(join(&["a", "b"]), "a and b");
         assert_eq!(join(&["a", "b", "c", "d", "e"]), "a, b, c, d and e");
         assert_eq!(join(&["a", "b", "c", "d", "e", "f"]), "a, b, c and 3 others");
-        assert_eq!(server_address("a/b <x>"), "/ui/servers/a%2Fb%20%3Cx%3E");
+        assert_eq!(server_url("a/b <x>"), "/ui/servers/a%2Fb%20%3Cx%3E");
     }
 }

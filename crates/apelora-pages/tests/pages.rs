@@ -24,16 +24,16 @@ use time::macros::datetime;
 /// Text that would run as a script if a page did not escape it.
 const HOSTILE: &str = "<script>alert(1)</script>\"'&<img src=x onerror=alert(1)>\u{202e}";
 
-fn reader() -> Viewer {
+fn viewer() -> Viewer {
     Viewer::new("dc-operator", Section::ALL.to_vec(), datetime!(2026-12-17 06:08:10))
 }
 
-fn read<T: DeserializeOwned>(value: Value) -> T {
+fn from_json<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
 }
 
 /// Writes a page below the target directory and checks the invariants of all pages.
-fn save(name: &str, page: &str) {
+fn save_and_check(name: &str, page: &str) {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pages/ui");
     std::fs::create_dir_all(&folder).unwrap();
     for (name, text) in [(name, page), ("style.css", STYLE), ("live.js", SCRIPT), ("icon.svg", ICON)] {
@@ -58,7 +58,7 @@ fn member(name: &str, state: &str, sentence: &str) -> Member {
         "proven_off" | "restarting_elsewhere" => ("Offline", true),
         _ => ("Offline", false),
     };
-    read(json!({
+    from_json(json!({
         "name": name,
         "condition": {
             "state": state,
@@ -100,7 +100,7 @@ fn cluster(members: Vec<Member>) -> Members {
 }
 
 /// Sample data for a server that was switched off and whose instances are restarting elsewhere.
-fn failed() -> MemberDetail {
+fn failed_server() -> MemberDetail {
     let sentence = "proven off 47 s ago, 2 of 3 instances run elsewhere, 1 more cannot";
     let instance = |name: &str, plan: &str, target: Option<&str>, step: &str, sentence: &str| {
         json!({
@@ -108,14 +108,14 @@ fn failed() -> MemberDetail {
             "recovery": {"incarnation": 3, "step": step, "attempts": 0, "target": target, "detail": ""},
         })
     };
-    let seen = |at: &str, kind: &str, outcome: &str, detail: &str| json!({"at": at, "offset_secs": 1.0, "kind": kind, "outcome": outcome, "reason": null, "detail": detail});
+    let evidence = |at: &str, kind: &str, outcome: &str, detail: &str| json!({"at": at, "offset_secs": 1.0, "kind": kind, "outcome": outcome, "reason": null, "detail": detail});
     let mut detail = recorded::<MemberDetail>("member.json");
     detail.member = member("s3", "restarting_elsewhere", sentence);
-    detail.mapped = Some(read(json!({
+    detail.mapped = Some(from_json(json!({
         "member": "s3", "provider": "redfish", "target": "https://10.0.0.13",
         "uuid": "88195826-02ab-4a39-8c71-d1e0c2f635fa", "secrets": ["APELORA_BMC_SECRET_S3"],
     })));
-    detail.proofs = read(json!([{
+    detail.proofs = from_json(json!([{
         "id": "9f7f6ac3-a623-48b7-8154-67e8ec9fa44f", "kind": "power-off", "incarnation": 3,
         "at": "2026-12-17T06:07:23+00:00", "age_secs": 47.0, "record": "2b44cba9-173c-43a4-8f4f-6013fa5bf50a",
         "evidence": {}, "recovery_started": true, "voided": null,
@@ -132,19 +132,19 @@ fn failed() -> MemberDetail {
     record.first_off_at = Some("2026-12-17T06:07:22+00:00".to_owned());
     record.final_at = Some("2026-12-17T06:07:23+00:00".to_owned());
     record.off_readings = 2;
-    record.evidence = read(json!([
-        seen(
+    record.evidence = from_json(json!([
+        evidence(
             "2026-12-17T06:06:52Z",
             "incus",
             "offline",
             "Offline for 30 s; 1 of 4 members Offline; s1 answered, s2 confirmed"
         ),
-        seen("2026-12-17T06:07:19Z", "identity", "opened", "redfish, TLS 1.3"),
-        seen("2026-12-17T06:07:20Z", "send", "accepted", "ForceOff"),
-        seen("2026-12-17T06:07:22Z", "power", "Off", "PowerState Off"),
-        seen("2026-12-17T06:07:23Z", "power", "Off", "PowerState Off"),
+        evidence("2026-12-17T06:07:19Z", "identity", "opened", "redfish, TLS 1.3"),
+        evidence("2026-12-17T06:07:20Z", "send", "accepted", "ForceOff"),
+        evidence("2026-12-17T06:07:22Z", "power", "Off", "PowerState Off"),
+        evidence("2026-12-17T06:07:23Z", "power", "Off", "PowerState Off"),
     ]));
-    detail.instances = read(json!([
+    detail.instances = from_json(json!([
         instance("web", "restart", Some("s1"), "done", "It runs on s1."),
         instance("mail", "restart", Some("s2"), "done", "It runs on s2."),
         instance("db2", "restart", Some("s1"), "starting", "It is on s1 and is being started."),
@@ -155,7 +155,7 @@ fn failed() -> MemberDetail {
 
 #[test]
 fn the_servers_page_tells_a_failure() {
-    let detail = failed();
+    let detail = failed_server();
     let members = cluster(vec![
         member("s1", "healthy", "healthy"),
         member("s2", "healthy", "healthy"),
@@ -168,8 +168,8 @@ fn the_servers_page_tells_a_failure() {
     ]);
     assert_eq!(failures(&members), ["s3"]);
     let trail: AuditTrail = recorded("audit.json");
-    let page = servers(&reader(), &members, &[detail], &past(), &trail.audit, &[]);
-    save("index.html", &page);
+    let page = servers(&viewer(), &members, &[detail], &past_states(), &trail.audit, &[]);
+    save_and_check("index.html", &page);
     for text in [
         "s3 failed and was switched off. Nothing is needed from you.",
         "The other 3 servers run.",
@@ -188,27 +188,32 @@ fn the_servers_page_tells_a_failure() {
 #[test]
 fn the_first_sentence_says_what_is_asked_of_the_reader() {
     let healthy = || member("s1", "healthy", "healthy");
-    let one = |state: &str| cluster(vec![healthy(), healthy(), member("s3", state, "silent for 5 s; why")]);
+    let with_third =
+        |state: &str| cluster(vec![healthy(), healthy(), member("s3", state, "silent for 5 s; why")]);
     let nobody = "Nothing is needed from you.";
     for (members, tone, title) in [
         (cluster(vec![healthy(), healthy()]), Tone::Fine, format!("All 2 servers run. {nobody}")),
         (cluster(vec![healthy()]), Tone::Fine, format!("The server runs. {nobody}")),
-        (one("silent"), Tone::Wait, format!("s3 is silent. {nobody}")),
-        (one("booting"), Tone::Wait, format!("s3 is booting. {nobody}")),
-        (one("being_switched_off"), Tone::Wait, format!("s3 failed and is being switched off. {nobody}")),
-        (one("restarting_elsewhere"), Tone::Wait, format!("s3 failed and was switched off. {nobody}")),
-        (one("proven_off"), Tone::Wait, format!("s3 failed and was switched off. {nobody}")),
+        (with_third("silent"), Tone::Wait, format!("s3 is silent. {nobody}")),
+        (with_third("booting"), Tone::Wait, format!("s3 is booting. {nobody}")),
         (
-            one("not_proven_off"),
+            with_third("being_switched_off"),
+            Tone::Wait,
+            format!("s3 failed and is being switched off. {nobody}"),
+        ),
+        (with_third("restarting_elsewhere"), Tone::Wait, format!("s3 failed and was switched off. {nobody}")),
+        (with_third("proven_off"), Tone::Wait, format!("s3 failed and was switched off. {nobody}")),
+        (
+            with_third("not_proven_off"),
             Tone::Wrong,
             "s3 is silent and was not switched off. You are needed.".to_owned(),
         ),
         (
-            one("unprotected"),
+            with_third("unprotected"),
             Tone::Wait,
             "All 3 servers run, but s3 could not be replaced if it failed. Look at it today.".to_owned(),
         ),
-        (one("locked"), Tone::Fine, "No server has failed. s3 is in planned work.".to_owned()),
+        (with_third("locked"), Tone::Fine, "No server has failed. s3 is in planned work.".to_owned()),
         (
             cluster(vec![
                 member("s1", "not_proven_off", "x"),
@@ -223,7 +228,7 @@ fn the_first_sentence_says_what_is_asked_of_the_reader() {
         let headline = headline(&members);
         assert_eq!((headline.tone, headline.title), (tone, title));
     }
-    let mut members = one("silent");
+    let mut members = with_third("silent");
     members.leader.current = false;
     members.leader.pass_age_secs = Some(300.0);
     let old = headline(&members);
@@ -249,9 +254,9 @@ fn the_first_sentence_says_what_is_asked_of_the_reader() {
 fn many_servers_are_small_and_problems_come_first() {
     let mut all: Vec<_> =
         (1..=200).map(|i| member(&format!("rack{}-n{i}", i / 20), "healthy", "healthy")).collect();
-    all[150] = failed().member;
-    let page = servers(&reader(), &cluster(all), &[failed()], &[], &[], &[]);
-    save("many.html", &page);
+    all[150] = failed_server().member;
+    let page = servers(&viewer(), &cluster(all), &[failed_server()], &[], &[], &[]);
+    save_and_check("many.html", &page);
     assert!(page.contains("199 servers without problems"));
     assert!(page.find("Switched off</span>").unwrap() < page.find("rack0-n1<").unwrap());
     assert!(page.len() < 150_000, "{} bytes", page.len());
@@ -273,8 +278,8 @@ fn the_page_of_a_server_says_why_it_is_not_switched_off() {
     minority.sentence =
         "Half or more of the members are Offline (2 of 4 members count as Offline).".to_owned();
     minority.remedy = Some("Check the network, then confirm by hand what is off.".to_owned());
-    let page = server(&reader(), &detail, &[], &all_changes());
-    save("server.html", &page);
+    let page = server(&viewer(), &detail, &[], &all_permissions());
+    save_and_check("server.html", &page);
     for text in [
         "s4 is silent and was not switched off. You are needed.",
         "Half or more of the members are Offline",
@@ -284,20 +289,20 @@ fn the_page_of_a_server_says_why_it_is_not_switched_off() {
     ] {
         assert!(page.contains(text), "{text}");
     }
-    save("failed-server.html", &server(&reader(), &failed(), &[], &all_changes()));
+    save_and_check("failed-server.html", &server(&viewer(), &failed_server(), &[], &all_permissions()));
     detail.member = member("s1", "healthy", "healthy");
-    let page = server(&reader(), &detail, &[], &all_changes());
-    save("running-server.html", &page);
+    let page = server(&viewer(), &detail, &[], &all_permissions());
+    save_and_check("running-server.html", &page);
     assert!(page.contains("<h1>s1 runs.</h1>") && !page.contains("confirm-off"));
-    let page = server(&reader(), &detail, &[], &ServerChanges::default());
+    let page = server(&viewer(), &detail, &[], &ServerChanges::default());
     assert!(!page.contains("<form"), "a reader who may change nothing: {page}");
     assert!(page.contains("It runs, so it is not switched off."));
 }
 
 /// A day in which `s3` was silent, then off, and `s4` was under planned maintenance.
-fn past() -> Vec<PastState> {
+fn past_states() -> Vec<PastState> {
     let state = |member: &str, state: &str, began: f64, ended: Option<f64>| {
-        read(json!({"member": member, "state": state, "began_secs": began, "ended_secs": ended}))
+        from_json(json!({"member": member, "state": state, "began_secs": began, "ended_secs": ended}))
     };
     vec![
         state("s1", "healthy", 1e6, None),
@@ -309,12 +314,12 @@ fn past() -> Vec<PastState> {
     ]
 }
 
-fn all_changes() -> ServerChanges {
-    ServerChanges { confirm_off: true, trust: true, end_boot: true, holds: hold_changes() }
+fn all_permissions() -> ServerChanges {
+    ServerChanges { confirm_off: true, trust: true, end_boot: true, holds: all_hold_permissions() }
 }
 
 /// Permissions that allow every change to the sample entries.
-fn hold_changes() -> HoldChanges {
+fn all_hold_permissions() -> HoldChanges {
     let uuid = |number| format!("8f5bd07e-f66c-40e1-ad6a-{number:012}");
     HoldChanges {
         add: vec!["hardware_failure", "operator_hold", "power_lock"],
@@ -327,7 +332,7 @@ fn entries() -> PlacedMaintenanceEntries {
                   node: &str,
                   kind: &str,
                   reason: &str,
-                  by: Option<&str>,
+                  author: Option<&str>,
                   scope: &str,
                   at: &str,
                   stale: bool| {
@@ -337,14 +342,14 @@ fn entries() -> PlacedMaintenanceEntries {
             },
             "entry": {
                 "uuid": format!("8f5bd07e-f66c-40e1-ad6a-{number:012}"), "type": kind, "reason": reason, "scope": scope,
-                "asserted_by": by, "asserted_by_project": by.map(|_| "research"), "asserted_at": at,
+                "asserted_by": author, "asserted_by_project": author.map(|_| "research"), "asserted_at": at,
                 "extra": if kind == "hardware_failure" { json!({"ticket": "HW-3801"}) } else { json!({}) }, "links": [],
             },
             "stale": stale,
-            "releasable": by.is_some(),
+            "releasable": author.is_some(),
         })
     };
-    read(json!({"maintenance": [
+    from_json(json!({"maintenance": [
         placed(1, "rack6-n8", "hardware_failure", "fan 2 noisy, HW-2915", Some("research-admin"), "owner", "2026-10-02T08:00:00+00:00", true),
         placed(2, "rack4-n1", "operator_hold", "benchmark, do not touch", Some("vision-member"), "lessee", "2026-11-06T08:00:00+00:00", true),
         placed(3, "rack2-n2", "operator_hold", "waiting for the licence server", Some("dc-operator"), "system", "2026-12-16T00:06:00+00:00", false),
@@ -357,34 +362,34 @@ fn entries() -> PlacedMaintenanceEntries {
 #[test]
 fn holds_are_found_by_type_person_age_and_text() {
     let entries = entries();
-    let page = holds(&reader(), &entries, &HoldFilter::default());
-    save("holds.html", &page);
+    let page = holds(&viewer(), &entries, &HoldFilter::default());
+    save_and_check("holds.html", &page);
     assert!(page.contains("5 nodes are out of service. 2 holds have no owner any more."));
-    let shown = |query: &str| {
-        let page = holds(&reader(), &entries, &HoldFilter::parse(query));
+    let matching_nodes = |query: &str| {
+        let page = holds(&viewer(), &entries, &HoldFilter::parse(query));
         let nodes = ["rack6-n8", "rack4-n1", "rack2-n2", "s4", "s3"];
         nodes.into_iter().filter(|node| page.contains(&format!(">{node}</a>"))).collect::<Vec<_>>()
     };
-    assert_eq!(shown("type=power_lock"), ["s4"]);
-    assert_eq!(shown("user=dc-operator&type="), ["rack2-n2"]);
-    assert_eq!(shown("days=30"), ["rack6-n8", "rack4-n1"]);
-    assert_eq!(shown("text=GPU"), ["rack2-n2"]);
-    assert_eq!(shown("text=hw-"), ["rack6-n8", "rack2-n2"]);
-    assert!(shown("text=nowhere").is_empty());
-    assert_eq!(shown("days=soon&other=1").len(), 5);
+    assert_eq!(matching_nodes("type=power_lock"), ["s4"]);
+    assert_eq!(matching_nodes("user=dc-operator&type="), ["rack2-n2"]);
+    assert_eq!(matching_nodes("days=30"), ["rack6-n8", "rack4-n1"]);
+    assert_eq!(matching_nodes("text=GPU"), ["rack2-n2"]);
+    assert_eq!(matching_nodes("text=hw-"), ["rack6-n8", "rack2-n2"]);
+    assert!(matching_nodes("text=nowhere").is_empty());
+    assert_eq!(matching_nodes("days=soon&other=1").len(), 5);
     let mut many = entries.clone();
     many.maintenance[0].entry.reason = Some("x".repeat(60_000));
     many.next = Some("more".to_owned());
-    let page = holds(&reader(), &many, &HoldFilter::default());
+    let page = holds(&viewer(), &many, &HoldFilter::default());
     assert!(page.contains("At least 5 nodes") && page.contains("Only the oldest 6 were searched."));
     assert!(page.contains(&format!("{}…", "x".repeat(300))) && !page.contains(&"x".repeat(301)));
     let none = PlacedMaintenanceEntries { maintenance: Vec::new(), next: None };
-    assert!(holds(&reader(), &none, &HoldFilter::default()).contains("All nodes are in service."));
+    assert!(holds(&viewer(), &none, &HoldFilter::default()).contains("All nodes are in service."));
 }
 
 #[test]
 fn the_page_of_a_node_says_who_can_release_it() {
-    let of_node = |name: &str| MaintenanceEntries {
+    let node_entries = |name: &str| MaintenanceEntries {
         maintenance: entries()
             .maintenance
             .into_iter()
@@ -392,18 +397,19 @@ fn the_page_of_a_node_says_who_can_release_it() {
             .map(|placed| placed.entry)
             .collect(),
     };
-    let facts: Node = read(json!({
+    let sample_node: Node = from_json(json!({
         "uuid": "fafefd26-2db0-484a-adab-994c4caaeab2", "name": "rack2-n2", "owner": "research", "lessee": null,
         "provision_state": "active", "power_state": "power on", "driver": "redfish", "reservation": null,
     }));
-    let history: NodeHistory = read(json!({"history": [
+    let history: NodeHistory = from_json(json!({"history": [
         {"uuid": "a", "created_at": "2026-12-17T02:06:00+00:00", "user": null,
          "event": "Maintenance asserted: hardware_failure (scope system, entry 5d): GPU 5 falls off the bus under load"},
         {"uuid": "b", "created_at": "2026-12-16T00:06:00+00:00", "user": "dc-operator",
          "event": "Maintenance asserted: operator_hold (scope system, entry 5e): waiting for the licence server"},
     ]}));
-    let page = node(&reader(), &facts, &of_node("rack2-n2"), &hold_changes(), Some(&history));
-    save("node.html", &page);
+    let page =
+        node(&viewer(), &sample_node, &node_entries("rack2-n2"), &all_hold_permissions(), Some(&history));
+    save_and_check("node.html", &page);
     for text in [
         "rack2-n2 is out of service for 2 reasons. You can release 1 of them.",
         "only an operator releases it",
@@ -415,15 +421,15 @@ fn the_page_of_a_node_says_who_can_release_it() {
         assert!(page.contains(text), "{text}");
     }
     // Another person's power lock is only released with a note.
-    let mut author = reader();
+    let mut author = viewer();
     for (name, needs_note) in [("hardware-team", false), ("dc-operator", true)] {
         author.name = name.to_owned();
-        let page = node(&author, &facts, &of_node("s4"), &hold_changes(), None);
+        let page = node(&author, &sample_node, &node_entries("s4"), &all_hold_permissions(), None);
         assert!(page.contains("Release the power lock"), "{name}: {page}");
         assert_eq!(page.contains("name=\"note\""), needs_note, "{name}: {page}");
     }
     let none = MaintenanceEntries { maintenance: Vec::new() };
-    let page = node(&reader(), &facts, &none, &HoldChanges::default(), None);
+    let page = node(&viewer(), &sample_node, &none, &HoldChanges::default(), None);
     assert!(page.contains("rack2-n2 is in service.") && !page.contains("History") && !page.contains("<form"));
 }
 
@@ -441,11 +447,11 @@ fn the_release_page_says_what_stays_out_of_service() {
         (&[1, 2], "Release 2 holds? All 2 nodes return to service."),
         (&[1, 2, 3], "Release 3 holds? 2 nodes return to service, 1 stays out."),
     ] {
-        let page = release(&reader(), &entries(), &chosen(numbers));
+        let page = release(&viewer(), &entries(), &chosen(numbers));
         assert!(page.contains(&format!("<h1>{title}</h1>")), "{title} in {page}");
     }
-    let page = release(&reader(), &entries(), &chosen(&[1, 3, 4]));
-    save("release.html", &page);
+    let page = release(&viewer(), &entries(), &chosen(&[1, 3, 4]));
+    save_and_check("release.html", &page);
     assert!(
         page.contains("GPU 5 falls off the bus") && page.contains("How do you know that nobody works there?")
     );
@@ -459,8 +465,8 @@ fn the_audit_page_keeps_its_filters() {
         "/apelora/v1/audit?member=s2&outcome=refused&marker=9&sort_dir=desc&limit=50"
     );
     let trail = AuditTrail { next: Some("more".to_owned()), ..recorded("audit.json") };
-    let page = audit(&reader(), &trail, &filter);
-    save("audit.html", &page);
+    let page = audit(&viewer(), &trail, &filter);
+    save_and_check("audit.html", &page);
     for text in [
         "/ui/audit?member=s2&amp;outcome=refused&amp;marker=6\"",
         "/apelora/v1/audit?member=s2&amp;outcome=refused&amp;sort_dir=desc&amp;format=csv\"",
@@ -474,9 +480,9 @@ fn the_audit_page_keeps_its_filters() {
 
 #[test]
 fn the_settings_page_names_secrets_and_sources() {
-    let shown: Settings = recorded("settings.json");
-    let page = settings(&reader(), &shown);
-    save("settings.html", &page);
+    let response: Settings = recorded("settings.json");
+    let page = settings(&viewer(), &response);
+    save_and_check("settings.html", &page);
     for text in
         ["APELORA_BMC_SECRET_X", "APELORA_LISTEN", "command line", "names the controllers of 3 servers"]
     {
@@ -485,7 +491,7 @@ fn the_settings_page_names_secrets_and_sources() {
 }
 
 /// Enum-like fields, whose values select what a page shows.
-const WORDS: [&str; 10] =
+const ENUM_FIELDS: [&str; 10] =
     ["state", "status", "kind", "step", "plan", "scope", "type", "code", "action", "outcome"];
 
 /// Appends an HTML injection payload to every string in a response.
@@ -496,7 +502,7 @@ fn poison(value: &mut Value) {
         Value::Object(fields) => {
             fields
                 .iter_mut()
-                .filter(|(name, _)| !WORDS.contains(&name.as_str()))
+                .filter(|(name, _)| !ENUM_FIELDS.contains(&name.as_str()))
                 .for_each(|(_, value)| poison(value));
         }
         _ => {}
@@ -506,34 +512,34 @@ fn poison(value: &mut Value) {
 fn poisoned<T: serde::Serialize + DeserializeOwned>(value: &T) -> T {
     let mut value = serde_json::to_value(value).unwrap();
     poison(&mut value);
-    read(value)
+    from_json(value)
 }
 
 #[test]
 fn hostile_text_is_escaped_on_every_page() {
-    let mut reader = reader();
-    reader.name.push_str(HOSTILE);
-    let typed = form_urlencoded::Serializer::new(String::new())
+    let mut viewer = viewer();
+    viewer.name.push_str(HOSTILE);
+    let form_body = form_urlencoded::Serializer::new(String::new())
         .extend_pairs([("action", "confirm-off"), ("reason", HOSTILE), ("member", HOSTILE)])
         .finish();
-    let mut refused = reader.clone();
-    refused.form = Form::parse(typed.as_bytes());
+    let mut refused = viewer.clone();
+    refused.form = Form::parse(form_body.as_bytes());
     refused.notice = Some(FlashMessage::warning(HOSTILE));
     let silent = MemberDetail { member: member("s4", "not_proven_off", "x"), ..recorded("member.json") };
-    let mut poisoned_past = past();
+    let mut poisoned_past = past_states();
     poisoned_past.iter_mut().for_each(|past| past.member.push_str(HOSTILE));
-    let detail = poisoned(&failed());
+    let detail = poisoned(&failed_server());
     let members = poisoned(&cluster(vec![
-        failed().member,
+        failed_server().member,
         member("s4", "locked", "running"),
         member("s1", "healthy", "healthy"),
     ]));
     let entries = poisoned(&entries());
-    let of_node = MaintenanceEntries {
+    let node_entries = MaintenanceEntries {
         maintenance: entries.maintenance.iter().map(|placed| placed.entry.clone()).collect(),
     };
-    let facts = Node { uuid: HOSTILE.to_owned(), name: Some(HOSTILE.to_owned()), ..Node::default() };
-    let history = read(json!({"history": [{"created_at": HOSTILE, "event": HOSTILE, "user": HOSTILE}]}));
+    let sample_node = Node { uuid: HOSTILE.to_owned(), name: Some(HOSTILE.to_owned()), ..Node::default() };
+    let history = from_json(json!({"history": [{"created_at": HOSTILE, "event": HOSTILE, "user": HOSTILE}]}));
     let trail: AuditTrail = poisoned(&recorded("audit.json"));
     let query = form_urlencoded::Serializer::new(String::new())
         .extend_pairs(["text", "user", "type", "member", "from"].map(|name| (name, HOSTILE)))
@@ -541,22 +547,25 @@ fn hostile_text_is_escaped_on_every_page() {
     for (name, page) in [
         (
             "hostile-servers.html",
-            servers(&reader, &members, std::slice::from_ref(&detail), &poisoned_past, &trail.audit, &[]),
+            servers(&viewer, &members, std::slice::from_ref(&detail), &poisoned_past, &trail.audit, &[]),
         ),
-        ("hostile-server.html", server(&reader, &detail, &[], &all_changes())),
-        ("hostile-refused.html", server(&refused, &poisoned(&silent), &[], &all_changes())),
+        ("hostile-server.html", server(&viewer, &detail, &[], &all_permissions())),
+        ("hostile-refused.html", server(&refused, &poisoned(&silent), &[], &all_permissions())),
         (
             "hostile-release.html",
-            release(&reader, &entries, &format!("hold={}", entries.maintenance[0].entry.uuid)),
+            release(&viewer, &entries, &format!("hold={}", entries.maintenance[0].entry.uuid)),
         ),
-        ("hostile-holds.html", holds(&reader, &entries, &HoldFilter::default())),
-        ("hostile-filter.html", holds(&reader, &entries, &HoldFilter::parse(&query))),
-        ("hostile-node.html", node(&reader, &facts, &of_node, &hold_changes(), Some(&history))),
-        ("hostile-audit.html", audit(&reader, &trail, &AuditFilter::parse(&query))),
-        ("hostile-settings.html", settings(&reader, &poisoned(&recorded("settings.json")))),
-        ("hostile-message.html", message(&reader, HOSTILE, HOSTILE)),
+        ("hostile-holds.html", holds(&viewer, &entries, &HoldFilter::default())),
+        ("hostile-filter.html", holds(&viewer, &entries, &HoldFilter::parse(&query))),
+        (
+            "hostile-node.html",
+            node(&viewer, &sample_node, &node_entries, &all_hold_permissions(), Some(&history)),
+        ),
+        ("hostile-audit.html", audit(&viewer, &trail, &AuditFilter::parse(&query))),
+        ("hostile-settings.html", settings(&viewer, &poisoned(&recorded("settings.json")))),
+        ("hostile-message.html", message(&viewer, HOSTILE, HOSTILE)),
     ] {
-        save(name, &page);
+        save_and_check(name, &page);
         assert!(page.contains("&lt;script&gt;"), "{name}");
     }
 }

@@ -13,15 +13,15 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 /// A client that presents a certificate must prove that it has the private key. Authorization happens
 /// elsewhere.
 #[derive(Debug)]
-pub(super) struct AnyClient(WebPkiSupportedAlgorithms);
+pub(super) struct AnyClientVerifier(WebPkiSupportedAlgorithms);
 
-impl AnyClient {
+impl AnyClientVerifier {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self(default_provider().signature_verification_algorithms))
     }
 }
 
-impl ClientCertVerifier for AnyClient {
+impl ClientCertVerifier for AnyClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }

@@ -29,7 +29,7 @@ impl ReceivedRequest {
     /// The value of a header. `name` must be in lower case.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 }
 
@@ -37,6 +37,7 @@ impl ReceivedRequest {
 #[derive(Debug, Clone)]
 pub enum HttpReply {
     /// Sends an answer.
+    // RENAME Full
     Whole(FullResponse),
     /// Sends the first buffer once, then repeats the second until the client disconnects.
     Endless(Vec<u8>, Vec<u8>),
@@ -45,6 +46,7 @@ pub enum HttpReply {
     /// Closes the connection without an answer.
     Drop,
     /// Waits, then sends the inner reply.
+    // RENAME Delayed
     Later(Duration, Box<HttpReply>),
 }
 
@@ -60,6 +62,7 @@ pub struct FullResponse {
     /// The framing of the body.
     pub framing: Framing,
     /// If set, the body is sent one byte at a time, with this delay between bytes.
+    // RENAME byte_delay
     pub pace: Option<Duration>,
     /// What happens to the connection afterwards.
     pub after: AfterResponse,
@@ -80,10 +83,12 @@ pub enum Framing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AfterResponse {
     /// The connection stays open.
+    // RENAME KeepAlive
     Keep,
     /// The connection is closed, with a `Connection: close` header.
     Close,
     /// The connection is closed without notice.
+    // RENAME CloseSilently
     Vanish,
 }
 
@@ -135,23 +140,25 @@ impl FullResponse {
 /// Reads a request. Returns `None` at the end of the connection.
 pub(crate) async fn read_request<S: AsyncRead + Unpin>(
     stream: &mut S,
-    kept: &mut Vec<u8>,
+    buffer: &mut Vec<u8>,
     connection: u64,
 ) -> io::Result<Option<ReceivedRequest>> {
     let end = loop {
-        if let Some(end) = kept.windows(4).position(|four| four == b"\r\n\r\n") {
+        if let Some(end) = buffer.windows(4).position(|window| window == b"\r\n\r\n") {
             break end;
         }
-        if kept.len() > REQUEST_LIMIT || !more(stream, kept).await? {
+        if buffer.len() > REQUEST_LIMIT || !read_more(stream, buffer).await? {
             return Ok(None);
         }
     };
-    let head = String::from_utf8_lossy(&kept[..end]).into_owned();
-    kept.drain(..end + 4);
+    let head = String::from_utf8_lossy(&buffer[..end]).into_owned();
+    buffer.drain(..end + 4);
     let mut lines = head.split("\r\n");
-    let mut first = lines.next().unwrap_or_default().split(' ');
-    let (method, path) =
-        (first.next().unwrap_or_default().to_owned(), first.next().unwrap_or_default().to_owned());
+    let mut request_line = lines.next().unwrap_or_default().split(' ');
+    let (method, path) = (
+        request_line.next().unwrap_or_default().to_owned(),
+        request_line.next().unwrap_or_default().to_owned(),
+    );
     let headers: Vec<(String, String)> = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
@@ -159,19 +166,19 @@ pub(crate) async fn read_request<S: AsyncRead + Unpin>(
     let length =
         headers.iter().find(|(name, _)| name == "content-length").map_or(Ok(0), |(_, text)| text.parse());
     let length: usize = length.map_err(|_| io::ErrorKind::InvalidData)?;
-    while kept.len() < length {
-        if length > REQUEST_LIMIT || !more(stream, kept).await? {
+    while buffer.len() < length {
+        if length > REQUEST_LIMIT || !read_more(stream, buffer).await? {
             return Ok(None);
         }
     }
-    let body = kept.drain(..length).collect();
+    let body = buffer.drain(..length).collect();
     Ok(Some(ReceivedRequest { method, path, headers, body, connection }))
 }
 
-async fn more<S: AsyncRead + Unpin>(stream: &mut S, kept: &mut Vec<u8>) -> io::Result<bool> {
-    let mut piece = [0; 4096];
-    let read = stream.read(&mut piece).await?;
-    kept.extend_from_slice(&piece[..read]);
+async fn read_more<S: AsyncRead + Unpin>(stream: &mut S, buffer: &mut Vec<u8>) -> io::Result<bool> {
+    let mut chunk = [0; 4096];
+    let read = stream.read(&mut chunk).await?;
+    buffer.extend_from_slice(&chunk[..read]);
     Ok(read > 0)
 }
 
@@ -179,79 +186,79 @@ async fn more<S: AsyncRead + Unpin>(stream: &mut S, kept: &mut Vec<u8>) -> io::R
 pub(crate) async fn write_reply<S: AsyncWrite + Unpin>(
     stream: &mut S,
     reply: &HttpReply,
-    written: &mut (dyn FnMut(usize) + Send),
+    on_written: &mut (dyn FnMut(usize) + Send),
 ) -> io::Result<bool> {
     match reply {
         HttpReply::Later(delay, reply) => {
             sleep(*delay).await;
-            Box::pin(write_reply(stream, reply, written)).await
+            Box::pin(write_reply(stream, reply, on_written)).await
         }
         HttpReply::Drop => Ok(false),
         HttpReply::Raw(bytes) => {
             stream.write_all(bytes).await?;
-            written(bytes.len());
+            on_written(bytes.len());
             Ok(false)
         }
-        HttpReply::Endless(first, again) => {
+        HttpReply::Endless(first, repeated) => {
             stream.write_all(first).await?;
-            written(first.len());
+            on_written(first.len());
             loop {
-                stream.write_all(again).await?;
-                written(again.len());
+                stream.write_all(repeated).await?;
+                on_written(repeated.len());
             }
         }
-        HttpReply::Whole(whole) => write_whole(stream, whole, written).await,
+        HttpReply::Whole(response) => write_response(stream, response, on_written).await,
     }
 }
 
-async fn write_whole<S: AsyncWrite + Unpin>(
+async fn write_response<S: AsyncWrite + Unpin>(
     stream: &mut S,
-    whole: &FullResponse,
-    written: &mut (dyn FnMut(usize) + Send),
+    response: &FullResponse,
+    on_written: &mut (dyn FnMut(usize) + Send),
 ) -> io::Result<bool> {
-    let version = if whole.framing == Framing::Http10 { "HTTP/1.0" } else { "HTTP/1.1" };
-    let mut head = format!("{version} {} -\r\n", whole.status);
-    for (name, value) in &whole.headers {
+    let version = if response.framing == Framing::Http10 { "HTTP/1.0" } else { "HTTP/1.1" };
+    let mut head = format!("{version} {} -\r\n", response.status);
+    for (name, value) in &response.headers {
         head.push_str(&format!("{name}: {value}\r\n"));
     }
     // RFC 9110 section 8.6: an answer that never has a body has no length.
-    let bodiless = whole.status == 204 || whole.status == 304;
-    match whole.framing {
+    let bodiless = response.status == 204 || response.status == 304;
+    match response.framing {
         Framing::Length if bodiless => {}
-        Framing::Length => head.push_str(&format!("Content-Length: {}\r\n", whole.body.len())),
+        Framing::Length => head.push_str(&format!("Content-Length: {}\r\n", response.body.len())),
         Framing::Chunked => head.push_str("Transfer-Encoding: chunked\r\n"),
         Framing::Http10 => {}
     }
-    if whole.after == AfterResponse::Close {
+    if response.after == AfterResponse::Close {
         head.push_str("Connection: close\r\n");
     }
     head.push_str("\r\n");
 
-    let payload = framed(whole);
+    let payload = frame_body(response);
     let mut wire = head.into_bytes();
-    if whole.pace.is_none() {
+    if response.pace.is_none() {
         wire.extend_from_slice(&payload);
     }
     stream.write_all(&wire).await?;
     stream.flush().await?;
-    written(wire.len());
-    if let Some(pace) = whole.pace {
+    on_written(wire.len());
+    if let Some(pace) = response.pace {
         for byte in payload {
             sleep(pace).await;
             stream.write_all(&[byte]).await?;
             stream.flush().await?;
-            written(1);
+            on_written(1);
         }
     }
-    Ok(whole.after == AfterResponse::Keep && whole.framing != Framing::Http10)
+    Ok(response.after == AfterResponse::Keep && response.framing != Framing::Http10)
 }
 
-fn framed(whole: &FullResponse) -> Vec<u8> {
-    if whole.framing != Framing::Chunked {
-        return whole.body.clone();
+fn frame_body(response: &FullResponse) -> Vec<u8> {
+    if response.framing != Framing::Chunked {
+        return response.body.clone();
     }
     let mut framed = Vec::new();
-    for chunk in whole.body.chunks(100) {
+    for chunk in response.body.chunks(100) {
         framed.extend_from_slice(format!("{:x}\r\n", chunk.len()).as_bytes());
         framed.extend_from_slice(chunk);
         framed.extend_from_slice(b"\r\n");

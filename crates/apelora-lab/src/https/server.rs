@@ -54,6 +54,7 @@ impl Stats {
 
     /// The number of plaintext bytes written. Some may still be buffered.
     #[must_use]
+    // RENAME bytes_written
     pub fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
@@ -61,21 +62,22 @@ impl Stats {
 
 /// An HTTPS server.
 pub struct HttpsServer<S> {
-    service: S,
+    handler: S,
     tls: Arc<ServerConfig>,
     stats: Stats,
 }
 
 impl<S: Handler> HttpsServer<S> {
-    /// Creates a server with the certificate in `tls` and the answers of `service`.
+    /// Creates a server with the certificate in `tls` and the answers of `handler`.
     #[must_use]
-    pub fn new(service: S, tls: Arc<ServerConfig>) -> Arc<Self> {
-        Arc::new(Self { service, tls, stats: Stats::default() })
+    pub fn new(handler: S, tls: Arc<ServerConfig>) -> Arc<Self> {
+        Arc::new(Self { handler, tls, stats: Stats::default() })
     }
 
-    /// The service.
+    /// The handler.
+    // RENAME handler
     pub fn service(&self) -> &S {
-        &self.service
+        &self.handler
     }
 
     /// The counters.
@@ -91,10 +93,10 @@ impl<S: Handler> HttpsServer<S> {
         let connection = self.stats.connections.fetch_add(1, Ordering::Relaxed) + 1;
         let mut stream = TlsAcceptor::from(Arc::clone(&self.tls)).accept(io).await?;
         self.stats.handshakes.fetch_add(1, Ordering::Relaxed);
-        let mut kept = Vec::new();
-        while let Some(request) = read_request(&mut stream, &mut kept, connection).await? {
+        let mut buffer = Vec::new();
+        while let Some(request) = read_request(&mut stream, &mut buffer, connection).await? {
             self.stats.requests.fetch_add(1, Ordering::Relaxed);
-            let reply = self.service.answer(&request);
+            let reply = self.handler.answer(&request);
             let mut written = |bytes: usize| {
                 self.stats.written.fetch_add(bytes as u64, Ordering::Relaxed);
             };
@@ -114,15 +116,15 @@ impl<S: Handler> HttpsServer<S> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
         let server = Arc::clone(self);
-        let serving = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                if server.service.accepts() {
+                if server.handler.accepts() {
                     let server = Arc::clone(&server);
                     // Errors do not matter here: the client may disconnect or refuse the certificate.
                     tokio::spawn(async move { drop(server.serve(stream).await) });
                 }
             }
         });
-        Ok(ListenerHandle { address, serving })
+        Ok(ListenerHandle { address, task })
     }
 }

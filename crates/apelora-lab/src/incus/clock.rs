@@ -13,8 +13,8 @@ pub(super) const SECOND: i64 = 1_000_000_000;
 pub(super) const MILLISECOND: i64 = 1_000_000;
 
 /// Converts a duration to nanoseconds.
-pub(super) fn nanos(length: Duration) -> i64 {
-    i64::try_from(length.as_nanos()).unwrap_or(i64::MAX / 4)
+pub(super) fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX / 4)
 }
 
 /// A clock that maps tokio's time to wall-clock time.
@@ -50,27 +50,27 @@ fn date(at: UnixNanos) -> OffsetDateTime {
 
 /// Formats a time as Incus does in JSON: RFC 3339 with nine fractional digits.
 pub(super) fn rfc3339(at: UnixNanos) -> String {
-    let form = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z");
-    date(at).format(form).unwrap_or_default()
+    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z");
+    date(at).format(format).unwrap_or_default()
 }
 
 /// Formats a time in Go's default format.
 pub(super) fn go_time(at: UnixNanos) -> String {
-    let form =
+    let format =
         format_description!("[year]-[month]-[day] [hour]:[minute]:[second].[subsecond digits:9] +0000 UTC");
-    date(at).format(form).unwrap_or_default()
+    date(at).format(format).unwrap_or_default()
 }
 
 /// Formats a time like Go with the layout `2006-01-02 15:04:05 -0700`.
 pub(super) fn go_time_in_seconds(at: UnixNanos) -> String {
-    let form = format_description!("[year]-[month]-[day] [hour]:[minute]:[second] +0000");
-    date(at).format(form).unwrap_or_default()
+    let format = format_description!("[year]-[month]-[day] [hour]:[minute]:[second] +0000");
+    date(at).format(format).unwrap_or_default()
 }
 
 /// Formats a duration like Go: `39.782644253s`, `1m3.8s`.
-pub(super) fn go_duration(length: i64) -> String {
-    let (hours, minutes) = (length / (3600 * SECOND), length / (60 * SECOND) % 60);
-    let (seconds, fraction) = (length / SECOND % 60, length % SECOND);
+pub(super) fn go_duration(duration: i64) -> String {
+    let (hours, minutes) = (duration / (3600 * SECOND), duration / (60 * SECOND) % 60);
+    let (seconds, fraction) = (duration / SECOND % 60, duration % SECOND);
     let fraction = match format!("{fraction:09}").trim_end_matches('0') {
         "" => String::new(),
         digits => format!(".{digits}"),

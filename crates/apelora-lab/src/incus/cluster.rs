@@ -13,13 +13,13 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
 
 use crate::https::{CertificatePlan, PkiError, ReceivedRequest, TlsIdentity, TlsVersion};
-use crate::incus::call::Caller;
 use crate::incus::clock::UnixNanos;
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::endpoint::{MemberEndpoint, Reaction, SharedState};
 use crate::incus::event::InstanceName;
 use crate::incus::machine::Machine;
 use crate::incus::plan::ClusterPlan;
+use crate::incus::request::Caller;
 use crate::stable_ids::fingerprint;
 
 /// An error from starting or controlling a simulated cluster.
@@ -30,7 +30,7 @@ pub enum ClusterError {
     NoMember,
     /// Two members, pools or instances have the same name.
     #[error("`{0}` is there twice: give each member, pool and instance a name of its own")]
-    Twice(String),
+    DuplicateName(String),
     /// There is no member with the given name.
     #[error("no member is called `{0}`")]
     UnknownMember(String),
@@ -49,12 +49,12 @@ pub enum ClusterError {
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// A member cannot listen on its address.
-    #[error("a member cannot listen on {at}: {why}")]
+    #[error("a member cannot listen on {address}: {error}")]
     Listen {
         /// The address or socket.
-        at: String,
+        address: String,
         /// The reason.
-        why: io::Error,
+        error: io::Error,
     },
 }
 
@@ -66,7 +66,7 @@ pub struct Cluster {
     members: Vec<String>,
     urls: Vec<String>,
     sockets: Vec<PathBuf>,
-    listening: Vec<JoinHandle<()>>,
+    listener_tasks: Vec<JoinHandle<()>>,
 }
 
 impl Cluster {
@@ -75,43 +75,43 @@ impl Cluster {
     /// # Errors
     /// Fails if the plan is invalid, or a member cannot listen.
     pub async fn start(plan: ClusterPlan) -> Result<Self, ClusterError> {
-        check(&plan)?;
+        validate_plan(&plan)?;
         // As in Incus, all members share one certificate, whose name matches none of their addresses.
         let certificate = TlsIdentity::self_signed_p384(&CertificatePlan {
             dns_names: vec!["vm0".to_owned()],
             ..CertificatePlan::new("root@vm0")
         })?;
-        let tls = certificate.server_asking_clients(TlsVersion::V13)?;
+        let tls = certificate.server_with_client_auth(TlsVersion::V13)?;
         let mut listeners = Vec::new();
         let mut addresses = Vec::new();
         for _ in &plan.members {
-            let at = SocketAddr::from((plan.address, 0));
-            let failed = |why| ClusterError::Listen { at: at.to_string(), why };
-            let listener = TcpListener::bind(at).await.map_err(failed)?;
-            addresses.push(listener.local_addr().map_err(failed)?.to_string());
+            let address = SocketAddr::from((plan.address, 0));
+            let listen_error = |error| ClusterError::Listen { address: address.to_string(), error };
+            let listener = TcpListener::bind(address).await.map_err(listen_error)?;
+            addresses.push(listener.local_addr().map_err(listen_error)?.to_string());
             listeners.push(listener);
         }
         let members = plan.members.clone();
         let socket =
             |name: &String| plan.sockets.as_ref().map(|folder| folder.join(format!("{name}.socket")));
         let sockets: Vec<PathBuf> = members.iter().filter_map(socket).collect();
-        let world = ClusterState::new(plan, &addresses, (certificate.pem().to_owned(), certificate.sha256()));
-        let shared = SharedState::new(world);
-        let door = |member, local| MemberEndpoint { shared: Arc::clone(&shared), member, local };
-        let mut listening = Vec::new();
+        let state = ClusterState::new(plan, &addresses, (certificate.pem().to_owned(), certificate.sha256()));
+        let shared = SharedState::new(state);
+        let endpoint = |member, local| MemberEndpoint { shared: Arc::clone(&shared), member, local };
+        let mut listener_tasks = Vec::new();
         for (member, listener) in listeners.into_iter().enumerate() {
-            listening.push(tokio::spawn(door(member, false).listen(listener, Arc::clone(&tls))));
+            listener_tasks.push(tokio::spawn(endpoint(member, false).listen(listener, Arc::clone(&tls))));
         }
         for (member, path) in sockets.iter().enumerate() {
-            let failed = |why| ClusterError::Listen { at: path.display().to_string(), why };
+            let listen_error = |error| ClusterError::Listen { address: path.display().to_string(), error };
             if path.exists() {
-                fs::remove_file(path).map_err(failed)?;
+                fs::remove_file(path).map_err(listen_error)?;
             }
-            let listener = UnixListener::bind(path).map_err(failed)?;
-            listening.push(tokio::spawn(door(member, true).listen_local(listener)));
+            let listener = UnixListener::bind(path).map_err(listen_error)?;
+            listener_tasks.push(tokio::spawn(endpoint(member, true).listen_local(listener)));
         }
         let urls = addresses.iter().map(|address| format!("https://{address}")).collect();
-        Ok(Self { shared, certificate, tls, members, urls, sockets, listening })
+        Ok(Self { shared, certificate, tls, members, urls, sockets, listener_tasks })
     }
 
     /// The names of the members, in the order given in the [`ClusterPlan`].
@@ -142,12 +142,12 @@ impl Cluster {
     /// Trusts a client certificate (DER form), for all projects or only for some.
     pub fn trust(&self, der: &[u8], restricted_to: Option<&[&str]>) {
         let projects = restricted_to.map(|all| all.iter().map(|name| (*name).to_owned()).collect());
-        self.shared.now().0.trusted.insert(fingerprint(der), projects);
+        self.shared.lock_current().0.trusted.insert(fingerprint(der), projects);
     }
 
     /// Stops trusting a client certificate (DER form).
     pub fn distrust(&self, der: &[u8]) {
-        self.shared.now().0.trusted.remove(&fingerprint(der));
+        self.shared.lock_current().0.trusted.remove(&fingerprint(der));
     }
 
     /// Serves an existing connection with TLS, for tests without a network.
@@ -155,8 +155,8 @@ impl Cluster {
     /// # Errors
     /// Fails if `member` is unknown, the handshake fails or the connection breaks.
     pub async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(&self, member: &str, io: IO) -> io::Result<()> {
-        let member = self.index(member).map_err(|why| io::Error::new(io::ErrorKind::NotFound, why))?;
-        self.door(member, false).serve_tls(io, Arc::clone(&self.tls)).await
+        let member = self.index(member).map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;
+        self.endpoint(member, false).serve_tls(io, Arc::clone(&self.tls)).await
     }
 
     /// Simulates a request on the member's Unix socket. Returns the HTTP status and body.
@@ -166,6 +166,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if `member` is unknown.
+    // RENAME request
     pub async fn ask(
         &self,
         member: &str,
@@ -173,23 +174,25 @@ impl Cluster {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Option<(u16, Value)>, ClusterError> {
-        let door = self.door(self.index(member)?, true);
-        let seen = ReceivedRequest {
+        let endpoint = self.endpoint(self.index(member)?, true);
+        let received = ReceivedRequest {
             method: method.to_owned(),
             path: path.to_owned(),
             headers: Vec::new(),
             body: body.map(|body| body.to_string().into_bytes()).unwrap_or_default(),
             connection: 0,
         };
-        Ok(match door.answer(&Caller::Socket, &seen).await {
+        Ok(match endpoint.answer(&Caller::Socket, &received).await {
             None => None,
-            Some(Reaction::Whole(answer)) => Some((answer.status, answer.body)),
+            Some(Reaction::Answer(answer)) => Some((answer.status, answer.body)),
             Some(Reaction::Garbage(status)) => Some((status, Value::Null)),
-            Some(reaction) => door.follow(&Caller::Socket, &reaction).await.map(|body| (200, body)),
+            Some(reaction) => {
+                endpoint.operation_result(&Caller::Socket, &reaction).await.map(|body| (200, body))
+            }
         })
     }
 
-    fn door(&self, member: usize, local: bool) -> MemberEndpoint {
+    fn endpoint(&self, member: usize, local: bool) -> MemberEndpoint {
         MemberEndpoint { shared: Arc::clone(&self.shared), member, local }
     }
 
@@ -198,31 +201,31 @@ impl Cluster {
         found.ok_or_else(|| ClusterError::UnknownMember(member.to_owned()))
     }
 
-    pub(super) fn change<T>(
+    pub(super) fn with_state<T>(
         &self,
         member: &str,
         change: impl FnOnce(&mut ClusterState, usize, UnixNanos) -> T,
     ) -> Result<T, ClusterError> {
         let index = self.index(member)?;
-        let (mut world, now) = self.shared.now();
-        Ok(change(&mut world, index, now))
+        let (mut state, now) = self.shared.lock_current();
+        Ok(change(&mut state, index, now))
     }
 
     /// Runs a closure that reads or changes the state of a member's machine.
-    pub(super) fn machine<T>(
+    pub(super) fn with_machine<T>(
         &self,
         member: &str,
         change: impl FnOnce(&mut Machine) -> T,
     ) -> Result<T, ClusterError> {
-        let changed = self.change(member, |world, index, _| world.machines.get_mut(index).map(change));
+        let changed = self.with_state(member, |state, index, _| state.machines.get_mut(index).map(change));
         changed?.ok_or_else(|| ClusterError::UnknownMember(member.to_owned()))
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for listening in &self.listening {
-            listening.abort();
+        for task in &self.listener_tasks {
+            task.abort();
         }
         for path in &self.sockets {
             drop(fs::remove_file(path));
@@ -230,17 +233,17 @@ impl Drop for Cluster {
     }
 }
 
-fn check(plan: &ClusterPlan) -> Result<(), ClusterError> {
+fn validate_plan(plan: &ClusterPlan) -> Result<(), ClusterError> {
     if plan.members.is_empty() {
         return Err(ClusterError::NoMember);
     }
-    let mut seen = BTreeSet::new();
+    let mut names = BTreeSet::new();
     let members = plan.members.iter().map(|name| format!("member {name}"));
     let pools = plan.pools.iter().map(|pool| format!("pool {}", pool.name));
     let instances = plan.instances.iter().map(|i| format!("instance {}/{}", i.project, i.name));
     for name in members.chain(pools).chain(instances) {
-        if !seen.insert(name.clone()) {
-            return Err(ClusterError::Twice(name));
+        if !names.insert(name.clone()) {
+            return Err(ClusterError::DuplicateName(name));
         }
     }
     for instance in &plan.instances {

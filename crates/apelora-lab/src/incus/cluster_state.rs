@@ -16,12 +16,12 @@ use crate::incus::operation::Operation;
 use crate::incus::plan::{ClusterPlan, VolumeLocking};
 
 /// The delay between a booted member becoming reachable and starting its instances.
-const STARTS_AFTER: i64 = SECOND;
+const AUTOSTART_DELAY: i64 = SECOND;
 
 /// An event that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DueEvent {
-    Power { machine: usize, on: bool },
+    Power { machine: usize, is_on: bool },
     Boot(usize),
     Elect,
     Heartbeats,
@@ -36,7 +36,7 @@ pub(super) struct ClusterState {
     pub(super) database: Database,
     pub(super) instances: Vec<Instance>,
     pub(super) operations: Vec<Operation>,
-    pub(super) made_operations: u64,
+    pub(super) operation_count: u64,
     /// The trusted certificates, with the projects to which they are restricted.
     ///
     /// The key is the SHA-256 digest of the certificate's DER form.
@@ -44,9 +44,9 @@ pub(super) struct ClusterState {
     pub(super) certificate: (String, String),
     pub(super) events: Vec<ClusterEvent>,
     /// If set, all requests for this API path fail.
-    pub(super) failing: Option<String>,
+    pub(super) failing_path: Option<String>,
     /// Power changes that are not processed yet.
-    power: Vec<(UnixNanos, usize, bool)>,
+    power_changes: Vec<(UnixNanos, usize, bool)>,
 }
 
 impl ClusterState {
@@ -61,20 +61,20 @@ impl ClusterState {
             .enumerate()
             .map(|(index, (name, address))| Machine::new(&plan, index, name, address, now))
             .collect();
-        let at = |member: &str| plan.members.iter().position(|name| name == member);
+        let index_of = |member: &str| plan.members.iter().position(|name| name == member);
         let instances = plan
             .instances
             .iter()
             .enumerate()
             .filter_map(|(index, instance)| {
-                let location = at(&instance.member)?;
+                let location = index_of(&instance.member)?;
                 let shared = is_shared(&plan, &instance.pool);
                 let created = now - 3600 * SECOND + i64::try_from(index).unwrap_or(0) * 1_373_000_001;
                 Some(Instance {
-                    last_ran: instance.running,
+                    was_running: instance.running,
                     runs_on: instance.running.then_some(location).into_iter().collect(),
                     lease: (instance.running && shared).then_some(location),
-                    used: created + 1_231_000_007,
+                    last_used: created + 1_231_000_007,
                     ..Instance::new(instance, location, created)
                 })
             })
@@ -87,41 +87,43 @@ impl ClusterState {
             database,
             instances,
             operations: Vec::new(),
-            made_operations: 0,
+            operation_count: 0,
             trusted: BTreeMap::new(),
             certificate,
             events: Vec::new(),
-            failing: None,
-            power: Vec::new(),
+            failing_path: None,
+            power_changes: Vec::new(),
         }
     }
 
     /// Processes all events that are due, and returns the current time.
-    pub(super) fn settle(&mut self) -> UnixNanos {
+    pub(super) fn process_due_events(&mut self) -> UnixNanos {
         let instant = Instant::now();
         let now = self.clock.at(instant);
         for (index, machine) in self.machines.iter().enumerate() {
-            let changes = machine.switch.changes(instant);
-            self.power.extend(changes.iter().map(|(at, on)| (self.clock.at(*at), index, *on)));
+            let changes = machine.switch.take_changes(instant);
+            self.power_changes.extend(changes.iter().map(|(at, is_on)| (self.clock.at(*at), index, *is_on)));
         }
-        self.power.sort_by_key(|(at, ..)| *at);
+        self.power_changes.sort_by_key(|(at, ..)| *at);
         while let Some((at, due)) = self.next_due().filter(|(at, _)| *at <= now) {
-            self.carry_out(at, due);
-            self.reconsider(at);
+            self.apply_event(at, due);
+            self.update_quorum(at);
         }
-        self.operations.retain(|operation| !operation.is_forgotten(now));
+        self.operations.retain(|operation| !operation.is_expired(now));
         now
     }
 
     fn next_due(&self) -> Option<(UnixNanos, DueEvent)> {
-        let power =
-            self.power.first().map(|(at, machine, on)| (*at, DueEvent::Power { machine: *machine, on: *on }));
+        let power = self
+            .power_changes
+            .first()
+            .map(|(at, machine, is_on)| (*at, DueEvent::Power { machine: *machine, is_on: *is_on }));
         let boots = self.machines.iter().enumerate().filter_map(|(index, machine)| match machine.os {
             Os::Booting { ready } => Some((ready, DueEvent::Boot(index))),
             _ => None,
         });
         let starts = self.machines.iter().enumerate().filter_map(|(index, machine)| {
-            machine.starts_instances.map(|at| (at, DueEvent::StartInstances(index)))
+            machine.autostart_at.map(|at| (at, DueEvent::StartInstances(index)))
         });
         let election = self.database.election.map(|at| (at, DueEvent::Elect));
         let round = self.database.leader.map(|_| (self.database.next_round, DueEvent::Heartbeats));
@@ -130,7 +132,7 @@ impl ClusterState {
             .iter()
             .enumerate()
             .filter(|(_, operation)| operation.outcome.is_none())
-            .map(|(index, operation)| (operation.ends, DueEvent::Operation(index)));
+            .map(|(index, operation)| (operation.ends_at, DueEvent::Operation(index)));
         power
             .into_iter()
             .chain(boots)
@@ -141,30 +143,30 @@ impl ClusterState {
             .min_by_key(|(at, _)| *at)
     }
 
-    fn carry_out(&mut self, at: UnixNanos, due: DueEvent) {
+    fn apply_event(&mut self, at: UnixNanos, due: DueEvent) {
         match due {
-            DueEvent::Power { machine, on } => {
-                self.power.remove(0);
-                if on { self.power_on(at, machine) } else { self.power_off(at, machine) }
+            DueEvent::Power { machine, is_on } => {
+                self.power_changes.remove(0);
+                if is_on { self.power_on(at, machine) } else { self.power_off(at, machine) }
             }
-            DueEvent::Boot(machine) => self.booted(at, machine),
+            DueEvent::Boot(machine) => self.finish_boot(at, machine),
             DueEvent::Elect => self.elect(at),
-            DueEvent::Heartbeats => self.heartbeats(at),
-            DueEvent::StartInstances(machine) => self.start_instances(at, machine),
+            DueEvent::Heartbeats => self.finish_heartbeat_round(at),
+            DueEvent::StartInstances(machine) => self.autostart_instances(at, machine),
             DueEvent::Operation(index) => self.end_operation(at, index),
         }
     }
 
-    pub(super) fn note(&mut self, at: UnixNanos, what: EventKind) {
-        self.events.push(ClusterEvent { at: self.clock.instant(at), what });
+    pub(super) fn record_event(&mut self, at: UnixNanos, kind: EventKind) {
+        self.events.push(ClusterEvent { at: self.clock.instant(at), what: kind });
     }
 
     /// The name of a member.
-    pub(super) fn name(&self, member: usize) -> String {
+    pub(super) fn member_name(&self, member: usize) -> String {
         self.machines.get(member).map(|machine| machine.name.clone()).unwrap_or_default()
     }
 
-    pub(super) fn member(&self, name: &str) -> Option<usize> {
+    pub(super) fn member_index(&self, name: &str) -> Option<usize> {
         self.machines.iter().position(|machine| machine.name == name && !machine.removed)
     }
 
@@ -177,7 +179,7 @@ impl ClusterState {
         machine.off_since = None;
         machine.os = Os::Booting { ready: at + machine.boot_time };
         let name = machine.name.clone();
-        self.note(at, EventKind::PowerOn(name));
+        self.record_event(at, EventKind::PowerOn(name));
     }
 
     fn power_off(&mut self, at: UnixNanos, index: usize) {
@@ -185,8 +187,8 @@ impl ClusterState {
         machine.off_since = Some(at);
         machine.os = Os::Off;
         let name = machine.name.clone();
-        self.note(at, EventKind::PowerOff(name));
-        self.everything_dies(at, index);
+        self.record_event(at, EventKind::PowerOff(name));
+        self.stop_workloads(at, index);
     }
 
     /// Crashes the operating system. The power stays on.
@@ -197,17 +199,17 @@ impl ClusterState {
         }
         machine.os = Os::Crashed;
         let name = machine.name.clone();
-        self.note(at, EventKind::Crashed(name));
-        self.everything_dies(at, index);
-        self.reconsider(at);
+        self.record_event(at, EventKind::Crashed(name));
+        self.stop_workloads(at, index);
+        self.update_quorum(at);
     }
 
     /// Ends the instances and operations of a machine whose operating system died.
-    fn everything_dies(&mut self, at: UnixNanos, index: usize) {
+    fn stop_workloads(&mut self, at: UnixNanos, index: usize) {
         if let Some(machine) = self.machines.get_mut(index) {
-            machine.starts_instances = None;
+            machine.autostart_at = None;
         }
-        let name = self.name(index);
+        let name = self.member_name(index);
         self.operations.retain(|operation| operation.location != index);
         let mut stopped = Vec::new();
         for instance in &mut self.instances {
@@ -216,7 +218,7 @@ impl ClusterState {
             }
         }
         for instance in stopped {
-            self.note(at, EventKind::Stopped { instance, on: name.clone() });
+            self.record_event(at, EventKind::Stopped { instance, host: name.clone() });
         }
     }
 
@@ -227,14 +229,14 @@ impl ClusterState {
         }
     }
 
-    fn booted(&mut self, at: UnixNanos, index: usize) {
+    fn finish_boot(&mut self, at: UnixNanos, index: usize) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         machine.os = Os::Up;
         machine.daemon = true;
-        machine.heard = false;
+        machine.has_heartbeat = false;
         machine.boots += 1;
         machine.up_since = at;
-        machine.starts_instances = Some(at + STARTS_AFTER);
+        machine.autostart_at = Some(at + AUTOSTART_DELAY);
         let name = machine.name.clone();
         // A host rejoins its storage when it boots, and loses all its previous leases.
         for instance in &mut self.instances {
@@ -242,7 +244,7 @@ impl ClusterState {
                 instance.lease = None;
             }
         }
-        self.note(at, EventKind::Booted(name));
+        self.record_event(at, EventKind::Booted(name));
     }
 
     pub(super) fn set_daemon(&mut self, at: UnixNanos, index: usize, runs: bool) {
@@ -251,14 +253,17 @@ impl ClusterState {
             return;
         }
         machine.daemon = runs;
-        machine.heard = false;
-        machine.starts_instances = runs.then_some(at + STARTS_AFTER);
+        machine.has_heartbeat = false;
+        machine.autostart_at = runs.then_some(at + AUTOSTART_DELAY);
         let name = machine.name.clone();
-        self.note(at, if runs { EventKind::DaemonStarted(name) } else { EventKind::DaemonDied(name) });
+        self.record_event(
+            at,
+            if runs { EventKind::DaemonStarted(name) } else { EventKind::DaemonDied(name) },
+        );
         if !runs {
             self.operations.retain(|operation| operation.location != index);
         }
-        self.reconsider(at);
+        self.update_quorum(at);
     }
 
     /// Freezes or unfreezes a machine and everything that runs on it.
@@ -270,8 +275,8 @@ impl ClusterState {
         }
         machine.os = to;
         let name = machine.name.clone();
-        self.note(at, if frozen { EventKind::Hung(name) } else { EventKind::Thawed(name) });
-        self.reconsider(at);
+        self.record_event(at, if frozen { EventKind::Hung(name) } else { EventKind::Thawed(name) });
+        self.update_quorum(at);
     }
 
     /// Disconnects a machine from the cluster's network, or connects it again.
@@ -282,23 +287,23 @@ impl ClusterState {
         }
         machine.cut_since = cut.then_some(at);
         let name = machine.name.clone();
-        self.note(at, if cut { EventKind::Cut(name) } else { EventKind::Joined(name) });
-        self.reconsider(at);
+        self.record_event(at, if cut { EventKind::Cut(name) } else { EventKind::Joined(name) });
+        self.update_quorum(at);
     }
 
     /// Starts the autostart instances of the member `index`, as Incus does after a boot.
     ///
     /// The simulator calls this one second after the member's API first answers.
-    fn start_instances(&mut self, at: UnixNanos, index: usize) {
+    fn autostart_instances(&mut self, at: UnixNanos, index: usize) {
         let has_database = self.has_database(index);
         let Some(machine) = self.machines.get_mut(index) else { return };
-        machine.starts_instances = None;
-        if !machine.serves() {
+        machine.autostart_at = None;
+        if !machine.is_serving() {
             return;
         }
         // The list of instances to start is in the database, so wait until the database is reachable.
         if !has_database {
-            machine.starts_instances = Some(at + STARTS_AFTER);
+            machine.autostart_at = Some(at + AUTOSTART_DELAY);
             return;
         }
         if machine.status.as_deref() == Some("Evacuated") {
@@ -307,12 +312,12 @@ impl ClusterState {
         let should_start = |instance: &Instance| {
             instance.location == index && instance.starts_at_boot() && !instance.runs_on.contains(&index)
         };
-        let own: Vec<usize> = (0..self.instances.len())
-            .filter(|number| self.instances.get(*number).is_some_and(should_start))
+        let to_start: Vec<usize> = (0..self.instances.len())
+            .filter(|position| self.instances.get(*position).is_some_and(should_start))
             .collect();
-        for number in own {
+        for position in to_start {
             // An instance that fails to start stays stopped. Incus does the same after three attempts.
-            drop(self.start_instance(at, number, index));
+            drop(self.start_instance(at, position, index));
         }
     }
 
@@ -324,72 +329,85 @@ impl ClusterState {
         self.instances.retain(|instance| instance.location != index);
     }
 
-    /// Starts the instance with the index `number` on the machine `on`. Fails if the storage denies access to
+    /// Starts the instance with the index `position` on the machine `host`. Fails if the storage denies access to
     /// its volume.
-    pub(super) fn start_instance(&mut self, at: UnixNanos, number: usize, on: usize) -> Result<(), String> {
-        let rule = self.plan.lease;
-        let Some(instance) = self.instances.get(number) else { return Err("Instance not found".to_owned()) };
+    pub(super) fn start_instance(
+        &mut self,
+        at: UnixNanos,
+        position: usize,
+        host: usize,
+    ) -> Result<(), String> {
+        let locking = self.plan.lease;
+        let Some(instance) = self.instances.get(position) else {
+            return Err("Instance not found".to_owned());
+        };
         let (name, shared) = (instance.name(), is_shared(&self.plan, &instance.plan.pool));
-        let holder = instance.lease.filter(|holder| shared && *holder != on && self.holds(*holder, rule, at));
+        let holder = instance
+            .lease
+            .filter(|holder| shared && *holder != host && self.holds_lease(*holder, locking, at));
         if let Some(holder) = holder {
             let volume = format!("ilvg/{}", instance.volume());
-            let what = EventKind::Locked { instance: name, on: self.name(on), held_by: self.name(holder) };
-            self.note(at, what);
+            let kind = EventKind::Locked {
+                instance: name,
+                host: self.member_name(host),
+                held_by: self.member_name(holder),
+            };
+            self.record_event(at, kind);
             return Err(format!(
                 "Failed to activate LVM logical volume \"/dev/{volume}\": Failed to run: lvchange --activate sy \
                  --ignoreactivationskip /dev/{volume}: exit status 5 (LV locked by other host: {volume}\n  Failed to \
                  lock logical volume {volume}.)"
             ));
         }
-        let Some(instance) = self.instances.get_mut(number) else {
+        let Some(instance) = self.instances.get_mut(position) else {
             return Err("Instance not found".to_owned());
         };
-        instance.lease = shared.then_some(on);
-        instance.last_ran = true;
-        instance.used = at;
-        instance.runs_on.insert(on);
+        instance.lease = shared.then_some(host);
+        instance.was_running = true;
+        instance.last_used = at;
+        instance.runs_on.insert(host);
         let all = instance.runs_on.clone();
-        self.note(at, EventKind::Started { instance: name.clone(), on: self.name(on) });
+        self.record_event(at, EventKind::Started { instance: name.clone(), host: self.member_name(host) });
         if all.len() > 1 {
-            let on = all.iter().map(|machine| self.name(*machine)).collect();
-            self.note(at, EventKind::RanTwice { instance: name, on });
+            let hosts = all.iter().map(|machine| self.member_name(*machine)).collect();
+            self.record_event(at, EventKind::RanTwice { instance: name, hosts });
         }
         Ok(())
     }
 
-    fn holds(&self, holder: usize, rule: VolumeLocking, at: UnixNanos) -> bool {
-        let VolumeLocking::Exclusive(after) = rule else { return false };
+    fn holds_lease(&self, holder: usize, locking: VolumeLocking, at: UnixNanos) -> bool {
+        let VolumeLocking::Exclusive(after) = locking else { return false };
         let off = self.machines.get(holder).and_then(|machine| machine.off_since);
         off.is_none_or(|off| at < off.saturating_add(nanos(after)))
     }
 
     /// Stops an instance on a machine.
-    pub(super) fn stop_instance(&mut self, at: UnixNanos, number: usize, on: usize) {
-        let name = self.name(on);
-        let Some(instance) = self.instances.get_mut(number) else { return };
-        if !instance.runs_on.remove(&on) {
+    pub(super) fn stop_instance(&mut self, at: UnixNanos, position: usize, host: usize) {
+        let name = self.member_name(host);
+        let Some(instance) = self.instances.get_mut(position) else { return };
+        if !instance.runs_on.remove(&host) {
             return;
         }
-        instance.last_ran = false;
-        if instance.lease == Some(on) {
+        instance.was_running = false;
+        if instance.lease == Some(host) {
             instance.lease = None;
         }
-        let what = EventKind::Stopped { instance: instance.name(), on: name };
-        let gone = instance.plan.ephemeral;
-        self.note(at, what);
-        if gone {
-            self.instances.remove(number);
+        let kind = EventKind::Stopped { instance: instance.name(), host: name };
+        let is_ephemeral = instance.plan.ephemeral;
+        self.record_event(at, kind);
+        if is_ephemeral {
+            self.instances.remove(position);
         }
     }
 
     /// The simulated latency of a simple request.
-    pub(super) const SOON: Duration = Duration::from_millis(2);
+    pub(super) const REQUEST_LATENCY: Duration = Duration::from_millis(2);
     /// How long it takes to start or stop an instance.
-    pub(super) const START: i64 = 300 * MILLISECOND;
+    pub(super) const START_DURATION: i64 = 300 * MILLISECOND;
     /// How long it takes to reassign an instance to another member in the database.
-    pub(super) const MOVE: i64 = 100 * MILLISECOND;
+    pub(super) const MOVE_DURATION: i64 = 100 * MILLISECOND;
 }
 
 fn is_shared(plan: &ClusterPlan, pool: &str) -> bool {
-    plan.pools.iter().any(|known| known.name == pool && known.is_shared())
+    plan.pools.iter().any(|candidate| candidate.name == pool && candidate.is_shared())
 }

@@ -17,35 +17,35 @@ use crate::power::Switch;
 impl Cluster {
     /// Returns the power switch of a member's machine, so that a simulated BMC can be attached.
     pub fn switch(&self, member: &str) -> Result<Arc<Switch>, ClusterError> {
-        self.machine(member, |machine| Arc::clone(&machine.switch))
+        self.with_machine(member, |machine| Arc::clone(&machine.switch))
     }
 
     /// Crashes the operating system and its instances. The power stays on.
     ///
     /// Does nothing if the machine is off.
     pub fn crash(&self, member: &str) -> Result<(), ClusterError> {
-        self.change(member, |world, index, now| world.crash(now, index))
+        self.with_state(member, |state, index, now| state.crash(now, index))
     }
 
     /// Freezes the machine. It stops answering, but keeps its state and its storage leases.
     ///
     /// Does nothing if the operating system is not running.
     pub fn hang(&self, member: &str) -> Result<(), ClusterError> {
-        self.change(member, |world, index, now| world.set_frozen(now, index, true))
+        self.with_state(member, |state, index, now| state.set_frozen(now, index, true))
     }
 
     /// Disconnects the machine from the cluster's network.
     ///
     /// Its instances still run, and its API is still reachable from outside.
     pub fn cut(&self, member: &str) -> Result<(), ClusterError> {
-        self.change(member, |world, index, now| world.set_cut(now, index, true))
+        self.with_state(member, |state, index, now| state.set_cut(now, index, true))
     }
 
     /// Like [`cut`](Self::cut), but the member's API is not reachable from outside either.
     pub fn cut_off(&self, member: &str) -> Result<(), ClusterError> {
-        self.change(member, |world, index, now| {
-            world.set_cut(now, index, true);
-            if let Some(machine) = world.machines.get_mut(index) {
+        self.with_state(member, |state, index, now| {
+            state.set_cut(now, index, true);
+            if let Some(machine) = state.machines.get_mut(index) {
                 machine.reachable = false;
             }
         })
@@ -54,7 +54,7 @@ impl Cluster {
     /// Cuts the mains power of the machine.
     pub fn lose_power(&self, member: &str) -> Result<(), ClusterError> {
         self.switch(member)?.set_mains(Instant::now(), false);
-        drop(self.shared.now());
+        drop(self.shared.lock_current());
         Ok(())
     }
 
@@ -63,13 +63,13 @@ impl Cluster {
         let switch = self.switch(member)?;
         switch.set_mains(Instant::now(), true);
         switch.on(Instant::now());
-        drop(self.shared.now());
+        drop(self.shared.lock_current());
         Ok(())
     }
 
     /// Kills the member's daemon. Its instances still run.
     pub fn kill_daemon(&self, member: &str) -> Result<(), ClusterError> {
-        self.change(member, |world, index, now| world.set_daemon(now, index, false))
+        self.with_state(member, |state, index, now| state.set_daemon(now, index, false))
     }
 
     /// Repairs the machine: mains power, networks, daemon and API.
@@ -78,15 +78,15 @@ impl Cluster {
     /// and other cluster settings are kept.
     pub fn heal(&self, member: &str) -> Result<(), ClusterError> {
         self.restore_power(member)?;
-        self.change(member, |world, index, now| {
-            world.set_cut(now, index, false);
-            world.set_frozen(now, index, false);
-            let Some(machine) = world.machines.get_mut(index) else { return };
+        self.with_state(member, |state, index, now| {
+            state.set_cut(now, index, false);
+            state.set_frozen(now, index, false);
+            let Some(machine) = state.machines.get_mut(index) else { return };
             machine.reachable = true;
             machine.fault = None;
             match machine.os {
-                Os::Crashed => world.reset(now, index),
-                Os::Up => world.set_daemon(now, index, true),
+                Os::Crashed => state.reset(now, index),
+                Os::Up => state.set_daemon(now, index, true),
                 Os::Off | Os::Booting { .. } | Os::Frozen => {}
             }
         })
@@ -94,7 +94,7 @@ impl Cluster {
 
     /// Sets or clears a fault of a member's API.
     pub fn set_api_fault(&self, member: &str, fault: Option<ApiFault>) -> Result<(), ClusterError> {
-        self.machine(member, |machine| machine.fault = fault)
+        self.with_machine(member, |machine| machine.fault = fault)
     }
 
     /// Overrides the status that the cluster reports for a member. `None` removes the override.
@@ -102,56 +102,59 @@ impl Cluster {
     /// The override can be `Evacuated`, `Blocked`, or a status from a future Incus version. An Offline status
     /// takes precedence over `Blocked`, but not over the other overrides.
     pub fn set_status(&self, member: &str, status: Option<&str>) -> Result<(), ClusterError> {
-        self.machine(member, |machine| machine.status = status.map(str::to_owned))
+        self.with_machine(member, |machine| machine.status = status.map(str::to_owned))
     }
 
     /// Sets how far a member's wall clock is ahead or behind.
-    pub fn set_skew(&self, member: &str, ahead: bool, by: Duration) -> Result<(), ClusterError> {
-        self.machine(member, |machine| machine.skew = if ahead { nanos(by) } else { -nanos(by) })
+    pub fn set_skew(&self, member: &str, ahead: bool, offset: Duration) -> Result<(), ClusterError> {
+        self.with_machine(member, |machine| machine.skew = if ahead { nanos(offset) } else { -nanos(offset) })
     }
 
     /// Makes all requests for a path, such as `storage-pools`, fail with a server error. `None` clears the
     /// fault.
     pub fn set_failing_path(&self, path: Option<&str>) {
-        self.shared.now().0.failing = path.map(str::to_owned);
+        self.shared.lock_current().0.failing_path = path.map(str::to_owned);
     }
 
     /// Removes a member and its data from the Incus database, like `incus cluster remove --force`.
     pub fn remove(&self, member: &str) -> Result<(), ClusterError> {
-        self.change(member, |world, index, _| world.remove_member(index))
+        self.with_state(member, |state, index, _| state.remove_member(index))
     }
 
     /// Makes a healthy member stop or resume reporting the state of its instances.
     ///
     /// This imitates real Incus: when one instance hangs, Incus lists all instances of that member with an
     /// unknown state.
-    pub fn set_mute(&self, member: &str, mute: bool) -> Result<(), ClusterError> {
-        self.machine(member, |machine| machine.mute = mute)
+    // RENAME hide_instance_states
+    pub fn set_mute(&self, member: &str, hides_instance_state: bool) -> Result<(), ClusterError> {
+        self.with_machine(member, |machine| machine.hides_instance_state = hides_instance_state)
     }
 
     /// Sets whether the first answers after an election show healthy members as Offline.
-    pub fn set_false_pictures(&self, on: bool) {
-        self.shared.now().0.database.false_pictures = on;
+    // RENAME set_false_offline
+    pub fn set_false_pictures(&self, enabled: bool) {
+        self.shared.lock_current().0.database.false_offline = enabled;
     }
 
     /// Sets or clears `cluster.healing_threshold`, in seconds.
     pub fn set_healing_threshold(&self, seconds: Option<u64>) {
-        self.shared.now().0.plan.healing_threshold = seconds;
+        self.shared.lock_current().0.plan.healing_threshold = seconds;
     }
 
     /// Sets how the shared storage protects its volumes.
-    pub fn set_lease(&self, lease: VolumeLocking) {
-        self.shared.now().0.plan.lease = lease;
+    pub fn set_volume_locking(&self, lease: VolumeLocking) {
+        self.shared.lock_current().0.plan.lease = lease;
     }
 
     /// Sets how long a machine takes to boot.
+    // RENAME set_boot_time
     pub fn set_boot_time_of(&self, member: &str, time: Duration) -> Result<(), ClusterError> {
-        self.machine(member, |machine| machine.boot_time = nanos(time))
+        self.with_machine(member, |machine| machine.boot_time = nanos(time))
     }
 
     /// Sets the hardware UUID that a member reports. The value is not validated and may be empty.
     pub fn set_hardware_uuid(&self, member: &str, uuid: &str) -> Result<(), ClusterError> {
-        self.machine(member, |machine| uuid.clone_into(&mut machine.uuid))
+        self.with_machine(member, |machine| uuid.clone_into(&mut machine.uuid))
     }
 }
 
@@ -166,59 +169,60 @@ impl Cluster {
     /// Whether a machine's operating system runs. Returns `false` if the machine is off, booting, crashed or
     /// frozen.
     pub fn is_alive(&self, member: &str) -> Result<bool, ClusterError> {
-        self.machine(member, |machine| machine.os == Os::Up)
+        self.with_machine(member, |machine| machine.os == Os::Up)
     }
 
     /// Whether a machine is connected to the cluster's network.
     pub fn is_connected(&self, member: &str) -> Result<bool, ClusterError> {
-        self.machine(member, |machine| machine.cut_since.is_none())
+        self.with_machine(member, |machine| machine.cut_since.is_none())
     }
 
     /// The number of boots of a machine, including the first one.
     pub fn boots(&self, member: &str) -> Result<u32, ClusterError> {
-        self.machine(member, |machine| machine.boots)
+        self.with_machine(member, |machine| machine.boots)
     }
 
     /// The number of requests that a member has received.
     pub fn requests(&self, member: &str) -> Result<u64, ClusterError> {
-        self.machine(member, |machine| machine.requests)
+        self.with_machine(member, |machine| machine.requests)
     }
 
     /// The member that leads the database, if any.
     #[must_use]
     pub fn leader(&self) -> Option<String> {
-        let (world, _) = self.shared.now();
-        world.database.leader.map(|leader| world.name(leader))
+        let (state, _) = self.shared.lock_current();
+        state.database.leader.map(|leader| state.member_name(leader))
     }
 
     /// Returns the machines on which an instance is actually running. The list is empty for an unknown
     /// instance.
     #[must_use]
+    // RENAME running_on
     pub fn running(&self, project: &str, instance: &str) -> Vec<String> {
-        let (world, _) = self.shared.now();
-        let found = world.instance(&InstanceName::new(project, instance));
-        let on = found.map(|instance| instance.runs_on.clone()).unwrap_or_default();
-        on.iter().map(|machine| world.name(*machine)).collect()
+        let (state, _) = self.shared.lock_current();
+        let found = state.instance(&InstanceName::new(project, instance));
+        let hosts = found.map(|instance| instance.runs_on.clone()).unwrap_or_default();
+        hosts.iter().map(|machine| state.member_name(*machine)).collect()
     }
 
     /// Returns the member that hosts an instance according to the cluster database.
     #[must_use]
     pub fn location(&self, project: &str, instance: &str) -> Option<String> {
-        let (world, _) = self.shared.now();
-        let found = world.instance(&InstanceName::new(project, instance));
-        found.map(|instance| world.name(instance.location))
+        let (state, _) = self.shared.lock_current();
+        let found = state.instance(&InstanceName::new(project, instance));
+        found.map(|instance| state.member_name(instance.location))
     }
 
     /// All instances.
     #[must_use]
     pub fn instances(&self) -> Vec<InstanceName> {
-        self.shared.now().0.instances.iter().map(Instance::name).collect()
+        self.shared.lock_current().0.instances.iter().map(Instance::name).collect()
     }
 
     /// All events so far.
     #[must_use]
     pub fn events(&self) -> Vec<ClusterEvent> {
-        self.shared.now().0.events.clone()
+        self.shared.lock_current().0.events.clone()
     }
 
     /// Returns the events in which an instance ran on two machines at once. Any such event is a safety
@@ -226,7 +230,7 @@ impl Cluster {
     #[must_use]
     pub fn ran_twice(&self) -> Vec<ClusterEvent> {
         let mut all = self.events();
-        all.retain(|happening| matches!(happening.what, EventKind::RanTwice { .. }));
+        all.retain(|event| matches!(event.what, EventKind::RanTwice { .. }));
         all
     }
 }

@@ -8,23 +8,23 @@ use crate::incus::event::EventKind;
 use crate::incus::machine::{DatabaseRole, Machine};
 
 /// The time to elect a new Incus database leader after the old one fails. Real Incus took 5.6 s.
-const ELECTION: i64 = 5_600 * MILLISECOND;
+const ELECTION_DURATION: i64 = 5_600 * MILLISECOND;
 /// The time to elect an Incus database leader after quorum is restored. Real Incus took 1.35 s.
-const RETURN: i64 = 1_350 * MILLISECOND;
+const QUORUM_RECOVERY_DURATION: i64 = 1_350 * MILLISECOND;
 /// How long heartbeats remain stale after the Incus database has elected a leader.
 ///
 /// Both values were measured: 0.5 s after a change of leader, and 2.6 s after a loss of quorum.
-const FALSE_PICTURE: (i64, i64) = (500 * MILLISECOND, 2_600 * MILLISECOND);
+const STALE_HEARTBEAT_DURATIONS: (i64, i64) = (500 * MILLISECOND, 2_600 * MILLISECOND);
 /// How long the loss of a member's database connection counts as recent. Queries take longer to fail during
 /// that time.
-const FRESH_LOSS: i64 = 12 * SECOND;
+const RECENT_LOSS_WINDOW: i64 = 12 * SECOND;
 
 #[derive(Debug)]
 pub(super) struct Database {
     pub(super) leader: Option<usize>,
     /// The Incus database leader that the member list reports. A new leader appears there only after its
     /// first heartbeat round.
-    pub(super) shown_leader: usize,
+    pub(super) reported_leader: usize,
     /// When the next leader is elected.
     pub(super) election: Option<UnixNanos>,
     /// When the next round of heartbeats ends.
@@ -34,7 +34,7 @@ pub(super) struct Database {
     /// When the quorum was lost.
     pub(super) no_quorum_since: Option<UnixNanos>,
     /// Whether the first answers after an election show healthy members as Offline.
-    pub(super) false_pictures: bool,
+    pub(super) false_offline: bool,
 }
 
 /// The type of a query, which determines how long it waits for an unavailable database.
@@ -49,23 +49,23 @@ pub(super) enum QueryKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum QueryOutcome {
     /// It reaches the database.
-    Yes,
+    Success,
     /// It is still waiting.
-    NotYet,
+    Pending,
     /// It fails.
-    No { status: u16, error: &'static str },
+    Failure { status: u16, error: &'static str },
 }
 
 impl Database {
     pub(super) fn new(now: UnixNanos, interval: i64) -> Self {
         Self {
             leader: Some(0),
-            shown_leader: 0,
+            reported_leader: 0,
             election: None,
             next_round: now + interval,
             interval: interval.max(MILLISECOND),
             no_quorum_since: None,
-            false_pictures: false,
+            false_offline: false,
         }
     }
 }
@@ -73,19 +73,19 @@ impl Database {
 impl ClusterState {
     fn has_quorum(&self) -> bool {
         let voters = self.machines.iter().filter(|machine| machine.role == DatabaseRole::Voter);
-        2 * voters.clone().filter(|voter| voter.connected()).count() > voters.count()
+        2 * voters.clone().filter(|voter| voter.is_connected()).count() > voters.count()
     }
 
     /// Returns the index of the first connected member that has `role`.
     fn first_connected(&self, role: DatabaseRole) -> Option<usize> {
-        self.machines.iter().position(|machine| machine.role == role && machine.connected())
+        self.machines.iter().position(|machine| machine.role == role && machine.is_connected())
     }
 
     /// Re-evaluates the quorum and the database leader after a machine has changed state.
-    pub(super) fn reconsider(&mut self, at: UnixNanos) {
+    pub(super) fn update_quorum(&mut self, at: UnixNanos) {
         let quorum = self.has_quorum();
         let leads = |index: usize| {
-            self.machines.get(index).is_some_and(|m| m.connected() && m.role == DatabaseRole::Voter)
+            self.machines.get(index).is_some_and(|m| m.is_connected() && m.role == DatabaseRole::Voter)
         };
         let lost = self.database.leader.is_some_and(|leader| !quorum || !leads(leader));
         if lost {
@@ -95,10 +95,14 @@ impl ClusterState {
             self.database.election = None;
             if self.database.no_quorum_since.is_none() {
                 self.database.no_quorum_since = Some(at);
-                self.note(at, EventKind::QuorumLost);
+                self.record_event(at, EventKind::QuorumLost);
             }
         } else if self.database.leader.is_none() && self.database.election.is_none() {
-            let wait = if self.database.no_quorum_since.is_some() { RETURN } else { ELECTION };
+            let wait = if self.database.no_quorum_since.is_some() {
+                QUORUM_RECOVERY_DURATION
+            } else {
+                ELECTION_DURATION
+            };
             self.database.election = Some(at + wait);
         }
     }
@@ -108,12 +112,12 @@ impl ClusterState {
         let after_loss = self.database.no_quorum_since.take().is_some();
         let Some(leader) = self.first_connected(DatabaseRole::Voter) else { return };
         self.database.leader = Some(leader);
-        self.note(at, EventKind::Leads(self.name(leader)));
-        if !self.database.false_pictures {
-            self.heartbeats(at);
+        self.record_event(at, EventKind::LeaderElected(self.member_name(leader)));
+        if !self.database.false_offline {
+            self.finish_heartbeat_round(at);
             return;
         }
-        let (leader_change, quorum_back) = FALSE_PICTURE;
+        let (leader_change, quorum_back) = STALE_HEARTBEAT_DURATIONS;
         self.database.next_round = at + if after_loss { quorum_back } else { leader_change };
         let oldest = at - nanos(self.plan.offline_threshold);
         for (index, machine) in self.machines.iter_mut().enumerate() {
@@ -125,14 +129,14 @@ impl ClusterState {
     }
 
     /// Ends a round of heartbeats. The Incus database leader updates the row of each member that answered.
-    pub(super) fn heartbeats(&mut self, at: UnixNanos) {
+    pub(super) fn finish_heartbeat_round(&mut self, at: UnixNanos) {
         let Some(leader) = self.database.leader else { return };
-        self.database.shown_leader = leader;
+        self.database.reported_leader = leader;
         self.database.next_round = at + self.database.interval;
         let now = self.machines.get(leader).map_or(at, |leader| leader.clock(at));
-        for machine in self.machines.iter_mut().filter(|machine| machine.connected()) {
+        for machine in self.machines.iter_mut().filter(|machine| machine.is_connected()) {
             machine.heartbeat = now;
-            machine.heard = true;
+            machine.has_heartbeat = true;
         }
         self.replace_voter(at, leader);
     }
@@ -154,54 +158,56 @@ impl ClusterState {
     }
 
     /// Returns the age and the timestamp of the last heartbeat of `member`. The age is measured by the clock
-    /// of the member `asked`.
-    pub(super) fn heartbeat_age(&self, asked: usize, member: usize, now: UnixNanos) -> (i64, UnixNanos) {
-        let clock = self.machines.get(asked).map_or(now, |machine| machine.clock(now));
+    /// of the member `observer`.
+    pub(super) fn heartbeat_age(&self, observer: usize, member: usize, now: UnixNanos) -> (i64, UnixNanos) {
+        let clock = self.machines.get(observer).map_or(now, |machine| machine.clock(now));
         let heartbeat = self.machines.get(member).map_or(now, |machine| machine.heartbeat);
         (clock - heartbeat, heartbeat)
     }
 
-    /// Whether member `asked` considers `member` Offline, ignoring any status override.
-    pub(super) fn is_offline(&self, asked: usize, member: usize, now: UnixNanos) -> bool {
-        self.heartbeat_age(asked, member, now).0 > nanos(self.plan.offline_threshold)
+    /// Whether member `observer` considers `member` Offline, ignoring any status override.
+    pub(super) fn is_offline(&self, observer: usize, member: usize, now: UnixNanos) -> bool {
+        self.heartbeat_age(observer, member, now).0 > nanos(self.plan.offline_threshold)
     }
 
     /// Whether a member can use the database now.
     pub(super) fn has_database(&self, member: usize) -> bool {
-        self.database.leader.is_some() && self.machines.get(member).is_some_and(Machine::connected)
+        self.database.leader.is_some() && self.machines.get(member).is_some_and(Machine::is_connected)
     }
 
     /// Returns the outcome of a database query at time `now`: success, failure or still waiting.
     ///
-    /// `asked` is the time at which `member` received the query.
-    pub(super) fn find_database(
+    /// `received_at` is the time at which `member` received the query.
+    pub(super) fn query_database(
         &self,
         member: usize,
         query: QueryKind,
-        asked: UnixNanos,
+        received_at: UnixNanos,
         now: UnixNanos,
     ) -> QueryOutcome {
         if self.has_database(member) {
-            return QueryOutcome::Yes;
+            return QueryOutcome::Success;
         }
         let cut = self.machines.get(member).and_then(|machine| machine.cut_since);
         // During an election, the members of the majority wait.
-        let Some(lost) = cut.or(self.database.no_quorum_since) else { return QueryOutcome::NotYet };
-        let fresh = asked - lost < FRESH_LOSS;
-        let gives_up = match query {
-            QueryKind::Members if fresh && cut.is_some() => (lost + 25 * SECOND).max(asked + 5 * SECOND),
-            QueryKind::Members => asked + 5 * SECOND,
-            QueryKind::Instances if fresh => asked + 24_700 * MILLISECOND,
-            QueryKind::Instances => asked + 10_200 * MILLISECOND,
-            QueryKind::Other if fresh => asked + 10_500 * MILLISECOND,
-            QueryKind::Other => asked + 800 * MILLISECOND,
+        let Some(lost) = cut.or(self.database.no_quorum_since) else { return QueryOutcome::Pending };
+        let fresh = received_at - lost < RECENT_LOSS_WINDOW;
+        let deadline = match query {
+            QueryKind::Members if fresh && cut.is_some() => {
+                (lost + 25 * SECOND).max(received_at + 5 * SECOND)
+            }
+            QueryKind::Members => received_at + 5 * SECOND,
+            QueryKind::Instances if fresh => received_at + 24_700 * MILLISECOND,
+            QueryKind::Instances => received_at + 10_200 * MILLISECOND,
+            QueryKind::Other if fresh => received_at + 10_500 * MILLISECOND,
+            QueryKind::Other => received_at + 800 * MILLISECOND,
         };
-        if now < gives_up {
-            QueryOutcome::NotYet
+        if now < deadline {
+            QueryOutcome::Pending
         } else if query == QueryKind::Members {
-            QueryOutcome::No { status: 500, error: "context deadline exceeded" }
+            QueryOutcome::Failure { status: 500, error: "context deadline exceeded" }
         } else {
-            QueryOutcome::No {
+            QueryOutcome::Failure {
                 status: 503,
                 error: "Failed to begin transaction: failed to create cowsql connection: no available cowsql leader \
                         server found",

@@ -10,6 +10,7 @@ pub struct ClusterEvent {
     /// When it happened, by tokio's clock.
     pub at: Instant,
     /// The event.
+    // RENAME kind
     pub what: EventKind,
 }
 
@@ -37,7 +38,7 @@ pub enum EventKind {
     /// A member's daemon started again.
     DaemonStarted(String),
     /// A member became the database leader.
-    Leads(String),
+    LeaderElected(String),
     /// The quorum was lost, so there is no database leader.
     QuorumLost,
     /// An instance was reassigned to another member in the cluster database.
@@ -54,14 +55,14 @@ pub enum EventKind {
         /// The instance.
         instance: InstanceName,
         /// The machine.
-        on: String,
+        host: String,
     },
     /// An instance was not started, because another machine uses its volume.
     Locked {
         /// The instance.
         instance: InstanceName,
         /// The machine on which the start was attempted.
-        on: String,
+        host: String,
         /// The machine that holds the lease of its volume.
         held_by: String,
     },
@@ -70,14 +71,14 @@ pub enum EventKind {
         /// The instance.
         instance: InstanceName,
         /// The machine.
-        on: String,
+        host: String,
     },
     /// An instance runs on two machines at the same time. This must never happen.
     RanTwice {
         /// The instance.
         instance: InstanceName,
         /// All machines on which it runs.
-        on: Vec<String>,
+        hosts: Vec<String>,
     },
 }
 
@@ -115,18 +116,18 @@ impl fmt::Display for EventKind {
             Self::Joined(machine) => write!(f, "{machine} is on the cluster's network again."),
             Self::DaemonDied(machine) => write!(f, "The daemon of {machine} has died."),
             Self::DaemonStarted(machine) => write!(f, "The daemon of {machine} runs again."),
-            Self::Leads(machine) => write!(f, "{machine} leads the cluster's database."),
+            Self::LeaderElected(machine) => write!(f, "{machine} leads the cluster's database."),
             Self::QuorumLost => write!(f, "The cluster's database has no quorum."),
             Self::Moved { instance, from, to } => {
                 write!(f, "The cluster has moved {instance} from {from} to {to} in its database.")
             }
-            Self::Started { instance, on } => write!(f, "{instance} runs on {on}."),
-            Self::Locked { instance, on, held_by } => {
-                write!(f, "{instance} does not start on {on}: {held_by} holds its volume.")
+            Self::Started { instance, host } => write!(f, "{instance} runs on {host}."),
+            Self::Locked { instance, host, held_by } => {
+                write!(f, "{instance} does not start on {host}: {held_by} holds its volume.")
             }
-            Self::Stopped { instance, on } => write!(f, "{instance} no longer runs on {on}."),
-            Self::RanTwice { instance, on } => {
-                write!(f, "{instance} RUNS TWICE: on {}.", on.join(" and on "))
+            Self::Stopped { instance, host } => write!(f, "{instance} no longer runs on {host}."),
+            Self::RanTwice { instance, hosts } => {
+                write!(f, "{instance} RUNS TWICE: on {}.", hosts.join(" and on "))
             }
         }
     }

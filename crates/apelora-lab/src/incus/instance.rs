@@ -11,7 +11,7 @@ use crate::stable_ids::{digest, hex, uuid, uuid_text};
 
 /// The UID and GID map recorded from real Incus. It is the same for all instances of an image.
 const IDMAP: &str = r#"[{"Isuid":true,"Isgid":false,"Hostid":1000000,"Nsid":0,"Maprange":1000000000},{"Isuid":false,"Isgid":true,"Hostid":1000000,"Nsid":0,"Maprange":1000000000}]"#;
-const NEVER: &str = "0001-01-01T00:00:00Z";
+const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
 /// The state of an instance, as another member sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) struct Instance {
     /// The index of the member that hosts the instance according to the cluster database.
     pub(super) location: usize,
     /// Whether `volatile.last_state.power` is `RUNNING`.
-    pub(super) last_ran: bool,
+    pub(super) was_running: bool,
     /// The machines on which the instance is actually running.
     pub(super) runs_on: BTreeSet<usize>,
     /// The machine that holds the lease of its volume.
@@ -38,7 +38,7 @@ pub(super) struct Instance {
     /// Whether an evacuation stopped it.
     pub(super) evacuated: bool,
     pub(super) created: UnixNanos,
-    pub(super) used: UnixNanos,
+    pub(super) last_used: UnixNanos,
 }
 
 impl Instance {
@@ -47,12 +47,12 @@ impl Instance {
         Self {
             plan: plan.clone(),
             location,
-            last_ran: false,
+            was_running: false,
             runs_on: BTreeSet::new(),
             lease: None,
             evacuated: false,
             created,
-            used: created,
+            last_used: created,
         }
     }
 
@@ -80,7 +80,7 @@ impl Instance {
 
     /// Whether Incus starts the instance automatically when its member boots.
     pub(super) fn starts_at_boot(&self) -> bool {
-        self.plan.autostart.unwrap_or(self.last_ran)
+        self.plan.autostart.unwrap_or(self.was_running)
     }
 
     fn config(&self) -> Map<String, Value> {
@@ -89,8 +89,8 @@ impl Instance {
         if let Some(autostart) = self.plan.autostart {
             set("boot.autostart", autostart.to_string());
         }
-        if let Some(word) = &self.plan.evacuate {
-            set("cluster.evacuate", word.clone());
+        if let Some(mode) = &self.plan.evacuate {
+            set("cluster.evacuate", mode.clone());
         }
         set("image.description", "tiny lab image".to_owned());
         set("image.os", "busybox".to_owned());
@@ -106,7 +106,7 @@ impl Instance {
             set("volatile.idmap.next", IDMAP.to_owned());
             set("volatile.last_state.idmap", "[]".to_owned());
         }
-        set("volatile.last_state.power", if self.last_ran { "RUNNING" } else { "STOPPED" }.to_owned());
+        set("volatile.last_state.power", if self.was_running { "RUNNING" } else { "STOPPED" }.to_owned());
         set("volatile.uuid", own.clone());
         set("volatile.uuid.generation", own);
         config
@@ -129,21 +129,21 @@ impl Instance {
         (own, expanded)
     }
 
-    /// Builds the instance's JSON for API responses. If `whole` is set, includes state, snapshots and
+    /// Builds the instance's JSON for API responses. If `full` is set, includes state, snapshots and
     /// backups.
-    pub(super) fn show(&self, location: &str, look: ObservedState, whole: bool) -> Value {
+    pub(super) fn to_json(&self, location: &str, observed: ObservedState, full: bool) -> Value {
         let kind = if self.plan.virtual_machine { "virtual-machine" } else { "container" };
-        let (status, code) = match look {
+        let (status, code) = match observed {
             ObservedState::Running => ("Running", 103),
             ObservedState::Stopped => ("Stopped", 102),
             ObservedState::Unknown => ("Error", 112),
         };
         // If the member cannot be reached, Incus only knows the fields that identify the instance.
-        let mut shown = if look == ObservedState::Unknown {
+        let mut body = if observed == ObservedState::Unknown {
             json!({
                 "architecture": "", "config": null, "devices": null, "ephemeral": false, "profiles": null,
-                "stateful": false, "description": "", "created_at": NEVER,
-                "name": self.plan.name, "status": status, "status_code": code, "last_used_at": NEVER,
+                "stateful": false, "description": "", "created_at": ZERO_TIME,
+                "name": self.plan.name, "status": status, "status_code": code, "last_used_at": ZERO_TIME,
                 "location": location, "type": kind, "project": self.plan.project,
             })
         } else {
@@ -153,22 +153,22 @@ impl Instance {
                 "profiles": ["default"], "stateful": false, "description": "",
                 "created_at": rfc3339(self.created), "expanded_config": config, "expanded_devices": expanded,
                 "name": self.plan.name, "status": status, "status_code": code,
-                "last_used_at": rfc3339(self.used), "location": location, "type": kind,
+                "last_used_at": rfc3339(self.last_used), "location": location, "type": kind,
                 "project": self.plan.project,
             })
         };
-        if whole && look == ObservedState::Unknown {
+        if full && observed == ObservedState::Unknown {
             for key in ["backups", "state", "snapshots"] {
-                shown[key] = Value::Null;
+                body[key] = Value::Null;
             }
-        } else if whole {
-            let backup = json!({"name": "backup0", "created_at": rfc3339(self.created), "expires_at": NEVER,
+        } else if full {
+            let backup = json!({"name": "backup0", "created_at": rfc3339(self.created), "expires_at": ZERO_TIME,
                 "instance_only": false, "container_only": false, "optimized_storage": false});
-            shown["backups"] = if self.plan.backup { json!([backup]) } else { json!([]) };
-            shown["state"] = json!({"status": status, "status_code": code, "disk": {}, "memory": {},
+            body["backups"] = if self.plan.backup { json!([backup]) } else { json!([]) };
+            body["state"] = json!({"status": status, "status_code": code, "disk": {}, "memory": {},
                 "network": null, "pid": 0, "processes": 0, "cpu": {"usage": 0}});
-            shown["snapshots"] = json!([]);
+            body["snapshots"] = json!([]);
         }
-        shown
+        body
     }
 }

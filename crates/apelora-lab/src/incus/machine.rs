@@ -8,7 +8,7 @@ use crate::power::Switch;
 use crate::stable_ids::{machine_uuid, uuid_text};
 
 /// The uptime of the machines at the start of the simulation.
-const UP_BEFORE: i64 = 86_400 * SECOND;
+const INITIAL_UPTIME: i64 = 86_400 * SECOND;
 
 /// The state of a machine's operating system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,14 +74,14 @@ pub(super) struct Machine {
     /// The UUID that its firmware reports.
     pub(super) uuid: String,
     /// When the machine will auto-start its instances after a boot.
-    pub(super) starts_instances: Option<UnixNanos>,
+    pub(super) autostart_at: Option<UnixNanos>,
     pub(super) role: DatabaseRole,
     /// The member's `heartbeat` timestamp in the cluster database, taken from the database leader's clock.
     pub(super) heartbeat: UnixNanos,
     /// Whether a heartbeat round has reached this member since its daemon started.
-    pub(super) heard: bool,
+    pub(super) has_heartbeat: bool,
     /// Whether the member fails to report the state of its instances, as Incus does when one instance hangs.
-    pub(super) mute: bool,
+    pub(super) hides_instance_state: bool,
     /// Whether it was removed from the cluster.
     pub(super) removed: bool,
     /// A status override, shown instead of the status derived from heartbeats.
@@ -106,18 +106,18 @@ impl Machine {
             reachable: true,
             skew: 0,
             boots: 1,
-            up_since: now - UP_BEFORE,
+            up_since: now - INITIAL_UPTIME,
             boot_time: nanos(plan.boot_time),
             uuid: uuid_text(machine_uuid(plan.seed, name)),
-            starts_instances: None,
+            autostart_at: None,
             role: match index {
                 0..3 => DatabaseRole::Voter,
                 3..5 => DatabaseRole::StandBy,
                 _ => DatabaseRole::Spare,
             },
             heartbeat: now,
-            heard: true,
-            mute: false,
+            has_heartbeat: true,
+            hides_instance_state: false,
             removed: false,
             status: None,
             fault: None,
@@ -127,20 +127,20 @@ impl Machine {
     }
 
     /// Whether its daemon runs.
-    pub(super) fn serves(&self) -> bool {
+    pub(super) fn is_serving(&self) -> bool {
         self.os == Os::Up && self.daemon
     }
 
     /// Whether the other members can reach its daemon.
-    pub(super) fn connected(&self) -> bool {
-        self.serves() && self.cut_since.is_none()
+    pub(super) fn is_connected(&self) -> bool {
+        self.is_serving() && self.cut_since.is_none()
     }
 
     /// Whether the other members can reach this member's daemon and know that it is running.
     ///
     /// They learn of a newly started daemon in the next heartbeat round.
-    pub(super) fn known(&self) -> bool {
-        self.connected() && self.heard
+    pub(super) fn is_known_up(&self) -> bool {
+        self.is_connected() && self.has_heartbeat
     }
 
     /// The time on its wall clock.

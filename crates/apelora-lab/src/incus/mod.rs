@@ -14,7 +14,6 @@
 //! `cluster.healing_threshold`, but the setting has no effect.
 
 mod api;
-mod call;
 mod clock;
 mod cluster;
 mod cluster_state;
@@ -28,6 +27,7 @@ mod machine;
 mod operation;
 mod operator;
 mod plan;
+mod request;
 mod resources;
 mod responses;
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::incus::machine::Machine;
 use crate::stable_ids::{uuid, uuid_text};
 
 /// How long a finished operation can still be queried.
-const REMEMBERED: i64 = 5 * SECOND;
+const RETENTION: i64 = 5 * SECOND;
 
 /// The action of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,11 +33,11 @@ impl OperationKind {
         }
     }
 
-    fn takes(&self) -> i64 {
+    fn duration(&self) -> i64 {
         match self {
-            Self::Move { .. } => ClusterState::MOVE,
-            Self::Start { .. } | Self::Stop { .. } => ClusterState::START,
-            Self::Evacuate { .. } | Self::Restore => 2 * ClusterState::START,
+            Self::Move { .. } => ClusterState::MOVE_DURATION,
+            Self::Start { .. } | Self::Stop { .. } => ClusterState::START_DURATION,
+            Self::Evacuate { .. } | Self::Restore => 2 * ClusterState::START_DURATION,
         }
     }
 }
@@ -59,18 +59,18 @@ pub(super) struct Operation {
     /// The member that runs it.
     pub(super) location: usize,
     created: UnixNanos,
-    pub(super) ends: UnixNanos,
+    pub(super) ends_at: UnixNanos,
     pub(super) outcome: Option<OperationResult>,
     progress: Option<String>,
 }
 
 impl Operation {
-    pub(super) fn is_forgotten(&self, now: UnixNanos) -> bool {
-        self.outcome.is_some() && now > self.ends + REMEMBERED
+    pub(super) fn is_expired(&self, now: UnixNanos) -> bool {
+        self.outcome.is_some() && now > self.ends_at + RETENTION
     }
 
     /// Builds the operation's JSON for API responses.
-    pub(super) fn show(&self, location: &str) -> Value {
+    pub(super) fn to_json(&self, location: &str) -> Value {
         let (status, code, error) = match &self.outcome {
             None => ("Running", 103, ""),
             Some(Ok(())) => ("Success", 200, ""),
@@ -91,12 +91,17 @@ impl Operation {
 
 impl ClusterState {
     /// Starts an operation and returns its JSON for the API response.
-    pub(super) fn begin(&mut self, now: UnixNanos, location: usize, action: OperationKind) -> Value {
-        self.made_operations += 1;
+    pub(super) fn start_operation(
+        &mut self,
+        now: UnixNanos,
+        location: usize,
+        action: OperationKind,
+    ) -> Value {
+        self.operation_count += 1;
         let id = uuid_text(uuid(&[
             b"operation",
             &self.plan.seed.to_be_bytes(),
-            &self.made_operations.to_be_bytes(),
+            &self.operation_count.to_be_bytes(),
         ]));
         let resources = match &action {
             OperationKind::Move { instance, .. }
@@ -110,21 +115,29 @@ impl ClusterState {
             // The status is Evacuated as soon as the evacuation starts.
             self.set_status(location, Some("Evacuated".to_owned()));
         }
-        let ends = now + action.takes();
-        let operation =
-            Operation { id, action, resources, location, created: now, ends, outcome: None, progress: None };
-        let shown = operation.show(&self.name(location));
+        let ends_at = now + action.duration();
+        let operation = Operation {
+            id,
+            action,
+            resources,
+            location,
+            created: now,
+            ends_at,
+            outcome: None,
+            progress: None,
+        };
+        let body = operation.to_json(&self.member_name(location));
         self.operations.push(operation);
-        shown
+        body
     }
 
     /// Finds the index of an instance.
-    pub(super) fn find(&self, name: &InstanceName) -> Option<usize> {
+    pub(super) fn instance_index(&self, name: &InstanceName) -> Option<usize> {
         self.instances.iter().position(|instance| instance.name() == *name)
     }
 
     pub(super) fn instance(&self, name: &InstanceName) -> Option<&Instance> {
-        self.instances.get(self.find(name)?)
+        self.instances.get(self.instance_index(name)?)
     }
 
     fn instance_names(&self, filter: impl Fn(&Instance) -> bool) -> Vec<InstanceName> {
@@ -140,11 +153,11 @@ impl ClusterState {
     pub(super) fn end_operation(&mut self, at: UnixNanos, index: usize) {
         let Some(operation) = self.operations.get(index) else { return };
         let (action, location) = (operation.action.clone(), operation.location);
-        let frozen = self.machines.get(location).is_some_and(|machine| !machine.serves());
+        let frozen = self.machines.get(location).is_some_and(|machine| !machine.is_serving());
         if frozen {
             // The operation resumes when its machine resumes.
             if let Some(operation) = self.operations.get_mut(index) {
-                operation.ends = at + SECOND;
+                operation.ends_at = at + SECOND;
             }
             return;
         }
@@ -156,49 +169,51 @@ impl ClusterState {
             OperationKind::Restore => (Ok(()), self.restore(at, location)),
         };
         if let Some(operation) = self.operations.get_mut(index) {
-            operation.ends = at;
+            operation.ends_at = at;
             operation.outcome = Some(outcome);
             operation.progress = progress;
         }
     }
 
     fn move_instance(&mut self, at: UnixNanos, name: &InstanceName, to: usize) -> OperationResult {
-        let number = self.existing(name)?;
-        let source = self.instances.get(number).map_or(to, |instance| instance.location);
-        let pool = self.instances.get(number).map(|instance| instance.plan.pool.clone()).unwrap_or_default();
+        let position = self.require_instance_index(name)?;
+        let source = self.instances.get(position).map_or(to, |instance| instance.location);
+        let pool =
+            self.instances.get(position).map(|instance| instance.plan.pool.clone()).unwrap_or_default();
         // Data on a local pool can only be copied if the old member is reachable.
-        if !self.is_shared(&pool) && !self.machines.get(source).is_some_and(Machine::connected) {
+        if !self.is_shared(&pool) && !self.machines.get(source).is_some_and(Machine::is_connected) {
             let error = "Failed loading instance storage pool: Failed getting instance storage pool name: \
                          Failed getting instance pool: Instance storage pool not found";
             return Err(OperationFailure { code: 404, error: error.to_owned() });
         }
-        if let Some(instance) = self.instances.get_mut(number) {
+        if let Some(instance) = self.instances.get_mut(position) {
             instance.location = to;
         }
-        let (from, to) = (self.name(source), self.name(to));
-        self.note(at, EventKind::Moved { instance: name.clone(), from, to });
+        let (from, to) = (self.member_name(source), self.member_name(to));
+        self.record_event(at, EventKind::Moved { instance: name.clone(), from, to });
         Ok(())
     }
 
-    fn existing(&self, name: &InstanceName) -> Result<usize, OperationFailure> {
-        self.find(name).ok_or_else(|| OperationFailure { code: 404, error: "Instance not found".to_owned() })
+    fn require_instance_index(&self, name: &InstanceName) -> Result<usize, OperationFailure> {
+        self.instance_index(name)
+            .ok_or_else(|| OperationFailure { code: 404, error: "Instance not found".to_owned() })
     }
 
-    fn start(&mut self, at: UnixNanos, name: &InstanceName, on: usize) -> OperationResult {
-        let number = self.existing(name)?;
+    fn start(&mut self, at: UnixNanos, name: &InstanceName, host: usize) -> OperationResult {
+        let position = self.require_instance_index(name)?;
         // The error messages for start and stop do not come from a recording of real Incus.
-        if self.instances.get(number).is_some_and(|instance| instance.runs_on.contains(&on)) {
+        if self.instances.get(position).is_some_and(|instance| instance.runs_on.contains(&host)) {
             return Err(OperationFailure { code: 400, error: "The instance is already running".to_owned() });
         }
-        self.start_instance(at, number, on).map_err(|error| OperationFailure { code: 500, error })
+        self.start_instance(at, position, host).map_err(|error| OperationFailure { code: 500, error })
     }
 
-    fn stop(&mut self, at: UnixNanos, name: &InstanceName, on: usize) -> OperationResult {
-        let number = self.existing(name)?;
-        if !self.instances.get(number).is_some_and(|instance| instance.runs_on.contains(&on)) {
+    fn stop(&mut self, at: UnixNanos, name: &InstanceName, host: usize) -> OperationResult {
+        let position = self.require_instance_index(name)?;
+        if !self.instances.get(position).is_some_and(|instance| instance.runs_on.contains(&host)) {
             return Err(OperationFailure { code: 400, error: "The instance is already stopped".to_owned() });
         }
-        self.stop_instance(at, number, on);
+        self.stop_instance(at, position, host);
         Ok(())
     }
 
@@ -210,27 +225,27 @@ impl ClusterState {
             self.instance_names(|instance| instance.location == member && instance.runs_on.contains(&member));
         let mut progress = None;
         for name in running {
-            let Some(number) = self.find(&name) else { continue };
-            self.stop_instance(at, number, member);
+            let Some(position) = self.instance_index(&name) else { continue };
+            self.stop_instance(at, position, member);
             progress = Some(format!("Stopping {:?} in project {:?}", name.name, name.project));
-            let Some(number) = self.find(&name) else { continue };
-            let movable = self.instances.get(number).is_some_and(|instance| {
-                let stays = instance.plan.evacuate.as_deref().is_some_and(|word| word.contains("stop"));
+            let Some(position) = self.instance_index(&name) else { continue };
+            let movable = self.instances.get(position).is_some_and(|instance| {
+                let stays = instance.plan.evacuate.as_deref().is_some_and(|mode| mode.contains("stop"));
                 self.is_shared(&instance.plan.pool) && !instance.plan.local_device && !stays
             });
             let target = (0..self.machines.len()).find(|other| {
                 *other != member
-                    && self.machines.get(*other).is_some_and(|m| m.connected() && m.status.is_none())
+                    && self.machines.get(*other).is_some_and(|m| m.is_connected() && m.status.is_none())
             });
-            if let Some(instance) = self.instances.get_mut(number) {
+            if let Some(instance) = self.instances.get_mut(position) {
                 instance.evacuated = true;
-                instance.last_ran = true;
+                instance.was_running = true;
             }
             if let Some(target) = target.filter(|_| migrate && movable) {
                 if self.move_instance(at, &name, target).is_ok() {
                     drop(self.start(at, &name, target));
                 }
-                let target = self.name(target);
+                let target = self.member_name(target);
                 progress =
                     Some(format!("Migrating {:?} in project {:?} to {target:?}", name.name, name.project));
             }
@@ -247,7 +262,9 @@ impl ClusterState {
         for name in stopped {
             progress = Some(format!("Starting {:?} in project {:?}", name.name, name.project));
             drop(self.start(at, &name, member));
-            if let Some(instance) = self.find(&name).and_then(|number| self.instances.get_mut(number)) {
+            if let Some(instance) =
+                self.instance_index(&name).and_then(|position| self.instances.get_mut(position))
+            {
                 instance.evacuated = false;
             }
         }

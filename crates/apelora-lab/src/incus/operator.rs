@@ -19,12 +19,12 @@ impl Cluster {
     /// Fails if the cluster refuses a step. Earlier steps are not undone.
     pub async fn move_instance(&self, project: &str, instance: &str, to: &str) -> Result<(), ClusterError> {
         let from = self.location(project, instance).unwrap_or_default();
-        let runs = self.is_known(&from) && self.running(project, instance).contains(&from);
+        let runs = self.is_known_up(&from) && self.running(project, instance).contains(&from);
         if runs {
             self.stop_instance(project, instance).await?;
         }
         let path = format!("/1.0/instances/{instance}?project={project}&target={to}");
-        self.operate("POST", &path, &json!({"migration": true})).await?;
+        self.run_operation("POST", &path, &json!({"migration": true})).await?;
         if runs { self.start_instance(project, instance).await } else { Ok(()) }
     }
 
@@ -50,32 +50,32 @@ impl Cluster {
     /// Fails if the member or pool does not exist, the name is in use, the member is not reachable, or the
     /// instance does not start.
     pub fn create_instance(&self, plan: &InstancePlan) -> Result<(), ClusterError> {
-        self.change(&plan.member, |world, index, now| world.create(now, index, plan))?
+        self.with_state(&plan.member, |state, index, now| state.create(now, index, plan))?
     }
 
-    fn is_known(&self, member: &str) -> bool {
-        self.machine(member, |machine| machine.known()).unwrap_or(false)
+    fn is_known_up(&self, member: &str) -> bool {
+        self.with_machine(member, |machine| machine.is_known_up()).unwrap_or(false)
     }
 
     async fn set_state(&self, project: &str, instance: &str, action: &str) -> Result<(), ClusterError> {
         let path = format!("/1.0/instances/{instance}/state?project={project}");
-        self.operate("PUT", &path, &json!({"action": action, "timeout": -1})).await
+        self.run_operation("PUT", &path, &json!({"action": action, "timeout": -1})).await
     }
 
     /// Starts an operation and waits for its end.
-    async fn operate(&self, method: &str, path: &str, body: &Value) -> Result<(), ClusterError> {
-        let begun = self.ask_leader(method, path, Some(body)).await?;
-        let operation = begun["operation"].as_str().unwrap_or_default();
-        self.ask_leader("GET", &format!("{operation}/wait?timeout=-1"), None).await.map(drop)
+    async fn run_operation(&self, method: &str, path: &str, body: &Value) -> Result<(), ClusterError> {
+        let response = self.request_leader(method, path, Some(body)).await?;
+        let operation = response["operation"].as_str().unwrap_or_default();
+        self.request_leader("GET", &format!("{operation}/wait?timeout=-1"), None).await.map(drop)
     }
 
-    async fn ask_leader(
+    async fn request_leader(
         &self,
         method: &str,
         path: &str,
         body: Option<&Value>,
     ) -> Result<Value, ClusterError> {
-        let refused = |why: &str| ClusterError::Refused(why.to_owned());
+        let refused = |reason: &str| ClusterError::Refused(reason.to_owned());
         let leader = self.leader().ok_or_else(|| refused("no member leads its database"))?;
         let (_, answer) =
             self.ask(&leader, method, path, body).await?.ok_or_else(|| refused("its leader hung up"))?;
@@ -89,9 +89,9 @@ impl Cluster {
 impl ClusterState {
     fn create(&mut self, now: UnixNanos, location: usize, plan: &InstancePlan) -> Result<(), ClusterError> {
         let instance = Instance::new(plan, location, now);
-        let refused = |why: &str| Err(ClusterError::Refused(why.to_owned()));
-        if self.find(&instance.name()).is_some() {
-            return Err(ClusterError::Twice(instance.name().to_string()));
+        let refused = |reason: &str| Err(ClusterError::Refused(reason.to_owned()));
+        if self.instance_index(&instance.name()).is_some() {
+            return Err(ClusterError::DuplicateName(instance.name().to_string()));
         }
         if !self.plan.pools.iter().any(|pool| pool.name == plan.pool) {
             return Err(ClusterError::UnknownPool { instance: instance.name(), pool: plan.pool.clone() });
@@ -102,7 +102,7 @@ impl ClusterState {
         let number = self.instances.len();
         self.instances.push(instance);
         if plan.running {
-            self.start_instance(now, number, location).or_else(|why| refused(&why))
+            self.start_instance(now, number, location).or_else(|reason| refused(&reason))
         } else {
             Ok(())
         }

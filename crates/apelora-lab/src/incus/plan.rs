@@ -23,6 +23,7 @@ pub struct ClusterPlan {
     /// The time between powering a machine on and its Incus API becoming available.
     pub boot_time: Duration,
     /// How the shared storage protects its volumes.
+    // RENAME volume_locking
     pub lease: VolumeLocking,
     /// The wall-clock time at the start, since the Unix epoch.
     pub wall_clock: Duration,
@@ -173,8 +174,8 @@ impl InstancePlan {
 
     /// Sets `cluster.evacuate`.
     #[must_use]
-    pub fn evacuate(self, word: &str) -> Self {
-        Self { evacuate: Some(word.to_owned()), ..self }
+    pub fn evacuate(self, mode: &str) -> Self {
+        Self { evacuate: Some(mode.to_owned()), ..self }
     }
 
     /// Makes the instance ephemeral, so that it is deleted when it stops.

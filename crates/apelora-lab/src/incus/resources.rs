@@ -7,7 +7,7 @@ use crate::incus::responses::MEMORY;
 
 impl ClusterState {
     /// The hardware of a small server in the format of Incus' `api.Resources`.
-    pub(super) fn show_resources(&self, member: usize) -> Value {
+    pub(super) fn resources_json(&self, member: usize) -> Value {
         let Some(machine) = self.machines.get(member) else { return Value::Null };
         let serial = format!("SIM{:04}", member + 1);
         let thread = json!({"id": 0, "numa_node": 0, "thread": 0, "online": true, "isolated": false});

@@ -2,32 +2,33 @@
 
 use serde_json::{Value, json};
 
-use crate::incus::call::Caller;
 use crate::incus::clock::{SECOND, UnixNanos, go_duration, go_time, go_time_in_seconds, rfc3339};
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::instance::{Instance, ObservedState};
 use crate::incus::machine::{DatabaseRole, Machine, Os};
 use crate::incus::plan::OfflineMessage;
+use crate::incus::request::Caller;
 use crate::stable_ids::{uuid, uuid_text};
 
 /// A recorded response to `GET /1.0`, used as a template. Cluster-specific fields are overwritten.
-const SERVER: &str = include_str!("../../../../tests/data/incus/recordings/healthy-server-info.json");
+const SERVER_TEMPLATE: &str =
+    include_str!("../../../../tests/data/incus/recordings/healthy-server-info.json");
 
 /// The memory of each machine, in bytes.
 pub(super) const MEMORY: u64 = 25_276_502_016;
 
 impl ClusterState {
-    /// Returns the status and status message that member `asked` reports for `member`, judged by the clock of
-    /// `asked`.
-    pub(super) fn status(&self, asked: usize, member: usize, now: UnixNanos) -> (String, String) {
-        let set = self.machines.get(member).and_then(|machine| machine.status.clone());
-        let (age, heartbeat) = self.heartbeat_age(asked, member, now);
-        let offline = self.is_offline(asked, member, now);
-        match set.as_deref() {
+    /// Returns the status and status message that member `observer` reports for `member`, judged by the clock of
+    /// `observer`.
+    pub(super) fn status(&self, observer: usize, member: usize, now: UnixNanos) -> (String, String) {
+        let status_override = self.machines.get(member).and_then(|machine| machine.status.clone());
+        let (age, heartbeat) = self.heartbeat_age(observer, member, now);
+        let offline = self.is_offline(observer, member, now);
+        match status_override.as_deref() {
             Some("Evacuated") => ("Evacuated".to_owned(), "Unavailable due to maintenance".to_owned()),
             Some("Blocked") | None if offline => ("Offline".to_owned(), self.offline_message(age, heartbeat)),
             Some("Blocked") => ("Blocked".to_owned(), "Needs updating to newer version".to_owned()),
-            Some(word) => (word.to_owned(), word.to_owned()),
+            Some(status) => (status.to_owned(), status.to_owned()),
             None => ("Online".to_owned(), "Fully operational".to_owned()),
         }
     }
@@ -45,11 +46,11 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn show_member(&self, asked: usize, member: usize, now: UnixNanos) -> Value {
+    pub(super) fn member_json(&self, observer: usize, member: usize, now: UnixNanos) -> Value {
         let Some(machine) = self.machines.get(member) else { return Value::Null };
-        let (status, message) = self.status(asked, member, now);
+        let (status, message) = self.status(observer, member, now);
         let mut roles = Vec::new();
-        if self.database.shown_leader == member {
+        if self.database.reported_leader == member {
             roles.push("database-leader");
         }
         match machine.role {
@@ -64,7 +65,7 @@ impl ClusterState {
         })
     }
 
-    pub(super) fn show_cluster(&self, asked: usize) -> Value {
+    pub(super) fn cluster_json(&self, observer: usize) -> Value {
         let config = self.plan.pools.iter().flat_map(|pool| {
             let keys: &[&str] =
                 if pool.driver == "lvmcluster" { &["lvm.vg_name", "source"] } else { &["source"] };
@@ -75,39 +76,39 @@ impl ClusterState {
                 })
             })
         });
-        json!({"server_name": self.name(asked), "enabled": true, "member_config": config.collect::<Value>()})
+        json!({"server_name": self.member_name(observer), "enabled": true, "member_config": config.collect::<Value>()})
     }
 
     /// The answer to `GET /1.0`, depending on what the caller may see.
     ///
     /// `restricted` is `None` if the caller is not trusted.
-    pub(super) fn show_server(&self, asked: usize, caller: &Caller, restricted: Option<bool>) -> Value {
-        let Ok(mut recorded) = serde_json::from_str::<Value>(SERVER) else { return Value::Null };
-        let mut shown = recorded["body"]["metadata"].take();
+    pub(super) fn server_json(&self, observer: usize, caller: &Caller, restricted: Option<bool>) -> Value {
+        let Ok(mut recorded) = serde_json::from_str::<Value>(SERVER_TEMPLATE) else { return Value::Null };
+        let mut body = recorded["body"]["metadata"].take();
         let Some(restricted) = restricted else {
-            if let Some(shown) = shown.as_object_mut() {
+            if let Some(body) = body.as_object_mut() {
                 let public = ["api_extensions", "api_status", "api_version", "public", "auth_methods"];
-                shown.retain(|key, _| public.contains(&key.as_str()));
-                shown.insert("auth".to_owned(), "untrusted".into());
+                body.retain(|key, _| public.contains(&key.as_str()));
+                body.insert("auth".to_owned(), "untrusted".into());
             }
-            return shown;
+            return body;
         };
         let (name, method) = match caller {
             Caller::Tls(Some(fingerprint)) => (fingerprint.as_str(), "tls"),
             Caller::Tls(None) => ("", "tls"),
             Caller::Socket => ("root", "unix"),
         };
-        shown["auth_user_name"] = name.into();
-        shown["auth_user_method"] = method.into();
-        let Some(machine) = self.machines.get(asked) else { return Value::Null };
-        shown["config"] = if restricted { json!({}) } else { self.config(machine) };
-        let environment = &mut shown["environment"];
+        body["auth_user_name"] = name.into();
+        body["auth_user_method"] = method.into();
+        let Some(machine) = self.machines.get(observer) else { return Value::Null };
+        body["config"] = if restricted { json!({}) } else { self.config(machine) };
+        let environment = &mut body["environment"];
         environment["addresses"] = json!([machine.address]);
         environment["certificate"] = self.certificate.0.as_str().into();
         environment["certificate_fingerprint"] = self.certificate.1.as_str().into();
         environment["server_name"] = machine.name.as_str().into();
         environment["server_pid"] = (1000 + machine.boots).into();
-        shown
+        body
     }
 
     fn config(&self, machine: &Machine) -> Value {
@@ -126,9 +127,9 @@ impl ClusterState {
         config
     }
 
-    pub(super) fn show_member_state(&self, member: usize, now: UnixNanos) -> Value {
-        let here = self.instances.iter().filter(|instance| instance.runs_on.contains(&member));
-        let used: u64 = here.map(|instance| u64::from(instance.plan.memory.unwrap_or(64)) << 20).sum();
+    pub(super) fn member_state_json(&self, member: usize, now: UnixNanos) -> Value {
+        let running = self.instances.iter().filter(|instance| instance.runs_on.contains(&member));
+        let used: u64 = running.map(|instance| u64::from(instance.plan.memory.unwrap_or(64)) << 20).sum();
         let pools: serde_json::Map<String, Value> = self
             .plan
             .pools
@@ -153,11 +154,11 @@ impl ClusterState {
         })
     }
 
-    pub(super) fn show_pools(&self) -> Value {
+    pub(super) fn pools_json(&self) -> Value {
         let locations: Vec<&str> = self.machines.iter().map(|machine| machine.name.as_str()).collect();
         let pools = self.plan.pools.iter().map(|pool| {
-            let on_it = self.instances.iter().filter(|instance| instance.plan.pool == pool.name);
-            let mut used: Vec<String> = on_it.map(Instance::url).collect();
+            let instances = self.instances.iter().filter(|instance| instance.plan.pool == pool.name);
+            let mut used: Vec<String> = instances.map(Instance::url).collect();
             if pool.name == "local" {
                 used.push("/1.0/profiles/default".to_owned());
             }
@@ -171,47 +172,47 @@ impl ClusterState {
     }
 
     /// Builds the cluster's list of warnings, including one for each member that misses heartbeats.
-    pub(super) fn show_warnings(&self, now: UnixNanos) -> Value {
-        let leader = self.database.shown_leader;
+    pub(super) fn warnings_json(&self, now: UnixNanos) -> Value {
+        let leader = self.database.reported_leader;
         let interval = self.database.interval;
         let silent = self.machines.iter().enumerate().filter(|(index, machine)| {
             let (age, _) = self.heartbeat_age(leader, *index, now);
-            *index != leader && age > interval && !machine.connected()
+            *index != leader && age > interval && !machine.is_connected()
         });
         let offline = silent.map(|(index, machine)| {
             let (age, heartbeat) = self.heartbeat_age(leader, index, now);
             let refused = machine.os == Os::Up && machine.cut_since.is_none();
-            let why = if refused { "connect: connection refused" } else { "i/o timeout" };
+            let reason = if refused { "connect: connection refused" } else { "i/o timeout" };
             json!({
-                "status": "new", "uuid": uuid_text(uuid(&[b"warning", machine.name.as_bytes()])), "location": self.name(leader),
+                "status": "new", "uuid": uuid_text(uuid(&[b"warning", machine.name.as_bytes()])), "location": self.member_name(leader),
                 "project": "", "type": "Offline cluster member", "count": age / interval,
                 "first_seen_at": rfc3339(heartbeat + interval), "last_seen_at": rfc3339(now),
                 "last_message": format!(
-                    "Failed to send heartbeat request: Put \"https://{0}/internal/database\": dial tcp {0}: {why}",
+                    "Failed to send heartbeat request: Put \"https://{0}/internal/database\": dial tcp {0}: {reason}",
                     machine.address
                 ),
                 "severity": "low", "entity_url": "",
             })
         });
-        let standing = json!({
-            "status": "new", "uuid": uuid_text(uuid(&[b"warning", b"apparmor"])), "location": self.name(leader), "project": "",
+        let permanent = json!({
+            "status": "new", "uuid": uuid_text(uuid(&[b"warning", b"apparmor"])), "location": self.member_name(leader), "project": "",
             "type": "AppArmor support has been disabled", "count": 1,
             "first_seen_at": rfc3339(self.clock.start()), "last_seen_at": rfc3339(self.clock.start()),
             "last_message": "Disabled because of lack of kernel support", "severity": "low", "entity_url": "",
         });
-        std::iter::once(standing).chain(offline).collect()
+        std::iter::once(permanent).chain(offline).collect()
     }
 
     /// The state of an instance, as the answering member sees it.
-    pub(super) fn look(&self, asked: usize, number: usize) -> ObservedState {
-        let Some(instance) = self.instances.get(number) else { return ObservedState::Unknown };
-        let there = instance.location;
-        if self.machines.get(there).is_some_and(|machine| machine.mute) {
+    pub(super) fn observed_state(&self, observer: usize, index: usize) -> ObservedState {
+        let Some(instance) = self.instances.get(index) else { return ObservedState::Unknown };
+        let location = instance.location;
+        if self.machines.get(location).is_some_and(|machine| machine.hides_instance_state) {
             return ObservedState::Unknown;
         }
-        if there != asked && !self.machines.get(there).is_some_and(Machine::known) {
+        if location != observer && !self.machines.get(location).is_some_and(Machine::is_known_up) {
             ObservedState::Unknown
-        } else if instance.runs_on.contains(&there) {
+        } else if instance.runs_on.contains(&location) {
             ObservedState::Running
         } else {
             ObservedState::Stopped

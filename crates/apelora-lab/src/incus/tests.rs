@@ -8,12 +8,12 @@ use tokio::time::{Instant, advance};
 
 use crate::https::ReceivedRequest;
 use crate::incus::api::{PendingRequest, RequestStep};
-use crate::incus::call::{Call, Caller};
 use crate::incus::clock::UnixNanos;
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::event::EventKind;
 use crate::incus::machine::Os;
 use crate::incus::plan::{ClusterPlan, InstancePlan, VolumeLocking};
+use crate::incus::request::{Call, Caller};
 
 const MEMBERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
 const INSTANCES: [&str; 4] = ["a", "b", "c", "d"];
@@ -35,14 +35,14 @@ enum RandomAction {
     Stop(usize),
 }
 
-fn act() -> impl Strategy<Value = RandomAction> {
+fn random_action() -> impl Strategy<Value = RandomAction> {
     let machine = || 0..MEMBERS.len();
     let instance = || 0..INSTANCES.len();
     prop_oneof![
         2 => machine().prop_map(RandomAction::Crash),
-        2 => (machine(), any::<bool>()).prop_map(|(machine, yes)| RandomAction::Freeze(machine, yes)),
-        3 => (machine(), any::<bool>()).prop_map(|(machine, yes)| RandomAction::Cut(machine, yes)),
-        2 => (machine(), any::<bool>()).prop_map(|(machine, yes)| RandomAction::Daemon(machine, yes)),
+        2 => (machine(), any::<bool>()).prop_map(|(machine, enabled)| RandomAction::Freeze(machine, enabled)),
+        3 => (machine(), any::<bool>()).prop_map(|(machine, enabled)| RandomAction::Cut(machine, enabled)),
+        2 => (machine(), any::<bool>()).prop_map(|(machine, enabled)| RandomAction::Daemon(machine, enabled)),
         2 => (machine(), 0..20_u64).prop_map(|(machine, after)| RandomAction::Off(machine, after)),
         3 => machine().prop_map(RandomAction::On),
         2 => machine().prop_map(RandomAction::Reset),
@@ -52,7 +52,7 @@ fn act() -> impl Strategy<Value = RandomAction> {
     ]
 }
 
-fn world(lease: VolumeLocking) -> ClusterState {
+fn new_state(lease: VolumeLocking) -> ClusterState {
     let mut plan = ClusterPlan::new(&MEMBERS);
     plan.offline_threshold = Duration::from_secs(11);
     plan.boot_time = Duration::from_secs(3);
@@ -67,98 +67,102 @@ fn world(lease: VolumeLocking) -> ClusterState {
     ClusterState::new(plan, &addresses, (String::new(), String::new()))
 }
 
-fn ask(world: &mut ClusterState, now: UnixNanos, method: &str, path: &str, body: &Value) {
-    let member = world.database.leader.unwrap_or_default();
+fn send(state: &mut ClusterState, now: UnixNanos, method: &str, path: &str, body: &Value) {
+    let member = state.database.leader.unwrap_or_default();
     // A machine that does not answer gets no request.
-    if !world.machines[member].serves() {
+    if !state.machines[member].is_serving() {
         return;
     }
-    let seen = ReceivedRequest {
+    let received = ReceivedRequest {
         method: method.to_owned(),
         path: path.to_owned(),
         headers: Vec::new(),
         body: body.to_string().into_bytes(),
         connection: 0,
     };
-    let call = Call::read(&seen).unwrap();
-    let step = world.advance(&PendingRequest { member, caller: &Caller::Socket, call: &call, at: now }, now);
-    assert!(!matches!(step, RequestStep::Follow(..)));
+    let call = Call::parse(&received).unwrap();
+    let step = state.advance(&PendingRequest { member, caller: &Caller::Socket, call: &call, at: now }, now);
+    assert!(!matches!(step, RequestStep::AwaitOperation(..)));
 }
 
-fn perform(world: &mut ClusterState, act: &RandomAction) {
-    let now = world.settle();
-    let state = |name: usize| format!("/1.0/instances/{}/state", INSTANCES[name]);
-    match *act {
-        RandomAction::Crash(machine) => world.crash(now, machine),
-        RandomAction::Freeze(machine, yes) => world.set_frozen(now, machine, yes),
-        RandomAction::Cut(machine, yes) => world.set_cut(now, machine, yes),
-        RandomAction::Daemon(machine, yes) => world.set_daemon(now, machine, yes),
+fn perform(state: &mut ClusterState, action: &RandomAction) {
+    let now = state.process_due_events();
+    let state_path = |name: usize| format!("/1.0/instances/{}/state", INSTANCES[name]);
+    match *action {
+        RandomAction::Crash(machine) => state.crash(now, machine),
+        RandomAction::Freeze(machine, enabled) => state.set_frozen(now, machine, enabled),
+        RandomAction::Cut(machine, enabled) => state.set_cut(now, machine, enabled),
+        RandomAction::Daemon(machine, enabled) => state.set_daemon(now, machine, enabled),
         RandomAction::Off(machine, after) => {
-            world.machines[machine].switch.off(Instant::now(), Duration::from_secs(after));
+            state.machines[machine].switch.off(Instant::now(), Duration::from_secs(after));
         }
-        RandomAction::On(machine) => world.machines[machine].switch.on(Instant::now()),
-        RandomAction::Reset(machine) if world.machines[machine].os == Os::Crashed => {
-            world.reset(now, machine);
+        RandomAction::On(machine) => state.machines[machine].switch.on(Instant::now()),
+        RandomAction::Reset(machine) if state.machines[machine].os == Os::Crashed => {
+            state.reset(now, machine);
         }
         RandomAction::Reset(_) => {}
         RandomAction::Move { instance, to } => {
             let path = format!("/1.0/instances/{}?target={}", INSTANCES[instance], MEMBERS[to]);
-            ask(world, now, "POST", &path, &json!({"migration": true}));
+            send(state, now, "POST", &path, &json!({"migration": true}));
         }
         RandomAction::Start(instance) => {
-            ask(world, now, "PUT", &state(instance), &json!({"action": "start"}));
+            send(state, now, "PUT", &state_path(instance), &json!({"action": "start"}));
         }
         RandomAction::Stop(instance) => {
-            ask(world, now, "PUT", &state(instance), &json!({"action": "stop"}));
+            send(state, now, "PUT", &state_path(instance), &json!({"action": "stop"}));
         }
     }
 }
 
-fn check(world: &ClusterState, exclusive: bool) {
-    for instance in &world.instances {
+fn check_invariants(state: &ClusterState, exclusive: bool) {
+    for instance in &state.instances {
         for on in &instance.runs_on {
-            let os = world.machines[*on].os;
+            let os = state.machines[*on].os;
             assert!(
                 matches!(os, Os::Up | Os::Frozen),
                 "{} runs on a machine that is {os:?}",
                 instance.name()
             );
-            if exclusive && world.is_shared(&instance.plan.pool) {
+            if exclusive && state.is_shared(&instance.plan.pool) {
                 assert_eq!(instance.lease, Some(*on), "{} runs without its lease", instance.name());
             }
         }
     }
-    for machine in &world.machines {
+    for machine in &state.machines {
         assert_eq!(machine.off_since.is_some(), machine.os == Os::Off, "{}", machine.name);
     }
-    if let Some(leader) = world.database.leader {
-        assert!(world.machines[leader].connected(), "a leader that nobody reaches");
+    if let Some(leader) = state.database.leader {
+        assert!(state.machines[leader].is_connected(), "a leader that nobody reaches");
     }
     if exclusive {
-        assert!(!world.events.iter().any(|happening| matches!(happening.what, EventKind::RanTwice { .. })));
+        assert!(!state.events.iter().any(|event| matches!(event.what, EventKind::RanTwice { .. })));
     }
 }
 
-/// Runs `acts` and checks the cluster's invariants after each action.
+/// Runs `actions` and checks the cluster's invariants after each action.
 ///
-/// `looks` is the number of additional checks during the pause that follows an action.
-async fn night(acts: &[(u64, RandomAction)], lease: VolumeLocking, looks: u32) -> Vec<(Duration, EventKind)> {
-    let begun = Instant::now();
-    let mut world = world(lease);
-    for (pause, act) in acts {
-        perform(&mut world, act);
-        check(&world, lease != VolumeLocking::Shared);
+/// `extra_checks` is the number of additional checks during the pause that follows an action.
+async fn run_actions(
+    actions: &[(u64, RandomAction)],
+    lease: VolumeLocking,
+    extra_checks: u32,
+) -> Vec<(Duration, EventKind)> {
+    let started = Instant::now();
+    let mut state = new_state(lease);
+    for (pause, action) in actions {
+        perform(&mut state, action);
+        check_invariants(&state, lease != VolumeLocking::Shared);
         let pause = Duration::from_millis(*pause);
-        for _ in 0..looks {
-            advance(pause / (looks + 1)).await;
-            world.settle();
-            check(&world, lease != VolumeLocking::Shared);
+        for _ in 0..extra_checks {
+            advance(pause / (extra_checks + 1)).await;
+            state.process_due_events();
+            check_invariants(&state, lease != VolumeLocking::Shared);
         }
-        advance(pause - pause / (looks + 1) * looks).await;
+        advance(pause - pause / (extra_checks + 1) * extra_checks).await;
     }
     advance(Duration::from_secs(60)).await;
-    world.settle();
-    world.events.into_iter().map(|happening| (happening.at - begun, happening.what)).collect()
+    state.process_due_events();
+    state.events.into_iter().map(|event| (event.at - started, event.what)).collect()
 }
 
 proptest! {
@@ -166,16 +170,16 @@ proptest! {
 
     #[test]
     fn nothing_impossible_happens_and_looking_changes_nothing(
-        acts in proptest::collection::vec((0..20_000_u64, act()), 1..60),
-        outlives in 0..60_u64,
+        actions in proptest::collection::vec((0..20_000_u64, random_action()), 1..60),
+        lease_expiry_secs in 0..60_u64,
         shared in any::<bool>(),
     ) {
-        let lease = if shared { VolumeLocking::Shared } else { VolumeLocking::Exclusive(Duration::from_secs(outlives)) };
+        let lease = if shared { VolumeLocking::Shared } else { VolumeLocking::Exclusive(Duration::from_secs(lease_expiry_secs)) };
         let runtime = || {
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
         };
-        let rarely = runtime().block_on(night(&acts, lease, 0));
-        let often = runtime().block_on(night(&acts, lease, 7));
+        let rarely = runtime().block_on(run_actions(&actions, lease, 0));
+        let often = runtime().block_on(run_actions(&actions, lease, 7));
         prop_assert_eq!(rarely, often);
     }
 }

@@ -13,13 +13,13 @@ use super::packet::{self, Packet, Request, SECURED};
 use crate::power::Switch;
 
 /// Maximum number of concurrent sessions, as in small BMCs.
-const SLOTS: usize = 4;
+const MAX_SESSIONS: usize = 4;
 /// The timeout of an idle session (IPMI 2.0, section 6.12.15).
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout of an incomplete handshake.
-const UNFINISHED: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How far a sequence number may be ahead of the last accepted one.
-const WINDOW: u32 = 16;
+const SEQUENCE_WINDOW: u32 = 16;
 
 /// The power state of a simulated server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub enum ByteOrder {
 }
 
 impl ByteOrder {
-    fn write(self, uuid: [u8; 16]) -> [u8; 16] {
+    fn encode(self, uuid: [u8; 16]) -> [u8; 16] {
         let mut bytes = uuid;
         match self {
             Self::Rfc4122 => {}
@@ -125,6 +125,7 @@ pub enum IpmiFault {
     /// Accepts power-offs but does not carry them out.
     Ignores,
     /// Carries out power-offs but does not answer.
+    // RENAME LosesAnswer
     Hangs,
     /// Reports the given system GUID (in RFC 4122 byte order).
     Impostor([u8; 16]),
@@ -136,11 +137,11 @@ pub enum IpmiFault {
 struct Session {
     console: [u8; 4],
     id: [u8; 4],
-    from: SocketAddr,
+    peer: SocketAddr,
     suite: Suite,
-    opened: HandshakeValues,
+    handshake: HandshakeValues,
     established: Option<ActiveSession>,
-    used: Instant,
+    last_used: Instant,
 }
 
 #[derive(Debug)]
@@ -148,8 +149,8 @@ struct ActiveSession {
     keys: Keys,
     level: Level,
     limit: Level,
-    seen: u32,
-    sent: u32,
+    inbound_sequence: u32,
+    outbound_sequence: u32,
 }
 
 #[derive(Debug)]
@@ -158,12 +159,12 @@ pub(super) struct IpmiState {
     pub(super) delay: Duration,
     pub(super) fault: Option<IpmiFault>,
     pub(super) power_offs: u32,
-    pub(super) asked: u32,
+    pub(super) power_off_requests: u32,
     /// Whether the BMC itself has no power.
-    dark: bool,
+    unpowered: bool,
     sessions: Vec<Session>,
     received: u32,
-    drawn: u64,
+    random_counter: u64,
 }
 
 /// A simulated IPMI BMC. It has no clock: callers pass in the current time.
@@ -189,11 +190,11 @@ impl IpmiBmc {
             delay: Duration::ZERO,
             fault: None,
             power_offs: 0,
-            asked: 0,
-            dark: false,
+            power_off_requests: 0,
+            unpowered: false,
             sessions: Vec::new(),
             received: 0,
-            drawn: 0,
+            random_counter: 0,
         };
         Self {
             account,
@@ -240,8 +241,8 @@ impl IpmiBmc {
     }
 
     /// Cuts or restores the BMC's own power. An unpowered BMC never answers.
-    pub fn set_dark(&self, dark: bool) {
-        self.lock().dark = dark;
+    pub fn set_unpowered(&self, unpowered: bool) {
+        self.lock().unpowered = unpowered;
     }
 
     /// Sets the server's power state directly, bypassing the BMC.
@@ -264,8 +265,9 @@ impl IpmiBmc {
     }
 
     /// The number of requested power-offs, whether they were carried out or not.
+    // RENAME power_off_requests
     pub fn power_offs_asked(&self) -> u32 {
-        self.lock().asked
+        self.lock().power_off_requests
     }
 
     /// The number of received datagrams, including those that a fault dropped.
@@ -279,7 +281,7 @@ impl IpmiBmc {
     }
 
     /// The delay of each answer.
-    pub(super) fn pause(&self) -> Duration {
+    pub(super) fn response_delay(&self) -> Duration {
         match self.lock().fault {
             Some(IpmiFault::Slow(pause)) => pause,
             _ => Duration::ZERO,
@@ -287,69 +289,72 @@ impl IpmiBmc {
     }
 
     /// Processes a datagram. Returns the answer, if any.
-    pub fn answer(&self, now: Instant, from: SocketAddr, datagram: &[u8]) -> Option<Vec<u8>> {
+    pub fn answer(&self, now: Instant, peer: SocketAddr, datagram: &[u8]) -> Option<Vec<u8>> {
         let mut state = self.lock();
         state.received = state.received.wrapping_add(1);
-        if state.dark {
+        if state.unpowered {
             return None;
         }
         match state.fault {
             Some(IpmiFault::Silent) => return None,
-            Some(IpmiFault::Lossy(of)) if state.received % of.max(1) == 1 % of.max(1) => return None,
+            Some(IpmiFault::Lossy(period)) if state.received % period.max(1) == 1 % period.max(1) => {
+                return None;
+            }
             _ => {}
         }
         state.sessions.retain(|session| {
-            let limit = if session.established.is_some() { IDLE } else { UNFINISHED };
-            now.duration_since(session.used) < limit
+            let limit = if session.established.is_some() { IDLE_TIMEOUT } else { HANDSHAKE_TIMEOUT };
+            now.duration_since(session.last_used) < limit
         });
         if let Some(answer) = packet::channel_capabilities(datagram) {
             return Some(answer);
         }
         let packet = Packet::parse(datagram, 0)?;
         match packet.kind {
-            handshake::OPEN_REQUEST => self.open(&mut state, now, from, packet.payload),
+            handshake::OPEN_REQUEST => self.open(&mut state, now, peer, packet.payload),
             handshake::RAKP1 => self.rakp1(&mut state, now, packet.payload),
             handshake::RAKP3 => self.rakp3(&mut state, now, packet.payload),
-            SECURED => self.in_session(&mut state, now, from, datagram),
+            SECURED => self.handle_session_packet(&mut state, now, peer, datagram),
             _ => None,
         }
     }
 
-    fn open(&self, state: &mut IpmiState, now: Instant, from: SocketAddr, payload: &[u8]) -> Option<Vec<u8>> {
+    fn open(&self, state: &mut IpmiState, now: Instant, peer: SocketAddr, payload: &[u8]) -> Option<Vec<u8>> {
         let request = handshake::OpenRequest::parse(payload)?;
         match state.fault {
             Some(IpmiFault::RefusesSuites(status)) => return Some(request.refusal(status)),
             Some(IpmiFault::OffersSuiteZero) => return Some(request.acceptance([1, 2, 3, 4], [0, 0, 0])),
             _ => {}
         }
-        let Some(suite) = self.suites.iter().copied().find(|suite| suite.numbers() == request.numbers) else {
+        let Some(suite) = self.suites.iter().copied().find(|suite| suite.algorithms() == request.algorithms)
+        else {
             return Some(request.refusal(handshake::NO_MATCHING_SUITE));
         };
-        if state.fault == Some(IpmiFault::NoSlot) || state.sessions.len() >= SLOTS {
+        if state.fault == Some(IpmiFault::NoSlot) || state.sessions.len() >= MAX_SESSIONS {
             return Some(request.refusal(handshake::NO_SLOT));
         }
-        let mut id = self.draw::<4>(state);
+        let mut id = self.random_bytes::<4>(state);
         // 0 is not a valid session id.
         id[3] |= 0x80;
         state.sessions.push(Session {
             console: request.console,
             id,
-            from,
+            peer,
             suite,
-            opened: HandshakeValues::default(),
+            handshake: HandshakeValues::default(),
             established: None,
-            used: now,
+            last_used: now,
         });
-        Some(request.acceptance(id, suite.numbers()))
+        Some(request.acceptance(id, suite.algorithms()))
     }
 
     fn rakp1(&self, state: &mut IpmiState, now: Instant, payload: &[u8]) -> Option<Vec<u8>> {
-        let random = self.draw::<16>(state);
+        let random = self.random_bytes::<16>(state);
         let request = handshake::Rakp1::parse(payload)?;
         let Some(session) = state.sessions.iter_mut().find(|session| session.id == request.session) else {
             return Some(request.refusal([0; 4], handshake::INVALID_SESSION));
         };
-        session.used = now;
+        session.last_used = now;
         let console = session.console;
         if request.name != self.account.name.as_bytes() {
             return Some(request.refusal(console, handshake::UNKNOWN_NAME));
@@ -359,16 +364,16 @@ impl IpmiBmc {
         if request.role & 0x0f > self.account.level as u8 {
             return Some(request.refusal(console, handshake::ROLE_NOT_ALLOWED));
         }
-        session.opened = HandshakeValues {
+        session.handshake = HandshakeValues {
             console_random: request.random,
             bmc_random: random,
-            guid: self.order.write(self.uuid),
+            guid: self.order.encode(self.uuid),
             role: request.role,
             name: request.name.to_vec(),
         };
-        let covered = session.opened.rakp2_covers(console, session.id);
+        let covered = session.handshake.rakp2_hmac_input(console, session.id);
         let code = hmac(session.suite, self.account.password.as_bytes(), &covered);
-        Some(request.acceptance(console, &session.opened, &code))
+        Some(request.acceptance(console, &session.handshake, &code))
     }
 
     fn rakp3(&self, state: &mut IpmiState, now: Instant, payload: &[u8]) -> Option<Vec<u8>> {
@@ -377,75 +382,76 @@ impl IpmiBmc {
         if request.status != 0 || session.established.is_some() {
             return None;
         }
-        session.used = now;
+        session.last_used = now;
         let (suite, password) = (session.suite, self.account.password.as_bytes());
-        if hmac(suite, password, &session.opened.rakp3_covers(session.console)) != request.code {
+        if hmac(suite, password, &session.handshake.rakp3_hmac_input(session.console)) != request.code {
             return Some(request.refusal(session.console, handshake::INVALID_CHECK_VALUE));
         }
         let key = self.bmc_key.as_deref().unwrap_or(password);
-        let sik = hmac(suite, key, &session.opened.sik_covers());
-        let limit = Level::from_number(session.opened.role & 0x0f).unwrap_or(Level::User);
+        let sik = hmac(suite, key, &session.handshake.sik_hmac_input());
+        let limit = Level::from_number(session.handshake.role & 0x0f).unwrap_or(Level::User);
         session.established = Some(ActiveSession {
             keys: Keys::from_sik(suite, &sik),
             level: Level::User,
             limit: limit.min(self.account.level),
-            seen: 0,
-            sent: 0,
+            inbound_sequence: 0,
+            outbound_sequence: 0,
         });
-        let value = super::crypto::short_hmac(suite, &sik, &session.opened.rakp4_covers(session.id));
+        let value =
+            super::crypto::truncated_hmac(suite, &sik, &session.handshake.rakp4_hmac_input(session.id));
         Some(request.acceptance(session.console, &value))
     }
 
-    fn in_session(
+    fn handle_session_packet(
         &self,
         state: &mut IpmiState,
         now: Instant,
-        from: SocketAddr,
+        peer: SocketAddr,
         datagram: &[u8],
     ) -> Option<Vec<u8>> {
         let id = Packet::parse(datagram, 0)?.session;
-        let iv = self.draw::<16>(state);
-        let guid = self.order.write(match state.fault {
+        let iv = self.random_bytes::<16>(state);
+        let guid = self.order.encode(match state.fault {
             Some(IpmiFault::Impostor(uuid)) => uuid,
             _ => self.uuid,
         });
-        let index = state.sessions.iter().position(|session| session.id == id && session.from == from)?;
+        let index = state.sessions.iter().position(|session| session.id == id && session.peer == peer)?;
         let session = state.sessions.get_mut(index)?;
-        session.used = now;
+        session.last_used = now;
         let console = session.console;
         let established = session.established.as_mut()?;
-        let packet = Packet::parse(datagram, established.keys.suite.short_code())?;
+        let packet = Packet::parse(datagram, established.keys.suite.auth_code_len())?;
         let message = packet.open(&established.keys)?;
-        let ahead = packet.sequence.checked_sub(established.seen)?;
-        if !(1..=WINDOW).contains(&ahead) {
+        let ahead = packet.sequence.checked_sub(established.inbound_sequence)?;
+        if !(1..=SEQUENCE_WINDOW).contains(&ahead) {
             return None;
         }
-        established.seen = packet.sequence;
+        established.inbound_sequence = packet.sequence;
         let request = Request::parse(&message)?;
         let (mut level, limit) = (established.level, established.limit);
-        let reply = commands::carry_out(state, now, guid, (&mut level, limit), &request);
+        let reply = commands::execute(state, now, guid, (&mut level, limit), &request);
         let session = state.sessions.get_mut(index)?;
         let established = session.established.as_mut()?;
         established.level = level;
-        established.sent += 1;
+        established.outbound_sequence += 1;
         let (completion, data) = reply.answer?;
         let answer = request.answer(completion, &data);
         let sealed = if state.fault == Some(IpmiFault::Unprotected) {
-            packet::plain(packet::PLAIN, console, established.sent, &answer)
+            packet::plain(packet::PLAIN, console, established.outbound_sequence, &answer)
         } else {
-            packet::secured(&established.keys, console, established.sent, iv, &answer)
+            packet::secured(&established.keys, console, established.outbound_sequence, iv, &answer)
         };
-        if reply.closes {
+        if reply.closes_session {
             state.sessions.remove(index);
         }
         Some(sealed)
     }
 
     /// Returns the next pseudo-random bytes. They cannot be predicted without the seed.
-    fn draw<const N: usize>(&self, state: &mut IpmiState) -> [u8; N] {
-        state.drawn += 1;
-        let drawn = hmac(Suite::Seventeen, &self.seed, &state.drawn.to_be_bytes());
-        std::array::from_fn(|at| drawn.get(at).copied().unwrap_or(0))
+    fn random_bytes<const N: usize>(&self, state: &mut IpmiState) -> [u8; N] {
+        state.random_counter += 1;
+        let bytes = hmac(Suite::Seventeen, &self.seed, &state.random_counter.to_be_bytes());
+        std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0))
     }
 
     fn lock(&self) -> MutexGuard<'_, IpmiState> {

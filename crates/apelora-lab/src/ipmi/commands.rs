@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::bmc::{IpmiFault, IpmiPower, IpmiState, Level};
 use super::packet::Request;
 
-const DONE: u8 = 0x00;
+const SUCCESS: u8 = 0x00;
 const LEVEL_TOO_HIGH: u8 = 0x81;
 const BUSY: u8 = 0xc0;
 const NOT_SUPPORTED: u8 = 0xc1;
@@ -25,60 +25,60 @@ pub(super) struct CommandOutcome {
     /// The response's completion code and data, or `None` if the BMC hangs.
     pub(super) answer: Option<(u8, Vec<u8>)>,
     /// Whether the session ends after the answer.
-    pub(super) closes: bool,
+    pub(super) closes_session: bool,
 }
 
 /// Executes an IPMI command. The command may change the session's privilege `level`, but not above `limit`.
-pub(super) fn carry_out(
+pub(super) fn execute(
     state: &mut IpmiState,
     now: Instant,
     guid: [u8; 16],
     (level, limit): (&mut Level, Level),
     request: &Request<'_>,
 ) -> CommandOutcome {
-    if let Some(IpmiFault::Busy(left)) = &mut state.fault
-        && *left > 0
+    if let Some(IpmiFault::Busy(remaining)) = &mut state.fault
+        && *remaining > 0
     {
-        *left -= 1;
-        return done(BUSY);
+        *remaining -= 1;
+        return completion_only(BUSY);
     }
     let operator = *level >= Level::Operator;
     match (request.function, request.command, request.data) {
-        (0x06, 0x3b, [wanted]) => set_level(level, limit, *wanted),
-        (0x06, 0x3b, _) => done(WRONG_LENGTH),
-        (0x06, 0x37, []) if state.fault == Some(IpmiFault::NoGuid) => done(NOT_SUPPORTED),
-        (0x06, 0x37, []) => with(guid.to_vec()),
-        (0x06, 0x3c, _) => CommandOutcome { answer: Some((DONE, Vec::new())), closes: true },
-        (0x00, 0x01, []) => with(vec![chassis_state(state, now), 0, ALWAYS_ON, 0]),
-        (0x00, 0x02, [_]) if !operator => done(INSUFFICIENT_PRIVILEGE),
+        (0x06, 0x3b, [requested]) => set_level(level, limit, *requested),
+        (0x06, 0x3b, _) => completion_only(WRONG_LENGTH),
+        (0x06, 0x37, []) if state.fault == Some(IpmiFault::NoGuid) => completion_only(NOT_SUPPORTED),
+        (0x06, 0x37, []) => success(guid.to_vec()),
+        (0x06, 0x3c, _) => CommandOutcome { answer: Some((SUCCESS, Vec::new())), closes_session: true },
+        (0x00, 0x01, []) => success(vec![chassis_state(state, now), 0, ALWAYS_ON, 0]),
+        (0x00, 0x02, [_]) if !operator => completion_only(INSUFFICIENT_PRIVILEGE),
         (0x00, 0x02, [0]) => power_off(state, now),
         (0x00, 0x02, [1]) => {
             state.switch.on(now);
-            done(DONE)
+            completion_only(SUCCESS)
         }
-        (0x00, 0x02, [_]) => done(INVALID_FIELD),
-        (0x06, 0x37, _) | (0x00, 0x01 | 0x02, _) => done(WRONG_LENGTH),
-        _ => done(NOT_SUPPORTED),
+        (0x00, 0x02, [_]) => completion_only(INVALID_FIELD),
+        (0x06, 0x37, _) | (0x00, 0x01 | 0x02, _) => completion_only(WRONG_LENGTH),
+        _ => completion_only(NOT_SUPPORTED),
     }
 }
 
-fn done(completion: u8) -> CommandOutcome {
-    CommandOutcome { answer: Some((completion, Vec::new())), closes: false }
+fn completion_only(completion: u8) -> CommandOutcome {
+    CommandOutcome { answer: Some((completion, Vec::new())), closes_session: false }
 }
 
-fn with(data: Vec<u8>) -> CommandOutcome {
-    CommandOutcome { answer: Some((DONE, data)), closes: false }
+fn success(data: Vec<u8>) -> CommandOutcome {
+    CommandOutcome { answer: Some((SUCCESS, data)), closes_session: false }
 }
 
-fn set_level(level: &mut Level, limit: Level, wanted: u8) -> CommandOutcome {
+fn set_level(level: &mut Level, limit: Level, requested: u8) -> CommandOutcome {
     // 0 reads the current level.
-    if wanted != 0 {
-        match Level::from_number(wanted) {
-            Some(wanted) if wanted <= limit => *level = wanted,
-            _ => return done(LEVEL_TOO_HIGH),
+    if requested != 0 {
+        match Level::from_number(requested) {
+            Some(requested) if requested <= limit => *level = requested,
+            _ => return completion_only(LEVEL_TOO_HIGH),
         }
     }
-    with(vec![*level as u8])
+    success(vec![*level as u8])
 }
 
 fn chassis_state(state: &IpmiState, now: Instant) -> u8 {
@@ -93,20 +93,21 @@ fn chassis_state(state: &IpmiState, now: Instant) -> u8 {
 }
 
 fn power_off(state: &mut IpmiState, now: Instant) -> CommandOutcome {
-    state.asked += 1;
+    state.power_off_requests += 1;
     match state.fault {
-        Some(IpmiFault::Rejects(completion)) => return done(completion),
+        Some(IpmiFault::Rejects(completion)) => return completion_only(completion),
         Some(IpmiFault::RejectsWhenOff(completion)) if state.power(now) == IpmiPower::Off => {
-            return done(completion);
+            return completion_only(completion);
         }
-        Some(IpmiFault::Ignores) => return done(DONE),
+        Some(IpmiFault::Ignores) => return completion_only(SUCCESS),
         _ => {}
     }
     state.power_offs += 1;
-    let late = if let Some(IpmiFault::Early(late)) = state.fault { late } else { Duration::ZERO };
-    state.switch.off(now, state.delay + late);
+    let extra_delay =
+        if let Some(IpmiFault::Early(extra_delay)) = state.fault { extra_delay } else { Duration::ZERO };
+    state.switch.off(now, state.delay + extra_delay);
     match state.fault {
-        Some(IpmiFault::Hangs) => CommandOutcome { answer: None, closes: false },
-        _ => done(DONE),
+        Some(IpmiFault::Hangs) => CommandOutcome { answer: None, closes_session: false },
+        _ => completion_only(SUCCESS),
     }
 }

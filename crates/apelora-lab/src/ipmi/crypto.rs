@@ -19,14 +19,14 @@ pub enum Suite {
 }
 
 impl Suite {
-    pub(super) const fn numbers(self) -> [u8; 3] {
+    pub(super) const fn algorithms(self) -> [u8; 3] {
         match self {
             Self::Three => [1, 1, 1],
             Self::Seventeen => [3, 4, 1],
         }
     }
 
-    pub(super) const fn short_code(self) -> usize {
+    pub(super) const fn auth_code_len(self) -> usize {
         match self {
             Self::Three => 12,
             Self::Seventeen => 16,
@@ -49,9 +49,9 @@ pub(super) fn hmac(suite: Suite, key: &[u8], data: &[u8]) -> Vec<u8> {
 }
 
 /// Computes a truncated HMAC, as used in packets and RAKP 4.
-pub(super) fn short_hmac(suite: Suite, key: &[u8], data: &[u8]) -> Vec<u8> {
+pub(super) fn truncated_hmac(suite: Suite, key: &[u8], data: &[u8]) -> Vec<u8> {
     let mut code = hmac(suite, key, data);
-    code.truncate(suite.short_code());
+    code.truncate(suite.auth_code_len());
     code
 }
 
@@ -77,7 +77,7 @@ impl Keys {
 
     /// Computes a packet's authentication code, over the bytes starting at the authentication type field.
     pub(super) fn code(&self, covered: &[u8]) -> Vec<u8> {
-        short_hmac(self.suite, &self.k1, covered)
+        truncated_hmac(self.suite, &self.k1, covered)
     }
 
     /// Pads and encrypts a message. The result starts with the initialisation vector.

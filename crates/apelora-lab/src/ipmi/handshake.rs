@@ -29,31 +29,31 @@ pub(super) struct HandshakeValues {
 }
 
 impl HandshakeValues {
-    fn who(&self) -> Vec<u8> {
+    fn role_and_name(&self) -> Vec<u8> {
         let length = u8::try_from(self.name.len()).unwrap_or(u8::MAX);
         [&[self.role, length][..], &self.name].concat()
     }
 
-    pub(super) fn rakp2_covers(&self, console: [u8; 4], bmc: [u8; 4]) -> Vec<u8> {
+    pub(super) fn rakp2_hmac_input(&self, console: [u8; 4], bmc: [u8; 4]) -> Vec<u8> {
         let Self { console_random, bmc_random, guid, .. } = self;
-        [&console[..], &bmc, console_random, bmc_random, guid, &self.who()].concat()
+        [&console[..], &bmc, console_random, bmc_random, guid, &self.role_and_name()].concat()
     }
 
-    pub(super) fn rakp3_covers(&self, console: [u8; 4]) -> Vec<u8> {
-        [&self.bmc_random[..], &console, &self.who()].concat()
+    pub(super) fn rakp3_hmac_input(&self, console: [u8; 4]) -> Vec<u8> {
+        [&self.bmc_random[..], &console, &self.role_and_name()].concat()
     }
 
-    pub(super) fn sik_covers(&self) -> Vec<u8> {
-        [&self.console_random[..], &self.bmc_random, &self.who()].concat()
+    pub(super) fn sik_hmac_input(&self) -> Vec<u8> {
+        [&self.console_random[..], &self.bmc_random, &self.role_and_name()].concat()
     }
 
-    pub(super) fn rakp4_covers(&self, bmc: [u8; 4]) -> Vec<u8> {
+    pub(super) fn rakp4_hmac_input(&self, bmc: [u8; 4]) -> Vec<u8> {
         [&self.console_random[..], &bmc, &self.guid].concat()
     }
 }
 
-fn answer(kind: u8, tag: u8, status: u8, third: u8, console: [u8; 4], rest: &[&[u8]]) -> Vec<u8> {
-    let payload = [&[tag, status, third, 0][..], &console, &rest.concat()].concat();
+fn response_packet(kind: u8, tag: u8, status: u8, level: u8, console: [u8; 4], rest: &[&[u8]]) -> Vec<u8> {
+    let payload = [&[tag, status, level, 0][..], &console, &rest.concat()].concat();
     plain(kind, [0; 4], 0, &payload)
 }
 
@@ -63,7 +63,7 @@ pub(super) struct OpenRequest {
     level: u8,
     pub(super) console: [u8; 4],
     /// The numbers of the authentication, integrity and confidentiality algorithms.
-    pub(super) numbers: [u8; 3],
+    pub(super) algorithms: [u8; 3],
 }
 
 impl OpenRequest {
@@ -71,22 +71,22 @@ impl OpenRequest {
         let (header, blocks) = payload.split_first_chunk::<8>()?;
         let [tag, level, _, _, console @ ..] = *header;
         let blocks: &[u8; 24] = blocks.try_into().ok()?;
-        let numbers = [blocks[4], blocks[12], blocks[20]];
-        Some(Self { tag, level: level & 0x0f, console, numbers })
+        let algorithms = [blocks[4], blocks[12], blocks[20]];
+        Some(Self { tag, level: level & 0x0f, console, algorithms })
     }
 
     pub(super) fn refusal(&self, status: u8) -> Vec<u8> {
-        answer(OPEN_RESPONSE, self.tag, status, 0, self.console, &[])
+        response_packet(OPEN_RESPONSE, self.tag, status, 0, self.console, &[])
     }
 
-    pub(super) fn acceptance(&self, bmc: [u8; 4], numbers: [u8; 3]) -> Vec<u8> {
-        let [authentication, integrity, confidentiality] = numbers;
+    pub(super) fn acceptance(&self, bmc: [u8; 4], algorithms: [u8; 3]) -> Vec<u8> {
+        let [authentication, integrity, confidentiality] = algorithms;
         let blocks = [
             [0, 0, 0, 8, authentication, 0, 0, 0],
             [1, 0, 0, 8, integrity, 0, 0, 0],
             [2, 0, 0, 8, confidentiality, 0, 0, 0],
         ];
-        answer(OPEN_RESPONSE, self.tag, 0, self.level, self.console, &[&bmc, &blocks.concat()])
+        response_packet(OPEN_RESPONSE, self.tag, 0, self.level, self.console, &[&bmc, &blocks.concat()])
     }
 }
 
@@ -112,11 +112,11 @@ impl<'a> Rakp1<'a> {
     }
 
     pub(super) fn refusal(&self, console: [u8; 4], status: u8) -> Vec<u8> {
-        answer(RAKP2, self.tag, status, 0, console, &[])
+        response_packet(RAKP2, self.tag, status, 0, console, &[])
     }
 
-    pub(super) fn acceptance(&self, console: [u8; 4], opened: &HandshakeValues, code: &[u8]) -> Vec<u8> {
-        answer(RAKP2, self.tag, 0, 0, console, &[&opened.bmc_random, &opened.guid, code])
+    pub(super) fn acceptance(&self, console: [u8; 4], handshake: &HandshakeValues, code: &[u8]) -> Vec<u8> {
+        response_packet(RAKP2, self.tag, 0, 0, console, &[&handshake.bmc_random, &handshake.guid, code])
     }
 }
 
@@ -135,10 +135,10 @@ impl<'a> Rakp3<'a> {
     }
 
     pub(super) fn refusal(&self, console: [u8; 4], status: u8) -> Vec<u8> {
-        answer(RAKP4, self.tag, status, 0, console, &[])
+        response_packet(RAKP4, self.tag, status, 0, console, &[])
     }
 
     pub(super) fn acceptance(&self, console: [u8; 4], value: &[u8]) -> Vec<u8> {
-        answer(RAKP4, self.tag, 0, 0, console, &[value])
+        response_packet(RAKP4, self.tag, 0, 0, console, &[value])
     }
 }

@@ -42,8 +42,8 @@ impl<'a> Packet<'a> {
 
     /// Verifies and decrypts the message with `keys`.
     pub(super) fn open(&self, keys: &Keys) -> Option<Vec<u8>> {
-        let whole = self.covered.len() == 12 + self.payload.len() + 4;
-        if self.kind != SECURED || !whole || keys.code(self.covered) != self.code {
+        let is_intact = self.covered.len() == 12 + self.payload.len() + 4;
+        if self.kind != SECURED || !is_intact || keys.code(self.covered) != self.code {
             return None;
         }
         keys.decrypt(self.payload)
@@ -79,7 +79,7 @@ pub(super) struct Request<'a> {
     pub(super) command: u8,
     pub(super) data: &'a [u8],
     console: u8,
-    number: u8,
+    sequence: u8,
 }
 
 fn checksum(bytes: &[u8]) -> u8 {
@@ -90,22 +90,22 @@ impl<'a> Request<'a> {
     /// Parses a message. It must be complete and addressed to the BMC.
     pub(super) fn parse(message: &'a [u8]) -> Option<Self> {
         let (header, body) = message.split_at_checked(3)?;
-        let (&[to, function, _], &[console, number, command, ..]) = (header, body) else { return None };
+        let (&[to, function, _], &[console, sequence, command, ..]) = (header, body) else { return None };
         let data = body.get(3..body.len().checked_sub(1)?)?;
-        let whole = checksum(header) == 0 && checksum(body) == 0;
-        (whole && to == 0x20 && function & 0x07 == 0).then_some(Self {
+        let is_intact = checksum(header) == 0 && checksum(body) == 0;
+        (is_intact && to == 0x20 && function & 0x07 == 0).then_some(Self {
             function: function >> 2,
             command,
             data,
             console,
-            number,
+            sequence,
         })
     }
 
     /// Builds the answer to the request.
     pub(super) fn answer(&self, completion: u8, data: &[u8]) -> Vec<u8> {
         let header = [self.console, (self.function + 1) << 2];
-        let body = [&[0x20, self.number, self.command, completion][..], data].concat();
+        let body = [&[0x20, self.sequence, self.command, completion][..], data].concat();
         [&header[..], &[checksum(&header)], &body, &[checksum(&body)]].concat()
     }
 }

@@ -22,28 +22,28 @@ impl IpmiServer {
         require_test_address(address)?;
         let socket = Arc::new(UdpSocket::bind(address).await?);
         let address = socket.local_addr()?;
-        let serving = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             let mut buffer = [0; 2048];
             loop {
                 // The error comes from an ICMP message about an earlier answer. That client is gone.
                 let Ok((length, from)) = socket.recv_from(&mut buffer).await else { continue };
                 let Some(answer) =
-                    buffer.get(..length).and_then(|asked| bmc.answer(Instant::now(), from, asked))
+                    buffer.get(..length).and_then(|datagram| bmc.answer(Instant::now(), from, datagram))
                 else {
                     continue;
                 };
-                let (socket, pause) = (Arc::clone(&socket), bmc.pause());
+                let (socket, delay) = (Arc::clone(&socket), bmc.response_delay());
                 let deliver = async move {
-                    sleep(pause).await;
+                    sleep(delay).await;
                     drop(socket.send_to(&answer, from).await);
                 };
-                if pause.is_zero() {
+                if delay.is_zero() {
                     deliver.await;
                 } else {
                     tokio::spawn(deliver);
                 }
             }
         });
-        Ok(ListenerHandle { address, serving })
+        Ok(ListenerHandle { address, task })
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::crypto::{Keys, Suite, hmac, short_hmac};
+use super::crypto::{Keys, Suite, hmac, truncated_hmac};
 use super::handshake::{HandshakeValues, OpenRequest, Rakp1, Rakp3};
 use super::packet::{Packet, Request, secured};
 
@@ -47,17 +47,17 @@ fn contract_ipmi_vectors_from_the_bmc_s_side() {
         let name = session["name"].as_str().unwrap();
         let suite = if session["suite"] == 17 { Suite::Seventeen } else { Suite::Three };
         let (console, bmc) = (array(&session["sidm"]), array(&session["sidc"]));
-        let sent = |packet: &str| hex(&session["packets"][packet]);
+        let recorded_packet = |packet: &str| hex(&session["packets"][packet]);
 
-        let open = sent("open_request");
+        let open = recorded_packet("open_request");
         let open = OpenRequest::parse(&open[16..]).unwrap();
-        assert_eq!((open.console, open.numbers), (console, suite.numbers()), "{name}");
-        assert_eq!(open.acceptance(bmc, suite.numbers()), sent("open_response"), "{name}");
+        assert_eq!((open.console, open.algorithms), (console, suite.algorithms()), "{name}");
+        assert_eq!(open.acceptance(bmc, suite.algorithms()), recorded_packet("open_response"), "{name}");
 
-        let rakp1 = sent("rakp1");
+        let rakp1 = recorded_packet("rakp1");
         let rakp1 = Rakp1::parse(&rakp1[16..]).unwrap();
         assert_eq!(rakp1.session, bmc, "{name}");
-        let opened = HandshakeValues {
+        let handshake = HandshakeValues {
             console_random: rakp1.random,
             bmc_random: array(&session["rc"]),
             guid: array(&session["rakp_guid"]),
@@ -65,30 +65,30 @@ fn contract_ipmi_vectors_from_the_bmc_s_side() {
             name: rakp1.name.to_vec(),
         };
         let password = hex(&session["password_hex"]);
-        let code = hmac(suite, &password, &opened.rakp2_covers(console, bmc));
-        assert_eq!(rakp1.acceptance(console, &opened, &code), sent("rakp2"), "{name}");
+        let code = hmac(suite, &password, &handshake.rakp2_hmac_input(console, bmc));
+        assert_eq!(rakp1.acceptance(console, &handshake, &code), recorded_packet("rakp2"), "{name}");
 
-        let rakp3 = sent("rakp3");
+        let rakp3 = recorded_packet("rakp3");
         let rakp3 = Rakp3::parse(&rakp3[16..]).unwrap();
-        assert_eq!(rakp3.code, hmac(suite, &password, &opened.rakp3_covers(console)), "{name}");
+        assert_eq!(rakp3.code, hmac(suite, &password, &handshake.rakp3_hmac_input(console)), "{name}");
         let key = if session["kg_hex"].is_null() { password } else { hex(&session["kg_hex"]) };
-        let sik = hmac(suite, &key, &opened.sik_covers());
-        let value = short_hmac(suite, &sik, &opened.rakp4_covers(bmc));
-        assert_eq!(rakp3.acceptance(console, &value), sent("rakp4"), "{name}");
+        let sik = hmac(suite, &key, &handshake.sik_hmac_input());
+        let value = truncated_hmac(suite, &sik, &handshake.rakp4_hmac_input(bmc));
+        assert_eq!(rakp3.acceptance(console, &value), recorded_packet("rakp4"), "{name}");
 
         let keys = Keys::from_sik(suite, &sik);
         for exchange in session["exchanges"].as_array().unwrap() {
-            let (asked, answered) = (&exchange["request"], &exchange["response"]);
-            let datagram = hex(&asked["packet"]);
-            let packet = Packet::parse(&datagram, suite.short_code()).unwrap();
+            let (recorded_request, recorded_response) = (&exchange["request"], &exchange["response"]);
+            let datagram = hex(&recorded_request["packet"]);
+            let packet = Packet::parse(&datagram, suite.auth_code_len()).unwrap();
             let message = packet.open(&keys).unwrap();
-            assert_eq!((packet.session, &message), (bmc, &hex(&asked["lan_message"])), "{name}");
+            assert_eq!((packet.session, &message), (bmc, &hex(&recorded_request["lan_message"])), "{name}");
             let request = Request::parse(&message).unwrap();
             let answer = request.answer(0, &hex(&exchange["response_data"]));
-            assert_eq!(answer, hex(&answered["lan_message"]), "{name}");
-            let sequence = u32::try_from(answered["seq"].as_u64().unwrap()).unwrap();
-            let sealed = secured(&keys, console, sequence, array(&answered["iv"]), &answer);
-            assert_eq!(sealed, hex(&answered["packet"]), "{name}");
+            assert_eq!(answer, hex(&recorded_response["lan_message"]), "{name}");
+            let sequence = u32::try_from(recorded_response["seq"].as_u64().unwrap()).unwrap();
+            let sealed = secured(&keys, console, sequence, array(&recorded_response["iv"]), &answer);
+            assert_eq!(sealed, hex(&recorded_response["packet"]), "{name}");
             packets += 2;
         }
         sessions_run += 1;

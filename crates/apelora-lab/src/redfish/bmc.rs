@@ -22,7 +22,7 @@ pub enum RedfishPower {
 }
 
 impl RedfishPower {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::On => "On",
             Self::Off => "Off",
@@ -63,12 +63,14 @@ pub enum RedfishFault {
     /// Carries out a reset and answers with a Redfish task.
     Tasks,
     /// Carries out a reset and closes the connection without an answer.
+    // RENAME LosesAnswer
     Hangs,
     /// Reports the given URL as the target of every system's reset action.
     Target(String),
     /// Reports the given UUID for each system.
     Impostor(String),
     /// Accepts no connections, and closes existing ones without an announcement.
+    // RENAME Unreachable
     Gone,
     /// Becomes unresponsive for the given duration after each reset request.
     Restarts(Duration),
@@ -91,9 +93,9 @@ struct RedfishState {
     systems: Vec<System>,
     delay: Duration,
     fault: Option<RedfishFault>,
-    gone_until: Option<Instant>,
+    restarting_until: Option<Instant>,
     /// Whether the BMC itself has no power.
-    dark: bool,
+    unpowered: bool,
     resets: u32,
     power_offs: u32,
 }
@@ -142,12 +144,12 @@ impl RedfishBmc {
     pub fn set_fault(&self, fault: Option<RedfishFault>) {
         let mut state = self.lock();
         state.fault = fault;
-        state.gone_until = None;
+        state.restarting_until = None;
     }
 
     /// Cuts or restores the BMC's own power. An unpowered BMC never answers.
-    pub fn set_dark(&self, dark: bool) {
-        self.lock().dark = dark;
+    pub fn set_unpowered(&self, unpowered: bool) {
+        self.lock().unpowered = unpowered;
     }
 
     /// Sets the UUID of the system `index`. Does nothing if there is no such system.
@@ -217,9 +219,9 @@ impl RedfishBmc {
             Some(RedfishFault::Early(_)) if !system.switch.stays_on(now) => RedfishPower::Off,
             _ => system.power(now),
         };
-        body["PowerState"] = Value::from(power.word());
+        body["PowerState"] = Value::from(power.as_str());
         match fault {
-            Some(RedfishFault::Says(word)) => body["PowerState"] = Value::from(word),
+            Some(RedfishFault::Says(reported)) => body["PowerState"] = Value::from(reported),
             Some(RedfishFault::Target(target)) => {
                 body["Actions"]["#ComputerSystem.Reset"]["target"] = Value::from(target);
             }
@@ -239,24 +241,28 @@ impl RedfishBmc {
         if request.header("content-type") != Some("application/json") {
             return HttpReply::json(415, &error("Base.1.0.GeneralError"));
         }
-        let wanted: Value = serde_json::from_slice(&request.body).unwrap_or_default();
+        let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         state.resets += 1;
         let before = system.power(now);
         let accepted = || HttpReply::Whole(self.recorded_answer(before));
-        match (&fault, wanted["ResetType"].as_str()) {
+        match (&fault, body["ResetType"].as_str()) {
             (Some(RedfishFault::Rejects(status)), _) => {
                 return HttpReply::json(*status, &error("Base.1.0.GeneralError"));
             }
-            (Some(RedfishFault::Refuses(status, why)), _) => {
-                return HttpReply::json(*status, &explained("Base.1.8.ActionNotSupported", why));
+            (Some(RedfishFault::Refuses(status, message)), _) => {
+                return HttpReply::json(*status, &error_with_message("Base.1.8.ActionNotSupported", message));
             }
             (Some(RedfishFault::RefusesWhenOff), Some("ForceOff")) if before == RedfishPower::Off => {
                 return HttpReply::json(409, &already_off());
             }
             (Some(RedfishFault::Ignores), _) => return accepted(),
             (_, Some("ForceOff")) => {
-                let late = if let Some(RedfishFault::Early(late)) = &fault { *late } else { Duration::ZERO };
-                system.switch.off(now, delay + late);
+                let extra_delay = if let Some(RedfishFault::Early(extra_delay)) = &fault {
+                    *extra_delay
+                } else {
+                    Duration::ZERO
+                };
+                system.switch.off(now, delay + extra_delay);
                 state.power_offs += 1;
             }
             (_, Some("On")) => system.switch.on(now),
@@ -272,7 +278,7 @@ impl RedfishBmc {
                 HttpReply::Whole(FullResponse::json(202, &task).with_header("Location", monitor))
             }
             Some(RedfishFault::Restarts(time)) => {
-                state.gone_until = Some(now + time);
+                state.restarting_until = Some(now + time);
                 HttpReply::Whole(FullResponse {
                     after: AfterResponse::Vanish,
                     ..self.recorded_answer(before)
@@ -284,7 +290,7 @@ impl RedfishBmc {
 
     /// Returns this vendor's recorded response to `ForceOff`, or an empty 204 if none was recorded.
     fn recorded_answer(&self, before: RedfishPower) -> FullResponse {
-        let recorded = self.personality.answers.iter().find(|(state, ..)| state == before.word());
+        let recorded = self.personality.answers.iter().find(|(state, ..)| state == before.as_str());
         match recorded {
             Some((_, status, body)) if body.is_object() => FullResponse::json(*status, body),
             // For refusals, only the length of the body was recorded.
@@ -303,8 +309,8 @@ impl Handler for RedfishBmc {
         let mut state = self.lock();
         let fault = state.fault.clone();
         let path = request.path.strip_suffix('/').unwrap_or(&request.path);
-        let reads = request.method == "GET";
-        if self.personality.wants_slash && reads && !request.path.ends_with('/') {
+        let is_get = request.method == "GET";
+        if self.personality.requires_trailing_slash && is_get && !request.path.ends_with('/') {
             return HttpReply::redirect(308, &format!("{path}/"));
         }
         if path != "/redfish/v1" && request.header("authorization") != Some(self.authorization.as_str()) {
@@ -333,8 +339,8 @@ impl Handler for RedfishBmc {
 
     fn accepts(&self) -> bool {
         let state = self.lock();
-        let away = state.gone_until.is_some_and(|until| Instant::now() < until);
-        !away && !state.dark && state.fault != Some(RedfishFault::Gone)
+        let is_restarting = state.restarting_until.is_some_and(|until| Instant::now() < until);
+        !is_restarting && !state.unpowered && state.fault != Some(RedfishFault::Gone)
     }
 }
 
@@ -344,11 +350,11 @@ fn error(message_id: &str) -> Value {
 }
 
 /// Builds an error with a reason, in the format of iDRAC.
-fn explained(message_id: &str, why: &str) -> Value {
+fn error_with_message(message_id: &str, message: &str) -> Value {
     json!({ "error": {
         "code": "Base.1.8.GeneralError", "message": "A general error has occurred. See ExtendedInfo for more information",
         "@Message.ExtendedInfo": [{
-            "Message": why, "MessageArgs": [], "MessageArgs@odata.count": 0, "MessageId": message_id,
+            "Message": message, "MessageArgs": [], "MessageArgs@odata.count": 0, "MessageId": message_id,
             "RelatedProperties": [], "RelatedProperties@odata.count": 0,
             "Resolution": "No response action is required.", "Severity": "Informational",
         }],
@@ -356,5 +362,5 @@ fn explained(message_id: &str, why: &str) -> Value {
 }
 
 fn already_off() -> Value {
-    explained("IDRAC.2.8.PSU502", "Server is already powered OFF.")
+    error_with_message("IDRAC.2.8.PSU502", "Server is already powered OFF.")
 }

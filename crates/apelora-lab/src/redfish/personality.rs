@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 /// The built-in vendor recordings, as pairs of name and JSON text.
-const RECORDED: [(&str, &str); 9] = [
+const RECORDINGS: [(&str, &str); 9] = [
     ("dell-idrac9-r750", include_str!("../../../../tests/data/redfish/vendors/dell-idrac9-r750.json")),
     (
         "hpe-ilo5-dl385-gen10plus",
@@ -25,7 +25,7 @@ const RECORDED: [(&str, &str); 9] = [
 #[derive(Debug, thiserror::Error)]
 pub enum PersonalityError {
     /// There is no built-in recording with the given name.
-    #[error("no recorded BMC is called `{0}`; there are {known}", known = RECORDED.map(|(name, _)| name).join(", "))]
+    #[error("no recorded BMC is called `{0}`; there are {known}", known = RECORDINGS.map(|(name, _)| name).join(", "))]
     Unknown(String),
     /// The recording is not valid JSON, or contains no Redfish system with a resource path.
     #[error("this is no recording of a BMC: {0}")]
@@ -42,13 +42,13 @@ pub struct Personality {
     /// The recorded answers to a `ForceOff`: the power state before it, the status and the body.
     pub(crate) answers: Vec<(String, u16, Value)>,
     /// Whether paths without a trailing slash are redirected, as in HPE iLO 5.
-    pub(crate) wants_slash: bool,
+    pub(crate) requires_trailing_slash: bool,
 }
 
 impl Personality {
     /// The names of the built-in recordings.
     pub fn names() -> impl Iterator<Item = &'static str> {
-        RECORDED.iter().map(|(name, _)| *name)
+        RECORDINGS.iter().map(|(name, _)| *name)
     }
 
     /// Returns a built-in recording.
@@ -56,9 +56,9 @@ impl Personality {
     /// # Errors
     /// Fails if there is no recording called `name`.
     pub fn named(name: &str) -> Result<Self, PersonalityError> {
-        let (_, text) = RECORDED
+        let (_, text) = RECORDINGS
             .iter()
-            .find(|(known, _)| *known == name)
+            .find(|(key, _)| *key == name)
             .ok_or_else(|| PersonalityError::Unknown(name.to_owned()))?;
         Self::read(text)
     }
@@ -67,9 +67,10 @@ impl Personality {
     ///
     /// # Errors
     /// Fails if the text is not JSON, or has no system with a path.
+    // RENAME parse
     pub fn read(text: &str) -> Result<Self, PersonalityError> {
         let recording: Value =
-            serde_json::from_str(text).map_err(|why| PersonalityError::Recording(why.to_string()))?;
+            serde_json::from_str(text).map_err(|error| PersonalityError::Recording(error.to_string()))?;
         let mut systems = Vec::new();
         for system in recording["system"].as_array().into_iter().flatten() {
             let path = system["@odata.id"]
@@ -81,19 +82,19 @@ impl Personality {
             return Err(PersonalityError::Recording("no system".to_owned()));
         }
         let members: Vec<Value> = systems.iter().map(|(path, _)| json!({ "@odata.id": path })).collect();
-        let listed = json!({
+        let default_collection = json!({
             "@odata.id": "/redfish/v1/Systems", "Members@odata.count": members.len(), "Members": members,
         });
-        let or = |recorded: &Value, otherwise: Value| {
-            if recorded.is_object() { recorded.clone() } else { otherwise }
+        let object_or = |recorded: &Value, fallback: Value| {
+            if recorded.is_object() { recorded.clone() } else { fallback }
         };
         let answers = recording["reset_responses"].as_array().into_iter().flatten();
         Ok(Self {
-            root: or(&recording["service_root"], json!({ "@odata.id": "/redfish/v1/" })),
-            collection: or(&recording["systems"], listed),
+            root: object_or(&recording["service_root"], json!({ "@odata.id": "/redfish/v1/" })),
+            collection: object_or(&recording["systems"], default_collection),
             systems,
             answers: answers.filter_map(force_off_answer).collect(),
-            wants_slash: recording["bmc"].as_str().is_some_and(|bmc| bmc.contains("iLO 5")),
+            requires_trailing_slash: recording["bmc"].as_str().is_some_and(|bmc| bmc.contains("iLO 5")),
         })
     }
 }

@@ -15,7 +15,7 @@ use crate::redfish;
 use crate::stable_ids::uuid_text;
 
 /// Completion code "not supported in the present state" (IPMI 2.0, table 5-2).
-const NOT_NOW: u8 = 0xd5;
+const NOT_IN_PRESENT_STATE: u8 = 0xd5;
 
 /// A fault that can be injected into any simulated BMC, regardless of protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,8 +51,8 @@ pub enum BmcFault {
 
 /// The BMC of a member.
 pub struct MemberBmc {
-    pub(super) kind: BmcBackend,
-    pub(super) listening: ListenerHandle,
+    pub(super) backend: BmcBackend,
+    pub(super) listener: ListenerHandle,
     pub(super) needs_mains: bool,
     pub(super) uuid: String,
 }
@@ -65,17 +65,18 @@ pub(super) enum BmcBackend {
 
 impl MemberBmc {
     /// Sets or clears a fault.
-    pub fn set_trouble(&self, trouble: Option<&BmcFault>) {
-        match &self.kind {
-            BmcBackend::Redfish(server) => server.service().set_fault(trouble.map(redfish_fault)),
-            BmcBackend::Ipmi(bmc) => bmc.set_fault(trouble.map(ipmi_fault)),
-            BmcBackend::Maas(server) => server.service().set_fault(trouble.map(maas_fault)),
+    // RENAME set_fault
+    pub fn set_trouble(&self, fault: Option<&BmcFault>) {
+        match &self.backend {
+            BmcBackend::Redfish(server) => server.service().set_fault(fault.map(redfish_fault)),
+            BmcBackend::Ipmi(bmc) => bmc.set_fault(fault.map(ipmi_fault)),
+            BmcBackend::Maas(server) => server.service().set_fault(fault.map(maas_fault)),
         }
     }
 
     /// Sets how long a power-off takes.
     pub fn set_delay(&self, delay: Duration) {
-        match &self.kind {
+        match &self.backend {
             BmcBackend::Redfish(server) => server.service().set_delay(delay),
             BmcBackend::Ipmi(bmc) => bmc.set_delay(delay),
             BmcBackend::Maas(server) => server.service().set_delay(delay),
@@ -83,18 +84,18 @@ impl MemberBmc {
     }
 
     pub(super) fn wire(&self, switch: Arc<Switch>) {
-        match &self.kind {
+        match &self.backend {
             BmcBackend::Redfish(server) => server.service().wire(0, switch),
             BmcBackend::Ipmi(bmc) => bmc.wire(switch),
             BmcBackend::Maas(server) => server.service().wire(&switch),
         }
     }
 
-    pub(super) fn set_dark(&self, dark: bool) {
-        match &self.kind {
-            BmcBackend::Redfish(server) => server.service().set_dark(dark),
-            BmcBackend::Ipmi(bmc) => bmc.set_dark(dark),
-            BmcBackend::Maas(server) => server.service().set_dark(dark),
+    pub(super) fn set_unpowered(&self, unpowered: bool) {
+        match &self.backend {
+            BmcBackend::Redfish(server) => server.service().set_unpowered(unpowered),
+            BmcBackend::Ipmi(bmc) => bmc.set_unpowered(unpowered),
+            BmcBackend::Maas(server) => server.service().set_unpowered(unpowered),
         }
     }
 
@@ -103,7 +104,7 @@ impl MemberBmc {
     /// This includes power-offs of a machine that was already off.
     #[must_use]
     pub fn power_offs(&self) -> u32 {
-        match &self.kind {
+        match &self.backend {
             BmcBackend::Redfish(server) => server.service().power_offs(),
             BmcBackend::Ipmi(bmc) => bmc.power_offs(),
             BmcBackend::Maas(server) => server.service().power_offs(),
@@ -112,8 +113,9 @@ impl MemberBmc {
 
     /// The number of received power-offs, whether they were carried out or not.
     #[must_use]
+    // RENAME power_off_requests
     pub fn power_offs_asked(&self) -> u32 {
-        match &self.kind {
+        match &self.backend {
             BmcBackend::Redfish(server) => server.service().resets(),
             BmcBackend::Ipmi(bmc) => bmc.power_offs_asked(),
             BmcBackend::Maas(server) => server.service().power_offs_asked(),
@@ -123,7 +125,7 @@ impl MemberBmc {
     /// The number of received requests (Redfish, MAAS) or datagrams (IPMI).
     #[must_use]
     pub fn requests(&self) -> u64 {
-        match &self.kind {
+        match &self.backend {
             BmcBackend::Redfish(server) => server.stats().requests(),
             BmcBackend::Ipmi(bmc) => bmc.received().into(),
             BmcBackend::Maas(server) => server.stats().requests(),
@@ -133,7 +135,7 @@ impl MemberBmc {
     /// The address on which it listens: UDP for IPMI, else TCP.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.listening.address()
+        self.listener.address()
     }
 
     /// The machine's UUID, as in the BMC map.
@@ -145,25 +147,25 @@ impl MemberBmc {
     /// The simulated BMC, if it uses Redfish.
     #[must_use]
     pub fn redfish(&self) -> Option<&redfish::RedfishBmc> {
-        match &self.kind {
+        match &self.backend {
             BmcBackend::Redfish(server) => Some(server.service()),
             BmcBackend::Ipmi(..) | BmcBackend::Maas(..) => None,
         }
     }
 }
 
-fn redfish_fault(trouble: &BmcFault) -> redfish::RedfishFault {
+fn redfish_fault(fault: &BmcFault) -> redfish::RedfishFault {
     use redfish::{RedfishFault, RedfishPower};
-    match trouble {
+    match fault {
         BmcFault::Unreachable => RedfishFault::Gone,
         BmcFault::Slow(wait) => RedfishFault::Slow(*wait),
         BmcFault::Reads(true) => RedfishFault::Lying(RedfishPower::On),
         BmcFault::Reads(false) => RedfishFault::Lying(RedfishPower::Off),
         BmcFault::ReadsOffFor(time) => RedfishFault::LyingUntil(RedfishPower::Off, Instant::now() + *time),
-        BmcFault::OffEarly(late) => RedfishFault::Early(*late),
-        BmcFault::Says(word) => RedfishFault::Says(word.clone()),
+        BmcFault::OffEarly(delay) => RedfishFault::Early(*delay),
+        BmcFault::Says(state) => RedfishFault::Says(state.clone()),
         BmcFault::Rejects => RedfishFault::Rejects(503),
-        BmcFault::Refuses(status, why) => RedfishFault::Refuses(*status, why.clone()),
+        BmcFault::Refuses(status, message) => RedfishFault::Refuses(*status, message.clone()),
         BmcFault::RefusesWhenOff => RedfishFault::RefusesWhenOff,
         BmcFault::Ignores => RedfishFault::Ignores,
         BmcFault::LosesAnswer => RedfishFault::Hangs,
@@ -171,36 +173,36 @@ fn redfish_fault(trouble: &BmcFault) -> redfish::RedfishFault {
     }
 }
 
-fn ipmi_fault(trouble: &BmcFault) -> ipmi::IpmiFault {
+fn ipmi_fault(fault: &BmcFault) -> ipmi::IpmiFault {
     use ipmi::{IpmiFault, IpmiPower};
-    match trouble {
+    match fault {
         BmcFault::Unreachable => IpmiFault::Silent,
         BmcFault::Slow(wait) => IpmiFault::Slow(*wait),
         BmcFault::Reads(true) => IpmiFault::Lying(IpmiPower::On),
         BmcFault::Reads(false) => IpmiFault::Lying(IpmiPower::Off),
         BmcFault::ReadsOffFor(time) => IpmiFault::LyingUntil(IpmiPower::Off, Instant::now() + *time),
-        BmcFault::OffEarly(late) => IpmiFault::Early(*late),
+        BmcFault::OffEarly(delay) => IpmiFault::Early(*delay),
         BmcFault::Says(_) => IpmiFault::ControlFault,
-        BmcFault::Rejects | BmcFault::Refuses(..) => IpmiFault::Rejects(NOT_NOW),
-        BmcFault::RefusesWhenOff => IpmiFault::RejectsWhenOff(NOT_NOW),
+        BmcFault::Rejects | BmcFault::Refuses(..) => IpmiFault::Rejects(NOT_IN_PRESENT_STATE),
+        BmcFault::RefusesWhenOff => IpmiFault::RejectsWhenOff(NOT_IN_PRESENT_STATE),
         BmcFault::Ignores => IpmiFault::Ignores,
         BmcFault::LosesAnswer => IpmiFault::Hangs,
         BmcFault::Impostor(uuid) => IpmiFault::Impostor(*uuid),
     }
 }
 
-fn maas_fault(trouble: &BmcFault) -> maas::MaasFault {
+fn maas_fault(fault: &BmcFault) -> maas::MaasFault {
     use maas::MaasFault;
-    let word = |on: bool| if on { "on" } else { "off" }.to_owned();
-    match trouble {
+    let state = |on: bool| if on { "on" } else { "off" }.to_owned();
+    match fault {
         BmcFault::Unreachable => MaasFault::Gone,
         BmcFault::Slow(wait) => MaasFault::Slow(*wait),
-        BmcFault::Reads(on) => MaasFault::Says(word(*on)),
-        BmcFault::ReadsOffFor(time) => MaasFault::SaysUntil(word(false), Instant::now() + *time),
-        BmcFault::OffEarly(late) => MaasFault::Early(*late),
-        BmcFault::Says(says) => MaasFault::Says(says.clone().unwrap_or_else(|| "unknown".to_owned())),
+        BmcFault::Reads(on) => MaasFault::Says(state(*on)),
+        BmcFault::ReadsOffFor(time) => MaasFault::SaysUntil(state(false), Instant::now() + *time),
+        BmcFault::OffEarly(delay) => MaasFault::Early(*delay),
+        BmcFault::Says(state) => MaasFault::Says(state.clone().unwrap_or_else(|| "unknown".to_owned())),
         BmcFault::Rejects => MaasFault::Refuses(500, "exit status 1".to_owned()),
-        BmcFault::Refuses(status, why) => MaasFault::Refuses(*status, why.clone()),
+        BmcFault::Refuses(status, message) => MaasFault::Refuses(*status, message.clone()),
         BmcFault::RefusesWhenOff => MaasFault::RefusesWhenOff,
         BmcFault::Ignores => MaasFault::Ignores,
         BmcFault::LosesAnswer => MaasFault::LosesAnswer,

@@ -11,7 +11,7 @@ use crate::stable_ids::digest;
 pub(super) const USER: &str = "apelora";
 
 /// Writes a file that only its owner can read.
-pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn write_private(path: &Path, text: &str) -> io::Result<()> {
     if path.exists() {
         fs::remove_file(path)?;
     }

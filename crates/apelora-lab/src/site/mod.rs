@@ -11,8 +11,8 @@
 mod bmc;
 mod files;
 mod plan;
-mod running;
+mod runner;
 
 pub use bmc::{BmcFault, MemberBmc};
 pub use plan::{BmcKind, MemberPlan, SitePlan};
-pub use running::{Site, SiteError};
+pub use runner::{Site, SiteError};

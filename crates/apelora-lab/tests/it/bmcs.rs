@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::site::{entry, ipmi, read, redfish, soon};
+use crate::site::{deadline, entry, open_ipmi, open_redfish, read_ipmi_power};
 
 /// Starts a site in which members `r` and `r2` use Redfish, and `i` uses IPMI.
 async fn site(folder: &tempfile::TempDir) -> Site {
@@ -22,18 +22,18 @@ async fn site(folder: &tempfile::TempDir) -> Site {
 /// Whether a member's BMC reports On. Returns `None` if it reports neither On nor Off.
 async fn reads_on(site: &Site, member: &str) -> Option<bool> {
     if member == "i" {
-        let mut conversation = ipmi(site, member).await.unwrap();
-        let power = read(site, member, &mut conversation).await;
-        conversation.close(soon()).await;
+        let mut conversation = open_ipmi(site, member).await.unwrap();
+        let power = read_ipmi_power(site, member, &mut conversation).await;
+        conversation.close(deadline()).await;
         return match power.unwrap() {
             apelora_ipmi::Power::On => Some(true),
             apelora_ipmi::Power::Off => Some(false),
             apelora_ipmi::Power::OffWithControlFault => None,
         };
     }
-    let mut conversation = redfish(site, member).await.unwrap();
-    let power = conversation.read(soon()).await.unwrap().power;
-    conversation.close(soon()).await;
+    let mut conversation = open_redfish(site, member).await.unwrap();
+    let power = conversation.read(deadline()).await.unwrap().power;
+    conversation.close(deadline()).await;
     match power {
         PowerState::On => Some(true),
         PowerState::Off => Some(false),
@@ -44,21 +44,21 @@ async fn reads_on(site: &Site, member: &str) -> Option<bool> {
 /// Asks for a power-off, and says whether it was accepted.
 async fn switch_off(site: &Site, member: &str) -> bool {
     if member == "i" {
-        let mut conversation = ipmi(site, member).await.unwrap();
-        read(site, member, &mut conversation).await.unwrap();
-        let report = conversation.force_off(soon(), soon()).await;
-        conversation.close(soon()).await;
+        let mut conversation = open_ipmi(site, member).await.unwrap();
+        read_ipmi_power(site, member, &mut conversation).await.unwrap();
+        let report = conversation.force_off(deadline(), deadline()).await;
+        conversation.close(deadline()).await;
         return report == apelora_ipmi::SendReport::Answered(apelora_ipmi::Completion::SUCCESS);
     }
-    let mut conversation = redfish(site, member).await.unwrap();
-    let before = conversation.read(soon()).await.unwrap();
-    let report = conversation.force_off(&before, &mut || true, soon()).await;
-    conversation.close(soon()).await;
+    let mut conversation = open_redfish(site, member).await.unwrap();
+    let before = conversation.read(deadline()).await.unwrap();
+    let report = conversation.force_off(&before, &mut || true, deadline()).await;
+    conversation.close(deadline()).await;
     matches!(report, SendReport::MaybeSent(ResetAnswer::Accepted { .. }))
 }
 
-fn trouble(site: &Site, member: &str, trouble: &BmcFault) {
-    site.bmc(member).unwrap().set_trouble(Some(trouble));
+fn set_fault(site: &Site, member: &str, fault: &BmcFault) {
+    site.bmc(member).unwrap().set_trouble(Some(fault));
 }
 
 #[tokio::test]
@@ -66,7 +66,7 @@ async fn a_bmc_that_has_just_restarted_reads_off_for_a_while() {
     let folder = tempfile::tempdir().unwrap();
     let site = site(&folder).await;
     for member in ["r", "i"] {
-        trouble(&site, member, &BmcFault::ReadsOffFor(Duration::from_secs(2)));
+        set_fault(&site, member, &BmcFault::ReadsOffFor(Duration::from_secs(2)));
         assert_eq!(reads_on(&site, member).await, Some(false), "{member}");
         sleep(Duration::from_secs(2)).await;
         assert_eq!(reads_on(&site, member).await, Some(true), "{member}");
@@ -79,7 +79,7 @@ async fn an_early_bmc_reads_off_while_the_server_still_runs() {
     let folder = tempfile::tempdir().unwrap();
     let site = site(&folder).await;
     for member in ["r", "i"] {
-        trouble(&site, member, &BmcFault::OffEarly(Duration::from_secs(2)));
+        set_fault(&site, member, &BmcFault::OffEarly(Duration::from_secs(2)));
         assert_eq!(reads_on(&site, member).await, Some(true), "{member}");
         assert!(switch_off(&site, member).await);
         assert_eq!(reads_on(&site, member).await, Some(false), "{member}");
@@ -115,17 +115,17 @@ async fn a_bmc_switches_on_again_or_switches_another_server() {
 async fn a_power_state_may_be_no_state_and_a_refusal_has_words() {
     let folder = tempfile::tempdir().unwrap();
     let site = site(&folder).await;
-    for word in [Some("Error".to_owned()), Some("Unknown".to_owned()), None] {
+    for state in [Some("Error".to_owned()), Some("Unknown".to_owned()), None] {
         for member in ["r", "i"] {
-            trouble(&site, member, &BmcFault::Says(word.clone()));
-            assert_eq!(reads_on(&site, member).await, None, "{member} {word:?}");
+            set_fault(&site, member, &BmcFault::Says(state.clone()));
+            assert_eq!(reads_on(&site, member).await, None, "{member} {state:?}");
         }
     }
     for member in ["r", "i"] {
-        trouble(&site, member, &BmcFault::Refuses(400, "A firmware update is in progress.".to_owned()));
+        set_fault(&site, member, &BmcFault::Refuses(400, "A firmware update is in progress.".to_owned()));
         assert!(!switch_off(&site, member).await, "{member}");
         assert!(site.cluster().has_power(member).unwrap());
-        trouble(&site, member, &BmcFault::RefusesWhenOff);
+        set_fault(&site, member, &BmcFault::RefusesWhenOff);
         assert!(switch_off(&site, member).await, "{member}");
         assert!(!site.cluster().has_power(member).unwrap());
     }
@@ -136,7 +136,7 @@ async fn a_power_state_may_be_no_state_and_a_refusal_has_words() {
     // The response is the same without the fault, because the recorded vendor BMC behaves this way too.
     site.bmc("r").unwrap().set_trouble(None);
     assert_eq!(force_off(&site, "r"), (409, body));
-    trouble(&site, "r", &BmcFault::Refuses(400, "A firmware update is in progress.".to_owned()));
+    set_fault(&site, "r", &BmcFault::Refuses(400, "A firmware update is in progress.".to_owned()));
     let (status, body) = force_off(&site, "r");
     let info = &body["error"]["@Message.ExtendedInfo"][0];
     assert_eq!((status, info["Message"].as_str()), (400, Some("A firmware update is in progress.")));
@@ -157,8 +157,8 @@ fn force_off(site: &Site, member: &str) -> (u16, Value) {
         body: br#"{"ResetType": "ForceOff"}"#.to_vec(),
         connection: 0,
     });
-    let HttpReply::Whole(whole) = reply else { panic!("no whole answer") };
-    (whole.status, serde_json::from_slice(&whole.body).unwrap())
+    let HttpReply::Whole(response) = reply else { panic!("no whole answer") };
+    (response.status, serde_json::from_slice(&response.body).unwrap())
 }
 
 #[tokio::test]

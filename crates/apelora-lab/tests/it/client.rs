@@ -13,7 +13,7 @@ use apelora_lab::site::{Site, SitePlan};
 use tokio::io::duplex;
 use tokio::time::Instant;
 
-use crate::support::{recorded_plan, seconds};
+use crate::support::{recorded_plan, sleep_secs};
 
 fn within(seconds: u64) -> Instant {
     Instant::now() + Duration::from_secs(seconds)
@@ -34,29 +34,30 @@ impl Dial for Pipe {
     }
 }
 
-/// Creates a client for one member. `shown` is the client certificate.
-fn client(cluster: &Arc<Cluster>, member: &str, shown: &TlsIdentity) -> Client {
+/// Creates a client for one member. `client_cert` is the client certificate.
+fn client(cluster: &Arc<Cluster>, member: &str, client_cert: &TlsIdentity) -> Client {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cluster.crt");
     std::fs::write(&file, cluster.certificate_pem()).unwrap();
     let trust = Trust::pinned_leaf_file(&file).unwrap();
-    let identity = ClientIdentity::from_pem(shown.pem().as_bytes(), shown.key_pem().as_bytes()).unwrap();
+    let identity =
+        ClientIdentity::from_pem(client_cert.pem().as_bytes(), client_cert.key_pem().as_bytes()).unwrap();
     let dial = Arc::new(Pipe(Arc::clone(cluster), member.to_owned()));
     Client::through(dial, endpoint("https://m1.example:8443").unwrap(), trust, Some(Arc::new(identity)))
 }
 
 async fn status(client: &Client, member: &str) -> Result<String, IncusError> {
     let members = client.members(within(60)).await?;
-    Ok(members.into_iter().find(|known| known.name == member).unwrap().status)
+    Ok(members.into_iter().find(|listed| listed.name == member).unwrap().status)
 }
 
 async fn wait_offline(client: &Client, member: &str) {
     while status(client, member).await.unwrap() != "Offline" {
-        seconds(0.5).await;
+        sleep_secs(0.5).await;
     }
 }
 
-async fn ended(client: &Client, operation: Result<OperationId, IncusError>) -> OperationOutcome {
+async fn wait_for_outcome(client: &Client, operation: Result<OperationId, IncusError>) -> OperationOutcome {
     client.wait(&operation.unwrap(), within(60)).await.unwrap()
 }
 
@@ -67,9 +68,10 @@ async fn a_recovery_as_the_product_does_it() {
     plan.instances.push(InstancePlan::new("shop", "db-1", "m3").with_local_device().memory(512));
     plan.instances.push(InstancePlan::new("default", "saved", "m3").with_backup());
     let cluster = Arc::new(Cluster::start(plan).await.unwrap());
-    let us = TlsIdentity::client("us").unwrap();
-    cluster.trust(us.der(), None);
-    let (first, second) = (client(&cluster, "m1", &us), client(&cluster, "m2", &us));
+    let client_identity = TlsIdentity::client("us").unwrap();
+    cluster.trust(client_identity.der(), None);
+    let (first, second) =
+        (client(&cluster, "m1", &client_identity), client(&cluster, "m2", &client_identity));
     let view = second.view(within(5)).await.unwrap();
     assert_eq!((view.server.name.as_str(), view.server.offline_threshold), ("m2", Some(11)));
     assert_eq!(view.server.healing, HealingSetting::Off);
@@ -86,35 +88,35 @@ async fn a_recovery_as_the_product_does_it() {
 
     cluster.lose_power("m3").unwrap();
     // Listing instances hangs on the dead member, but does not block other connections.
-    let (list, seen) = tokio::join!(first.instances(within(35)), second.members(within(5)));
+    let (list, members) = tokio::join!(first.instances(within(35)), second.members(within(5)));
     assert!(list.unwrap().iter().filter(|instance| instance.location == "m3").all(|i| i.config.is_none()));
-    seen.unwrap();
+    members.unwrap();
     wait_offline(&first, "m3").await;
     assert!(first.member_state("m3", within(5)).await.is_err());
     assert_eq!(
-        ended(&first, first.move_instance("default", "s3", "m1", within(15)).await).await,
+        wait_for_outcome(&first, first.move_instance("default", "s3", "m1", within(15)).await).await,
         OperationOutcome::Success
     );
     let moved = first.instance("default", "s3", within(5)).await.unwrap();
     assert_eq!((moved.location.as_str(), moved.status.as_str()), ("m1", "Stopped"));
     let mut refusals = 0;
     loop {
-        match ended(&first, first.start_instance("default", "s3", within(15)).await).await {
+        match wait_for_outcome(&first, first.start_instance("default", "s3", within(15)).await).await {
             OperationOutcome::Success => break,
             OperationOutcome::Failed { code, text } => {
                 assert_eq!(code, 500, "{text}");
                 refusals += 1;
-                seconds(3.0).await;
+                sleep_secs(3.0).await;
             }
             OperationOutcome::Unknown => panic!("lost"),
         }
     }
     assert!(refusals > 0, "the lease has not held");
     assert_eq!(cluster.running("default", "s3"), ["m1"]);
-    let local = ended(&first, first.move_instance("default", "d3", "m1", within(15)).await).await;
+    let local = wait_for_outcome(&first, first.move_instance("default", "d3", "m1", within(15)).await).await;
     assert!(matches!(local, OperationOutcome::Failed { code: 404, .. }), "{local:?}");
     assert_eq!(
-        ended(&first, first.move_instance("shop", "db-1", "m2", within(15)).await).await,
+        wait_for_outcome(&first, first.move_instance("shop", "db-1", "m2", within(15)).await).await,
         OperationOutcome::Success
     );
     assert_eq!(cluster.location("shop", "db-1").as_deref(), Some("m2"));
@@ -125,12 +127,12 @@ async fn a_recovery_as_the_product_does_it() {
 #[tokio::test(start_paused = true)]
 async fn a_member_without_quorum_and_one_that_is_dead_give_no_view() {
     let cluster = Arc::new(Cluster::start(recorded_plan()).await.unwrap());
-    let us = TlsIdentity::client("us").unwrap();
-    cluster.trust(us.der(), None);
-    let clients = ["m1", "m2", "m3"].map(|member| client(&cluster, member, &us));
+    let client_identity = TlsIdentity::client("us").unwrap();
+    cluster.trust(client_identity.der(), None);
+    let clients = ["m1", "m2", "m3"].map(|member| client(&cluster, member, &client_identity));
     cluster.cut("m3").unwrap();
     cluster.hang("m2").unwrap();
-    seconds(15.0).await;
+    sleep_secs(15.0).await;
     for client in &clients {
         client.members(within(5)).await.unwrap_err();
     }
@@ -142,14 +144,14 @@ async fn a_member_without_quorum_and_one_that_is_dead_give_no_view() {
 #[tokio::test(start_paused = true)]
 async fn what_a_certificate_may_not_see_is_told() {
     let cluster = Arc::new(Cluster::start(recorded_plan()).await.unwrap());
-    let us = TlsIdentity::client("us").unwrap();
-    let client = client(&cluster, "m1", &us);
+    let client_identity = TlsIdentity::client("us").unwrap();
+    let client = client(&cluster, "m1", &client_identity);
     let kind = |error: IncusError| match error.problem {
         Problem::Refused { kind, .. } => kind,
         other => panic!("{other:?}"),
     };
     assert_eq!(kind(client.members(within(5)).await.unwrap_err()), Refusal::Untrusted);
-    cluster.trust(us.der(), Some(&["shop"]));
+    cluster.trust(client_identity.der(), Some(&["shop"]));
     assert_eq!(client.server(within(5)).await.unwrap().healing, HealingSetting::Hidden);
     assert_eq!(kind(client.pools(within(5)).await.unwrap_err()), Refusal::Restricted);
     assert!(client.instances(within(5)).await.unwrap().is_empty());

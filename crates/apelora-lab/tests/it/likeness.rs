@@ -50,53 +50,53 @@ const VOLATILE_KEYS: [&str; 42] = [
 ];
 
 /// Compares two bodies. The error says where they differ.
-pub(crate) fn unlike(recorded: &Value, simulated: &Value) -> Result<(), String> {
+pub(crate) fn compare_bodies(recorded: &Value, simulated: &Value) -> Result<(), String> {
     compare("body", recorded, simulated)
 }
 
-fn compare(at: &str, recorded: &Value, simulated: &Value) -> Result<(), String> {
-    let key = at.rsplit('/').next().unwrap_or(at);
+fn compare(path: &str, recorded: &Value, simulated: &Value) -> Result<(), String> {
+    let key = path.rsplit('/').next().unwrap_or(path);
     match (recorded, simulated) {
         (Value::Object(recorded), Value::Object(simulated)) => {
             for key in recorded.keys().chain(simulated.keys()) {
-                let at = format!("{at}/{key}");
+                let path = format!("{path}/{key}");
                 match (recorded.get(key), simulated.get(key)) {
-                    (Some(recorded), Some(simulated)) => compare(&at, recorded, simulated)?,
-                    (Some(_), None) => return Err(format!("{at} is missing")),
-                    _ => return Err(format!("{at} is not in the recording")),
+                    (Some(recorded), Some(simulated)) => compare(&path, recorded, simulated)?,
+                    (Some(_), None) => return Err(format!("{path} is missing")),
+                    _ => return Err(format!("{path} is not in the recording")),
                 }
             }
             Ok(())
         }
         (Value::Array(recorded), Value::Array(simulated)) if key != "api_extensions" => {
             if recorded.len() != simulated.len() {
-                return Err(format!("{at} has {} elements instead of {}", simulated.len(), recorded.len()));
+                return Err(format!("{path} has {} elements instead of {}", simulated.len(), recorded.len()));
             }
             let (recorded, simulated) = (sorted(recorded), sorted(simulated));
             for (number, (recorded, simulated)) in recorded.iter().zip(simulated).enumerate() {
-                compare(&format!("{at}/{number}"), recorded, simulated)?;
+                compare(&format!("{path}/{number}"), recorded, simulated)?;
             }
             Ok(())
         }
         // For these keys, compare only the type. Instance URLs and their count must still match exactly.
-        _ if VOLATILE_KEYS.contains(&key) => same_kind(at, recorded, simulated),
-        _ if at.split('/').any(|part| matches!(part, "addresses" | "load_averages")) => {
-            same_kind(at, recorded, simulated)
+        _ if VOLATILE_KEYS.contains(&key) => same_kind(path, recorded, simulated),
+        _ if path.split('/').any(|part| matches!(part, "addresses" | "load_averages")) => {
+            same_kind(path, recorded, simulated)
         }
         (Value::String(recorded), Value::String(simulated)) if key == "message" => {
             let (recorded, simulated) = (without_numbers(recorded), without_numbers(simulated));
             if recorded == simulated {
                 Ok(())
             } else {
-                Err(format!("{at} is `{simulated}` instead of `{recorded}`"))
+                Err(format!("{path} is `{simulated}` instead of `{recorded}`"))
             }
         }
         _ if recorded == simulated => Ok(()),
-        _ => Err(format!("{at} is {simulated} instead of {recorded}")),
+        _ => Err(format!("{path} is {simulated} instead of {recorded}")),
     }
 }
 
-fn same_kind(at: &str, recorded: &Value, simulated: &Value) -> Result<(), String> {
+fn same_kind(path: &str, recorded: &Value, simulated: &Value) -> Result<(), String> {
     let kind = |value: &Value| match value {
         Value::Null => "null",
         Value::Bool(_) => "a bool",
@@ -110,7 +110,7 @@ fn same_kind(at: &str, recorded: &Value, simulated: &Value) -> Result<(), String
     if kind(recorded) == kind(simulated) && never(recorded) == never(simulated) {
         return Ok(());
     }
-    Err(format!("{at} is {simulated} instead of {recorded}"))
+    Err(format!("{path} is {simulated} instead of {recorded}"))
 }
 
 /// Sorts a list. Lists of names and of storage drivers have no defined order.
@@ -143,10 +143,13 @@ fn unlike_bodies_are_told_apart() {
     use serde_json::json;
     let recorded = json!({"name": "a", "id": "1", "message": "for 1.5s", "list": ["b", "a"]});
     assert_eq!(
-        unlike(&recorded, &json!({"name": "a", "id": "2", "message": "for 22.75s", "list": ["a", "b"]})),
+        compare_bodies(
+            &recorded,
+            &json!({"name": "a", "id": "2", "message": "for 22.75s", "list": ["a", "b"]})
+        ),
         Ok(())
     );
-    for (simulated, told) in [
+    for (simulated, expected) in [
         (json!({"name": "b", "id": "1", "message": "for 1s", "list": ["a", "b"]}), "body/name is"),
         (json!({"name": "a", "id": 1, "message": "for 1s", "list": ["a", "b"]}), "body/id is"),
         (json!({"name": "a", "id": "1", "message": "since 1.5s", "list": ["a", "b"]}), "body/message is"),
@@ -154,7 +157,7 @@ fn unlike_bodies_are_told_apart() {
         (json!({"name": "a", "id": "1", "message": "for 1.5s"}), "body/list is missing"),
         (json!({"name": "a", "id": "1", "message": "for 1.5s", "list": ["a", "b"], "x": 1}), "body/x is not"),
     ] {
-        let why = unlike(&recorded, &simulated).unwrap_err();
-        assert!(why.starts_with(told), "{why}");
+        let error = compare_bodies(&recorded, &simulated).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
     }
 }

@@ -8,9 +8,10 @@ use std::time::Duration;
 use apelora_lab::incus::{Cluster, InstancePlan, VolumeLocking};
 use serde_json::{Value, json};
 
-use crate::likeness::unlike;
+use crate::likeness::compare_bodies;
 use crate::support::{
-    begin, data, get, move_to, offline, recorded, recorded_plan, seconds, start, timed, wait, with_lease,
+    data, get, move_to, recorded_cluster, recorded_plan, sleep_secs, start, start_operation, timed_request,
+    wait, wait_offline, with_lease,
 };
 
 const MIGRATE: &str = "/1.0/instances/s3?target=m1";
@@ -18,12 +19,12 @@ const START: &str = "/1.0/instances/s3/state";
 
 /// A simulated cluster set up to match a recording, plus the Incus operation that the request waits for, if
 /// any.
-struct Situation {
+struct Scenario {
     cluster: Cluster,
     operation: Option<String>,
 }
 
-impl From<Cluster> for Situation {
+impl From<Cluster> for Scenario {
     fn from(cluster: Cluster) -> Self {
         Self { cluster, operation: None }
     }
@@ -33,7 +34,7 @@ async fn dead_m3(lease: VolumeLocking) -> Cluster {
     let cluster = with_lease(lease).await;
     cluster.kill_daemon("m3").unwrap();
     cluster.lose_power("m3").unwrap();
-    offline(&cluster, "m1", "m3").await;
+    wait_offline(&cluster, "m1", "m3").await;
     cluster
 }
 
@@ -44,9 +45,9 @@ async fn moved(lease: VolumeLocking) -> Cluster {
 }
 
 async fn cut_m3() -> Cluster {
-    let cluster = recorded().await;
+    let cluster = recorded_cluster().await;
     cluster.cut("m3").unwrap();
-    seconds(20.0).await;
+    sleep_secs(20.0).await;
     cluster
 }
 
@@ -67,28 +68,29 @@ async fn second_half(lease: VolumeLocking) -> Cluster {
 
 /// Builds a healthy cluster whose database leader is `m2`.
 async fn m2_leads() -> Cluster {
-    let cluster = recorded().await;
+    let cluster = recorded_cluster().await;
     cluster.crash("m1").unwrap();
-    seconds(20.0).await;
+    sleep_secs(20.0).await;
     cluster.heal("m1").unwrap();
-    seconds(20.0).await;
+    sleep_secs(20.0).await;
     assert_eq!(cluster.leader().as_deref(), Some("m2"));
     cluster
 }
 
-async fn evacuation(action: &str) -> Situation {
+async fn evacuation(action: &str) -> Scenario {
     let cluster = second_half(VolumeLocking::Shared).await;
     let path = "/1.0/cluster/members/m2/state";
     let mut operation =
-        begin(&cluster, "m1", "POST", path, &json!({"action": "evacuate", "mode": "stop"})).await;
+        start_operation(&cluster, "m1", "POST", path, &json!({"action": "evacuate", "mode": "stop"})).await;
     if action == "restore" {
         wait(&cluster, "m1", &operation).await.unwrap();
-        operation = begin(&cluster, "m1", "POST", path, &json!({"action": "restore", "mode": ""})).await;
+        operation =
+            start_operation(&cluster, "m1", "POST", path, &json!({"action": "restore", "mode": ""})).await;
     }
-    Situation { cluster, operation: Some(operation) }
+    Scenario { cluster, operation: Some(operation) }
 }
 
-async fn situation(name: &str) -> Option<Situation> {
+async fn scenario(name: &str) -> Option<Scenario> {
     let now = VolumeLocking::Exclusive(Duration::ZERO);
     let later = VolumeLocking::Exclusive(Duration::from_secs(8));
     Some(match name {
@@ -102,11 +104,11 @@ async fn situation(name: &str) -> Option<Situation> {
         | "healthy-storage-pools"
         | "healthy-warnings"
         | "member-not-found"
-        | "operation-not-found" => recorded().await.into(),
+        | "operation-not-found" => recorded_cluster().await.into(),
         "dead-not-yet-offline-members" | "dead-not-yet-offline-move" => {
-            let cluster = recorded().await;
+            let cluster = recorded_cluster().await;
             cluster.lose_power("m3").unwrap();
-            seconds(2.0).await;
+            sleep_secs(2.0).await;
             cluster.into()
         }
         "one-offline-members"
@@ -123,35 +125,37 @@ async fn situation(name: &str) -> Option<Situation> {
             plan.instances.push(InstancePlan::new("default", "c3", "m3"));
             let cluster = Cluster::start(plan).await.unwrap();
             cluster.crash("m3").unwrap();
-            offline(&cluster, "m1", "m3").await;
+            wait_offline(&cluster, "m1", "m3").await;
             cluster.into()
         }
         "move-shared-wait" | "move-dir-wait" => {
             let cluster = dead_m3(now).await;
-            let (asked, path) =
+            let (via, path) =
                 if name == "move-dir-wait" { ("m2", "/1.0/instances/d3?target=m1") } else { ("m1", MIGRATE) };
-            let operation = begin(&cluster, asked, "POST", path, &json!({"migration": true})).await;
-            Situation { cluster, operation: Some(operation) }
+            let operation = start_operation(&cluster, via, "POST", path, &json!({"migration": true})).await;
+            Scenario { cluster, operation: Some(operation) }
         }
         "moved-instance" | "start-locked-accepted" => moved(later).await.into(),
         "start-locked-wait" => {
             let cluster = moved(VolumeLocking::Exclusive(Duration::from_secs(600))).await;
             let operation =
-                begin(&cluster, "m1", "PUT", START, &json!({"action": "start", "timeout": -1})).await;
-            Situation { cluster, operation: Some(operation) }
+                start_operation(&cluster, "m1", "PUT", START, &json!({"action": "start", "timeout": -1}))
+                    .await;
+            Scenario { cluster, operation: Some(operation) }
         }
         "start-after-lease-wait" => {
             let cluster = moved(later).await;
-            seconds(8.0).await;
+            sleep_secs(8.0).await;
             let operation =
-                begin(&cluster, "m1", "PUT", START, &json!({"action": "start", "timeout": -1})).await;
-            Situation { cluster, operation: Some(operation) }
+                start_operation(&cluster, "m1", "PUT", START, &json!({"action": "start", "timeout": -1}))
+                    .await;
+            Scenario { cluster, operation: Some(operation) }
         }
         "back-online-instances" => {
             let cluster = moved(now).await;
             start(&cluster, "m1", "s3").await.unwrap();
             cluster.heal("m3").unwrap();
-            seconds(20.0).await;
+            sleep_secs(20.0).await;
             cluster.into()
         }
         "back-online-members" => m2_leads().await.into(),
@@ -159,16 +163,16 @@ async fn situation(name: &str) -> Option<Situation> {
             let cluster = m2_leads().await;
             cluster.lose_power("m3").unwrap();
             cluster.set_status("m3", Some("Evacuated")).unwrap();
-            seconds(30.0).await;
+            sleep_secs(30.0).await;
             cluster.into()
         }
         "evacuate-accepted" => second_half(now).await.into(),
         "evacuate-wait" => evacuation("evacuate").await,
         "restore-wait" => evacuation("restore").await,
         "evacuated-members" => {
-            let situation = evacuation("evacuate").await;
-            wait(&situation.cluster, "m1", situation.operation.as_deref().unwrap()).await.unwrap();
-            situation
+            let scenario = evacuation("evacuate").await;
+            wait(&scenario.cluster, "m1", scenario.operation.as_deref().unwrap()).await.unwrap();
+            scenario
         }
         "partition-cluster-from-isolated"
         | "partition-members-from-isolated"
@@ -177,7 +181,7 @@ async fn situation(name: &str) -> Option<Situation> {
         "split-brain-instances" => {
             let cluster = second_half(VolumeLocking::Shared).await;
             cluster.cut("m3").unwrap();
-            offline(&cluster, "m1", "m3").await;
+            wait_offline(&cluster, "m1", "m3").await;
             move_to(&cluster, "m1", "s3", "m1").await.unwrap();
             start(&cluster, "m1", "s3").await.unwrap();
             // The instance now runs twice, which no API response reveals.
@@ -188,10 +192,10 @@ async fn situation(name: &str) -> Option<Situation> {
         "two-dead-instances-from-survivor"
         | "two-dead-members-from-survivor"
         | "two-dead-server-info-from-survivor" => {
-            let cluster = recorded().await;
+            let cluster = recorded_cluster().await;
             cluster.crash("m1").unwrap();
             cluster.crash("m3").unwrap();
-            seconds(20.0).await;
+            sleep_secs(20.0).await;
             cluster.into()
         }
         _ => return None,
@@ -199,7 +203,7 @@ async fn situation(name: &str) -> Option<Situation> {
 }
 
 /// Rewrites a recorded request path to refer to the simulated `operation` instead of the recorded one.
-fn asking_for(path: &str, operation: Option<&str>) -> String {
+fn path_for_operation(path: &str, operation: Option<&str>) -> String {
     match (path.strip_prefix("/1.0/operations/"), operation) {
         (Some(rest), Some(operation)) => {
             let tail = rest.split_once('/').map(|(_, tail)| format!("/{tail}")).unwrap_or_default();
@@ -211,7 +215,7 @@ fn asking_for(path: &str, operation: Option<&str>) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn contract_incus_recordings() {
-    let (mut cases, mut not_known, mut wrong) = (0, Vec::new(), Vec::new());
+    let (mut cases, mut unknown, mut mismatches) = (0, Vec::new(), Vec::new());
     let files: BTreeSet<_> =
         fs::read_dir(data("recordings")).unwrap().map(|entry| entry.unwrap().path()).collect();
     for file in files {
@@ -220,21 +224,22 @@ async fn contract_incus_recordings() {
             continue; // see timelines.rs
         }
         let recording: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
-        let Some(Situation { cluster, operation }) = situation(name).await else {
-            not_known.push(name.to_owned());
+        let Some(Scenario { cluster, operation }) = scenario(name).await else {
+            unknown.push(name.to_owned());
             continue;
         };
         let text = |key: &str| recording[key].as_str().unwrap();
-        let path = asking_for(text("path"), operation.as_deref());
+        let path = path_for_operation(text("path"), operation.as_deref());
         let request = Some(&recording["request"]).filter(|request| !request.is_null());
-        let (status, mut body, took) = timed(&cluster, text("asked"), text("method"), &path, request).await;
+        let (status, mut body, elapsed) =
+            timed_request(&cluster, text("asked"), text("method"), &path, request).await;
         cases += 1;
         if Some(u64::from(status)) != recording["http_status"].as_u64() {
-            wrong.push(format!("{name}: HTTP status {status}, body {body}"));
+            mismatches.push(format!("{name}: HTTP status {status}, body {body}"));
         }
         let recorded_seconds = recording["seconds"].as_f64().unwrap();
-        if recorded_seconds > 4.0 && (took.as_secs_f64() - recorded_seconds).abs() > 0.5 {
-            wrong.push(format!("{name}: answered after {took:?}, not after {recorded_seconds} s"));
+        if recorded_seconds > 4.0 && (elapsed.as_secs_f64() - recorded_seconds).abs() > 0.5 {
+            mismatches.push(format!("{name}: answered after {elapsed:?}, not after {recorded_seconds} s"));
         }
         let mut expected = recording["body"].clone();
         if name.ends_with("-warnings") {
@@ -248,14 +253,14 @@ async fn contract_incus_recordings() {
                 body["metadata"].as_array_mut().unwrap().sort_by_key(|warning| warning["type"].to_string());
             }
         }
-        if let Err(why) = unlike(&expected, &body) {
-            wrong.push(format!("{name}: {why}"));
+        if let Err(error) = compare_bodies(&expected, &body) {
+            mismatches.push(format!("{name}: {error}"));
         }
     }
     println!("contract_incus_recordings: {cases} recorded answers reproduced");
     assert!(cases > 0, "no recording was found");
-    assert!(not_known.is_empty(), "no situation for {not_known:?}");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(unknown.is_empty(), "no situation for {unknown:?}");
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 /// Incus forgets an operation 5 s after it ends, or when the member that runs it dies
@@ -263,16 +268,17 @@ async fn contract_incus_recordings() {
 #[tokio::test(start_paused = true)]
 async fn contract_incus_operations_are_forgotten() {
     let cluster = dead_m3(VolumeLocking::Exclusive(Duration::ZERO)).await;
-    let operation = begin(&cluster, "m1", "POST", MIGRATE, &json!({"migration": true})).await;
+    let operation = start_operation(&cluster, "m1", "POST", MIGRATE, &json!({"migration": true})).await;
     let (status, body) = get(&cluster, "m2", &operation).await;
     assert_eq!((status, &body["metadata"]["status"]), (200, &json!("Running")));
     wait(&cluster, "m2", &operation).await.unwrap();
-    seconds(4.5).await;
+    sleep_secs(4.5).await;
     assert_eq!(get(&cluster, "m2", &operation).await.0, 200);
-    seconds(1.0).await;
+    sleep_secs(1.0).await;
     assert_eq!(get(&cluster, "m2", &operation).await.0, 404);
 
-    let operation = begin(&cluster, "m2", "PUT", START, &json!({"action": "start", "timeout": -1})).await;
+    let operation =
+        start_operation(&cluster, "m2", "PUT", START, &json!({"action": "start", "timeout": -1})).await;
     cluster.crash("m1").unwrap();
     let (status, body) = get(&cluster, "m2", &format!("{operation}/wait?timeout=30")).await;
     assert_eq!((status, &body["error"]), (404, &json!("Operation not found")));

@@ -15,10 +15,10 @@ use apelora_redfish::{Endpoint, PowerState, SystemChoice, SystemPath, Trust};
 use serde_json::Value;
 use tokio::time::{Instant, advance, pause};
 
-use crate::support::{offline, seconds};
-use crate::wire::over_tcp;
+use crate::support::{sleep_secs, wait_offline};
+use crate::wire::get_over_tcp;
 
-pub(crate) fn soon() -> Instant {
+pub(crate) fn deadline() -> Instant {
     Instant::now() + Duration::from_secs(20)
 }
 
@@ -43,7 +43,7 @@ fn text(value: &Value) -> String {
 }
 
 /// Opens a session with a Redfish BMC, using only the files and secrets that the site provides.
-pub(crate) async fn redfish(site: &Site, member: &str) -> Result<apelora_redfish::Conversation, String> {
+pub(crate) async fn open_redfish(site: &Site, member: &str) -> Result<apelora_redfish::Conversation, String> {
     let entry = entry(site, member);
     let target = apelora_redfish::Target {
         endpoint: Endpoint::https(&text(&entry["address"])).unwrap(),
@@ -52,15 +52,21 @@ pub(crate) async fn redfish(site: &Site, member: &str) -> Result<apelora_redfish
         system: SystemChoice::Path(SystemPath::parse(&text(&entry["system"])).unwrap()),
     };
     let password = site.secrets()[&text(&entry["secret"])].clone().into();
-    apelora_redfish::Conversation::open(&target, &password, soon()).await.map_err(|why| why.to_string())
+    apelora_redfish::Conversation::open(&target, &password, deadline())
+        .await
+        .map_err(|error| error.to_string())
 }
 
 /// Opens a session with an IPMI BMC, using only the files and secrets that the site provides.
-pub(crate) async fn ipmi(site: &Site, member: &str) -> Result<apelora_ipmi::Conversation, String> {
-    ipmi_with(site, member, Timers::DEFAULT).await
+pub(crate) async fn open_ipmi(site: &Site, member: &str) -> Result<apelora_ipmi::Conversation, String> {
+    open_ipmi_with(site, member, Timers::DEFAULT).await
 }
 
-async fn ipmi_with(site: &Site, member: &str, timers: Timers) -> Result<apelora_ipmi::Conversation, String> {
+async fn open_ipmi_with(
+    site: &Site,
+    member: &str,
+    timers: Timers,
+) -> Result<apelora_ipmi::Conversation, String> {
     let entry = entry(site, member);
     let password = site.secrets()[&text(&entry["secret"])].clone().into();
     let target = apelora_ipmi::Target {
@@ -68,28 +74,28 @@ async fn ipmi_with(site: &Site, member: &str, timers: Timers) -> Result<apelora_
         credentials: Credentials::new(&text(&entry["user"]), &password, None).unwrap(),
         suites: Suites::Only17,
     };
-    apelora_ipmi::Conversation::open(&target, timers, soon()).await.map_err(|why| why.to_string())
+    apelora_ipmi::Conversation::open(&target, timers, deadline()).await.map_err(|error| error.to_string())
 }
 
-fn accepted(report: &SendReport) {
+fn assert_accepted(report: &SendReport) {
     assert_eq!(*report, SendReport::Answered(Completion::SUCCESS));
 }
 
 /// Reads the power state over IPMI, but only if the BMC reports the UUID of `member`.
-pub(crate) async fn read(
+pub(crate) async fn read_ipmi_power(
     site: &Site,
     member: &str,
     conversation: &mut apelora_ipmi::Conversation,
 ) -> Result<apelora_ipmi::Power, String> {
     let uuid: SystemUuid = site.bmc(member).unwrap().uuid().parse().unwrap();
     let ours = uuid.encoded(ByteOrder::Smbios);
-    let read = conversation.read(|guid| guid.0 == ours, soon()).await;
-    read.map(|read| read.power).map_err(|why| why.to_string())
+    let read = conversation.read(|guid| guid.0 == ours, deadline()).await;
+    read.map(|read| read.power).map_err(|error| error.to_string())
 }
 
 /// Checks the cluster after `s3` was switched off: its instances stopped, the instance `db` can be moved, and
 /// `s3` can rejoin.
-async fn ends_and_comes_back(site: &Site) {
+async fn check_recovery_after_power_off(site: &Site) {
     assert!(!site.cluster().has_power("s3").unwrap() && !site.cluster().is_alive("s3").unwrap());
     assert!(
         site.cluster().running("default", "db").is_empty()
@@ -103,20 +109,19 @@ async fn ends_and_comes_back(site: &Site) {
     // No socket I/O follows, so it is safe to pause the clock.
     pause();
     let cluster = site.cluster();
-    offline(cluster, "s1", "s3").await;
+    wait_offline(cluster, "s1", "s3").await;
     crate::support::move_to(cluster, "s1", "db", "s2").await.unwrap();
     crate::support::start(cluster, "s1", "db").await.unwrap();
     assert_eq!(site.cluster().running("default", "db"), ["s2"]);
     site.heal("s3").unwrap();
-    seconds(3.5).await;
+    sleep_secs(3.5).await;
     assert!(site.cluster().is_alive("s3").unwrap());
     assert_eq!(site.cluster().running("default", "disk"), ["s3"]);
     assert_eq!(site.cluster().running("default", "db"), ["s2"]);
     assert!(site.cluster().ran_twice().is_empty());
-    let told: Vec<String> =
-        site.cluster().events().iter().map(|happening| happening.what.to_string()).collect();
-    assert!(told.contains(&"s3 has lost its power.".to_owned()), "{told:#?}");
-    assert!(told.contains(&"default/db no longer runs on s3.".to_owned()), "{told:#?}");
+    let messages: Vec<String> = site.cluster().events().iter().map(|event| event.what.to_string()).collect();
+    assert!(messages.contains(&"s3 has lost its power.".to_owned()), "{messages:#?}");
+    assert!(messages.contains(&"default/db no longer runs on s3.".to_owned()), "{messages:#?}");
 }
 
 #[tokio::test]
@@ -125,14 +130,14 @@ async fn a_power_off_through_redfish_ends_what_runs_on_the_machine() {
     let site = Site::start(plan(folder.path(), BmcKind::Redfish)).await.unwrap();
     site.cluster().cut("s3").unwrap();
     assert_eq!(site.cluster().running("default", "db"), ["s3"]);
-    let mut conversation = redfish(&site, "s3").await.unwrap();
-    let read = conversation.read(soon()).await.unwrap();
+    let mut conversation = open_redfish(&site, "s3").await.unwrap();
+    let read = conversation.read(deadline()).await.unwrap();
     assert_eq!(read.power, PowerState::On);
     assert_eq!(read.uuid.text(), Some(site.bmc("s3").unwrap().uuid()));
-    conversation.force_off(&read, &mut || true, soon()).await;
-    assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off);
-    conversation.close(soon()).await;
-    ends_and_comes_back(&site).await;
+    conversation.force_off(&read, &mut || true, deadline()).await;
+    assert_eq!(conversation.read(deadline()).await.unwrap().power, PowerState::Off);
+    conversation.close(deadline()).await;
+    check_recovery_after_power_off(&site).await;
 }
 
 #[tokio::test]
@@ -141,12 +146,12 @@ async fn a_power_off_through_ipmi_ends_what_runs_on_the_machine() {
     let site = Site::start(plan(folder.path(), BmcKind::Ipmi)).await.unwrap();
     site.cluster().hang("s3").unwrap();
     assert_eq!(site.cluster().running("default", "db"), ["s3"]);
-    let mut conversation = ipmi(&site, "s3").await.unwrap();
-    assert_eq!(read(&site, "s3", &mut conversation).await.unwrap(), apelora_ipmi::Power::On);
-    accepted(&conversation.force_off(soon(), soon()).await);
-    assert_eq!(read(&site, "s3", &mut conversation).await.unwrap(), apelora_ipmi::Power::Off);
-    conversation.close(soon()).await;
-    ends_and_comes_back(&site).await;
+    let mut conversation = open_ipmi(&site, "s3").await.unwrap();
+    assert_eq!(read_ipmi_power(&site, "s3", &mut conversation).await.unwrap(), apelora_ipmi::Power::On);
+    assert_accepted(&conversation.force_off(deadline(), deadline()).await);
+    assert_eq!(read_ipmi_power(&site, "s3", &mut conversation).await.unwrap(), apelora_ipmi::Power::Off);
+    conversation.close(deadline()).await;
+    check_recovery_after_power_off(&site).await;
 }
 
 #[tokio::test]
@@ -156,13 +161,13 @@ async fn a_switch_off_that_takes_time_leaves_the_machine_running_until_then() {
         let site = Site::start(plan(folder.path(), kind)).await.unwrap();
         site.bmc("s3").unwrap().set_delay(Duration::from_secs(3600));
         if let BmcKind::Redfish = kind {
-            let mut conversation = redfish(&site, "s3").await.unwrap();
-            let read = conversation.read(soon()).await.unwrap();
-            conversation.force_off(&read, &mut || true, soon()).await;
+            let mut conversation = open_redfish(&site, "s3").await.unwrap();
+            let read = conversation.read(deadline()).await.unwrap();
+            conversation.force_off(&read, &mut || true, deadline()).await;
         } else {
-            let mut conversation = ipmi(&site, "s3").await.unwrap();
-            read(&site, "s3", &mut conversation).await.unwrap();
-            accepted(&conversation.force_off(soon(), soon()).await);
+            let mut conversation = open_ipmi(&site, "s3").await.unwrap();
+            read_ipmi_power(&site, "s3", &mut conversation).await.unwrap();
+            assert_accepted(&conversation.force_off(deadline(), deadline()).await);
         }
         assert_eq!(site.power_offs(), 1);
         pause();
@@ -194,22 +199,22 @@ async fn a_bmc_without_mains_reads_off_or_is_gone() {
     for member in ["a", "b", "c", "d"] {
         site.lose_power(member).unwrap();
     }
-    let a = redfish(&site, "a").await.unwrap().read(soon()).await.unwrap();
+    let a = open_redfish(&site, "a").await.unwrap().read(deadline()).await.unwrap();
     assert_eq!(a.power, PowerState::Off);
-    let mut b = ipmi(&site, "b").await.unwrap();
-    assert_eq!(read(&site, "b", &mut b).await.unwrap(), apelora_ipmi::Power::Off);
-    assert!(redfish(&site, "c").await.is_err());
+    let mut b = open_ipmi(&site, "b").await.unwrap();
+    assert_eq!(read_ipmi_power(&site, "b", &mut b).await.unwrap(), apelora_ipmi::Power::Off);
+    assert!(open_redfish(&site, "c").await.is_err());
     // No response will come, so a short timeout is safe.
-    let hasty = Timers { step: Duration::from_millis(50), ..Timers::DEFAULT };
-    let why = ipmi_with(&site, "d", hasty).await.unwrap_err();
-    assert!(why.contains("no usable"), "{why}");
+    let short_timers = Timers { step: Duration::from_millis(50), ..Timers::DEFAULT };
+    let error = open_ipmi_with(&site, "d", short_timers).await.unwrap_err();
+    assert!(error.contains("no usable"), "{error}");
     for member in ["c", "d"] {
         site.heal(member).unwrap();
         assert!(site.cluster().has_power(member).unwrap());
     }
-    assert_eq!(redfish(&site, "c").await.unwrap().read(soon()).await.unwrap().power, PowerState::On);
-    let mut d = ipmi(&site, "d").await.unwrap();
-    assert_eq!(read(&site, "d", &mut d).await.unwrap(), apelora_ipmi::Power::On);
+    assert_eq!(open_redfish(&site, "c").await.unwrap().read(deadline()).await.unwrap().power, PowerState::On);
+    let mut d = open_ipmi(&site, "d").await.unwrap();
+    assert_eq!(read_ipmi_power(&site, "d", &mut d).await.unwrap(), apelora_ipmi::Power::On);
 }
 
 #[tokio::test]
@@ -217,28 +222,28 @@ async fn troubles_are_the_same_for_both_kinds() {
     let folder = tempfile::tempdir().unwrap();
     let site = Site::start(SitePlan::new(&["r", "i"], folder.path())).await.unwrap();
     let other = [7; 16];
-    for trouble in [BmcFault::Reads(false), BmcFault::Impostor(other), BmcFault::Rejects, BmcFault::Ignores] {
+    for fault in [BmcFault::Reads(false), BmcFault::Impostor(other), BmcFault::Rejects, BmcFault::Ignores] {
         for member in ["r", "i"] {
-            site.bmc(member).unwrap().set_trouble(Some(&trouble));
+            site.bmc(member).unwrap().set_trouble(Some(&fault));
         }
-        let (mut r, mut i) = (redfish(&site, "r").await.unwrap(), ipmi(&site, "i").await.unwrap());
-        let (seen, power) = (r.read(soon()).await.unwrap(), read(&site, "i", &mut i).await);
-        let off = trouble == BmcFault::Reads(false);
-        assert_eq!(seen.power == PowerState::Off, off);
-        let other_one = trouble == BmcFault::Impostor(other);
-        assert_eq!(seen.uuid.text() == Some("07070707-0707-0707-0707-070707070707"), other_one);
-        assert_eq!(power.is_err(), other_one, "{power:?}");
+        let (mut r, mut i) = (open_redfish(&site, "r").await.unwrap(), open_ipmi(&site, "i").await.unwrap());
+        let (reading, power) = (r.read(deadline()).await.unwrap(), read_ipmi_power(&site, "i", &mut i).await);
+        let off = fault == BmcFault::Reads(false);
+        assert_eq!(reading.power == PowerState::Off, off);
+        let is_impostor = fault == BmcFault::Impostor(other);
+        assert_eq!(reading.uuid.text() == Some("07070707-0707-0707-0707-070707070707"), is_impostor);
+        assert_eq!(power.is_err(), is_impostor, "{power:?}");
         if let Ok(power) = power {
             assert_eq!(power == apelora_ipmi::Power::Off, off);
         }
-        if matches!(trouble, BmcFault::Rejects | BmcFault::Ignores) {
-            r.force_off(&seen, &mut || true, soon()).await;
-            let report = i.force_off(soon(), soon()).await;
-            let rejected = trouble == BmcFault::Rejects;
+        if matches!(fault, BmcFault::Rejects | BmcFault::Ignores) {
+            r.force_off(&reading, &mut || true, deadline()).await;
+            let report = i.force_off(deadline(), deadline()).await;
+            let rejected = fault == BmcFault::Rejects;
             assert_eq!(report == SendReport::Answered(Completion::SUCCESS), !rejected, "{report:?}");
         }
-        r.close(soon()).await;
-        i.close(soon()).await;
+        r.close(deadline()).await;
+        i.close(deadline()).await;
     }
     for member in ["r", "i"] {
         assert!(site.cluster().has_power(member).unwrap(), "{member}");
@@ -267,7 +272,7 @@ async fn a_worker_finds_all_it_needs_in_the_folder() {
     for (member, url) in site.cluster().members().iter().zip(site.incus_urls()) {
         let ours = (site.client_cert(), site.client_key());
         let (status, body) =
-            over_tcp(&url, &site.server_cert(), (&ours.0, &ours.1), "/1.0").await.expect("an answer");
+            get_over_tcp(&url, &site.server_cert(), (&ours.0, &ours.1), "/1.0").await.expect("an answer");
         let server = &body["metadata"];
         assert_eq!((status, text(&server["auth"])), (200, "trusted".to_owned()));
         assert_eq!(&text(&server["environment"]["server_name"]), member);
@@ -278,6 +283,6 @@ async fn a_worker_finds_all_it_needs_in_the_folder() {
 
     let mut twins = SitePlan::new(&["a-1", "a.1"], folder.path());
     twins.cluster.instances.clear();
-    let Err(SiteError::Secret(name)) = Site::start(twins).await else { panic!("accepted") };
+    let Err(SiteError::DuplicateSecret(name)) = Site::start(twins).await else { panic!("accepted") };
     assert_eq!(name, "APELORA_BMC_SECRET_A_1");
 }

@@ -8,7 +8,7 @@ use apelora_lab::incus::{Cluster, ClusterPlan, InstancePlan, VolumeLocking};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-pub(crate) const LIST: &str = "/1.0/cluster/members?recursion=1";
+pub(crate) const MEMBERS: &str = "/1.0/cluster/members?recursion=1";
 pub(crate) const INSTANCES: &str = "/1.0/instances?recursion=1&all-projects=true";
 
 /// Returns the path of `name` in the test data directory. `APELORA_TEST_DATA` overrides that directory.
@@ -35,7 +35,7 @@ pub(crate) fn recorded_plan() -> ClusterPlan {
 }
 
 /// Starts a copy of the recorded cluster, with storage leases that expire immediately.
-pub(crate) async fn recorded() -> Cluster {
+pub(crate) async fn recorded_cluster() -> Cluster {
     Cluster::start(recorded_plan()).await.unwrap()
 }
 
@@ -44,64 +44,70 @@ pub(crate) async fn with_lease(lease: VolumeLocking) -> Cluster {
     Cluster::start(ClusterPlan { lease, ..recorded_plan() }).await.unwrap()
 }
 
-pub(crate) async fn seconds(seconds: f64) {
+pub(crate) async fn sleep_secs(seconds: f64) {
     sleep(Duration::from_secs_f64(seconds)).await;
 }
 
 /// Sends a request to a responsive member. Returns the status, the body and the elapsed time.
-pub(crate) async fn timed(
+pub(crate) async fn timed_request(
     cluster: &Cluster,
     member: &str,
     method: &str,
     path: &str,
     body: Option<&Value>,
 ) -> (u16, Value, Duration) {
-    let asked = Instant::now();
+    let started = Instant::now();
     let (status, body) = cluster.ask(member, method, path, body).await.unwrap().expect("an answer");
-    (status, body, asked.elapsed())
+    (status, body, started.elapsed())
 }
 
 pub(crate) async fn get(cluster: &Cluster, member: &str, path: &str) -> (u16, Value) {
-    let (status, body, _) = timed(cluster, member, "GET", path, None).await;
+    let (status, body, _) = timed_request(cluster, member, "GET", path, None).await;
     (status, body)
 }
 
-/// Returns the name and status of every member, as reported by member `asked`.
-pub(crate) async fn statuses(cluster: &Cluster, asked: &str) -> Vec<(String, String)> {
-    let (status, body) = get(cluster, asked, LIST).await;
+/// Returns the name and status of every member, as reported by member `via`.
+pub(crate) async fn statuses(cluster: &Cluster, via: &str) -> Vec<(String, String)> {
+    let (status, body) = get(cluster, via, MEMBERS).await;
     assert_eq!(status, 200, "{body}");
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let members = body["metadata"].as_array().unwrap();
     members.iter().map(|member| (text(&member["server_name"]), text(&member["status"]))).collect()
 }
 
-/// Returns the status of `member`, as reported by member `asked`.
-pub(crate) async fn status(cluster: &Cluster, asked: &str, member: &str) -> String {
-    let all = statuses(cluster, asked).await;
+/// Returns the status of `member`, as reported by member `via`.
+pub(crate) async fn status(cluster: &Cluster, via: &str, member: &str) -> String {
+    let all = statuses(cluster, via).await;
     all.into_iter().find(|(name, _)| name == member).unwrap().1
 }
 
-/// Waits up to a minute until member `asked` reports `member` as Offline.
-pub(crate) async fn offline(cluster: &Cluster, asked: &str, member: &str) {
+/// Waits up to a minute until member `via` reports `member` as Offline.
+pub(crate) async fn wait_offline(cluster: &Cluster, via: &str, member: &str) {
     for _ in 0..240 {
-        if status(cluster, asked, member).await == "Offline" {
+        if status(cluster, via, member).await == "Offline" {
             return;
         }
-        seconds(0.25).await;
+        sleep_secs(0.25).await;
     }
-    panic!("{member} is not Offline for {asked} after a minute");
+    panic!("{member} is not Offline for {via} after a minute");
 }
 
 /// Sends a request that begins an operation, and returns the operation's URL.
-pub(crate) async fn begin(cluster: &Cluster, asked: &str, method: &str, path: &str, body: &Value) -> String {
-    let (status, answer, _) = timed(cluster, asked, method, path, Some(body)).await;
+pub(crate) async fn start_operation(
+    cluster: &Cluster,
+    via: &str,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> String {
+    let (status, answer, _) = timed_request(cluster, via, method, path, Some(body)).await;
     assert_eq!(status, 202, "{answer}");
     answer["operation"].as_str().unwrap().to_owned()
 }
 
 /// Waits for an operation to finish. On failure, returns the error code and message.
-pub(crate) async fn wait(cluster: &Cluster, asked: &str, operation: &str) -> Result<(), (u64, String)> {
-    let (status, body) = get(cluster, asked, &format!("{operation}/wait?timeout=30")).await;
+pub(crate) async fn wait(cluster: &Cluster, via: &str, operation: &str) -> Result<(), (u64, String)> {
+    let (status, body) = get(cluster, via, &format!("{operation}/wait?timeout=30")).await;
     assert_eq!(status, 200, "{body}");
     if body["type"] == "sync" {
         return Ok(());
@@ -111,17 +117,18 @@ pub(crate) async fn wait(cluster: &Cluster, asked: &str, operation: &str) -> Res
 
 pub(crate) async fn move_to(
     cluster: &Cluster,
-    asked: &str,
+    via: &str,
     instance: &str,
     target: &str,
 ) -> Result<(), (u64, String)> {
     let path = format!("/1.0/instances/{instance}?target={target}");
-    let operation = begin(cluster, asked, "POST", &path, &json!({"migration": true})).await;
-    wait(cluster, asked, &operation).await
+    let operation = start_operation(cluster, via, "POST", &path, &json!({"migration": true})).await;
+    wait(cluster, via, &operation).await
 }
 
-pub(crate) async fn start(cluster: &Cluster, asked: &str, instance: &str) -> Result<(), (u64, String)> {
+pub(crate) async fn start(cluster: &Cluster, via: &str, instance: &str) -> Result<(), (u64, String)> {
     let path = format!("/1.0/instances/{instance}/state");
-    let operation = begin(cluster, asked, "PUT", &path, &json!({"action": "start", "timeout": -1})).await;
-    wait(cluster, asked, &operation).await
+    let operation =
+        start_operation(cluster, via, "PUT", &path, &json!({"action": "start", "timeout": -1})).await;
+    wait(cluster, via, &operation).await
 }

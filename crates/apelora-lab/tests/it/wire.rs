@@ -18,7 +18,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-use crate::support::{begin, offline, recorded, recorded_plan, seconds};
+use crate::support::{recorded_cluster, recorded_plan, sleep_secs, start_operation, wait_offline};
 
 const V13: &SupportedProtocolVersion = &rustls::version::TLS13;
 
@@ -66,7 +66,7 @@ impl ServerCertVerifier for Pinned {
 /// PEM).
 pub(crate) fn client(
     pin: &str,
-    shown: Option<(&str, &str)>,
+    client_cert: Option<(&str, &str)>,
     version: &'static SupportedProtocolVersion,
 ) -> TlsConnector {
     let pinned = Pinned(CertificateDer::from_pem_slice(pin.as_bytes()).unwrap().to_vec());
@@ -75,7 +75,7 @@ pub(crate) fn client(
         .unwrap()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(pinned));
-    let config = match shown {
+    let config = match client_cert {
         None => builder.with_no_client_auth(),
         Some((certificate, key)) => {
             let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap();
@@ -127,18 +127,18 @@ pub(crate) async fn exchange<IO: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Sends a request to a member over an in-memory pipe, with TLS.
-async fn ask(
+async fn get_over_tls(
     cluster: &Arc<Cluster>,
     member: &'static str,
-    shown: Option<&TlsIdentity>,
+    client_cert: Option<&TlsIdentity>,
     path: &str,
 ) -> Option<(u16, Value)> {
     let (ours, theirs) = duplex(64 * 1024);
     let serving = Arc::clone(cluster);
     tokio::spawn(async move { drop(serving.serve(member, theirs).await) });
-    let key = shown.map(TlsIdentity::key_pem);
-    let shown = shown.zip(key.as_deref()).map(|(identity, key)| (identity.pem(), key));
-    let connector = client(cluster.certificate_pem(), shown, V13);
+    let key = client_cert.map(TlsIdentity::key_pem);
+    let client_cert = client_cert.zip(key.as_deref()).map(|(identity, key)| (identity.pem(), key));
+    let connector = client(cluster.certificate_pem(), client_cert, V13);
     let mut stream = connector.connect(ServerName::try_from("other.example").unwrap(), ours).await.ok()?;
     exchange(&mut stream, "GET", path, "").await
 }
@@ -149,50 +149,53 @@ async fn only_trusted_certificates_see_the_cluster_and_restricted_ones_see_their
     plan.instances.push(apelora_lab::incus::InstancePlan::new("shop", "db", "m2"));
     let cluster = Arc::new(Cluster::start(plan).await.unwrap());
     let (ours, theirs) = (TlsIdentity::client("ours").unwrap(), TlsIdentity::client("theirs").unwrap());
-    for shown in [None, Some(&theirs)] {
-        let (status, body) = ask(&cluster, "m1", shown, "/1.0").await.unwrap();
+    for client_cert in [None, Some(&theirs)] {
+        let (status, body) = get_over_tls(&cluster, "m1", client_cert, "/1.0").await.unwrap();
         assert_eq!((status, &body["metadata"]["auth"]), (200, &json!("untrusted")));
         assert!(body["metadata"].get("environment").is_none());
-        let (status, body) = ask(&cluster, "m1", shown, "/1.0/cluster/members?recursion=1").await.unwrap();
+        let (status, body) =
+            get_over_tls(&cluster, "m1", client_cert, "/1.0/cluster/members?recursion=1").await.unwrap();
         assert_eq!((status, &body["error"]), (403, &json!("not authorized")));
     }
 
     cluster.trust(ours.der(), None);
-    let (_, body) = ask(&cluster, "m2", Some(&ours), "/1.0").await.unwrap();
+    let (_, body) = get_over_tls(&cluster, "m2", Some(&ours), "/1.0").await.unwrap();
     let server = &body["metadata"];
     assert_eq!((&server["auth"], &server["auth_user_method"]), (&json!("trusted"), &json!("tls")));
     assert_eq!(server["environment"]["server_name"], "m2");
     assert_eq!(server["config"]["cluster.offline_threshold"], "11");
     for path in ["/1.0/storage-pools?recursion=1", "/1.0/warnings?recursion=1"] {
-        assert_eq!(ask(&cluster, "m2", Some(&ours), path).await.unwrap().0, 200, "{path}");
+        assert_eq!(get_over_tls(&cluster, "m2", Some(&ours), path).await.unwrap().0, 200, "{path}");
     }
 
     // Restrict the certificate to one project (`tests/data/incus/README.md` section 4).
     cluster.trust(ours.der(), Some(&["shop"]));
-    let (_, body) = ask(&cluster, "m1", Some(&ours), "/1.0").await.unwrap();
+    let (_, body) = get_over_tls(&cluster, "m1", Some(&ours), "/1.0").await.unwrap();
     assert_eq!((&body["metadata"]["auth"], &body["metadata"]["config"]), (&json!("trusted"), &json!({})));
-    for (path, code, told) in [
+    for (path, code, expected) in [
         ("/1.0/warnings?recursion=1", 403, "Certificate is restricted"),
         ("/1.0/storage-pools?recursion=1", 500, "Certificate is restricted"),
         ("/1.0/instances/s1", 403, "User does not have permissions for project \"default\""),
     ] {
-        let (status, body) = ask(&cluster, "m1", Some(&ours), path).await.unwrap();
-        assert_eq!((status, body["error"].as_str().unwrap()), (code, told));
+        let (status, body) = get_over_tls(&cluster, "m1", Some(&ours), path).await.unwrap();
+        assert_eq!((status, body["error"].as_str().unwrap()), (code, expected));
     }
     let (status, body) =
-        ask(&cluster, "m1", Some(&ours), "/1.0/instances?recursion=1&all-projects=true").await.unwrap();
+        get_over_tls(&cluster, "m1", Some(&ours), "/1.0/instances?recursion=1&all-projects=true")
+            .await
+            .unwrap();
     let names: Vec<&Value> = body["metadata"].as_array().unwrap().iter().map(|i| &i["name"]).collect();
     assert_eq!((status, names), (200, vec![&json!("db")]));
     for path in ["/1.0/cluster", "/1.0/cluster/members", "/1.0/cluster/members/m2/state"] {
-        assert_eq!(ask(&cluster, "m1", Some(&ours), path).await.unwrap().0, 200, "{path}");
+        assert_eq!(get_over_tls(&cluster, "m1", Some(&ours), path).await.unwrap().0, 200, "{path}");
     }
     cluster.distrust(ours.der());
-    assert_eq!(ask(&cluster, "m1", Some(&ours), "/1.0/cluster").await.unwrap().0, 403);
+    assert_eq!(get_over_tls(&cluster, "m1", Some(&ours), "/1.0/cluster").await.unwrap().0, 403);
 }
 
 #[tokio::test(start_paused = true)]
 async fn tls_is_1_3_only() {
-    let cluster = Arc::new(recorded().await);
+    let cluster = Arc::new(recorded_cluster().await);
     let (ours, theirs) = duplex(64 * 1024);
     let serving = Arc::clone(&cluster);
     let served = tokio::spawn(async move { serving.serve("m1", theirs).await });
@@ -204,31 +207,31 @@ async fn tls_is_1_3_only() {
 
 #[tokio::test(start_paused = true)]
 async fn a_wait_begins_to_answer_at_once_and_says_later_how_it_ended() {
-    let cluster = Arc::new(recorded().await);
+    let cluster = Arc::new(recorded_cluster().await);
     cluster.crash("m3").unwrap();
-    cluster.set_lease(apelora_lab::incus::VolumeLocking::Exclusive(Duration::from_secs(60)));
-    offline(&cluster, "m1", "m3").await;
+    cluster.set_volume_locking(apelora_lab::incus::VolumeLocking::Exclusive(Duration::from_secs(60)));
+    wait_offline(&cluster, "m1", "m3").await;
     let body = json!({"migration": true});
-    let operation = begin(&cluster, "m1", "POST", "/1.0/instances/s3?target=m1", &body).await;
+    let operation = start_operation(&cluster, "m1", "POST", "/1.0/instances/s3?target=m1", &body).await;
     let (mut ours, theirs) = duplex(64 * 1024);
     let serving = Arc::clone(&cluster);
-    let us = TlsIdentity::client("us").unwrap();
-    cluster.trust(us.der(), None);
+    let client_identity = TlsIdentity::client("us").unwrap();
+    cluster.trust(client_identity.der(), None);
     tokio::spawn(async move { drop(serving.serve("m2", theirs).await) });
-    let key = us.key_pem();
-    let connector = client(cluster.certificate_pem(), Some((us.pem(), &key)), V13);
+    let key = client_identity.key_pem();
+    let connector = client(cluster.certificate_pem(), Some((client_identity.pem(), &key)), V13);
     let mut stream = connector.connect(ServerName::try_from("m2").unwrap(), &mut ours).await.unwrap();
-    let asked = Instant::now();
+    let started = Instant::now();
     let request = format!("GET {operation}/wait?timeout=30 HTTP/1.1\r\nHost: incus\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut first = [0; 12];
     stream.read_exact(&mut first).await.unwrap();
-    assert_eq!((&first, asked.elapsed()), (b"HTTP/1.1 200", Duration::ZERO));
+    assert_eq!((&first, started.elapsed()), (b"HTTP/1.1 200", Duration::ZERO));
     let mut rest = Vec::new();
     while !rest.ends_with(b"0\r\n\r\n") {
         rest.push(stream.read_u8().await.unwrap());
     }
-    assert!(asked.elapsed() > Duration::ZERO);
+    assert!(started.elapsed() > Duration::ZERO);
     assert!(String::from_utf8(rest).unwrap().contains("\"Success\""));
     // The connection remains usable. A failed operation is reported as an error body with HTTP 200.
     let body = json!({"action": "start", "timeout": -1}).to_string();
@@ -241,29 +244,32 @@ async fn a_wait_begins_to_answer_at_once_and_says_later_how_it_ended() {
 
 #[tokio::test(start_paused = true)]
 async fn dead_machines_are_silent_and_dead_daemons_refuse() {
-    let cluster = Arc::new(recorded().await);
-    let us = TlsIdentity::client("us").unwrap();
-    cluster.trust(us.der(), None);
+    let cluster = Arc::new(recorded_cluster().await);
+    let client_identity = TlsIdentity::client("us").unwrap();
+    cluster.trust(client_identity.der(), None);
     let minutes = Duration::from_secs(600);
     cluster.crash("m1").unwrap();
     cluster.hang("m2").unwrap();
     cluster.cut_off("m3").unwrap();
     for member in ["m1", "m2", "m3"] {
-        assert!(timeout(minutes, ask(&cluster, member, Some(&us), "/1.0")).await.is_err(), "{member}");
+        assert!(
+            timeout(minutes, get_over_tls(&cluster, member, Some(&client_identity), "/1.0")).await.is_err(),
+            "{member}"
+        );
     }
     // Local callers can still reach the disconnected member.
     assert!(cluster.ask("m3", "GET", "/1.0", None).await.unwrap().is_some());
     for member in ["m1", "m2", "m3"] {
         cluster.heal(member).unwrap();
     }
-    seconds(30.0).await;
-    assert_eq!(ask(&cluster, "m3", Some(&us), "/1.0/cluster").await.unwrap().0, 200);
+    sleep_secs(30.0).await;
+    assert_eq!(get_over_tls(&cluster, "m3", Some(&client_identity), "/1.0/cluster").await.unwrap().0, 200);
     cluster.kill_daemon("m3").unwrap();
-    assert_eq!(ask(&cluster, "m3", Some(&us), "/1.0").await, None);
+    assert_eq!(get_over_tls(&cluster, "m3", Some(&client_identity), "/1.0").await, None);
 }
 
 /// Sends a request over TCP with certificates from files, as a worker does.
-pub(crate) async fn over_tcp(
+pub(crate) async fn get_over_tcp(
     url: &str,
     cluster: &Path,
     ours: (&Path, &Path),

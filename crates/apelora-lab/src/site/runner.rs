@@ -14,7 +14,7 @@ use crate::ipmi::{self, Account, Level};
 use crate::maas::Maas;
 use crate::redfish::{self, Personality, PersonalityError};
 use crate::site::bmc::{BmcBackend, MemberBmc};
-use crate::site::files::{USER, derive, secret_name, write};
+use crate::site::files::{USER, derive, secret_name, write_private};
 use crate::site::plan::{BmcKind, SitePlan};
 use crate::stable_ids::{hex, machine_uuid, uuid_text};
 
@@ -35,22 +35,22 @@ pub enum SiteError {
     Personality(#[from] PersonalityError),
     /// Two member names map to the same environment variable name for the BMC password.
     #[error("two members have the variable {0}: give them names that differ in letters and digits")]
-    Secret(String),
+    DuplicateSecret(String),
     /// A BMC cannot listen.
-    #[error("the BMC of {member} cannot listen: {why}")]
+    #[error("the BMC of {member} cannot listen: {error}")]
     Listen {
         /// The member.
         member: String,
         /// The reason.
-        why: io::Error,
+        error: io::Error,
     },
     /// A file cannot be written.
-    #[error("{}: {why}", path.display())]
+    #[error("{}: {error}", path.display())]
     File {
         /// The file's path.
         path: PathBuf,
         /// The reason.
-        why: io::Error,
+        error: io::Error,
     },
 }
 
@@ -68,10 +68,10 @@ impl Site {
     /// # Errors
     /// Fails if the plan is invalid, a listener cannot be created, or a file cannot be written.
     pub async fn start(mut plan: SitePlan) -> Result<Self, SiteError> {
-        let file = |path: &Path, why| SiteError::File { path: path.to_owned(), why };
-        fs::create_dir_all(&plan.folder).map_err(|why| file(&plan.folder, why))?;
+        let file_error = |path: &Path, error| SiteError::File { path: path.to_owned(), error };
+        fs::create_dir_all(&plan.folder).map_err(|error| file_error(&plan.folder, error))?;
         // The BMC map must contain absolute paths.
-        let folder = plan.folder.canonicalize().map_err(|why| file(&plan.folder, why))?;
+        let folder = plan.folder.canonicalize().map_err(|error| file_error(&plan.folder, error))?;
         plan.cluster.members = plan.members.iter().map(|member| member.name.clone()).collect();
         let (seed, address) = (plan.cluster.seed, plan.cluster.address);
         let cluster = Cluster::start(plan.cluster).await?;
@@ -89,13 +89,13 @@ impl Site {
             let password = hex(&derive(seed, "password", name)[..8]);
             let secret = secret_name(name);
             if secrets.insert(secret.clone(), password.clone()).is_some() {
-                return Err(SiteError::Secret(secret));
+                return Err(SiteError::DuplicateSecret(secret));
             }
             let uuid = machine_uuid(seed, name);
-            let listen = |why| SiteError::Listen { member: name.to_owned(), why };
-            let at = SocketAddr::from((address, 0));
+            let listen_error = |error| SiteError::Listen { member: name.to_owned(), error };
+            let bind_address = SocketAddr::from((address, 0));
             let switch = cluster.switch(name)?;
-            let (kind, listening, entry) = match member.bmc {
+            let (backend, listener, entry) = match member.bmc {
                 BmcKind::Redfish => {
                     let bmc = redfish::RedfishBmc::new(Personality::named(PERSONALITY)?, USER, &password);
                     bmc.wire(0, switch);
@@ -110,25 +110,27 @@ impl Site {
                         (authority.issue(&plan)?, ("ca_file", ca_file.display().to_string()))
                     };
                     let server = HttpsServer::new(bmc, certificate.server(TlsVersion::V12)?);
-                    let listening = server.listen(at).await.map_err(listen)?;
+                    let listener = server.listen(bind_address).await.map_err(listen_error)?;
                     let mut entry = json!({
-                        "provider": "redfish", "address": listening.address().to_string(), "system": system,
+                        "provider": "redfish", "address": listener.address().to_string(), "system": system,
                         "user": USER, "secret": secret, "uuid": uuid_text(uuid),
                     });
                     entry[trust.0] = trust.1.into();
-                    (BmcBackend::Redfish(server), listening, entry)
+                    (BmcBackend::Redfish(server), listener, entry)
                 }
                 BmcKind::Ipmi => {
                     let account = Account { name: USER.to_owned(), password, level: Level::Operator };
                     let bmc = ipmi::IpmiBmc::new(uuid, account, derive(seed, "ipmi", name));
                     bmc.wire(switch);
                     let bmc = Arc::new(bmc);
-                    let listening = ipmi::IpmiServer::listen(Arc::clone(&bmc), at).await.map_err(listen)?;
+                    let listener = ipmi::IpmiServer::listen(Arc::clone(&bmc), bind_address)
+                        .await
+                        .map_err(listen_error)?;
                     let entry = json!({
-                        "provider": "ipmi", "address": listening.address().to_string(), "user": USER,
+                        "provider": "ipmi", "address": listener.address().to_string(), "user": USER,
                         "secret": secret, "cipher_suites": [17], "uuid": uuid_text(uuid),
                     });
-                    (BmcBackend::Ipmi(bmc), listening, entry)
+                    (BmcBackend::Ipmi(bmc), listener, entry)
                 }
                 BmcKind::Maas => {
                     let key =
@@ -140,20 +142,20 @@ impl Site {
                     secrets.insert(secret.clone(), key);
                     let plan = CertificatePlan::for_address(address);
                     let server = HttpsServer::new(maas, authority.issue(&plan)?.server(TlsVersion::V13)?);
-                    let listening = server.listen(at).await.map_err(listen)?;
+                    let listener = server.listen(bind_address).await.map_err(listen_error)?;
                     let entry = json!({
-                        "provider": "maas", "address": listening.address().to_string(), "system": system,
+                        "provider": "maas", "address": listener.address().to_string(), "system": system,
                         "secret": secret, "ca_file": ca_file.display().to_string(), "uuid": uuid_text(uuid),
                     });
-                    (BmcBackend::Maas(server), listening, entry)
+                    (BmcBackend::Maas(server), listener, entry)
                 }
             };
             map.insert(name.to_owned(), entry);
             let needs_mains = member.bmc_needs_mains;
-            bmcs.insert(name.to_owned(), MemberBmc { kind, listening, needs_mains, uuid: uuid_text(uuid) });
+            bmcs.insert(name.to_owned(), MemberBmc { backend, listener, needs_mains, uuid: uuid_text(uuid) });
         }
 
-        mix_up(&mut map, &plan.rotated)?;
+        rotate_entries(&mut map, &plan.rotated)?;
         let client = TlsIdentity::client("apelora")?;
         let projects: Option<Vec<&str>> =
             plan.restricted_to.as_ref().map(|all| all.iter().map(String::as_str).collect());
@@ -167,7 +169,7 @@ impl Site {
             (site.client_key(), &client.key_pem()),
             (site.server_cert(), site.cluster.certificate_pem()),
         ] {
-            write(&path, text).map_err(|why| file(&path, why))?;
+            write_private(&path, text).map_err(|error| file_error(&path, error))?;
         }
         Ok(site)
     }
@@ -231,7 +233,7 @@ impl Site {
     /// Fails if `member` is unknown.
     pub fn lose_power(&self, member: &str) -> Result<(), SiteError> {
         let bmc = self.bmc(member)?;
-        bmc.set_dark(bmc.needs_mains);
+        bmc.set_unpowered(bmc.needs_mains);
         Ok(self.cluster.lose_power(member)?)
     }
 
@@ -240,7 +242,7 @@ impl Site {
     /// # Errors
     /// Fails if `member` is unknown.
     pub fn restore_power(&self, member: &str) -> Result<(), SiteError> {
-        self.bmc(member)?.set_dark(false);
+        self.bmc(member)?.set_unpowered(false);
         Ok(self.cluster.restore_power(member)?)
     }
 
@@ -261,7 +263,7 @@ impl Site {
     /// Fails if `member` is unknown.
     pub fn heal(&self, member: &str) -> Result<(), SiteError> {
         let bmc = self.bmc(member)?;
-        bmc.set_dark(false);
+        bmc.set_unpowered(false);
         bmc.set_trouble(None);
         Ok(self.cluster.heal(member)?)
     }
@@ -274,7 +276,7 @@ impl Site {
 }
 
 /// Mixes up the BMC map: each member in `members` gets the entry of the next member in that list.
-fn mix_up(map: &mut Map<String, Value>, members: &[String]) -> Result<(), SiteError> {
+fn rotate_entries(map: &mut Map<String, Value>, members: &[String]) -> Result<(), SiteError> {
     let entries =
         members.iter().cycle().skip(1).map(|member| {
             map.get(member).cloned().ok_or_else(|| ClusterError::UnknownMember(member.clone()))

@@ -17,7 +17,7 @@ impl PageTime {
     pub(crate) fn age(self, at: &str) -> Markup {
         match read_iso(at) {
             // Treat a time in the future, caused by clock skew, as now.
-            Some(at) => element(at, &in_words(Duration::try_from(self.0 - at).unwrap_or_default())),
+            Some(at) => time_element(at, &in_words(Duration::try_from(self.0 - at).unwrap_or_default())),
             None => html! { (at) },
         }
     }
@@ -25,8 +25,8 @@ impl PageTime {
     /// Shows an age in seconds.
     pub(crate) fn age_secs(self, secs: f64) -> Markup {
         let age = Duration::try_from_secs_f64(secs).unwrap_or_default();
-        match self.before(age) {
-            Some(at) => element(at, &in_words(age)),
+        match self.checked_sub(age) {
+            Some(at) => time_element(at, &in_words(age)),
             None => html! { (in_words(age)) },
         }
     }
@@ -40,14 +40,14 @@ impl PageTime {
             at.format(format_description!("[day padding:none] [month repr:short] [hour]:[minute]:[second]"))
         };
         // `live.js` converts the text to the user's time zone.
-        html! { time.clock datetime=(machine(at)) title=(full(at)) { (text.unwrap_or_default()) } }
+        html! { time.clock datetime=(format_iso(at)) title=(format_long(at)) { (text.unwrap_or_default()) } }
     }
 
     /// Subtracts `secs` seconds from the ISO 8601 timestamp `at`, and renders the result as a time of day.
     pub(crate) fn time_before(self, at: &str, secs: f64) -> Option<Markup> {
         let age = Duration::try_from_secs_f64(secs).ok()?;
-        let at = Self(read_iso(at)?).before(age)?;
-        Some(self.time_of_day(&machine(at)))
+        let at = Self(read_iso(at)?).checked_sub(age)?;
+        Some(self.time_of_day(&format_iso(at)))
     }
 
     /// Returns how many whole days ago the ISO 8601 timestamp `at` was.
@@ -55,7 +55,7 @@ impl PageTime {
         read_iso(at).map(|at| (self.0 - at).whole_days())
     }
 
-    fn before(self, age: Duration) -> Option<PrimitiveDateTime> {
+    fn checked_sub(self, age: Duration) -> Option<PrimitiveDateTime> {
         self.0.checked_sub(time::Duration::try_from(age).ok()?)
     }
 }
@@ -65,15 +65,15 @@ pub(crate) fn format_secs(secs: f64) -> String {
     in_words(Duration::try_from_secs_f64(secs).unwrap_or_default())
 }
 
-fn element(at: PrimitiveDateTime, text: &str) -> Markup {
-    html! { time datetime=(machine(at)) title=(full(at)) { (text) } }
+fn time_element(at: PrimitiveDateTime, text: &str) -> Markup {
+    html! { time datetime=(format_iso(at)) title=(format_long(at)) { (text) } }
 }
 
-fn machine(at: PrimitiveDateTime) -> String {
+fn format_iso(at: PrimitiveDateTime) -> String {
     at.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z")).unwrap_or_default()
 }
 
-fn full(at: PrimitiveDateTime) -> String {
+fn format_long(at: PrimitiveDateTime) -> String {
     let format =
         format_description!("[day padding:none] [month repr:short] [year], [hour]:[minute]:[second] UTC");
     at.format(format).unwrap_or_default()

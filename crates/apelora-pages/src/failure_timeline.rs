@@ -6,26 +6,26 @@ use apelora_fencing::record::{ProofKind, RecordStatus};
 use apelora_fencing::recovery::RestartStep;
 use maud::{Markup, html};
 
-use crate::clock::{PageTime, format_secs};
-use crate::text::{prose, segment, sentence, server_address};
+use crate::text::{prose, sentence, server_url, url_encode};
+use crate::time_format::{PageTime, format_secs};
 
 /// The progress of a timeline step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StepProgress {
     Done,
-    Now,
+    InProgress,
     Stuck,
-    ToCome,
+    Pending,
 }
 
 impl StepProgress {
     /// Returns the CSS class and the label for screen readers.
-    const fn class_and_word(self) -> (&'static str, &'static str) {
+    const fn class_and_label(self) -> (&'static str, &'static str) {
         match self {
             Self::Done => ("done", "done"),
-            Self::Now => ("now-at", "in progress"),
+            Self::InProgress => ("now-at", "in progress"),
             Self::Stuck => ("stuck", "stuck"),
-            Self::ToCome => ("to-come", "to come"),
+            Self::Pending => ("to-come", "to come"),
         }
     }
 }
@@ -45,21 +45,21 @@ fn step(progress: StepProgress, text: impl Into<String>, note: Option<Markup>) -
 /// Shows what was done about a failed server.
 pub(crate) fn card(clock: PageTime, detail: &MemberDetail, on_own_page: bool) -> Markup {
     let name = &detail.member.name;
-    let id = format!("failure-{}", segment(name));
+    let id = format!("failure-{}", url_encode(name));
     html! {
         section.card id=(id) {
             h2 { @if on_own_page { "What was done" } @else { "What was done about " (name) } }
             ol.steps {
                 @for FailureStep { progress, text, note } in steps(clock, detail) {
-                    @let (class, word) = progress.class_and_word();
+                    @let (class, label) = progress.class_and_label();
                     li.(class) {
-                        (text) span.unseen { " (" (word) ")" }
+                        (text) span.unseen { " (" (label) ")" }
                         @if let Some(note) = note { span.note { (note) } }
                     }
                 }
             }
             @if let Some(evidence) = evidence(clock, detail) { p.quiet { (evidence) } }
-            @if !on_own_page { p { a href=(server_address(name)) { "Everything about " (name) } } }
+            @if !on_own_page { p { a href=(server_url(name)) { "Everything about " (name) } } }
         }
     }
 }
@@ -70,14 +70,14 @@ fn current_record(detail: &MemberDetail) -> Option<&FenceRecord> {
 }
 
 /// The proof that the server is off now.
-fn standing_proof(detail: &MemberDetail) -> Option<&StoredProof> {
+fn current_proof(detail: &MemberDetail) -> Option<&StoredProof> {
     let is_current =
         |proof: &&StoredProof| proof.incarnation == detail.member.incarnation && proof.voided.is_none();
     detail.proofs.iter().find(is_current).filter(|_| detail.member.fenced)
 }
 
 fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
-    use StepProgress::{Done, Now, Stuck, ToCome};
+    use StepProgress::{Done, InProgress, Pending, Stuck};
     let record = current_record(detail);
     let silent_since =
         record.and_then(|record| clock.time_before(&record.intent_at, record.offline_for_secs));
@@ -87,7 +87,7 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
         let at = clock.time_of_day(&record.intent_at);
         steps.push(step(Done, format!("Still silent after {silent_for}"), Some(at)));
     }
-    if let Some(proof) = standing_proof(detail) {
+    if let Some(proof) = current_proof(detail) {
         let proven_at = Some(clock.time_of_day(&proof.at));
         match proof.kind.known() {
             Some(ProofKind::PowerOff) => {
@@ -101,26 +101,28 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
             Some(ProofKind::LeaseDead) => steps.push(step(Done, "Its storage lease ended", proven_at)),
             None => steps.push(step(Done, "Proven off", proven_at)),
         }
-        steps.push(restarts(detail));
+        steps.push(restart_step(detail));
     } else {
         let condition = &detail.member.condition;
         steps.push(match (condition.state, record.and_then(|record| record.status.known())) {
             (_, Some(RecordStatus::Intent | RecordStatus::Sent)) | (MemberState::BeingSwitchedOff, _) => {
-                step(Now, "Being switched off", None)
+                step(InProgress, "Being switched off", None)
             }
-            (MemberState::Booting, _) => step(Now, "Booting, or hanging", None),
+            (MemberState::Booting, _) => step(InProgress, "Booting, or hanging", None),
             (MemberState::Locked, _) => step(Stuck, "Stays on: power lock", None),
-            _ if condition.will_be_switched_off => step(Now, "Is switched off unless it comes back", None),
+            _ if condition.will_be_switched_off => {
+                step(InProgress, "Is switched off unless it comes back", None)
+            }
             _ => step(Stuck, "Not switched off", None),
         });
-        steps.push(step(ToCome, "Instances restart elsewhere", None));
+        steps.push(step(Pending, "Instances restart elsewhere", None));
     }
-    steps.push(step(ToCome, "Server is back", None));
+    steps.push(step(Pending, "Server is back", None));
     steps
 }
 
 /// Builds the timeline step for restarting the server's instances.
-fn restarts(detail: &MemberDetail) -> FailureStep {
+fn restart_step(detail: &MemberDetail) -> FailureStep {
     let current = |recovery: &&apelora_api::Recovery| recovery.incarnation == detail.member.incarnation;
     let steps: Vec<Option<RestartStep>> = detail
         .instances
@@ -141,17 +143,17 @@ fn restarts(detail: &MemberDetail) -> FailureStep {
         _ if detail.member.condition.needs_person => {
             step(StepProgress::Stuck, "Restarts elsewhere wait", note)
         }
-        (_, 0) if is_expected => step(StepProgress::Now, "Instances restart elsewhere", None),
+        (_, 0) if is_expected => step(StepProgress::InProgress, "Instances restart elsewhere", None),
         (_, 0) => step(StepProgress::Done, "No instance had to restart", None),
         _ if done == total => step(StepProgress::Done, "Instances run elsewhere", note),
-        _ => step(StepProgress::Now, "Instances restart elsewhere", note),
+        _ => step(StepProgress::InProgress, "Instances restart elsewhere", note),
     }
 }
 
 /// Renders the evidence behind the timeline.
 fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
     let record = current_record(detail)?;
-    let protocol = protocol(&record.provider);
+    let protocol = protocol_name(&record.provider);
     if record.status != RecordStatus::Fenced
         && let Some(reason) = &record.reason
     {
@@ -175,7 +177,7 @@ fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
 }
 
 /// Returns the display name of a BMC protocol.
-pub(crate) fn protocol(provider: &str) -> &str {
+pub(crate) fn protocol_name(provider: &str) -> &str {
     match provider {
         "redfish" => "Redfish",
         "ipmi" => "IPMI",
@@ -191,19 +193,19 @@ pub(crate) fn records(clock: PageTime, records: &[FenceRecord]) -> Markup {
         @for record in records {
             @let id = format!("record-{}", record.id);
             details.record id=(id) {
-                summary { (clock.time_of_day(&record.intent_at)) ": " (outcome(record)) }
+                summary { (clock.time_of_day(&record.intent_at)) ": " (outcome_label(record)) }
                 @if let Some(reason) = record.reason.as_ref().and_then(|reason| reason.sentence.as_deref()) {
                     p { (prose(reason)) }
                 }
                 table.stacked {
                     thead { tr { th { "Time" } th { "Observation" } th { "Result" } th { "Details" } } }
                     tbody {
-                        @for seen in record.evidence.iter().flatten() {
+                        @for reading in record.evidence.iter().flatten() {
                             tr {
-                                td data-label="Time" { (clock.time_of_day(&seen.at)) }
-                                td data-label="Observation" { (observation(&seen.kind)) }
-                                td data-label="Result" { code { (seen.outcome) } }
-                                td.quiet data-label="Details" { (sentence(&seen.detail)) }
+                                td data-label="Time" { (clock.time_of_day(&reading.at)) }
+                                td data-label="Observation" { (observation_label(&reading.kind)) }
+                                td data-label="Result" { code { (reading.outcome) } }
+                                td.quiet data-label="Details" { (sentence(&reading.detail)) }
                             }
                         }
                     }
@@ -214,7 +216,7 @@ pub(crate) fn records(clock: PageTime, records: &[FenceRecord]) -> Markup {
     }
 }
 
-fn outcome(record: &FenceRecord) -> &'static str {
+fn outcome_label(record: &FenceRecord) -> &'static str {
     match record.status.known() {
         Some(RecordStatus::Intent) => "a power-off is being prepared",
         Some(RecordStatus::Sent) => "the power-off was sent",
@@ -226,7 +228,7 @@ fn outcome(record: &FenceRecord) -> &'static str {
     }
 }
 
-fn observation(kind: &str) -> &str {
+fn observation_label(kind: &str) -> &str {
     match kind {
         "incus" => "Cluster",
         "identity" => "Controller's identity",

@@ -4,16 +4,16 @@ use apelora_api::AuditRow;
 use apelora_maintenance::CONDUCTOR;
 use maud::{Markup, html};
 
-use crate::clock::PageTime;
 use crate::holds::type_name;
-use crate::member_state::{Tone, state};
-use crate::text::{IN_LIST, node_address, prose, sentence, server_address, short};
+use crate::member_state::{Tone, badge};
+use crate::text::{LIST_TEXT_MAX, node_url, prose, sentence, server_url, truncate};
+use crate::time_format::PageTime;
 
 /// Maximum number of recent audit rows shown on the Servers page.
-const ROWS: usize = 8;
+const MAX_ROWS: usize = 8;
 
 /// Says what happened in one sentence.
-pub(crate) fn sentence_of(row: &AuditRow) -> String {
+pub(crate) fn describe(row: &AuditRow) -> String {
     let entry = row.evidence.as_ref().map(|evidence| &evidence["entry"]);
     let entry_type = entry.and_then(|entry| entry["type"].as_str());
     let verb = match row.action.as_str() {
@@ -26,39 +26,39 @@ pub(crate) fn sentence_of(row: &AuditRow) -> String {
     };
     let Some(entry_type) = entry_type else { return sentence(&row.summary) };
     let reason = entry.and_then(|entry| entry["reason"].as_str()).filter(|reason| !reason.is_empty());
-    let reason = reason.map(|reason| format!(": {}", short(reason, IN_LIST))).unwrap_or_default();
+    let reason = reason.map(|reason| format!(": {}", truncate(reason, LIST_TEXT_MAX))).unwrap_or_default();
     sentence(&format!("{} {verb}{reason}", type_name(entry_type)))
 }
 
 /// Shows the outcome if it was not a success.
-pub(crate) fn outcome(row: &AuditRow) -> Markup {
+pub(crate) fn outcome_badge(row: &AuditRow) -> Markup {
     html! {
         @match row.outcome.as_str() {
             "success" => {}
             // No label if Apelora itself chose not to act, for example by leaving an instance in place.
             "refused" if actor(&row.user) == APELORA => {}
-            "refused" => { (state(Tone::Wait, "refused")) " " }
-            other => { (state(Tone::Wrong, other)) " " }
+            "refused" => { (badge(Tone::Wait, "refused")) " " }
+            other => { (badge(Tone::Wrong, other)) " " }
         }
     }
 }
 
 /// Returns the name and the page URL of the cluster member or node that an audit row concerns.
 pub(crate) fn subject(row: &AuditRow) -> Option<(&str, String)> {
-    let server = row.member.as_deref().map(|member| (member, server_address(member)));
+    let server = row.member.as_deref().map(|member| (member, server_url(member)));
     server.or_else(|| {
         let uuid = row.node_uuid.as_deref()?;
-        Some((row.node_name.as_deref().unwrap_or(uuid), node_address(uuid)))
+        Some((row.node_name.as_deref().unwrap_or(uuid), node_url(uuid)))
     })
 }
 
 /// Renders the summary of an audit row, with a link to the server or node that it concerns.
 fn linked_sentence(row: &AuditRow) -> Markup {
-    let text = sentence_of(row);
-    let Some((name, address)) = subject(row) else { return prose(&text) };
+    let text = describe(row);
+    let Some((name, url)) = subject(row) else { return prose(&text) };
     let (before, after) = text.split_once(name).unwrap_or(("", &text));
     let is_named = text.contains(name);
-    html! { (before) a href=(address) { (name) } @if !is_named { ": " } (after) }
+    html! { (before) a href=(url) { (name) } @if !is_named { ": " } (after) }
 }
 
 /// The name shown as the actor when Apelora itself took an action.
@@ -75,8 +75,8 @@ fn is_routine(row: &AuditRow) -> bool {
 }
 
 /// Renders the latest audit rows, newest first. Periodic BMC checks that found no problem are omitted.
-pub(crate) fn latest(clock: PageTime, rows: &[AuditRow]) -> Markup {
-    let rows: Vec<_> = rows.iter().filter(|row| !is_routine(row)).take(ROWS).collect();
+pub(crate) fn recent_events(clock: PageTime, rows: &[AuditRow]) -> Markup {
+    let rows: Vec<_> = rows.iter().filter(|row| !is_routine(row)).take(MAX_ROWS).collect();
     html! {
         @if !rows.is_empty() {
             section #latest.card {
@@ -85,7 +85,7 @@ pub(crate) fn latest(clock: PageTime, rows: &[AuditRow]) -> Markup {
                     @for row in rows {
                         li {
                             span.at { (clock.time_of_day(&row.at)) }
-                            span { (outcome(row)) (linked_sentence(row)) " " span.quiet { (actor(&row.user)) } }
+                            span { (outcome_badge(row)) (linked_sentence(row)) " " span.quiet { (actor(&row.user)) } }
                         }
                     }
                 }

@@ -19,7 +19,7 @@ pub fn lines() -> mpsc::UnboundedReceiver<String> {
 }
 
 /// Prints one line to standard output and flushes it.
-pub fn say(line: &str) -> io::Result<()> {
+pub fn reply(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{line}")?;
     out.flush()

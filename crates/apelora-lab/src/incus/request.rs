@@ -26,8 +26,8 @@ pub(super) struct Call {
 
 impl Call {
     /// Parses a request. Returns `None` if its path is not below `/1.0`.
-    pub(super) fn read(seen: &ReceivedRequest) -> Option<Self> {
-        let (path, query) = seen.path.split_once('?').unwrap_or((&seen.path, ""));
+    pub(super) fn parse(received: &ReceivedRequest) -> Option<Self> {
+        let (path, query) = received.path.split_once('?').unwrap_or((&received.path, ""));
         let rest = path.strip_prefix("/1.0")?;
         if !(rest.is_empty() || rest.starts_with('/')) {
             return None;
@@ -38,13 +38,13 @@ impl Call {
             .map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned())
             .collect();
         let query = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
-        let body = serde_json::from_slice(&seen.body).unwrap_or_default();
-        Some(Self { method: seen.method.clone(), path, query, body })
+        let body = serde_json::from_slice(&received.body).unwrap_or_default();
+        Some(Self { method: received.method.clone(), path, query, body })
     }
 
     /// A query parameter.
     pub(super) fn query(&self, name: &str) -> Option<&str> {
-        self.query.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.query.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// The project of the request.
