@@ -35,6 +35,7 @@ struct KeystoneState {
     users: Vec<(Value, String)>,
     issued_at: String,
     expires_at: String,
+    /// For each registered token: the body that its validation returns, and whether it has expired.
     tokens: HashMap<String, (Value, bool)>,
     service_tokens: HashSet<String>,
     overrides: HashMap<KeystoneCall, HttpReply>,

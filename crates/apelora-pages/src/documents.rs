@@ -52,7 +52,7 @@ pub fn document_file(path: &str) -> Option<(&'static str, &'static [u8])> {
     Some((content_type, content))
 }
 
-/// Returns the part of a file's address after `/ui/docs/`.
+/// Returns the URL path of a repository file, relative to `/ui/docs/`.
 fn url_path(file: &str) -> &str {
     let file = file.strip_prefix("docs/").unwrap_or(file);
     file.strip_suffix(".md").unwrap_or(file)

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::member_state::{Tone, badge, is_alive};
 use crate::text::{join, prose, sentence, server_url, url_encode};
 
-/// Maximum number of rows shown expanded.
+/// With more running servers than this, large groups with the same forecast are collapsed.
 const MAX_EXPANDED_ROWS: usize = 12;
 
 /// Returns the reason, if any, why Apelora would not switch `member` off if the member failed now.

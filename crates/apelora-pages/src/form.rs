@@ -157,9 +157,9 @@ pub(crate) fn submit(action: FormAction, class: &str, text: &str) -> Markup {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 // RENAME HoldPermissions
 pub struct HoldChanges {
-    /// The types that the reader may add.
+    /// The types that the user may add.
     pub add: Vec<&'static str>,
-    /// The UUIDs of the holds that the reader may release.
+    /// The UUIDs of the holds that the user may release.
     pub release: Vec<String>,
 }
 

@@ -40,7 +40,7 @@ impl Headline {
         self
     }
 
-    /// Renders the headline. `breadcrumbs` is the breadcrumb navigation.
+    /// Renders the headline, below the optional breadcrumb navigation.
     pub(crate) fn render(&self, breadcrumbs: Option<Markup>) -> Markup {
         html! {
             section #now.now.(self.tone.class()) {

@@ -222,8 +222,9 @@ pub(crate) fn type_tag(entry_type: &str) -> Markup {
     html! { span.tag.(tone.class()) { (type_name(entry_type)) } }
 }
 
-/// Shows who created a maintenance entry. A viewer with less authority than the author sees only the author's
-/// scope, such as `system`.
+/// Shows who created a maintenance entry.
+///
+/// If the API hides the name from this viewer, shows the author's role instead, such as "an operator".
 pub(crate) fn author(entry: &MaintenanceEntry) -> Markup {
     let scope = entry.scope.known();
     html! {

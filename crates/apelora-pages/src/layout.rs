@@ -65,7 +65,7 @@ pub struct Viewer {
     /// The user's name as recorded in maintenance entries and the audit trail. It is empty if the request was
     /// not authenticated.
     pub name: String,
-    /// The sections that the reader may open.
+    /// The sections that the user may open.
     pub sections: Vec<Section>,
     /// The name entered on the login page, or `None` if the browser uses HTTP Basic authentication.
     pub logged_in_as: Option<String>,
@@ -78,7 +78,7 @@ pub struct Viewer {
 }
 
 impl Viewer {
-    /// Creates a reader who has not sent a form.
+    /// Creates a viewer who has not submitted a form.
     pub fn new(name: &str, sections: Vec<Section>, now: PrimitiveDateTime) -> Self {
         Self { name: name.to_owned(), sections, logged_in_as: None, now, notice: None, form: Form::default() }
     }

@@ -7,7 +7,7 @@ const SILENCE_MS = 30000;
 const RETRY_MS = 5000;
 
 const live = document.getElementById("live");
-/** How far the reader's clock is ahead of the server's. */
+/** How far the user's clock is ahead of the server's. */
 const aheadMs = live ? Date.now() - new Date(live.querySelector("time").dateTime) : 0;
 let events;
 let timer;
@@ -15,7 +15,7 @@ let lostAt = null;
 let isRefreshing = false;
 let isStale = false;
 
-/** Rewrites the times below `root` in the reader's time zone. */
+/** Rewrites the times below `root` in the user's time zone. */
 function localize(root) {
   const today = new Date().toDateString();
   for (const element of root.querySelectorAll("time[datetime]")) {
@@ -90,7 +90,7 @@ function showLiveStatus(isLive) {
   live.className = isLive ? "live" : "live lost";
 }
 
-/** Shows the current state of the page. */
+/** Updates the page. Calls that arrive during an update cause one more update afterwards. */
 async function refresh() {
   isStale = true;
   if (isRefreshing) return;
@@ -116,7 +116,7 @@ async function fetchAndPatch() {
   }
 }
 
-/** What the reader has typed stays on the page. */
+/** Shows a login link without reloading the page, so that typed text is not lost. */
 function showLoggedOut() {
   const link = document.createElement("a");
   link.href = location.href;
@@ -145,7 +145,7 @@ function resetSilenceTimer() {
   timer = setTimeout(retry, SILENCE_MS);
 }
 
-/** Fetches the page, which also checks that the server responds. */
+/** Handles a lost event stream: updates the page now, and reconnects after a delay. */
 function retry() {
   events.close();
   refresh();

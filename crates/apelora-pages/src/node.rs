@@ -61,10 +61,7 @@ pub struct HistoryRecord {
     pub user: Option<String>,
 }
 
-/// Renders the page of a node.
-///
-/// `permissions` lists what the user is allowed to change. `history` is `None` if the user may not read the
-/// history.
+/// Renders the page of a node. `history` is `None` if the user may not read the history.
 pub fn node(
     viewer: &Viewer,
     node: &Node,
@@ -192,8 +189,7 @@ fn holds_table(viewer: &Viewer, entries: &[MaintenanceEntry], permissions: &Hold
     }
 }
 
-/// Renders the release button of a maintenance entry. A user who cannot release the entry instead sees who or
-/// what can.
+/// Renders the release button of an entry. If the user may not release the entry, says how it ends instead.
 fn release_cell(viewer: &Viewer, entry: &MaintenanceEntry, permissions: &HoldChanges) -> Markup {
     html! {
         @if entry.entry_type == registry::FAULT {

@@ -93,8 +93,8 @@ fn query_string(pairs: &[(&str, &str)]) -> String {
 
 /// Renders the Nodes page.
 ///
-/// `matching` holds the matching nodes after the filter's pagination marker; only the first page is shown.
-/// `may_add` says whether the user may add a hold to a node.
+/// `matching` lists the nodes that match `filter`, starting with this page. Nodes beyond the page size only
+/// cause a "Next page" link. `may_add` says whether the user may add a hold to a node.
 pub fn nodes(
     viewer: &Viewer,
     matching: &[Node],
@@ -184,7 +184,7 @@ fn display_reasons(node: &Node) -> String {
     all.split("; ").map(display).collect::<Vec<_>>().join("; ")
 }
 
-/// Renders a table of nodes. `selectable` says which rows are selectable.
+/// Renders a table of nodes. `selectable` says for each node whether it gets a checkbox.
 fn table(nodes: &[Node], selectable: Option<&[bool]>) -> Markup {
     html! {
         table.stacked {

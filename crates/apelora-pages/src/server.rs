@@ -20,7 +20,7 @@ use crate::time_format::PageTime;
 /// The durations that the form offers for planned work, in hours.
 const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
 
-/// The changes that the reader may make on a server's page.
+/// The changes that the user may make on a server's page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 // RENAME ServerPermissions
 pub struct ServerChanges {
@@ -34,10 +34,7 @@ pub struct ServerChanges {
     pub holds: HoldChanges,
 }
 
-/// Renders the page of a server.
-///
-/// `past_states` is the server's state history for the last 24 hours. `permissions` lists what the user is allowed to
-/// change.
+/// Renders the page of a server. `past_states` is its state history for the last 24 hours.
 pub fn server(
     viewer: &Viewer,
     detail: &MemberDetail,
@@ -215,7 +212,7 @@ fn confirmation_form(viewer: &Viewer, member: &Member) -> Markup {
     }
 }
 
-/// Lets the reader confirm that the server hangs.
+/// Lets the user confirm that the server hangs.
 fn end_boot_card(viewer: &Viewer, member: &Member) -> Markup {
     let refused = viewer.refused_form(FormAction::EndBoot, None);
     html! {

@@ -28,9 +28,10 @@ pub fn failures(members: &Members) -> Vec<&str> {
 
 /// Renders the Servers page.
 ///
-/// `failures` has the details of each member returned by [`failures()`]. `past_states` is the state history of the
-/// last 24 hours. `audit_rows` has the latest audit rows, newest first, and is empty if the user may not read the
-/// audit trail. `simulated` lists the demo servers on which the user can simulate a failure.
+/// * `failures`: the details of each member that [`failures()`] names.
+/// * `past_states`: the state history of the last 24 hours.
+/// * `audit_rows`: the latest audit rows, newest first. Empty if the user may not read them.
+/// * `simulated`: the demo servers on which the user can simulate a failure.
 pub fn servers(
     viewer: &Viewer,
     members: &Members,
@@ -54,7 +55,7 @@ pub fn servers(
     viewer.page(Some(Section::Servers), "Servers", &content)
 }
 
-/// Names the leading worker. The age of its last report is shown only if the report is stale.
+/// Names the leading worker if it works normally. Otherwise returns the API's description of its state.
 fn leader_summary(leader: &Leader) -> String {
     let is_healthy =
         leader.current && leader.state.known() == Some(LeaderState::Leading) && leader.problem.is_none();

@@ -11,8 +11,7 @@ use crate::text::{count, server_url, url_encode};
 use crate::time_format::format_secs;
 
 const DAY_SECS: f64 = 24.0 * 3_600.0;
-/// Maximum number of lanes. If there are more servers, those that were running the whole time are omitted
-/// first.
+/// Maximum number of lanes. In a larger cluster, servers that were running the whole time get no lane.
 const MAX_LANES: usize = 12;
 /// Minimum width of a segment in seconds, so that short states stay visible.
 const MIN_WIDTH_SECS: f64 = 240.0;

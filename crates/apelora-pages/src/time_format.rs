@@ -22,7 +22,7 @@ impl PageTime {
         }
     }
 
-    /// Shows an age in seconds.
+    /// Like [`age`](Self::age), but takes the age as a number of seconds.
     pub(crate) fn age_secs(self, secs: f64) -> Markup {
         let age = Duration::try_from_secs_f64(secs).unwrap_or_default();
         match self.checked_sub(age) {

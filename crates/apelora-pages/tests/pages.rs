@@ -318,7 +318,7 @@ fn all_permissions() -> ServerChanges {
     ServerChanges { confirm_off: true, trust: true, end_boot: true, holds: all_hold_permissions() }
 }
 
-/// Permissions that allow every change to the sample entries.
+/// Permissions to add three types of holds, and to release the sample entries 1 to 5.
 fn all_hold_permissions() -> HoldChanges {
     let uuid = |number| format!("8f5bd07e-f66c-40e1-ad6a-{number:012}");
     HoldChanges {
@@ -494,7 +494,7 @@ fn the_settings_page_names_secrets_and_sources() {
 const ENUM_FIELDS: [&str; 10] =
     ["state", "status", "kind", "step", "plan", "scope", "type", "code", "action", "outcome"];
 
-/// Appends an HTML injection payload to every string in a response.
+/// Appends an HTML injection payload to every string in a response, except in [`ENUM_FIELDS`].
 fn poison(value: &mut Value) {
     match value {
         Value::String(text) => text.push_str(HOSTILE),

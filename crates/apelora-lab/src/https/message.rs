@@ -137,7 +137,9 @@ impl FullResponse {
     }
 }
 
-/// Reads a request. Returns `None` at the end of the connection.
+/// Reads a request. Returns `None` if the connection ends or the request is too large.
+///
+/// `buffer` keeps the bytes that were received but not parsed yet. Pass the same buffer to each call.
 pub(crate) async fn read_request<S: AsyncRead + Unpin>(
     stream: &mut S,
     buffer: &mut Vec<u8>,
@@ -175,6 +177,7 @@ pub(crate) async fn read_request<S: AsyncRead + Unpin>(
     Ok(Some(ReceivedRequest { method, path, headers, body, connection }))
 }
 
+/// Appends received bytes to `buffer`. Returns `false` at the end of the stream.
 async fn read_more<S: AsyncRead + Unpin>(stream: &mut S, buffer: &mut Vec<u8>) -> io::Result<bool> {
     let mut chunk = [0; 4096];
     let read = stream.read(&mut chunk).await?;
@@ -183,6 +186,8 @@ async fn read_more<S: AsyncRead + Unpin>(stream: &mut S, buffer: &mut Vec<u8>) -
 }
 
 /// Sends a reply. Returns whether the connection stays open.
+///
+/// Calls `on_written` with the number of bytes after each write.
 pub(crate) async fn write_reply<S: AsyncWrite + Unpin>(
     stream: &mut S,
     reply: &HttpReply,

@@ -150,7 +150,7 @@ impl CertificateAuthority {
     }
 }
 
-/// The factory private key that some simulated BMCs share. Like real shared factory keys, it is no secret.
+/// A private key for simulating BMCs that all leave the factory with the same key. It is not secret.
 const SHARED_KEY: &[u8] = include_bytes!("shared_key.der");
 
 /// A certificate of a server or client, with its key.
@@ -171,7 +171,7 @@ impl TlsIdentity {
         Ok(Self::new(&params.self_signed(&key)?, key))
     }
 
-    /// Creates a self-signed certificate with the factory key that all such devices share.
+    /// Creates a self-signed certificate with a fixed key, like a BMC whose vendor reuses one key.
     pub fn with_shared_key(plan: &CertificatePlan) -> Result<Self, PkiError> {
         Self::self_sign(&plan.params()?, KeyPair::try_from(SHARED_KEY)?)
     }

@@ -18,7 +18,7 @@ pub trait Handler: Send + Sync + 'static {
     /// Answers a request.
     fn answer(&self, request: &ReceivedRequest) -> HttpReply;
 
-    /// Whether new connections are accepted.
+    /// Whether the server serves new connections. If not, it closes them at once.
     fn accepts(&self) -> bool {
         true
     }
@@ -68,7 +68,7 @@ pub struct HttpsServer<S> {
 }
 
 impl<S: Handler> HttpsServer<S> {
-    /// Creates a server with the certificate in `tls` and the answers of `handler`.
+    /// Creates a server that uses the TLS configuration `tls` and passes each request to `handler`.
     #[must_use]
     pub fn new(handler: S, tls: Arc<ServerConfig>) -> Arc<Self> {
         Arc::new(Self { handler, tls, stats: Stats::default() })

@@ -12,7 +12,7 @@ use crate::incus::machine::{Machine, Os};
 use crate::incus::operation::{Operation, OperationKind};
 use crate::incus::request::{Call, Caller};
 
-/// How long a forwarded call waits for a member that is gone.
+/// How long a forwarded request waits for an unreachable member.
 const FORWARD_TIMEOUT: i64 = 10 * SECOND;
 /// How long a forwarded call waits for a frozen member, whose kernel still accepts connections.
 const FORWARD_TIMEOUT_FROZEN: i64 = 30 * SECOND;
@@ -64,7 +64,7 @@ fn not_found() -> RequestStep {
 }
 
 impl ClusterState {
-    /// Continues to process a request.
+    /// Tries to answer a request at the time `now`, and returns what the endpoint must do next.
     pub(super) fn advance(&mut self, request: &PendingRequest<'_>, now: UnixNanos) -> RequestStep {
         self.try_advance(request, now).unwrap_or_else(|step| step)
     }
@@ -247,7 +247,10 @@ impl ClusterState {
         self.instances.get(index).map_or(0, |instance| instance.location)
     }
 
-    /// Checks whether a call can be forwarded to a member.
+    /// Checks that member `from` can forward a request to member `to`.
+    ///
+    /// If `to` is Offline, the request fails at once. If `to` is unreachable but not yet Offline, the request
+    /// fails after a timeout.
     fn check_forwarding(&self, from: usize, to: usize, now: UnixNanos) -> Result<(), RequestStep> {
         let Some(machine) = self.machines.get(to) else { return Err(not_found()) };
         if from == to || machine.is_known_up() {

@@ -201,6 +201,7 @@ impl Cluster {
         found.ok_or_else(|| ClusterError::UnknownMember(member.to_owned()))
     }
 
+    /// Calls `change` with the locked cluster state, the member's index and the current time.
     pub(super) fn with_state<T>(
         &self,
         member: &str,

@@ -41,11 +41,12 @@ pub(super) struct ClusterState {
     ///
     /// The key is the SHA-256 digest of the certificate's DER form.
     pub(super) trusted: BTreeMap<String, Option<Vec<String>>>,
+    /// The cluster certificate in PEM form, and its SHA-256 fingerprint.
     pub(super) certificate: (String, String),
     pub(super) events: Vec<ClusterEvent>,
-    /// If set, all requests for this API path fail.
+    /// If set, all requests below `/1.0/{failing_path}` fail with HTTP 500.
     pub(super) failing_path: Option<String>,
-    /// Power changes that are not processed yet.
+    /// Power changes that are not processed yet, as `(time, machine index, is_on)`.
     power_changes: Vec<(UnixNanos, usize, bool)>,
 }
 
@@ -222,7 +223,7 @@ impl ClusterState {
         }
     }
 
-    /// Restarts a crashed machine, like a reset.
+    /// Reboots a crashed machine, as if its reset button was pressed.
     pub(super) fn reset(&mut self, at: UnixNanos, index: usize) {
         if let Some(machine) = self.machines.get_mut(index) {
             machine.os = Os::Booting { ready: at + machine.boot_time };
@@ -329,8 +330,9 @@ impl ClusterState {
         self.instances.retain(|instance| instance.location != index);
     }
 
-    /// Starts the instance with the index `position` on the machine `host`. Fails if the storage denies access to
-    /// its volume.
+    /// Starts `self.instances[position]` on the machine `host`.
+    ///
+    /// Fails if another machine holds the lease of the instance's volume.
     pub(super) fn start_instance(
         &mut self,
         at: UnixNanos,
@@ -375,6 +377,7 @@ impl ClusterState {
         Ok(())
     }
 
+    /// Whether the volume leases of the machine `holder` still exclude other machines at the time `at`.
     fn holds_lease(&self, holder: usize, locking: VolumeLocking, at: UnixNanos) -> bool {
         let VolumeLocking::Exclusive(after) = locking else { return false };
         let off = self.machines.get(holder).and_then(|machine| machine.off_since);

@@ -99,19 +99,20 @@ impl Cluster {
 
     /// Overrides the status that the cluster reports for a member. `None` removes the override.
     ///
-    /// The override can be `Evacuated`, `Blocked`, or a status from a future Incus version. An Offline status
-    /// takes precedence over `Blocked`, but not over the other overrides.
+    /// `status` can be any text, such as `Evacuated` or `Blocked`. A `Blocked` member that misses its
+    /// heartbeats is reported as Offline. Any other override is always reported.
     pub fn set_status(&self, member: &str, status: Option<&str>) -> Result<(), ClusterError> {
         self.with_machine(member, |machine| machine.status = status.map(str::to_owned))
     }
 
-    /// Sets how far a member's wall clock is ahead or behind.
+    /// Offsets a member's wall clock from the true time: forward if `ahead` is set, else backward.
     pub fn set_skew(&self, member: &str, ahead: bool, offset: Duration) -> Result<(), ClusterError> {
         self.with_machine(member, |machine| machine.skew = if ahead { nanos(offset) } else { -nanos(offset) })
     }
 
-    /// Makes all requests for a path, such as `storage-pools`, fail with a server error. `None` clears the
-    /// fault.
+    /// Makes all requests below `/1.0/{path}` fail with HTTP 500. `None` clears the fault.
+    ///
+    /// `path` is a single segment, such as `storage-pools`.
     pub fn set_failing_path(&self, path: Option<&str>) {
         self.shared.lock_current().0.failing_path = path.map(str::to_owned);
     }

@@ -15,8 +15,7 @@ const QUORUM_RECOVERY_DURATION: i64 = 1_350 * MILLISECOND;
 ///
 /// Both values were measured: 0.5 s after a change of leader, and 2.6 s after a loss of quorum.
 const STALE_HEARTBEAT_DURATIONS: (i64, i64) = (500 * MILLISECOND, 2_600 * MILLISECOND);
-/// How long the loss of a member's database connection counts as recent. Queries take longer to fail during
-/// that time.
+/// For this long after a member loses its database connection, its queries take longer to fail.
 const RECENT_LOSS_WINDOW: i64 = 12 * SECOND;
 
 #[derive(Debug)]
@@ -141,7 +140,7 @@ impl ClusterState {
         self.replace_voter(at, leader);
     }
 
-    /// Transfers the voter role from an Offline member to a connected one.
+    /// Transfers the voter role from an Offline member to a connected one. Stand-by members are preferred.
     fn replace_voter(&mut self, at: UnixNanos, leader: usize) {
         let lost = (0..self.machines.len()).find(|index| {
             self.machines.get(*index).is_some_and(|machine| machine.role == DatabaseRole::Voter)

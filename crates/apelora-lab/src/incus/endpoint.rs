@@ -35,7 +35,7 @@ impl SharedState {
         Arc::new(Self(Mutex::new(state)))
     }
 
-    /// Returns the current state and time.
+    /// Locks the state and processes all due events. Returns the state and the current time.
     pub(super) fn lock_current(&self) -> (MutexGuard<'_, ClusterState>, UnixNanos) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = state.process_due_events();
@@ -63,9 +63,10 @@ pub(super) struct MemberEndpoint {
 }
 
 impl MemberEndpoint {
-    /// Checks whether the member answers now.
+    /// Returns whether the member answers now, and how often its machine has booted.
     ///
-    /// `boots` is the machine's boot count at the time when the connection was opened.
+    /// For an existing connection, `boots` is the boot count from when the connection was opened. If the
+    /// machine has rebooted since, the connection counts as closed.
     fn availability(&self, boots: Option<u32>) -> (Availability, u32) {
         let (state, _) = self.shared.lock_current();
         let Some(machine) = state.machines.get(self.member) else { return (Availability::Closed, 0) };
@@ -82,7 +83,7 @@ impl MemberEndpoint {
         (availability, machine.boots)
     }
 
-    /// Waits until the member answers. Returns `None` if the connection ends.
+    /// Waits until the member answers, and returns its boot count. Returns `None` if the connection ends.
     async fn wait_available(&self, boots: Option<u32>) -> Option<u32> {
         loop {
             match self.availability(boots) {

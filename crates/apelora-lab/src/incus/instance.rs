@@ -9,8 +9,9 @@ use crate::incus::event::InstanceName;
 use crate::incus::plan::InstancePlan;
 use crate::stable_ids::{digest, hex, uuid, uuid_text};
 
-/// The UID and GID map recorded from real Incus. It is the same for all instances of an image.
+/// The UID and GID map of all simulated containers, recorded from real Incus.
 const IDMAP: &str = r#"[{"Isuid":true,"Isgid":false,"Hostid":1000000,"Nsid":0,"Maprange":1000000000},{"Isuid":false,"Isgid":true,"Hostid":1000000,"Nsid":0,"Maprange":1000000000}]"#;
+/// Go's zero time, which Incus sends for an unset timestamp.
 const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
 /// The state of an instance, as another member sees it.

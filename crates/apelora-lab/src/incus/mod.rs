@@ -4,7 +4,7 @@
 //!
 //! * [`ClusterPlan`] describes the cluster. [`Cluster`] runs it, simulates failures and reports its real
 //!   state.
-//! * It uses tokio's clock, so tests may pause the time. There are no background tasks: each access first
+//! * It uses tokio's clock, so tests may pause the time. No timers drive the simulation: each access first
 //!   processes all events that are due.
 //! * It reproduces how real Incus behaves during failures, including misleading answers. Each member uses its
 //!   own clock to decide who is Offline, and healthy members can appear Offline after an election. Calls can

@@ -8,7 +8,7 @@ use crate::incus::cluster_state::ClusterState;
 use crate::incus::instance::Instance;
 use crate::incus::plan::InstancePlan;
 
-/// Each function sends its requests to the database leader and waits for the result.
+/// Operator actions. The async methods send API requests to the database leader and wait for the result.
 impl Cluster {
     /// Moves an instance to another member.
     ///

@@ -77,7 +77,7 @@ pub enum OfflineMessage {
 pub struct PoolPlan {
     /// Its name.
     pub name: String,
-    /// The pool's storage driver. Pools that use `lvmcluster` or `ceph` are shared by all members.
+    /// The pool's storage driver. It determines whether the pool [is shared](Self::is_shared).
     pub driver: String,
 }
 

@@ -79,9 +79,10 @@ impl ClusterState {
         json!({"server_name": self.member_name(observer), "enabled": true, "member_config": config.collect::<Value>()})
     }
 
-    /// The answer to `GET /1.0`, depending on what the caller may see.
+    /// Builds the answer to `GET /1.0`, with only the fields that the caller may see.
     ///
-    /// `restricted` is `None` if the caller is not trusted.
+    /// `restricted` says whether the caller is limited to some projects. It is `None` for an untrusted
+    /// caller.
     pub(super) fn server_json(&self, observer: usize, caller: &Caller, restricted: Option<bool>) -> Value {
         let Ok(mut recorded) = serde_json::from_str::<Value>(SERVER_TEMPLATE) else { return Value::Null };
         let mut body = recorded["body"]["metadata"].take();

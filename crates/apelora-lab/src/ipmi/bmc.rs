@@ -97,7 +97,7 @@ pub enum IpmiFault {
     Slow(Duration),
     /// Does not answer.
     Silent,
-    /// Drops the first of every `n` received datagrams, where `n` is the given number.
+    /// `Lossy(n)` drops one of every `n` received datagrams, starting with the first.
     Lossy(u32),
     /// Refuses every cipher suite with the given RMCP+ status code.
     RefusesSuites(u8),
@@ -148,7 +148,9 @@ struct Session {
 struct ActiveSession {
     keys: Keys,
     level: Level,
+    /// The highest privilege level that the session may request.
     limit: Level,
+    /// The sequence number of the last accepted packet.
     inbound_sequence: u32,
     outbound_sequence: u32,
 }
@@ -225,7 +227,7 @@ impl IpmiBmc {
         Self { bmc_key: Some(key.to_vec()), ..self }
     }
 
-    /// Rewires the BMC to a different machine's power switch.
+    /// Connects the BMC to a machine's power switch.
     pub fn wire(&self, switch: Arc<Switch>) {
         self.lock().switch = switch;
     }

@@ -15,9 +15,11 @@ const WRONG_LENGTH: u8 = 0xc7;
 const INVALID_FIELD: u8 = 0xcc;
 const INSUFFICIENT_PRIVILEGE: u8 = 0xd4;
 
-/// Bits of the chassis status: power on, power control fault, restore policy "always on".
+/// Chassis status bit: the power is on.
 const POWER_ON: u8 = 0x01;
+/// Chassis status bit: the last attempt to switch the power failed.
 const CONTROL_FAULT: u8 = 0x10;
+/// Chassis status bits: the power restore policy is "always on".
 const ALWAYS_ON: u8 = 0x40;
 
 /// The result of a command.

@@ -19,6 +19,7 @@ pub enum Suite {
 }
 
 impl Suite {
+    /// The numbers of the suite's authentication, integrity and confidentiality algorithms.
     pub(super) const fn algorithms(self) -> [u8; 3] {
         match self {
             Self::Three => [1, 1, 1],

@@ -16,14 +16,16 @@ pub(super) struct Packet<'a> {
     pub(super) session: [u8; 4],
     pub(super) sequence: u32,
     pub(super) payload: &'a [u8],
-    /// The authenticated bytes: from the Auth Type field through the Next Header field. The slice is empty if
-    /// the packet has no trailer.
+    /// The authenticated bytes: from the Auth Type field through the Next Header field.
     covered: &'a [u8],
     code: &'a [u8],
 }
 
 impl<'a> Packet<'a> {
     /// Parses an RMCP+ packet. Returns `None` if the datagram is anything else.
+    ///
+    /// `code_len` is the length of the trailing authentication code. Pass 0 if there is none, or to read only
+    /// the header.
     pub(super) fn parse(datagram: &'a [u8], code_len: usize) -> Option<Self> {
         if datagram.len() > 1024 || datagram.get(0..1)? != [0x06] || datagram.get(3..5)? != [0x07, 0x06] {
             return None;

@@ -33,9 +33,9 @@ impl RedfishPower {
 /// A fault of a BMC. Only one fault can be active at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RedfishFault {
-    /// Delays each answer by the given duration.
+    /// Delays the answer to each GET request by the given duration.
     Slow(Duration),
-    /// Sends each body byte by byte, with the given pause between bytes.
+    /// Answers each GET request byte by byte, with the given pause between the bytes of the body.
     Drip(Duration),
     /// Sends an endless body in each answer.
     Bomb,
@@ -127,8 +127,7 @@ impl RedfishBmc {
         Self { personality, authorization, state: Mutex::new(state) }
     }
 
-    /// Rewires the system `index` to a different machine's power switch. Does nothing if there is no such
-    /// system.
+    /// Connects the system `index` to a machine's power switch. Does nothing if there is no such system.
     pub fn wire(&self, index: usize, switch: Arc<Switch>) {
         if let Some(system) = self.lock().systems.get_mut(index) {
             system.switch = switch;

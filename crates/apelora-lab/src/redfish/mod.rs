@@ -2,8 +2,8 @@
 //!
 //! * [`CertificateAuthority`] and [`CertificatePlan`] create valid and invalid certificates.
 //! * [`HttpsServer`] is an HTTP/1.1 server with TLS and counters. A [`Handler`] provides its answers.
-//! * [`RedfishBmc`] is a service with power states, an account and [`RedfishFault`]s. Its answers look like those of a
-//!   [`Personality`].
+//! * [`RedfishBmc`] is a handler with power states, an account and [`RedfishFault`]s. It imitates the vendor
+//!   recorded in a [`Personality`].
 
 mod bmc;
 mod personality;

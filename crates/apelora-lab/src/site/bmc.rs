@@ -1,4 +1,4 @@
-//! The BMC of a member, with Redfish or IPMI.
+//! The BMC of a member, with one interface for Redfish, IPMI and MAAS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const NOT_IN_PRESENT_STATE: u8 = 0xd5;
 pub enum BmcFault {
     /// Does not answer.
     Unreachable,
-    /// Delays each answer by the given duration.
+    /// Delays power readings by the given duration. Depending on the protocol, other answers are delayed too.
     Slow(Duration),
     /// Always reports On (`true`) or Off (`false`), regardless of the actual power state.
     Reads(bool),
@@ -31,8 +31,10 @@ pub enum BmcFault {
     /// Reports Off as soon as a power-off is accepted, but actually cuts the power only after the given
     /// delay.
     OffEarly(Duration),
-    /// Reports the given string as the power state, or null for `None`. An IPMI BMC reports a power control
-    /// fault instead.
+    /// Reports the given string as the power state.
+    ///
+    /// For `None`, Redfish reports null and MAAS reports `unknown`. IPMI ignores the value and reports a
+    /// power control fault.
     Says(Option<String>),
     /// Refuses power-offs.
     Rejects,

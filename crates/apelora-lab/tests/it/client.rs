@@ -34,7 +34,7 @@ impl Dial for Pipe {
     }
 }
 
-/// Creates a client for one member. `client_cert` is the client certificate.
+/// Creates an Incus client that connects to `member` and presents `client_cert`.
 fn client(cluster: &Arc<Cluster>, member: &str, client_cert: &TlsIdentity) -> Client {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cluster.crt");

@@ -78,7 +78,7 @@ fn compare(path: &str, recorded: &Value, simulated: &Value) -> Result<(), String
             }
             Ok(())
         }
-        // For these keys, compare only the type. Instance URLs and their count must still match exactly.
+        // The values of volatile keys only need to have the same type.
         _ if VOLATILE_KEYS.contains(&key) => same_kind(path, recorded, simulated),
         _ if path.split('/').any(|part| matches!(part, "addresses" | "load_averages")) => {
             same_kind(path, recorded, simulated)
@@ -113,7 +113,7 @@ fn same_kind(path: &str, recorded: &Value, simulated: &Value) -> Result<(), Stri
     Err(format!("{path} is {simulated} instead of {recorded}"))
 }
 
-/// Sorts a list. Lists of names and of storage drivers have no defined order.
+/// Sorts lists of strings and of storage drivers, which have no defined order. Other lists keep their order.
 fn sorted(list: &[Value]) -> Vec<&Value> {
     let mut list: Vec<&Value> = list.iter().collect();
     if list.iter().all(|value| value.is_string()) {

@@ -51,8 +51,7 @@ async fn cut_m3() -> Cluster {
     cluster
 }
 
-/// Recreates the cluster from which the second half of the Incus recordings was taken, with the instances
-/// `s1`, `s2`, `s3` and `s3n`.
+/// Recreates the cluster used for the evacuation and split-brain recordings.
 async fn second_half(lease: VolumeLocking) -> Cluster {
     let mut plan = recorded_plan();
     plan.lease = lease;
@@ -90,6 +89,7 @@ async fn evacuation(action: &str) -> Scenario {
     Scenario { cluster, operation: Some(operation) }
 }
 
+/// Puts a cluster into the state in which the recording `name` was made. Returns `None` for an unknown name.
 async fn scenario(name: &str) -> Option<Scenario> {
     let now = VolumeLocking::Exclusive(Duration::ZERO);
     let later = VolumeLocking::Exclusive(Duration::from_secs(8));

@@ -86,7 +86,7 @@ pub(crate) fn client(
     TlsConnector::from(Arc::new(config))
 }
 
-/// Sends one request and reads the response until the server closes the connection.
+/// Sends one request and reads its response. Returns `None` if the connection ends first.
 pub(crate) async fn exchange<IO: AsyncRead + AsyncWrite + Unpin>(
     io: &mut IO,
     method: &str,
