@@ -16,16 +16,17 @@ impl PageTime {
     /// Shows how long ago the ISO 8601 timestamp `at` was, for example `4 min`.
     pub(crate) fn age(self, at: &str) -> Markup {
         match read_iso(at) {
-            Some(at) => element(at, &self.age_words(at)),
+            // Treat a time in the future, caused by clock skew, as now.
+            Some(at) => time_element(at, &in_words(Duration::try_from(self.0 - at).unwrap_or_default())),
             None => html! { (at) },
         }
     }
 
-    /// Shows an age in seconds.
+    /// Like [`age`](Self::age), but takes the age as a number of seconds.
     pub(crate) fn age_secs(self, secs: f64) -> Markup {
         let age = Duration::try_from_secs_f64(secs).unwrap_or_default();
-        match self.before(age) {
-            Some(at) => element(at, &in_words(age)),
+        match self.checked_sub(age) {
+            Some(at) => time_element(at, &in_words(age)),
             None => html! { (in_words(age)) },
         }
     }
@@ -39,14 +40,14 @@ impl PageTime {
             at.format(format_description!("[day padding:none] [month repr:short] [hour]:[minute]:[second]"))
         };
         // `live.js` converts the text to the user's time zone.
-        html! { time.clock datetime=(machine(at)) title=(full(at)) { (text.unwrap_or_default()) } }
+        html! { time.clock datetime=(format_iso(at)) title=(format_long(at)) { (text.unwrap_or_default()) } }
     }
 
     /// Subtracts `secs` seconds from the ISO 8601 timestamp `at`, and renders the result as a time of day.
     pub(crate) fn time_before(self, at: &str, secs: f64) -> Option<Markup> {
         let age = Duration::try_from_secs_f64(secs).ok()?;
-        let at = Self(read_iso(at)?).before(age)?;
-        Some(self.time_of_day(&machine(at)))
+        let at = Self(read_iso(at)?).checked_sub(age)?;
+        Some(self.time_of_day(&format_iso(at)))
     }
 
     /// Returns how many whole days ago the ISO 8601 timestamp `at` was.
@@ -54,25 +55,25 @@ impl PageTime {
         read_iso(at).map(|at| (self.0 - at).whole_days())
     }
 
-    fn before(self, age: Duration) -> Option<PrimitiveDateTime> {
+    fn checked_sub(self, age: Duration) -> Option<PrimitiveDateTime> {
         self.0.checked_sub(time::Duration::try_from(age).ok()?)
     }
-
-    fn age_words(self, at: PrimitiveDateTime) -> String {
-        // Treat a time in the future, caused by clock skew, as now.
-        in_words(Duration::try_from(self.0 - at).unwrap_or_default())
-    }
 }
 
-fn element(at: PrimitiveDateTime, text: &str) -> Markup {
-    html! { time datetime=(machine(at)) title=(full(at)) { (text) } }
+/// Formats a number of seconds, for example as `4 min`. Negative and invalid numbers count as zero.
+pub(crate) fn format_secs(secs: f64) -> String {
+    in_words(Duration::try_from_secs_f64(secs).unwrap_or_default())
 }
 
-fn machine(at: PrimitiveDateTime) -> String {
+fn time_element(at: PrimitiveDateTime, text: &str) -> Markup {
+    html! { time datetime=(format_iso(at)) title=(format_long(at)) { (text) } }
+}
+
+fn format_iso(at: PrimitiveDateTime) -> String {
     at.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z")).unwrap_or_default()
 }
 
-fn full(at: PrimitiveDateTime) -> String {
+fn format_long(at: PrimitiveDateTime) -> String {
     let format =
         format_description!("[day padding:none] [month repr:short] [year], [hour]:[minute]:[second] UTC");
     at.format(format).unwrap_or_default()
