@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::format::{FormatFault, FormatString};
 use crate::left_side::{self, LeftSide};
-use crate::parse::{Expr, Parsed, RuleSyntaxError, parse};
+use crate::parse::{Expr, ParseFailure, RuleSyntaxError, parse};
 
 /// A compiled rule.
 #[derive(Debug, Clone)]
@@ -75,9 +75,9 @@ impl CompiledExpr {
             return Ok(Self::Always);
         }
         match parse(text) {
-            Parsed::Rule(rule) => Ok(Self::of_expr(rule)),
-            Parsed::Broken(broken) => Ok(Self::Broken(broken)),
-            Parsed::TooDeep => Err(CheckFault::TooDeep),
+            Ok(rule) => Ok(Self::of_expr(rule)),
+            Err(ParseFailure::Broken(broken)) => Ok(Self::Broken(broken)),
+            Err(ParseFailure::TooDeep) => Err(CheckFault::TooDeep),
         }
     }
 
@@ -174,7 +174,7 @@ impl CheckKind {
                 return Ok(Self::Malformed);
             }
             Err(fault) => {
-                return Err(CheckFault::Format { check: text.to_owned(), why: fault.describe() });
+                return Err(CheckFault::Format { check: text.to_owned(), why: fault.to_string() });
             }
         };
         if kind == "role" {

@@ -1,11 +1,13 @@
 //! The caller's credentials, on which rules are evaluated.
 
-use serde_json::{Map, Value};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use crate::text;
 
 /// The scope of a caller's token: system, domain or project.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum TokenScope {
     /// A token with `system_scope`.
     System,
@@ -29,7 +31,7 @@ impl TokenScope {
 /// An authenticated caller. The values never come from identity headers sent by the client.
 ///
 /// The fields match the credentials that Ironic passes to its policy rules (see `docs/policy.md`).
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[expect(missing_docs, reason = "the names are the rule language's own names of these credentials")]
 pub struct Identity {
     pub user_id: Option<String>,
@@ -124,28 +126,7 @@ impl Creds {
     /// `elevated_service_project` is the project whose services count as system members, or `None` if
     /// `APELORA_SERVICE_ROLE_ELEVATED` is off.
     pub fn of(who: &Identity, elevated_service_project: Option<&str>) -> Self {
-        let text = |value: &Option<String>| value.clone().map_or(Value::Null, Value::String);
-        let texts = |values: &[String]| values.iter().cloned().map(Value::String).collect::<Value>();
-        let mut values = Map::new();
-        for (name, value) in [
-            ("user_id", text(&who.user_id)),
-            ("user_domain_id", text(&who.user_domain_id)),
-            ("system_scope", text(&who.system_scope)),
-            ("domain_id", text(&who.domain_id)),
-            ("project_id", text(&who.project_id)),
-            ("project_name", text(&who.project_name)),
-            ("project_domain_id", text(&who.project_domain_id)),
-            ("roles", texts(&who.roles)),
-            ("is_admin_project", Value::Bool(who.is_admin_project)),
-            ("is_public_api", Value::Bool(who.is_public_api)),
-            ("service_user_id", text(&who.service_user_id)),
-            ("service_user_domain_id", text(&who.service_user_domain_id)),
-            ("service_project_id", text(&who.service_project_id)),
-            ("service_project_domain_id", text(&who.service_project_domain_id)),
-            ("service_roles", texts(&who.service_roles)),
-        ] {
-            values.insert(name.to_owned(), value);
-        }
+        let Value::Object(mut values) = json!(who) else { unreachable!("a struct is a JSON object") };
         if let Some(project) = elevated_service_project {
             values.insert(SERVICE_PROJECT_KEY.to_owned(), Value::String(project.to_owned()));
         }
@@ -217,8 +198,6 @@ impl Roles {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn creds(values: Value) -> Creds {

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::check::{CheckKind, CompiledExpr, RuleCheck};
 use crate::creds::{Creds, Roles, TokenScope};
 use crate::explain::Trace;
+use crate::format::FormatString;
 use crate::limits::{COST_MAX, DEPTH_MAX};
 use crate::registered::ScopeTypes;
 use crate::rules::{Rule, Rules};
@@ -142,10 +143,7 @@ impl Rules {
         }
         let mut judge = Evaluator { rules: self, creds, target, depth: 0, hops: 0, asked: 0, trace };
         match judge.node(&rule.node) {
-            Ok(CheckVerdict { holds, by: Some(by) }) => {
-                decide(holds, DecidedBy::Check { text: &by.check.text, holds: by.holds })
-            }
-            Ok(CheckVerdict { holds, by: None }) => decide(holds, DecidedBy::Constant),
+            Ok(CheckVerdict { holds, by }) => decide(holds, by),
             Err(UndecidedCheck { check, why }) => decide(false, DecidedBy::Undecided { text: check, why }),
         }
     }
@@ -161,16 +159,11 @@ impl<'r> DecisionReason<'r> {
 /// Formats one sentence for a log or a terminal. It names rules, not the caller.
 impl fmt::Display for DecisionReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "rule '{}'", self.rule)?;
         match self.found {
-            None => write!(f, "rule '{}'", self.rule)?,
-            Some(rule) if rule.name != self.rule => {
-                write!(
-                    f,
-                    "rule '{}' does not exist, so '{}' ({}) counts",
-                    self.rule, rule.name, rule.origin
-                )?;
-            }
-            Some(rule) => write!(f, "rule '{}' ({})", self.rule, rule.origin)?,
+            None => {}
+            Some(rule) if rule.name == self.rule => write!(f, " ({})", rule.origin)?,
+            Some(rule) => write!(f, " does not exist, so '{}' ({}) counts", rule.name, rule.origin)?,
         }
         match self.reason {
             DecidedBy::Check { text, holds: true } => write!(f, ": the check '{text}' holds"),
@@ -190,20 +183,26 @@ impl fmt::Display for DecisionReason<'_> {
 
 struct CheckVerdict<'r> {
     holds: bool,
-    /// The check that determined the result.
-    by: Option<DecisiveCheck<'r>>,
+    /// The check that determined the result, or `Constant` if no check did.
+    by: DecidedBy<'r>,
 }
 
-#[derive(Clone, Copy)]
-struct DecisiveCheck<'r> {
-    check: &'r RuleCheck,
-    holds: bool,
+impl<'r> CheckVerdict<'r> {
+    const fn constant(holds: bool) -> Self {
+        Self { holds, by: DecidedBy::Constant }
+    }
+
+    fn from_check(check: &'r RuleCheck, holds: bool) -> Self {
+        Self { holds, by: DecidedBy::Check { text: &check.text, holds } }
+    }
 }
 
 struct UndecidedCheck<'r> {
     check: &'r str,
     why: Undecidable,
 }
+
+type EvalResult<'r> = Result<CheckVerdict<'r>, UndecidedCheck<'r>>;
 
 struct Evaluator<'r, 'c> {
     rules: &'r Rules,
@@ -220,11 +219,11 @@ struct Evaluator<'r, 'c> {
 
 impl<'r> Evaluator<'r, '_> {
     /// Evaluates a node of the expression tree. `and` and `or` short-circuit.
-    fn node(&mut self, node: &'r CompiledExpr) -> Result<CheckVerdict<'r>, UndecidedCheck<'r>> {
+    fn node(&mut self, node: &'r CompiledExpr) -> EvalResult<'r> {
         self.depth += 1;
         let verdict = match node {
-            CompiledExpr::Always => Ok(CheckVerdict { holds: true, by: None }),
-            CompiledExpr::Never | CompiledExpr::Broken(_) => Ok(CheckVerdict { holds: false, by: None }),
+            CompiledExpr::Always => Ok(CheckVerdict::constant(true)),
+            CompiledExpr::Never | CompiledExpr::Broken(_) => Ok(CheckVerdict::constant(false)),
             CompiledExpr::Not(inner) => {
                 self.node(inner).map(|verdict| CheckVerdict { holds: !verdict.holds, ..verdict })
             }
@@ -236,12 +235,8 @@ impl<'r> Evaluator<'r, '_> {
         verdict
     }
 
-    fn until(
-        &mut self,
-        items: &'r [CompiledExpr],
-        decisive: bool,
-    ) -> Result<CheckVerdict<'r>, UndecidedCheck<'r>> {
-        let mut last = CheckVerdict { holds: !decisive, by: None };
+    fn until(&mut self, items: &'r [CompiledExpr], decisive: bool) -> EvalResult<'r> {
+        let mut last = CheckVerdict::constant(!decisive);
         for item in items {
             last = self.node(item)?;
             if last.holds == decisive {
@@ -251,14 +246,14 @@ impl<'r> Evaluator<'r, '_> {
         Ok(last)
     }
 
-    fn check(&mut self, check: &'r RuleCheck) -> Result<CheckVerdict<'r>, UndecidedCheck<'r>> {
+    fn check(&mut self, check: &'r RuleCheck) -> EvalResult<'r> {
         self.asked += 1;
         let at = self.trace.as_deref_mut().map(|trace| trace.begin(self.hops, &check.text));
         let verdict = if let CheckKind::Rule { rule, .. } = check.what {
             self.referred(check, rule)?
         } else {
             let holds = self.holds(&check.what).map_err(|why| UndecidedCheck { check: &check.text, why })?;
-            CheckVerdict { holds, by: Some(DecisiveCheck { check, holds }) }
+            CheckVerdict::from_check(check, holds)
         };
         if let (Some(trace), Some(at)) = (self.trace.as_deref_mut(), at) {
             trace.end(at, verdict.holds, note(check, self.creds, self.target));
@@ -266,13 +261,9 @@ impl<'r> Evaluator<'r, '_> {
         Ok(verdict)
     }
 
-    fn referred(
-        &mut self,
-        check: &'r RuleCheck,
-        rule: Option<usize>,
-    ) -> Result<CheckVerdict<'r>, UndecidedCheck<'r>> {
+    fn referred(&mut self, check: &'r RuleCheck, rule: Option<usize>) -> EvalResult<'r> {
         let Some(rule) = rule.and_then(|index| self.rules.rules.get(index)) else {
-            return Ok(CheckVerdict { holds: false, by: Some(DecisiveCheck { check, holds: false }) });
+            return Ok(CheckVerdict::from_check(check, false));
         };
         // Files that could reach these limits are refused when they are loaded.
         if self.depth > DEPTH_MAX || self.asked > COST_MAX {
@@ -282,14 +273,15 @@ impl<'r> Evaluator<'r, '_> {
         let verdict = self.node(&rule.node)?;
         self.hops -= 1;
         // If the referenced rule is constant, report the `rule:` reference as the deciding check.
-        let by = verdict.by.or(Some(DecisiveCheck { check, holds: verdict.holds }));
-        Ok(CheckVerdict { by, ..verdict })
+        Ok(if verdict.by == DecidedBy::Constant {
+            CheckVerdict::from_check(check, verdict.holds)
+        } else {
+            verdict
+        })
     }
 
     fn holds(&self, what: &'r CheckKind) -> Result<bool, Undecidable> {
-        let fill = |wanted: &'r crate::format::FormatString| {
-            wanted.fill(self.target).map_err(|_| Undecidable::NotANumber)
-        };
+        let fill = |wanted: &'r FormatString| wanted.fill(self.target).map_err(|_| Undecidable::NotANumber);
         match what {
             CheckKind::Malformed | CheckKind::Rule { .. } => Ok(false),
             CheckKind::Unreadable(_) => Err(Undecidable::Unreadable),
@@ -336,7 +328,7 @@ fn matches(value: &Value, path: &[String], wanted: &str) -> Result<bool, Undecid
 
 /// Describes the values that a check compares, for the explanation of a decision.
 fn note(check: &RuleCheck, creds: &Creds, target: &PolicyTarget<'_>) -> String {
-    let filled = |wanted: &crate::format::FormatString| match wanted.fill(target) {
+    let filled = |wanted: &FormatString| match wanted.fill(target) {
         Ok(Some(text)) => format!("'{text}'"),
         Ok(None) => {
             let missing: Vec<_> = wanted.keys().filter(|key| target.get(key).is_none()).collect();

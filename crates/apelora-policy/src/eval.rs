@@ -21,7 +21,7 @@ use std::io::{self, BufRead, Read as _, Write};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::creds::Creds;
+use crate::creds::{Creds, TokenScope};
 use crate::enforce::{DecidedBy, Undecidable};
 use crate::file::{Body, Source};
 use crate::registered::{Deprecated, Registered, ScopeTypes};
@@ -58,12 +58,12 @@ pub fn eval(mut input: impl BufRead, mut output: impl Write) -> io::Result<EvalS
             break;
         }
         let answer = if length as u64 > LINE_MAX && line.last() != Some(&b'\n') {
-            skip_line(&mut input)?;
+            input.skip_until(b'\n')?;
             EvalAnswer::reject(format!("the line is longer than {} MiB; split it", LINE_MAX / (1024 * 1024)))
         } else if line.iter().all(u8::is_ascii_whitespace) {
             continue;
         } else {
-            judge_line(&line)
+            judge_line(&line).unwrap_or_else(EvalAnswer::reject)
         };
         match answer.result {
             EvalOutcome::Allow => summary.allowed += 1,
@@ -75,21 +75,6 @@ pub fn eval(mut input: impl BufRead, mut output: impl Write) -> io::Result<EvalS
     }
     output.flush()?;
     Ok(summary)
-}
-
-fn skip_line(input: &mut impl BufRead) -> io::Result<()> {
-    loop {
-        let available = input.fill_buf()?;
-        if available.is_empty() {
-            return Ok(());
-        }
-        let end = available.iter().position(|byte| *byte == b'\n');
-        let used = end.map_or(available.len(), |at| at + 1);
-        input.consume(used);
-        if end.is_some() {
-            return Ok(());
-        }
-    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -132,7 +117,7 @@ struct Line {
 struct RegisteredLine {
     name: String,
     check_str: String,
-    scope_types: Option<Vec<ScopeName>>,
+    scope_types: Option<Vec<TokenScope>>,
     deprecated: Option<DeprecatedLine>,
 }
 
@@ -142,34 +127,19 @@ struct DeprecatedLine {
     check_str: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum ScopeName {
-    System,
-    Domain,
-    Project,
-}
-
 const fn yes() -> bool {
     true
 }
 
-fn judge_line(line: &[u8]) -> EvalAnswer {
-    let line: Line = match serde_json::from_slice(line) {
-        Ok(line) => line,
-        Err(error) => return EvalAnswer::reject(format!("the line cannot be read: {error}")),
-    };
-    let rules = match rules_of(&line) {
-        Ok(rules) => rules,
-        Err(reason) => return EvalAnswer::reject(reason),
-    };
+/// Evaluates one input line. The error is the reason for the result `reject`.
+fn judge_line(line: &[u8]) -> Result<EvalAnswer, String> {
+    let line: Line =
+        serde_json::from_slice(line).map_err(|error| format!("the line cannot be read: {error}"))?;
+    let rules = rules_of(&line)?;
     let creds = Creds::from_map(line.creds);
     let target = PolicyTarget::values(&line.target);
     let decision = if line.authorize {
-        match rules.authorize(&line.rule, &creds, &target) {
-            Ok(decision) => decision,
-            Err(error) => return EvalAnswer::reject(error.to_string()),
-        }
+        rules.authorize(&line.rule, &creds, &target).map_err(|error| error.to_string())?
     } else {
         rules.enforce(&line.rule, &creds, &target)
     };
@@ -180,19 +150,16 @@ fn judge_line(line: &[u8]) -> EvalAnswer {
         _ if decision.allowed => EvalOutcome::Allow,
         _ => EvalOutcome::Deny,
     };
-    EvalAnswer { result, reason: decision.because.to_string() }
+    Ok(EvalAnswer { result, reason: decision.because.to_string() })
 }
 
 fn rules_of(line: &Line) -> Result<Rules, String> {
-    let settings = RuleSettings {
-        enforce_new_defaults: line.enforce_new_defaults,
-        default_rule: line
-            .policy_default_rule
-            .clone()
-            .unwrap_or_else(|| RuleSettings::default().default_rule),
-    };
+    let default_rule = line.policy_default_rule.clone().unwrap_or(RuleSettings::default().default_rule);
+    let settings = RuleSettings { enforce_new_defaults: line.enforce_new_defaults, default_rule };
+    let has_sources =
+        line.registered.is_some() || line.policy_file.is_some() || line.policy_dir_files.is_some();
     let compiled = if let Some(rules) = &line.rules {
-        if line.registered.is_some() || line.policy_file.is_some() || line.policy_dir_files.is_some() {
+        if has_sources {
             return Err(
                 "'rules' cannot be combined with 'registered' or a policy file; give one of them".to_owned()
             );
@@ -203,8 +170,8 @@ fn rules_of(line: &Line) -> Result<Rules, String> {
                 loaded(rule).map(|body| (name.clone(), body)).map_err(|why| format!("rule '{name}': {why}"))
             })
             .collect::<Result<_, _>>()?;
-        Rules::bare(rules, "rules", &settings)
-    } else if line.registered.is_none() && line.policy_file.is_none() && line.policy_dir_files.is_none() {
+        Rules::bare(rules, &settings)
+    } else if !has_sources {
         return Err("there are no rules; give 'rules', 'registered' or 'policy_file'".to_owned());
     } else {
         let registered: Vec<_> = line.registered.iter().flatten().map(RegisteredLine::registered).collect();
@@ -245,9 +212,9 @@ impl RegisteredLine {
             name: &self.name,
             check: &self.check_str,
             scopes: ScopeTypes {
-                system: has(ScopeName::System),
-                domain: has(ScopeName::Domain),
-                project: has(ScopeName::Project),
+                system: has(TokenScope::System),
+                domain: has(TokenScope::Domain),
+                project: has(TokenScope::Project),
             },
             deprecated: self
                 .deprecated

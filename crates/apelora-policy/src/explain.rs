@@ -47,17 +47,12 @@ const STEPS_MAX: usize = 1_000;
 
 impl Trace {
     pub(crate) fn begin(&mut self, level: usize, text: &str) -> usize {
-        if self.steps.len() < STEPS_MAX {
-            self.steps.push(EvaluatedCheck {
-                level,
-                text: text.to_owned(),
-                holds: None,
-                note: String::new(),
-            });
-            self.steps.len() - 1
-        } else {
-            STEPS_MAX
+        let index = self.steps.len();
+        if index < STEPS_MAX {
+            let text = text.to_owned();
+            self.steps.push(EvaluatedCheck { level, text, holds: None, note: String::new() });
         }
+        index
     }
 
     pub(crate) fn end(&mut self, at: usize, holds: bool, note: String) {

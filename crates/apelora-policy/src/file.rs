@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use crate::error::{FilePosition, PolicyProblem, PolicyWarning, ProblemKind, WarningKind};
-use crate::limits::{RULE_MAX, SIZE_MAX, VALUES_MAX};
-use crate::yaml::{self, Yaml, YamlValue};
+use crate::limits::{RULE_MAX, SIZE_MAX};
+use crate::yaml::{self, LocatedFault, Yaml, YamlValue};
 
 /// The name and content of a policy file.
 #[derive(Debug, Clone, Copy)]
@@ -39,6 +39,12 @@ pub(crate) struct FileRule {
     pub(crate) line: Option<usize>,
     pub(crate) file: Arc<str>,
     pub(crate) body: Body,
+}
+
+impl FileRule {
+    pub(crate) fn place(&self) -> FilePosition {
+        FilePosition { file: Some(Arc::clone(&self.file)), line: self.line, rule: Some(self.name.clone()) }
+    }
 }
 
 /// The possible forms of a rule.
@@ -91,25 +97,23 @@ struct File {
 }
 
 impl File {
+    fn place(&self, line: Option<usize>, rule: Option<&str>) -> FilePosition {
+        FilePosition { file: Some(Arc::clone(&self.name)), line, rule: rule.map(str::to_owned) }
+    }
+
     fn problem(&mut self, line: Option<usize>, rule: Option<&str>, fault: ProblemKind) {
-        let place = FilePosition { file: Some(Arc::clone(&self.name)), line, rule: rule.map(str::to_owned) };
-        self.content.problems.push(PolicyProblem { place, fault });
+        self.content.problems.push(PolicyProblem { place: self.place(line, rule), fault });
     }
 
-    fn warn(&mut self, line: usize, rule: Option<&str>, remark: WarningKind) {
-        let place = FilePosition {
-            file: Some(Arc::clone(&self.name)),
-            line: Some(line),
-            rule: rule.map(str::to_owned),
-        };
-        self.content.warnings.push(PolicyWarning { place, remark });
+    fn warn(&mut self, line: usize, rule: &str, remark: WarningKind) {
+        self.content.warnings.push(PolicyWarning { place: self.place(Some(line), Some(rule)), remark });
     }
 
-    fn read(&mut self, text: &str) -> Result<(), yaml::LocatedFault> {
+    fn read(&mut self, text: &str) -> Result<(), LocatedFault> {
         if text.len() > SIZE_MAX {
             return Err((None, ProblemKind::FileTooLarge));
         }
-        let Some(root) = yaml::read(text, VALUES_MAX)? else { return Ok(()) };
+        let Some(root) = yaml::read(text)? else { return Ok(()) };
         let pairs = match &root.value {
             YamlValue::Mapping(pairs) => pairs,
             // The file is empty: it has only comments, or only `---`.
@@ -136,12 +140,7 @@ impl File {
     }
 
     /// Collects the pairs that `<<` merges. Later pairs override earlier ones.
-    fn merge(
-        &mut self,
-        line: usize,
-        value: &Arc<Yaml>,
-        out: &mut Vec<Merged>,
-    ) -> Result<(), yaml::LocatedFault> {
+    fn merge(&mut self, line: usize, value: &Arc<Yaml>, out: &mut Vec<Merged>) -> Result<(), LocatedFault> {
         let pairs = match &value.value {
             YamlValue::Mapping(pairs) => pairs,
             YamlValue::Sequence(items) => {
@@ -162,17 +161,12 @@ impl File {
         Ok(())
     }
 
-    fn grow(&mut self, bytes: usize, line: usize) -> Result<(), yaml::LocatedFault> {
+    fn grow(&mut self, bytes: usize, line: usize) -> Result<(), LocatedFault> {
         self.size += bytes;
         if self.size > SIZE_MAX { Err((Some(line), ProblemKind::FileTooLarge)) } else { Ok(()) }
     }
 
-    fn rule(
-        &mut self,
-        key: &Arc<Yaml>,
-        value: &Arc<Yaml>,
-        templates: &[*const Yaml],
-    ) -> Result<(), yaml::LocatedFault> {
+    fn rule(&mut self, key: &Yaml, value: &Arc<Yaml>, templates: &[*const Yaml]) -> Result<(), LocatedFault> {
         let line = key.line;
         let YamlValue::Scalar { text: name, plain } = &key.value else {
             return Err((Some(line), ProblemKind::Name("a list or a mapping")));
@@ -182,7 +176,7 @@ impl File {
                 return Err((Some(line), ProblemKind::Name("missing")));
             }
             match body(value, false) {
-                Ok(_) => self.warn(line, Some(name), WarningKind::NotAName(kind)),
+                Ok(_) => self.warn(line, name, WarningKind::NotAName(kind)),
                 Err(fault) => self.problem(Some(line), Some(name), fault),
             }
             return Ok(());
@@ -215,7 +209,7 @@ impl File {
                 Some(kept) if *kept == at => self.content.rules.push(rule),
                 Some(kept) if at >= from_merges => {
                     if let (Some(line), Some(later)) = (rule.line, lines[*kept]) {
-                        self.warn(line, Some(&rule.name), WarningKind::Repeated(later));
+                        self.warn(line, &rule.name, WarningKind::Repeated(later));
                     }
                 }
                 _ => {}

@@ -50,39 +50,33 @@ enum Conversion {
 }
 
 /// Why a right-hand side is invalid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FormatFault {
     /// The string ends in the middle of a `%` conversion.
+    #[error("it ends within a conversion that begins with '%'")]
     Incomplete,
     /// `%(` has no closing parenthesis.
+    #[error("'%(' is not closed with ')'")]
     OpenKey,
     /// This conversion letter is unknown or not supported.
+    #[error("'%' is followed by the unknown conversion '{0}'")]
     Conversion(char),
     /// The width or precision is `*` or above the limit.
+    #[error("a width or precision is '*' or over {WIDTH_MAX}")]
     Width,
     /// A conversion has no `(key)`. A format string that is just `%s` gives `WholeTarget` instead.
+    #[error("'%' is not followed by a '(key)'")]
     MissingKey,
     /// The text is only `%s` without a key.
     ///
     /// Python would format the whole target as one string. That is valid, but the check could never match.
+    #[error("'%' is not followed by a '(key)'")]
     WholeTarget,
 }
 
 /// A value of the target is not a number, but the conversion needs one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NotANumber;
-
-impl FormatFault {
-    pub(crate) fn describe(self) -> String {
-        match self {
-            Self::Incomplete => "it ends within a conversion that begins with '%'".to_owned(),
-            Self::OpenKey => "'%(' is not closed with ')'".to_owned(),
-            Self::Conversion(letter) => format!("'%' is followed by the unknown conversion '{letter}'"),
-            Self::Width => format!("a width or precision is '*' or over {WIDTH_MAX}"),
-            Self::MissingKey | Self::WholeTarget => "'%' is not followed by a '(key)'".to_owned(),
-        }
-    }
-}
 
 impl FormatString {
     pub(crate) fn parse(source: &str) -> Result<Self, FormatFault> {
@@ -145,10 +139,8 @@ impl FormatString {
         }
         let mut out = String::new();
         for piece in &self.pieces {
-            match piece.fill(target)? {
-                Some(text) => out.push_str(&text),
-                None => return Ok(None),
-            }
+            let Some(text) = piece.fill(target)? else { return Ok(None) };
+            out.push_str(&text);
         }
         Ok(Some(Cow::Owned(out)))
     }
@@ -209,9 +201,12 @@ impl Placeholder {
     }
 
     fn convert<'t>(&self, found: TargetValue<'t>) -> Result<Cow<'t, str>, NotANumber> {
-        let text = match self.conversion {
-            Conversion::Text => found_text(found),
-            Conversion::Quoted => Cow::Owned(found_quoted(found)),
+        let text = match (self.conversion, found) {
+            (Conversion::Text, TargetValue::Text(text)) => Cow::Borrowed(text),
+            (Conversion::Text, TargetValue::Value(value)) => text::of_value(value),
+            (Conversion::Quoted, TargetValue::Text(text)) => Cow::Owned(text::quoted_text(text)),
+            (Conversion::Quoted, TargetValue::Value(value)) => Cow::Owned(text::quoted(value)),
+            (Conversion::Text | Conversion::Quoted, TargetValue::Null) => Cow::Borrowed("None"),
             _ => return self.number(found).map(|number| Cow::Owned(self.pad(number, true))),
         };
         if self.width == 0 && self.precision.is_none() {
@@ -284,24 +279,6 @@ fn number(source: &str) -> Result<(usize, &str), FormatFault> {
         Ok(value) if value <= WIDTH_MAX => Ok((value, rest)),
         _ => Err(FormatFault::Width),
     }
-}
-
-fn found_text(found: TargetValue<'_>) -> Cow<'_, str> {
-    match found {
-        TargetValue::Null => Cow::Borrowed("None"),
-        TargetValue::Text(text) => Cow::Borrowed(text),
-        TargetValue::Value(value) => text::of_value(value),
-    }
-}
-
-fn found_quoted(found: TargetValue<'_>) -> String {
-    let mut out = String::new();
-    match found {
-        TargetValue::Null => out.push_str("None"),
-        TargetValue::Text(text) => text::quote_text(&mut out, text),
-        TargetValue::Value(value) => out = text::quoted(value),
-    }
-    out
 }
 
 /// Converts a value to an integer.

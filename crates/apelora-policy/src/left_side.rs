@@ -27,7 +27,7 @@ pub(crate) enum LeftSide {
 /// Fails if `source` has a syntax error. The returned text describes the error.
 pub(crate) fn read(source: &str) -> Result<LeftSide, &'static str> {
     let mut reader = PythonParser { rest: source, depth: 0 };
-    let value = reader.list("")?;
+    let value = reader.list()?;
     // Python ignores a comment at the end.
     if !reader.rest.is_empty() && !reader.rest.starts_with('#') {
         return Err("it is not an expression");
@@ -66,25 +66,25 @@ const OPERATORS: [&str; 19] =
 
 impl<'a> PythonParser<'a> {
     fn eat(&mut self, text: &str) -> bool {
-        match self.rest.strip_prefix(text) {
-            Some(rest) => {
-                self.rest = rest;
-                true
-            }
-            None => false,
-        }
+        let Some(rest) = self.rest.strip_prefix(text) else { return false };
+        self.rest = rest;
+        true
     }
 
-    /// Parses expressions with commas between them. Stops before the closing bracket.
-    fn list(&mut self, close: &str) -> Result<PythonExpr, &'static str> {
-        let (items, commas) = self.items(close)?;
+    /// Consumes and returns the leading characters that satisfy `accept`.
+    fn eat_while(&mut self, accept: impl Fn(char) -> bool) -> &'a str {
+        let (prefix, rest) = self.rest.split_at(self.rest.find(|c| !accept(c)).unwrap_or(self.rest.len()));
+        self.rest = rest;
+        prefix
+    }
+
+    /// Parses the outermost expression. As in Python, commas make it a tuple even without parentheses.
+    fn list(&mut self) -> Result<PythonExpr, &'static str> {
+        let (items, commas) = self.items("")?;
         match (items.len(), commas) {
             (0, _) => Err("it is empty"),
             (1, 0) => items.into_iter().next().ok_or("it is empty"),
-            _ => {
-                Ok(literals(items)
-                    .map_or(PythonExpr::Other, |items| PythonExpr::Literal(Literal::Tuple(items))))
-            }
+            _ => Ok(collection(items, Literal::Tuple)),
         }
     }
 
@@ -109,8 +109,7 @@ impl<'a> PythonParser<'a> {
     /// Parses operands with operators between them.
     fn expression(&mut self) -> Result<PythonExpr, &'static str> {
         let mut value = self.signed()?;
-        while let Some(operator) = OPERATORS.iter().find(|operator| self.rest.starts_with(**operator)) {
-            self.rest = &self.rest[operator.len()..];
+        while OPERATORS.iter().any(|operator| self.eat(operator)) {
             self.signed()?;
             value = PythonExpr::Other;
         }
@@ -119,11 +118,8 @@ impl<'a> PythonParser<'a> {
 
     /// Parses an operand with its unary signs. As in Python, `-1` is a literal but `--1` is not.
     fn signed(&mut self) -> Result<PythonExpr, &'static str> {
-        let start = self.rest;
-        let signs = start.len() - start.trim_start_matches(['+', '-', '~']).len();
-        self.rest = &start[signs..];
-        let value = self.operand()?;
-        Ok(match (&start[..signs], value) {
+        let signs = self.eat_while(|c| matches!(c, '+' | '-' | '~'));
+        Ok(match (signs, self.operand()?) {
             ("", value) => value,
             ("+", PythonExpr::Literal(number @ (Literal::Whole(_) | Literal::Fraction(_)))) => {
                 PythonExpr::Literal(number)
@@ -143,8 +139,7 @@ impl<'a> PythonParser<'a> {
     fn operand(&mut self) -> Result<PythonExpr, &'static str> {
         let mut value = self.atom()?;
         loop {
-            if self.rest.starts_with('.') {
-                self.rest = &self.rest[1..];
+            if self.eat(".") {
                 match self.name() {
                     "" => return Err("a '.' is not followed by a name"),
                     name if is_keyword(name) || constant(name).is_some() => {
@@ -186,14 +181,8 @@ impl<'a> PythonParser<'a> {
         let Some(first) = self.rest.chars().next() else { return Err("an operand is missing") };
         match first {
             '\'' | '"' => self.texts(""),
-            '[' => {
-                self.rest = &self.rest[1..];
-                let items = self.nested("]")?;
-                Ok(literals(items)
-                    .map_or(PythonExpr::Other, |items| PythonExpr::Literal(Literal::List(items))))
-            }
-            '(' => {
-                self.rest = &self.rest[1..];
+            '[' if self.eat("[") => Ok(collection(self.nested("]")?, Literal::List)),
+            '(' if self.eat("(") => {
                 let (items, commas) = self.bracket(")")?;
                 if items.len() == 1 && commas == 0 {
                     return items.into_iter().next().ok_or("a bracket is empty");
@@ -201,15 +190,10 @@ impl<'a> PythonParser<'a> {
                 if items.is_empty() && commas > 0 {
                     return Err("a comma stands alone");
                 }
-                Ok(literals(items)
-                    .map_or(PythonExpr::Other, |items| PythonExpr::Literal(Literal::Tuple(items))))
+                Ok(collection(items, Literal::Tuple))
             }
-            '{' => {
-                if self.eat("{}") {
-                    return Ok(PythonExpr::Literal(Literal::Mapping));
-                }
-                Err("sets are not supported")
-            }
+            '{' if self.eat("{}") => Ok(PythonExpr::Literal(Literal::Mapping)),
+            '{' => Err("sets are not supported"),
             '.' if self.eat("...") => Ok(PythonExpr::Literal(Literal::Word("Ellipsis"))),
             '0'..='9' | '.' => self.number().map(PythonExpr::Literal),
             c if is_name_start(c) => {
@@ -227,12 +211,7 @@ impl<'a> PythonParser<'a> {
     }
 
     fn name(&mut self) -> &'a str {
-        let start = self.rest;
-        let starts = start.chars().next().is_some_and(is_name_start);
-        let end = start.find(|c: char| !is_name(c)).unwrap_or(start.len());
-        let (name, rest) = if starts { start.split_at(end) } else { ("", start) };
-        self.rest = rest;
-        name
+        if self.rest.starts_with(is_name_start) { self.eat_while(is_name) } else { "" }
     }
 
     /// Parses and concatenates adjacent string literals. `first_prefix` is the prefix of the first, such as
@@ -262,12 +241,10 @@ impl<'a> PythonParser<'a> {
                 }
                 _ => return Err("a text has an unknown prefix"),
             }
-            let before = self.rest;
             let next_prefix = self.name().to_ascii_lowercase();
             if self.rest.starts_with(['\'', '"']) {
                 prefix = next_prefix;
             } else if next_prefix.is_empty() {
-                self.rest = before;
                 break;
             } else {
                 return Err("a text is followed by a name");
@@ -307,28 +284,24 @@ impl<'a> PythonParser<'a> {
     }
 
     fn number(&mut self) -> Result<Literal, &'static str> {
-        let start = self.rest;
-        let radix = match start.get(..2) {
+        let radix = match self.rest.get(..2) {
             Some("0x" | "0X") => 16,
             Some("0o" | "0O") => 8,
             Some("0b" | "0B") => 2,
             _ => 10,
         };
         if radix != 10 {
-            let end = start[2..].find(|c: char| !is_name(c)).map_or(start.len(), |at| at + 2);
-            let digits = start[2..end].strip_prefix('_').unwrap_or(&start[2..end]);
-            self.rest = &start[end..];
+            let digits = &self.eat_while(is_name)[2..];
+            let digits = digits.strip_prefix('_').unwrap_or(digits);
             let value = u128::from_str_radix(&ungrouped(digits)?, radix);
             return value.map(|value| Literal::Whole(value.to_string())).map_err(|_| "a number is malformed");
         }
-        let whole = self.digits();
         let mut is_whole = true;
-        let mut written = ungrouped_or_empty(whole)?;
+        let mut written = ungrouped_or_empty(self.digits())?;
         if self.eat(".") {
             is_whole = false;
             written.push('.');
-            let decimals = self.digits();
-            written.push_str(&ungrouped_or_empty(decimals)?);
+            written.push_str(&ungrouped_or_empty(self.digits())?);
         }
         if self.rest.starts_with(['e', 'E']) {
             is_whole = false;
@@ -338,8 +311,7 @@ impl<'a> PythonParser<'a> {
                 written.push_str(&self.rest[..1]);
                 self.rest = &self.rest[1..];
             }
-            let power = self.digits();
-            written.push_str(&ungrouped(power)?);
+            written.push_str(&ungrouped(self.digits())?);
         }
         if self.rest.chars().next().is_some_and(is_name) {
             return Err("a number is followed by a letter");
@@ -356,22 +328,18 @@ impl<'a> PythonParser<'a> {
     }
 
     fn digits(&mut self) -> &'a str {
-        let start = self.rest;
-        let end = start.find(|c: char| !c.is_ascii_digit() && c != '_').unwrap_or(start.len());
-        let (digits, rest) = start.split_at(end);
-        self.rest = rest;
-        digits
+        self.eat_while(|c| c.is_ascii_digit() || c == '_')
     }
 }
 
-fn literals(items: Vec<PythonExpr>) -> Option<Vec<Literal>> {
-    items
-        .into_iter()
-        .map(|item| match item {
-            PythonExpr::Literal(literal) => Some(literal),
-            PythonExpr::Other => None,
-        })
-        .collect()
+/// Builds a list or tuple with `build`. The result is a literal only if all items are literals.
+fn collection(items: Vec<PythonExpr>, build: fn(Vec<Literal>) -> Literal) -> PythonExpr {
+    let mut literals = Vec::new();
+    for item in items {
+        let PythonExpr::Literal(literal) = item else { return PythonExpr::Other };
+        literals.push(literal);
+    }
+    PythonExpr::Literal(build(literals))
 }
 
 fn constant(name: &str) -> Option<&'static str> {

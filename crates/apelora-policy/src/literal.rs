@@ -26,18 +26,12 @@ impl Literal {
 
     fn quoted(self) -> String {
         match self {
-            Self::Text(text) => {
-                let mut out = String::new();
-                text::quote_text(&mut out, &text);
-                out
-            }
-            // Python writes control characters and non-ASCII bytes as \xNN. `quote_text` does so only up to
+            Self::Text(text) => text::quoted_text(&text),
+            // Python writes control characters and non-ASCII bytes as \xNN. `quoted_text` does so only up to
             // U+00A0, so the rest is converted here.
             Self::Bytes(bytes) => {
-                let mut out = String::new();
                 let text: String = bytes.iter().map(|byte| char::from(*byte)).collect();
-                text::quote_text(&mut out, &text);
-                let out: String = out
+                let out: String = text::quoted_text(&text)
                     .chars()
                     .map(|c| if c.is_ascii() { c.to_string() } else { format!("\\x{:02x}", u32::from(c)) })
                     .collect();

@@ -27,15 +27,6 @@ pub(crate) enum RuleSyntaxError {
     Quoted,
 }
 
-/// The result of parsing a rule.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Parsed<'a> {
-    Rule(Expr<'a>),
-    Broken(RuleSyntaxError),
-    /// The rule nests deeper than [`DEPTH_MAX`].
-    TooDeep,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RuleToken<'a> {
     Open,
@@ -85,29 +76,20 @@ fn is_quoted(word: &str) -> bool {
 }
 
 /// Parses a non-empty rule.
-pub(crate) fn parse(text: &str) -> Parsed<'_> {
+pub(crate) fn parse(text: &str) -> Result<Expr<'_>, ParseFailure> {
+    if text.chars().all(is_separator) {
+        return Err(RuleSyntaxError::Blank.into());
+    }
     let mut parser = Parser { values: Vec::new(), operators: Vec::new(), wants_check: true };
-    let mut any = false;
-    for token in tokens(text) {
-        any = true;
-        match parser.take(token) {
-            Ok(()) => {}
-            Err(ParseFailure::Broken(broken)) => return Parsed::Broken(broken),
-            Err(ParseFailure::TooDeep) => return Parsed::TooDeep,
-        }
-    }
-    if !any {
-        return Parsed::Broken(RuleSyntaxError::Blank);
-    }
-    match parser.finish() {
-        Ok(rule) => Parsed::Rule(rule),
-        Err(ParseFailure::Broken(broken)) => Parsed::Broken(broken),
-        Err(ParseFailure::TooDeep) => Parsed::TooDeep,
-    }
+    tokens(text).try_for_each(|token| parser.take(token))?;
+    parser.finish()
 }
 
-enum ParseFailure {
+/// Why a rule cannot be parsed.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ParseFailure {
     Broken(RuleSyntaxError),
+    /// The rule nests deeper than [`DEPTH_MAX`].
     TooDeep,
 }
 
@@ -258,7 +240,7 @@ mod tests {
             ("a\u{1c}or\u{3000}b", "(a or b)"),
         ] {
             match parse(text) {
-                Parsed::Rule(rule) => assert_eq!(shape(&rule), expected, "{text}"),
+                Ok(rule) => assert_eq!(shape(&rule), expected, "{text}"),
                 other => panic!("{text}: {other:?}"),
             }
         }
@@ -281,19 +263,19 @@ mod tests {
             ("(a))", RuleSyntaxError::Unbalanced),
             ("a or 'b'", RuleSyntaxError::Quoted),
         ] {
-            assert_eq!(parse(text), Parsed::Broken(broken), "{text}");
+            assert_eq!(parse(text), Err(ParseFailure::Broken(broken)), "{text}");
         }
     }
 
     #[test]
     fn only_what_needs_a_stack_counts_as_depth() {
         let parens = format!("{}a{}", "(".repeat(20_000), ")".repeat(20_000));
-        assert_eq!(parse(&parens), Parsed::Rule(Expr::Check("a")));
-        assert!(matches!(parse(&vec!["a"; 10_000].join(" or ")), Parsed::Rule(_)));
-        assert!(matches!(parse(&format!("{}a", "not ".repeat(DEPTH_MAX - 1))), Parsed::Rule(_)));
-        assert_eq!(parse(&format!("{}a", "not ".repeat(DEPTH_MAX))), Parsed::TooDeep);
-        assert_eq!(parse(&format!("{}a", "not ".repeat(20_000))), Parsed::TooDeep);
+        assert_eq!(parse(&parens), Ok(Expr::Check("a")));
+        assert!(parse(&vec!["a"; 10_000].join(" or ")).is_ok());
+        assert!(parse(&format!("{}a", "not ".repeat(DEPTH_MAX - 1))).is_ok());
+        assert_eq!(parse(&format!("{}a", "not ".repeat(DEPTH_MAX))), Err(ParseFailure::TooDeep));
+        assert_eq!(parse(&format!("{}a", "not ".repeat(20_000))), Err(ParseFailure::TooDeep));
         let nested = format!("{}a{}", "(a and (b or ".repeat(5_000), "))".repeat(5_000));
-        assert_eq!(parse(&nested), Parsed::TooDeep);
+        assert_eq!(parse(&nested), Err(ParseFailure::TooDeep));
     }
 }

@@ -55,7 +55,7 @@ fn refuse_unreadable(rule: &Rule, problems: &mut Vec<PolicyProblem>) {
     }
     rule.node.for_each_check(&mut |check, _, _| {
         if let CheckKind::Unreadable(fault) = &check.what {
-            problems.push(PolicyProblem { place: rule.place(), fault: fault.clone().into() });
+            problems.push(rule.problem(fault.clone().into()));
         }
     });
 }
@@ -133,7 +133,7 @@ impl CostAnalysis<'_> {
             None
         };
         if let Some(fault) = fault {
-            self.problems.push(PolicyProblem { place: self.rules[index].place(), fault });
+            self.problems.push(self.rules[index].problem(fault));
             // The problem is reported once, not again for every rule that refers to this one.
             (depth, cost) = (0, 0);
         }
@@ -152,7 +152,7 @@ impl CostAnalysis<'_> {
             .map(|at| format!("'{}'", self.rules[*at].name))
             .collect();
         let fault = ProblemKind::Cycle(names.join(" refers to "));
-        self.problems.push(PolicyProblem { place: self.rules[index].place(), fault });
+        self.problems.push(self.rules[index].problem(fault));
     }
 }
 
@@ -171,17 +171,11 @@ fn refuse_inverted_failures(rules: &[Rule], graph: &[References], problems: &mut
     }
     for (rule, inverted) in rules.iter().zip(inverted) {
         if let (CompiledExpr::Broken(why), true) = (&rule.node, inverted) {
-            problems.push(PolicyProblem {
-                place: rule.place(),
-                fault: ProblemKind::BrokenBelowNot(why.to_string()),
-            });
+            problems.push(rule.problem(ProblemKind::BrokenBelowNot(why.to_string())));
         }
         rule.node.for_each_check(&mut |check, negated, _| {
             if (negated || inverted) && matches!(check.what, CheckKind::Malformed) {
-                problems.push(PolicyProblem {
-                    place: rule.place(),
-                    fault: ProblemKind::MalformedBelowNot(check.text.clone()),
-                });
+                problems.push(rule.problem(ProblemKind::MalformedBelowNot(check.text.clone())));
             }
         });
     }
@@ -221,14 +215,9 @@ pub(crate) fn remark(rules: &[Rule], fallback: Option<usize>, warnings: &mut Vec
 fn remark_on(check: &RuleCheck, warn: &mut impl FnMut(WarningKind)) {
     let text = check.text.clone();
     let wanted = match &check.what {
-        CheckKind::Unreadable(_) => return,
+        CheckKind::Unreadable(_) | CheckKind::Rule { rule: Some(_), .. } => return,
         CheckKind::Malformed => return warn(WarningKind::Malformed(text)),
-        CheckKind::Rule { name, rule } => {
-            if rule.is_none() {
-                warn(WarningKind::UnknownReference(name.clone()));
-            }
-            return;
-        }
+        CheckKind::Rule { name, rule: None } => return warn(WarningKind::UnknownReference(name.clone())),
         CheckKind::Role { wanted, .. } | CheckKind::Literal { wanted, .. } => wanted,
         CheckKind::Credential { path, wanted } => {
             let name = path.join(".");

@@ -93,6 +93,10 @@ impl Rule {
         matches!(self.origin, Origin::OlderName { .. })
     }
 
+    pub(crate) fn problem(&self, fault: ProblemKind) -> PolicyProblem {
+        PolicyProblem { place: self.place(), fault }
+    }
+
     pub(crate) fn place(&self) -> FilePosition {
         let rule = Some(self.name.clone());
         match &self.origin {
@@ -149,12 +153,9 @@ impl Rules {
     ///
     /// Unlike in a policy file, an invalid rule is accepted here. Only the decisions that use it are
     /// affected.
-    pub(crate) fn bare(
-        rules: Vec<(String, Body)>,
-        file: &str,
-        settings: &RuleSettings,
-    ) -> Result<Self, PolicyError> {
-        let file: Arc<str> = file.into();
+    pub(crate) fn bare(rules: Vec<(String, Body)>, settings: &RuleSettings) -> Result<Self, PolicyError> {
+        // Messages name the key of the `policy eval` input in place of a file.
+        let file: Arc<str> = "rules".into();
         let mut builder = Builder::default();
         for (name, body) in rules {
             builder.override_with(FileRule { name, line: None, file: Arc::clone(&file), body });
@@ -225,10 +226,7 @@ impl Builder {
                     self.names.push(rule.name);
                 }
             }
-            Err(fault) => {
-                let place = FilePosition { file: Some(rule.file), line: rule.line, rule: Some(rule.name) };
-                self.problems.push(PolicyProblem { place, fault });
-            }
+            Err(fault) => self.problems.push(PolicyProblem { place: rule.place(), fault }),
         }
     }
 
@@ -266,16 +264,11 @@ impl Builder {
         for name in std::mem::take(&mut self.names) {
             let Some((rule, node)) = self.overrides.get(&name) else { continue };
             if let Some(newer) = replaced.get(name.as_str()) {
-                let place = FilePosition {
-                    file: Some(Arc::clone(&rule.file)),
-                    line: rule.line,
-                    rule: Some(name.clone()),
-                };
+                let place = rule.place();
                 self.warnings.push(PolicyWarning { place, remark: WarningKind::OlderName(newer.join(", ")) });
             }
             if !registered.iter().any(|default| default.name == name) {
-                let scopes = None;
-                self.rules.push(Rule { name, scopes, ..of_file(rule, node) });
+                self.rules.push(of_file(rule, node));
             }
         }
     }

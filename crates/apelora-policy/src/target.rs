@@ -83,7 +83,7 @@ impl<'a> PolicyTarget<'a> {
     /// Adds a maintenance entry of the node.
     #[must_use]
     pub const fn with_entry(self, entry: EntryTarget<'a>) -> Self {
-        Self { base: self.base, node: self.node, entry: Some(entry) }
+        Self { entry: Some(entry), ..self }
     }
 
     /// Creates a target that contains only `values`. The caller's credentials are not added.

@@ -24,49 +24,20 @@ pub(crate) fn of_value(value: &Value) -> Cow<'_, str> {
 ///
 /// This form is used for values in a list or mapping, and for the conversion `%(key)r`.
 pub fn quoted(value: &Value) -> String {
-    let mut out = String::new();
-    quote_into(&mut out, value);
-    out
+    match value {
+        Value::String(text) => quoted_text(text),
+        Value::Array(items) => format!("[{}]", items.iter().map(quoted).collect::<Vec<_>>().join(", ")),
+        Value::Object(fields) => {
+            let pairs = fields.iter().map(|(key, item)| format!("{}: {}", quoted_text(key), quoted(item)));
+            format!("{{{}}}", pairs.collect::<Vec<_>>().join(", "))
+        }
+        other => of_value(other).into_owned(),
+    }
 }
 
 /// Quotes and escapes a string as Python's `repr` does.
 pub fn quoted_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
-    quote_text(&mut out, text);
-    out
-}
-
-fn quote_into(out: &mut String, value: &Value) {
-    match value {
-        Value::String(text) => quote_text(out, text),
-        Value::Array(items) => {
-            out.push('[');
-            for (i, item) in items.iter().enumerate() {
-                if i > 0 {
-                    out.push_str(", ");
-                }
-                quote_into(out, item);
-            }
-            out.push(']');
-        }
-        Value::Object(fields) => {
-            out.push('{');
-            for (i, (key, item)) in fields.iter().enumerate() {
-                if i > 0 {
-                    out.push_str(", ");
-                }
-                quote_text(out, key);
-                out.push_str(": ");
-                quote_into(out, item);
-            }
-            out.push('}');
-        }
-        other => out.push_str(&of_value(other)),
-    }
-}
-
-/// Appends a string, quoted and escaped as by Python's `repr`.
-pub(crate) fn quote_text(out: &mut String, text: &str) {
     let mark = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
     out.push(mark);
     for c in text.chars() {
@@ -87,6 +58,7 @@ pub(crate) fn quote_text(out: &mut String, text: &str) {
         }
     }
     out.push(mark);
+    out
 }
 
 /// Whether Python's `repr` writes a character unescaped.

@@ -7,10 +7,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use granit_parser::{Event, Parser, ScalarStyle, Span, Tag};
+use granit_parser::{Event, Parser, ScalarStyle, Tag};
 
 use crate::error::ProblemKind;
-use crate::limits::NESTING_MAX;
+use crate::limits::{NESTING_MAX, VALUES_MAX};
 
 #[derive(Debug)]
 pub(crate) struct Yaml {
@@ -37,27 +37,25 @@ pub(crate) enum YamlValue {
 pub(crate) type LocatedFault = (Option<usize>, ProblemKind);
 
 /// Parses a file with at most one document. Returns `None` if there is none.
-pub(crate) fn read(text: &str, values_max: usize) -> Result<Option<Arc<Yaml>>, LocatedFault> {
-    let mut reader = TreeBuilder { open: Vec::new(), anchors: HashMap::new(), root: None, left: values_max };
+pub(crate) fn read(text: &str) -> Result<Option<Arc<Yaml>>, LocatedFault> {
+    let mut reader = TreeBuilder { open: Vec::new(), anchors: HashMap::new(), root: None, left: VALUES_MAX };
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let tabs = tab_indents(text);
     let mut documents = 0_usize;
     for event in Parser::new_from_str(text) {
-        let (event, span) = event
-            .map_err(|error| (Some(error.marker().line()), ProblemKind::Yaml(error.kind().to_string())))?;
+        let (event, span) =
+            event.map_err(|error| syntax_error(error.marker().line(), &error.kind().to_string()))?;
+        let line = span.start.line().max(1);
         if matches!(event, Event::DocumentStart(..)) {
             documents += 1;
             if documents > 1 {
-                return Err((Some(line_of(&span)), ProblemKind::SeveralDocuments));
+                return Err((Some(line), ProblemKind::SeveralDocuments));
             }
         }
         if event.is_node() && tabs.get(&span.start.line()) == Some(&span.start.col()) {
-            return Err((
-                Some(line_of(&span)),
-                ProblemKind::Yaml("a tab is used for indentation instead of spaces".to_owned()),
-            ));
+            return Err(syntax_error(line, "a tab is used for indentation instead of spaces"));
         }
-        reader.take(event, &span)?;
+        reader.take(event, line)?;
     }
     Ok(reader.root)
 }
@@ -75,8 +73,8 @@ fn tab_indents(text: &str) -> HashMap<usize, usize> {
         .collect()
 }
 
-fn line_of(span: &Span) -> usize {
-    span.start.line().max(1)
+fn syntax_error(line: usize, message: &str) -> LocatedFault {
+    (Some(line), ProblemKind::Yaml(message.to_owned()))
 }
 
 struct TreeBuilder {
@@ -90,17 +88,13 @@ struct TreeBuilder {
 struct OpenCollection {
     line: usize,
     anchor: usize,
-    content: Children,
-}
-
-enum Children {
-    Sequence(Vec<Arc<Yaml>>),
-    Mapping { pairs: Vec<(Arc<Yaml>, Arc<Yaml>)>, key: Option<Arc<Yaml>> },
+    is_mapping: bool,
+    /// The items of a sequence, or the alternating keys and values of a mapping.
+    children: Vec<Arc<Yaml>>,
 }
 
 impl TreeBuilder {
-    fn take(&mut self, event: Event<'_>, span: &Span) -> Result<(), LocatedFault> {
-        let line = line_of(span);
+    fn take(&mut self, event: Event<'_>, line: usize) -> Result<(), LocatedFault> {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
                 accept_tag(tag.as_deref(), "str", line)?;
@@ -111,20 +105,16 @@ impl TreeBuilder {
             }
             Event::SequenceStart(_, anchor, tag) => {
                 accept_tag(tag.as_deref(), "seq", line)?;
-                self.begin(OpenCollection { line, anchor, content: Children::Sequence(Vec::new()) })?;
+                self.begin(OpenCollection { line, anchor, is_mapping: false, children: Vec::new() })?;
             }
             Event::MappingStart(_, anchor, tag) => {
                 accept_tag(tag.as_deref(), "map", line)?;
-                let content = Children::Mapping { pairs: Vec::new(), key: None };
-                self.begin(OpenCollection { line, anchor, content })?;
+                self.begin(OpenCollection { line, anchor, is_mapping: true, children: Vec::new() })?;
             }
             Event::SequenceEnd | Event::MappingEnd => self.end()?,
             Event::Alias(id) => {
                 let Some(shared) = self.anchors.get(&id).cloned() else {
-                    return Err((
-                        Some(line),
-                        ProblemKind::Yaml("an alias names a value it is part of".to_owned()),
-                    ));
+                    return Err(syntax_error(line, "an alias names a value it is part of"));
                 };
                 // Nested aliases could otherwise build a tree so deep that dropping it overflows the stack.
                 if self.open.len() + shared.levels > NESTING_MAX + 1 {
@@ -146,17 +136,16 @@ impl TreeBuilder {
     }
 
     fn end(&mut self) -> Result<(), LocatedFault> {
-        let Some(OpenCollection { line, anchor, content }) = self.open.pop() else { return Ok(()) };
-        let (levels, value) = match content {
-            Children::Sequence(items) => {
-                (items.iter().map(|item| item.levels).max(), YamlValue::Sequence(items))
-            }
-            Children::Mapping { pairs, .. } => (
-                pairs.iter().map(|(key, value)| key.levels.max(value.levels)).max(),
-                YamlValue::Mapping(pairs),
-            ),
+        let Some(OpenCollection { line, anchor, is_mapping, children }) = self.open.pop() else {
+            return Ok(());
         };
-        let levels = levels.unwrap_or(0) + 1;
+        let levels = children.iter().map(|child| child.levels).max().unwrap_or(0) + 1;
+        let value = if is_mapping {
+            let (pairs, _) = children.as_chunks();
+            YamlValue::Mapping(pairs.iter().cloned().map(|[key, value]| (key, value)).collect())
+        } else {
+            YamlValue::Sequence(children)
+        };
         self.add(Yaml { line, value, anchored: anchor != 0, levels }, anchor)
     }
 
@@ -171,13 +160,9 @@ impl TreeBuilder {
 
     fn put(&mut self, yaml: Arc<Yaml>, line: usize) -> Result<(), LocatedFault> {
         self.left = self.left.checked_sub(1).ok_or((Some(line), ProblemKind::TooManyValues))?;
-        match self.open.last_mut().map(|collection| &mut collection.content) {
+        match self.open.last_mut() {
             None => self.root = Some(yaml),
-            Some(Children::Sequence(items)) => items.push(yaml),
-            Some(Children::Mapping { pairs, key }) => match key.take() {
-                None => *key = Some(yaml),
-                Some(name) => pairs.push((name, yaml)),
-            },
+            Some(collection) => collection.children.push(yaml),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 // and so that endpoints added later are protected by default.
 
 use super::{
-    SYSTEM_ADMIN, SYSTEM_MEMBER_OR_OWNER_ADMIN, SYSTEM_MEMBER_OR_OWNER_MEMBER,
+    OLDER_ADMIN, OLDER_READER, SYSTEM_ADMIN, SYSTEM_MEMBER_OR_OWNER_ADMIN, SYSTEM_MEMBER_OR_OWNER_MEMBER,
     SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN, SYSTEM_OR_PROJECT_MEMBER, SYSTEM_OR_PROJECT_READER,
     SYSTEM_READER, rule,
 };
@@ -18,7 +18,7 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
         "Check the settings of a node.",
         &[("GET", "/nodes/{node_ident}/validate")],
     )
-    .after("baremetal:node:validate", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:get_boot_device",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
@@ -28,14 +28,14 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
             ("GET", "/nodes/{node_ident}/management/boot_device/supported"),
         ],
     )
-    .after("baremetal:node:get_boot_device", "rule:is_admin or rule:is_observer"),
+    .formerly(OLDER_READER),
     rule(
         "baremetal:node:set_boot_device",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
         "Choose the boot device of a node.",
         &[("PUT", "/nodes/{node_ident}/management/boot_device")],
     )
-    .after("baremetal:node:set_maintenance", "rule:is_admin"),
+    .after("baremetal:node:set_maintenance", OLDER_ADMIN),
     rule(
         "baremetal:node:get_indicator_state",
         SYSTEM_OR_PROJECT_READER,
@@ -45,56 +45,56 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
             ("GET", "/nodes/{node_ident}/management/indicators"),
         ],
     )
-    .after("baremetal:node:get_indicator_state", "rule:is_admin or rule:is_observer"),
+    .formerly(OLDER_READER),
     rule(
         "baremetal:node:set_indicator_state",
         SYSTEM_MEMBER_OR_OWNER_MEMBER,
         "Switch the indicator lights of a node.",
         &[("PUT", "/nodes/{node_ident}/management/indicators/{component}/{indicator}")],
     )
-    .after("baremetal:node:set_indicator_state", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:inject_nmi",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
         "Send a non-maskable interrupt to a node.",
         &[("PUT", "/nodes/{node_ident}/management/inject_nmi")],
     )
-    .after("baremetal:node:inject_nmi", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:get_states",
         SYSTEM_OR_PROJECT_READER,
         "See the states of a node.",
         &[("GET", "/nodes/{node_ident}/states")],
     )
-    .after("baremetal:node:get_states", "rule:is_admin or rule:is_observer"),
+    .formerly(OLDER_READER),
     rule(
         "baremetal:node:set_power_state",
         SYSTEM_OR_PROJECT_MEMBER,
         "Switch a node on or off.",
         &[("PUT", "/nodes/{node_ident}/states/power")],
     )
-    .after("baremetal:node:set_power_state", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:set_boot_mode",
         SYSTEM_OR_PROJECT_MEMBER,
         "Choose the boot mode of a node.",
         &[("PUT", "/nodes/{node_ident}/states/boot_mode")],
     )
-    .after("baremetal:node:set_power_state", "rule:is_admin"),
+    .after("baremetal:node:set_power_state", OLDER_ADMIN),
     rule(
         "baremetal:node:set_secure_boot",
         SYSTEM_OR_PROJECT_MEMBER,
         "Switch secure boot of a node on or off.",
         &[("PUT", "/nodes/{node_ident}/states/secure_boot")],
     )
-    .after("baremetal:node:set_power_state", "rule:is_admin"),
+    .after("baremetal:node:set_power_state", OLDER_ADMIN),
     rule(
         "baremetal:node:set_provision_state",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Change the provision state of a node.",
         &[("PUT", "/nodes/{node_ident}/states/provision")],
     )
-    .after("baremetal:node:set_provision_state", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:set_provision_state:clean_steps",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
@@ -113,70 +113,70 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
         "Choose the RAID layout of a node.",
         &[("PUT", "/nodes/{node_ident}/states/raid")],
     )
-    .after("baremetal:node:set_raid_state", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:get_console",
         SYSTEM_MEMBER_OR_OWNER_MEMBER,
         "See how to reach the console of a node.",
         &[("GET", "/nodes/{node_ident}/states/console")],
     )
-    .after("baremetal:node:get_console", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:set_console_state",
         SYSTEM_MEMBER_OR_OWNER_MEMBER,
         "Switch the console of a node on or off.",
         &[("PUT", "/nodes/{node_ident}/states/console")],
     )
-    .after("baremetal:node:set_console_state", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:vif:list",
         SYSTEM_OR_PROJECT_READER,
         "See the virtual interfaces attached to a node.",
         &[("GET", "/nodes/{node_ident}/vifs")],
     )
-    .after("baremetal:node:vif:list", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:vif:attach",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Attach a virtual interface to a node.",
         &[("POST", "/nodes/{node_ident}/vifs")],
     )
-    .after("baremetal:node:vif:attach", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:vif:detach",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Detach a virtual interface from a node.",
         &[("DELETE", "/nodes/{node_ident}/vifs/{node_vif_ident}")],
     )
-    .after("baremetal:node:vif:detach", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:traits:list",
         SYSTEM_OR_PROJECT_READER,
         "See the traits of a node.",
         &[("GET", "/nodes/{node_ident}/traits")],
     )
-    .after("baremetal:node:traits:list", "rule:is_admin or rule:is_observer"),
+    .formerly(OLDER_READER),
     rule(
         "baremetal:node:traits:set",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
         "Set traits of a node.",
         &[("PUT", "/nodes/{node_ident}/traits"), ("PUT", "/nodes/{node_ident}/traits/{trait}")],
     )
-    .after("baremetal:node:traits:set", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:traits:delete",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
         "Remove traits from a node.",
         &[("DELETE", "/nodes/{node_ident}/traits"), ("DELETE", "/nodes/{node_ident}/traits/{trait}")],
     )
-    .after("baremetal:node:traits:delete", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:bios:get",
         SYSTEM_OR_PROJECT_READER,
         "See the BIOS settings of a node.",
         &[("GET", "/nodes/{node_ident}/bios"), ("GET", "/nodes/{node_ident}/bios/{setting}")],
     )
-    .after("baremetal:node:bios:get", "rule:is_admin or rule:is_observer"),
+    .formerly(OLDER_READER),
     rule(
         "baremetal:shards:get",
         SYSTEM_READER,
@@ -220,14 +220,14 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
             ("DELETE", "/nodes/{node_ident}/vendor_passthru?method={method_name}"),
         ],
     )
-    .after("baremetal:node:vendor_passthru", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:ipa_heartbeat",
         "",
         "Report a heartbeat of a node's agent; the agent has no credentials.",
         &[("POST", "/heartbeat/{node_ident}")],
     )
-    .after("baremetal:node:ipa_heartbeat", "rule:public_api")
+    .formerly("rule:public_api")
     .scoped(ScopeTypes::ANY),
     rule(
         "baremetal:driver:ipa_lookup",
@@ -235,7 +235,7 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
         "Find the node an agent runs on; the agent has no credentials.",
         &[("GET", "/lookup")],
     )
-    .after("baremetal:driver:ipa_lookup", "rule:public_api")
+    .formerly("rule:public_api")
     .scoped(ScopeTypes::ANY),
     rule(
         "baremetal:driver:ipa_continue_inspection",
@@ -250,7 +250,7 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
         "See the hardware types.",
         &[("GET", "/drivers"), ("GET", "/drivers/{driver_name}")],
     )
-    .after("baremetal:driver:get", "rule:is_admin or rule:is_observer")
+    .formerly(OLDER_READER)
     .scoped(ScopeTypes { system: true, ..ScopeTypes::ANY }),
     rule(
         "baremetal:conductor:get",
@@ -258,5 +258,5 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
         "See the conductors.",
         &[("GET", "/conductors"), ("GET", "/conductors/{hostname}")],
     )
-    .after("baremetal:conductor:get", "rule:is_admin or rule:is_observer"),
+    .formerly(OLDER_READER),
 ];

@@ -2,12 +2,8 @@
 //!
 //! They concern the whole deployment, so owners and lessees of nodes have no access.
 
-use super::{SYSTEM_ADMIN, SYSTEM_READER, rule};
+use super::{OLDER_ADMIN, OLDER_READER, SYSTEM_ADMIN, SYSTEM_READER, rule};
 use crate::registered::Registered;
-
-/// The deprecated rules, which predate token scopes.
-const OLDER_READER: &str = "rule:is_admin or rule:is_observer";
-const OLDER_ADMIN: &str = "rule:is_admin";
 
 /// The built-in rules for the cluster API.
 pub(super) const CLUSTER: &[Registered<'static>] = &[
@@ -24,35 +20,35 @@ pub(super) const CLUSTER: &[Registered<'static>] = &[
             ("GET", "/apelora/v1/fence/records/{record}"),
         ],
     )
-    .after("apelora:member:get", OLDER_READER),
+    .formerly(OLDER_READER),
     rule(
         "apelora:member:confirm_off",
         SYSTEM_ADMIN,
         "Confirm that a member is off. Its instances then start elsewhere.",
         &[("POST", "/apelora/v1/members/{member}/confirm-off")],
     )
-    .after("apelora:member:confirm_off", OLDER_ADMIN),
+    .formerly(OLDER_ADMIN),
     rule(
         "apelora:member:trust",
         SYSTEM_ADMIN,
         "Trust a member's BMC again. The member may then be switched off.",
         &[("POST", "/apelora/v1/members/{member}/trust")],
     )
-    .after("apelora:member:trust", OLDER_ADMIN),
+    .formerly(OLDER_ADMIN),
     rule(
         "apelora:member:end_boot",
         SYSTEM_ADMIN,
         "Confirm that a member hangs and is not booting. It may then be switched off.",
         &[("POST", "/apelora/v1/members/{member}/end-boot")],
     )
-    .after("apelora:member:end_boot", OLDER_ADMIN),
+    .formerly(OLDER_ADMIN),
     rule("apelora:audit:get", SYSTEM_READER, "Read the audit trail.", &[("GET", "/apelora/v1/audit")])
-        .after("apelora:audit:get", OLDER_READER),
+        .formerly(OLDER_READER),
     rule(
         "apelora:settings:get",
         SYSTEM_READER,
         "See the effective settings and the BMC map, without secrets.",
         &[("GET", "/apelora/v1/settings")],
     )
-    .after("apelora:settings:get", OLDER_READER),
+    .formerly(OLDER_READER),
 ];

@@ -1,7 +1,8 @@
 //! Rules for maintenance entries and the maintenance flag.
 
 use super::{
-    API_READER, SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN, SYSTEM_OR_PROJECT_READER, SYSTEM_READER, rule,
+    API_READER, OLDER_ADMIN, OLDER_READER, SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN, SYSTEM_OR_PROJECT_READER,
+    SYSTEM_READER, rule,
 };
 use crate::registered::Registered;
 
@@ -13,14 +14,14 @@ pub(super) const MAINTENANCE: &[Registered<'static>] = &[
         "Take a node out of service through the maintenance flag.",
         &[("PUT", "/nodes/{node_ident}/maintenance")],
     )
-    .after("baremetal:node:set_maintenance", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:clear_maintenance",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Put a node back into service: release every maintenance entry.",
         &[("DELETE", "/nodes/{node_ident}/maintenance")],
     )
-    .after("baremetal:node:clear_maintenance", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     // The following rules copy the text of older rules instead of referring to them, so that overriding an
     // older rule does not silently change them.
     rule(
@@ -33,14 +34,14 @@ pub(super) const MAINTENANCE: &[Registered<'static>] = &[
             ("GET", "/apelora/v1/nodes/{node_ident}/release-check"),
         ],
     )
-    .after("baremetal:node:maintenance:get", "rule:is_admin or rule:is_observer"),
+    .formerly(OLDER_READER),
     rule(
         "baremetal:node:maintenance:add",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Add a typed maintenance entry to a node, which takes it out of service.",
         &[("POST", "/nodes/{node_ident}/maintenance")],
     )
-    .after("baremetal:node:maintenance:add", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "baremetal:node:maintenance:remove",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
@@ -50,7 +51,7 @@ pub(super) const MAINTENANCE: &[Registered<'static>] = &[
             ("DELETE", "/nodes/{node_ident}/maintenance"),
         ],
     )
-    .after("baremetal:node:maintenance:remove", "rule:is_admin"),
+    .formerly(OLDER_ADMIN),
     rule(
         "apelora:maintenance:list",
         API_READER,
@@ -63,5 +64,5 @@ pub(super) const MAINTENANCE: &[Registered<'static>] = &[
         "List the maintenance entries of all nodes.",
         &[("GET", "/apelora/v1/maintenance")],
     )
-    .after("apelora:maintenance:list_all", "rule:is_admin or rule:is_observer"),
+    .formerly(OLDER_READER),
 ];

@@ -46,10 +46,20 @@ impl Registered<'static> {
         Self { deprecated: Some(Deprecated { name, check }), ..self }
     }
 
+    /// Adds the deprecated text that this rule had under the same name.
+    const fn formerly(self, check: &'static str) -> Self {
+        self.after(self.name, check)
+    }
+
     const fn scoped(self, scopes: ScopeTypes) -> Self {
         Self { scopes, ..self }
     }
 }
+
+// Deprecated rule expressions, which predate token scopes.
+
+const OLDER_READER: &str = "rule:is_admin or rule:is_observer";
+const OLDER_ADMIN: &str = "rule:is_admin";
 
 // Shared rule expressions, from the most to the least restrictive. Operators have a system-scoped token.
 // `service_role` matches the services of one trusted project, if that feature is enabled.
