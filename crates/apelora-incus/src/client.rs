@@ -10,8 +10,8 @@ use apelora_http::{
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::envelope::{self, Content, wrong};
-use crate::error::{IncusError, Problem, Refusal};
+use crate::envelope::{self, Content};
+use crate::error::{IncusError, Problem, Refusal, wrong};
 use crate::instance::RawInstance;
 use crate::member::MemberState;
 use crate::operation::Operation;
@@ -124,7 +124,7 @@ impl Client {
     /// Incus has not marked it Offline yet. An error does not prove anything about the member.
     pub async fn member_state(&self, name: &str, by: Instant) -> Result<MemberResources, IncusError> {
         let state = self.object::<MemberState>(ApiRequest::MemberState { member: name }, by).await?.0;
-        Ok(state.into())
+        Ok(state.sysinfo.0)
     }
 
     /// Reads the hardware UUID that a member's firmware reports, if any.
@@ -132,7 +132,7 @@ impl Client {
     /// A restricted client certificate is sufficient. Incus forwards the request to that member. The call
     /// hangs for 10 s or more if the member is dead but Incus has not marked it Offline yet.
     pub async fn hardware_uuid(&self, member: &str, by: Instant) -> Result<Option<String>, IncusError> {
-        let resources = self.object::<Resources>(ApiRequest::Resources { member }, by).await?.0;
+        let resources = self.object::<Resources>(ApiRequest::Hardware { member }, by).await?.0;
         Ok(resources.uuid())
     }
 
@@ -158,7 +158,7 @@ impl Client {
     pub async fn instance(&self, project: &str, name: &str, by: Instant) -> Result<Instance, IncusError> {
         let ask = ApiRequest::Instance { project, name };
         let instance = self.object::<RawInstance>(ask, by).await?.0;
-        let instance = instance.read_one().map_err(|why| self.failed(ask, why))?;
+        let instance = instance.read("metadata", false).map_err(|why| self.failed(ask, why))?;
         if (instance.project.as_str(), instance.name.as_str()) != (project, name) {
             let other = format!("it is {}/{}", instance.project, instance.name);
             return Err(self.failed(ask, wrong("metadata", other)));
@@ -247,14 +247,12 @@ impl Client {
             }
             let end = by.min(asked + Duration::from_secs(seconds) + WAIT_MARGIN);
             let ended = match self.object::<Operation>(ask, end).await {
-                Ok((shown, _)) => self.end_of(ask, operation, &shown)?,
+                Ok((shown, _)) => shown.ended(operation).map_err(|why| self.failed(ask, why))?,
                 // The operation may have failed or may not exist, or the wait may have timed out. Read the
                 // operation to find out.
-                Err(why) => match (why.refusal(), why.code()) {
-                    (Some(Refusal::Untrusted | Refusal::Restricted) | None, _) | (_, None) => {
-                        return Err(why);
-                    }
-                    (Some(_), code) => self.poll_operation(operation, code, end).await?,
+                Err(why) => match why.refusal() {
+                    Some(Refusal::Untrusted | Refusal::Restricted) | None => return Err(why),
+                    Some(_) => self.poll_operation(operation, why.code(), end).await?,
                 },
             };
             if let Some(ended) = ended {
@@ -277,7 +275,7 @@ impl Client {
     ) -> Result<Option<OperationOutcome>, IncusError> {
         let ask = ApiRequest::Operation(operation);
         let ended = match self.object::<Operation>(ask, by).await {
-            Ok((shown, _)) => self.end_of(ask, operation, &shown)?,
+            Ok((shown, _)) => shown.ended(operation).map_err(|why| self.failed(ask, why))?,
             Err(why) if why.refusal() == Some(Refusal::NotFound) => Some(OperationOutcome::Unknown),
             Err(why) => return Err(why),
         };
@@ -289,18 +287,6 @@ impl Client {
         })
     }
 
-    fn end_of(
-        &self,
-        ask: ApiRequest<'_>,
-        operation: &OperationId,
-        shown: &Operation,
-    ) -> Result<Option<OperationOutcome>, IncusError> {
-        if shown.id != operation.uuid() {
-            return Err(self.failed(ask, wrong("metadata.id", "it is another operation")));
-        }
-        Ok(shown.ended())
-    }
-
     async fn server_over(&self, by: Instant) -> Result<(ServerInfo, ConnectionId), IncusError> {
         let (raw, id) = self.object::<RawServer>(ApiRequest::Server, by).await?;
         let server = ServerInfo::try_from(raw).map_err(|why| self.failed(ApiRequest::Server, why))?;
@@ -309,18 +295,16 @@ impl Client {
 
     async fn members_over(&self, by: Instant) -> Result<(Vec<Member>, ConnectionId), IncusError> {
         let (members, id) = self.objects::<Member>(ApiRequest::Members, by).await?;
-        for (at, member) in members.iter().enumerate() {
-            if member.name.is_empty() {
-                let field = format!("metadata[{at}].server_name");
-                return Err(self.failed(ApiRequest::Members, wrong(&field, "it is empty")));
-            }
+        if let Some(at) = members.iter().position(|member| member.name.is_empty()) {
+            let field = format!("metadata[{at}].server_name");
+            return Err(self.failed(ApiRequest::Members, wrong(&field, "it is empty")));
         }
         Ok((members, id))
     }
 
     async fn all_instances(&self, full: bool, by: Instant) -> Result<Vec<Instance>, IncusError> {
         let ask = ApiRequest::Instances { full };
-        let all = self.sync::<Vec<Object<RawInstance>>>(ask, by).await?.0;
+        let all = self.objects(ask, by).await?.0;
         RawInstance::read_all(all, full).map_err(|why| self.failed(ask, why))
     }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::error::{Problem, Refusal, shown};
+use crate::error::{Problem, Refusal, shown, wrong};
 use crate::operation::OperationId;
 use crate::strict_json::Object;
 
@@ -75,22 +75,22 @@ fn is_json(answer: &Answer) -> Result<(), Problem> {
 }
 
 fn parse<'a, T: Deserialize<'a>>(json: &'a [u8], inside: &str) -> Result<T, Problem> {
-    let body = || if inside.is_empty() { "body".to_owned() } else { inside.to_owned() };
-    let text = std::str::from_utf8(json).map_err(|why| wrong(&body(), why.to_string()))?;
+    let body = if inside.is_empty() { "body" } else { inside };
+    let text = std::str::from_utf8(json).map_err(|why| wrong(body, why.to_string()))?;
     let mut from = serde_json::Deserializer::from_str(text);
     let value = serde_path_to_error::deserialize(&mut from).map_err(|why| {
         let path = why.path().to_string();
         // The parser prints an unnamed segment of the field path as `?`.
         let path = path.trim_end_matches('?').trim_end_matches('.');
         let field = match inside {
-            _ if path.is_empty() => body(),
+            _ if path.is_empty() => body.to_owned(),
             "" => path.to_owned(),
             inside if path.starts_with('[') => format!("{inside}{path}"),
             inside => format!("{inside}.{path}"),
         };
         wrong(&field, without_position(&why.into_inner()))
     })?;
-    from.end().map_err(|why| wrong(&body(), without_position(&why)))?;
+    from.end().map_err(|why| wrong(body, without_position(&why)))?;
     Ok(value)
 }
 
@@ -98,8 +98,4 @@ fn parse<'a, T: Deserialize<'a>>(json: &'a [u8], inside: &str) -> Result<T, Prob
 fn without_position(why: &serde_json::Error) -> String {
     let text = why.to_string();
     text.rsplit_once(" at line ").map_or(text.clone(), |(text, _)| text.to_owned())
-}
-
-pub(crate) fn wrong(field: &str, why: impl AsRef<str>) -> Problem {
-    Problem::NotUnderstood { field: shown(field), why: shown(why.as_ref()) }
 }

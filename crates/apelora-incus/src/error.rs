@@ -226,3 +226,8 @@ fn of_http(why: &HttpError, unix: bool) -> Option<&'static str> {
 pub(crate) fn shown(text: &str) -> String {
     text.chars().take(TEXT_LIMIT).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
+
+/// Creates the problem for an answer whose `field` does not have the documented format.
+pub(crate) fn wrong(field: &str, why: impl AsRef<str>) -> Problem {
+    Problem::NotUnderstood { field: shown(field), why: shown(why.as_ref()) }
+}

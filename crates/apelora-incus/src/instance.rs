@@ -6,8 +6,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::device::RawDevice;
-use crate::envelope::wrong;
-use crate::error::Problem;
+use crate::error::{Problem, wrong};
 use crate::strict_json::{ConfigSubset, Object, UniqueMap, nullable};
 use crate::{Device, ServerBinding};
 
@@ -190,7 +189,7 @@ impl RawInstance {
     ///
     /// `place` is the instance's JSON path, for error messages. `full` says whether the request asked for
     /// backups.
-    fn read(self, place: &str, full: bool) -> Result<Instance, Problem> {
+    pub(crate) fn read(self, place: &str, full: bool) -> Result<Instance, Problem> {
         for (field, value) in [("name", &self.name), ("project", &self.project), ("location", &self.location)]
         {
             if value.is_empty() {
@@ -226,15 +225,11 @@ impl RawInstance {
         Ok(Instance { project, name, location, status, kind, config, has_backups })
     }
 
-    pub(crate) fn read_one(self) -> Result<Instance, Problem> {
-        self.read("metadata", false)
-    }
-
     /// Converts a deserialised list of instances. Fails if the list contains the same instance twice.
-    pub(crate) fn read_all(all: Vec<Object<Self>>, full: bool) -> Result<Vec<Instance>, Problem> {
+    pub(crate) fn read_all(all: Vec<Self>, full: bool) -> Result<Vec<Instance>, Problem> {
         let mut read = Vec::with_capacity(all.len());
         let mut seen = BTreeSet::new();
-        for (at, Object(raw)) in all.into_iter().enumerate() {
+        for (at, raw) in all.into_iter().enumerate() {
             let place = format!("metadata[{at}]");
             let instance = raw.read(&place, full)?;
             if !seen.insert((instance.project.clone(), instance.name.clone())) {

@@ -46,38 +46,22 @@ impl Member {
 }
 
 /// The memory and uptime of a member, reported by the member itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct MemberResources {
+    /// Uptime in seconds.
+    pub uptime: i64,
     /// Total memory in bytes.
+    #[serde(rename = "total_ram")]
     pub total_memory: u64,
     /// Unused memory in bytes.
+    #[serde(rename = "free_ram")]
     pub free_memory: u64,
     /// Memory used for buffers in bytes. The system frees it when needed.
+    #[serde(rename = "buffered_ram")]
     pub buffered_memory: u64,
-    /// Its uptime in seconds.
-    pub uptime: i64,
 }
 
 #[derive(Deserialize)]
 pub(crate) struct MemberState {
-    sysinfo: Object<SysInfo>,
-}
-
-#[derive(Deserialize)]
-struct SysInfo {
-    uptime: i64,
-    total_ram: u64,
-    free_ram: u64,
-    buffered_ram: u64,
-}
-
-impl From<MemberState> for MemberResources {
-    fn from(MemberState { sysinfo: Object(sysinfo) }: MemberState) -> Self {
-        Self {
-            total_memory: sysinfo.total_ram,
-            free_memory: sysinfo.free_ram,
-            buffered_memory: sysinfo.buffered_ram,
-            uptime: sysinfo.uptime,
-        }
-    }
+    pub(crate) sysinfo: Object<MemberResources>,
 }

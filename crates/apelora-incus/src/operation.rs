@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use crate::error::shown;
+use crate::error::{Problem, shown, wrong};
 
 /// The prefix of all operation paths.
 const PREFIX: &str = "/1.0/operations/";
@@ -73,7 +73,7 @@ pub enum OperationOutcome {
 /// An operation as the server reports it.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Operation {
-    pub(crate) id: String,
+    id: String,
     status: String,
     status_code: u16,
     err: String,
@@ -81,15 +81,20 @@ pub(crate) struct Operation {
 
 impl Operation {
     /// The operation's result. Returns `None` if it is still running.
-    pub(crate) fn ended(&self) -> Option<OperationOutcome> {
-        match self.status_code {
+    ///
+    /// Fails if Incus reported an operation other than `expected`.
+    pub(crate) fn ended(&self, expected: &OperationId) -> Result<Option<OperationOutcome>, Problem> {
+        if self.id != expected.uuid() {
+            return Err(wrong("metadata.id", "it is another operation"));
+        }
+        Ok(match self.status_code {
             FINAL => Some(OperationOutcome::Success),
             code if code > FINAL => {
                 let text = if self.err.is_empty() { &self.status } else { &self.err };
                 Some(OperationOutcome::Failed { code: code.into(), text: shown(text) })
             }
             _ => None,
-        }
+        })
     }
 }
 

@@ -23,41 +23,17 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 pub(crate) enum ApiRequest<'a> {
     Server,
     Members,
-    MemberState {
-        member: &'a str,
-    },
-    /// Reads the hardware of a member.
-    Resources {
-        member: &'a str,
-    },
-    Instances {
-        full: bool,
-    },
-    Instance {
-        project: &'a str,
-        name: &'a str,
-    },
+    MemberState { member: &'a str },
+    Hardware { member: &'a str },
+    Instances { full: bool },
+    Instance { project: &'a str, name: &'a str },
     Pools,
-    Move {
-        project: &'a str,
-        name: &'a str,
-        target: &'a str,
-    },
-    Start {
-        project: &'a str,
-        name: &'a str,
-    },
-    Evacuate {
-        member: &'a str,
-    },
-    Restore {
-        member: &'a str,
-    },
+    Move { project: &'a str, name: &'a str, target: &'a str },
+    Start { project: &'a str, name: &'a str },
+    Evacuate { member: &'a str },
+    Restore { member: &'a str },
     Operation(&'a OperationId),
-    Wait {
-        operation: &'a OperationId,
-        seconds: u64,
-    },
+    Wait { operation: &'a OperationId, seconds: u64 },
 }
 
 impl ApiRequest<'_> {
@@ -80,7 +56,7 @@ impl ApiRequest<'_> {
     fn limit(self) -> usize {
         match self {
             Self::Instances { .. } => MAX_BODY,
-            Self::Members | Self::Pools | Self::Resources { .. } => 8 * MIB,
+            Self::Members | Self::Pools | Self::Hardware { .. } => 8 * MIB,
             _ => MIB,
         }
     }
@@ -97,11 +73,7 @@ impl ApiRequest<'_> {
 
     /// Builds the HTTP request. Rejects unsafe names, such as `..`, that could select the wrong resource.
     pub(crate) fn request(self) -> Result<Request, Problem> {
-        for (what, name) in self.names().into_iter().flatten() {
-            if let Some(why) = problem_of(what, name) {
-                return Err(Problem::Name { what, name: name.chars().take(80).collect(), why });
-            }
-        }
+        self.check_names()?;
         let request = Request::new(self.method(), &self.raw_path())
             .header(ACCEPT, HeaderValue::from_static("application/json"))
             .answer_at_most(self.limit());
@@ -115,19 +87,21 @@ impl ApiRequest<'_> {
         Ok(request.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body))
     }
 
-    fn names(&self) -> [Option<(&'static str, &str)>; 3] {
-        match *self {
+    fn check_names(self) -> Result<(), Problem> {
+        match self {
             Self::MemberState { member } | Self::Evacuate { member } | Self::Restore { member } => {
-                [Some(("member", member)), None, None]
+                check_name("member", member)
             }
-            Self::Resources { member } => [Some((TARGET, member)), None, None],
+            Self::Hardware { member } => check_name(TARGET, member),
             Self::Instance { project, name } | Self::Start { project, name } => {
-                [Some(("project", project)), Some(("instance", name)), None]
+                check_name("project", project)?;
+                check_name("instance", name)
             }
             Self::Move { project, name, target } => {
-                [Some(("project", project)), Some(("instance", name)), Some((TARGET, target))]
+                Self::Instance { project, name }.check_names()?;
+                check_name(TARGET, target)
             }
-            _ => [None; 3],
+            _ => Ok(()),
         }
     }
 
@@ -139,7 +113,7 @@ impl ApiRequest<'_> {
             Self::MemberState { member } | Self::Evacuate { member } | Self::Restore { member } => {
                 format!("/1.0/cluster/members/{}/state", encode(member))
             }
-            Self::Resources { member } => format!("/1.0/resources?target={}", encode(member)),
+            Self::Hardware { member } => format!("/1.0/resources?target={}", encode(member)),
             Self::Instances { full: false } => "/1.0/instances?recursion=1&all-projects=true".to_owned(),
             Self::Instances { full: true } => "/1.0/instances?recursion=2&all-projects=true".to_owned(),
             Self::Instance { project, name } => {
@@ -161,14 +135,15 @@ impl ApiRequest<'_> {
 
 const TARGET: &str = "target member";
 
-fn problem_of(what: &str, name: &str) -> Option<NameProblem> {
-    match name {
-        "" => Some(NameProblem::Empty),
-        "." | ".." => Some(NameProblem::Dots),
-        _ if name.len() > NAME_LIMIT => Some(NameProblem::Long),
-        _ if what == TARGET && name.starts_with('@') => Some(NameProblem::Group),
-        _ => None,
-    }
+fn check_name(what: &'static str, name: &str) -> Result<(), Problem> {
+    let why = match name {
+        "" => NameProblem::Empty,
+        "." | ".." => NameProblem::Dots,
+        _ if name.len() > NAME_LIMIT => NameProblem::Long,
+        _ if what == TARGET && name.starts_with('@') => NameProblem::Group,
+        _ => return Ok(()),
+    };
+    Err(Problem::Name { what, name: name.chars().take(80).collect(), why })
 }
 
 #[cfg(test)]
@@ -198,8 +173,8 @@ mod tests {
             (ApiRequest::MemberState { member: &long }, NameProblem::Long),
             (ApiRequest::Evacuate { member: "" }, NameProblem::Empty),
             (ApiRequest::Restore { member: ".." }, NameProblem::Dots),
-            (ApiRequest::Resources { member: "" }, NameProblem::Empty),
-            (ApiRequest::Resources { member: "@all" }, NameProblem::Group),
+            (ApiRequest::Hardware { member: "" }, NameProblem::Empty),
+            (ApiRequest::Hardware { member: "@all" }, NameProblem::Group),
             (ApiRequest::Move { project: "default", name: "s1", target: "" }, NameProblem::Empty),
             (ApiRequest::Move { project: "default", name: "s1", target: "@all" }, NameProblem::Group),
         ] {

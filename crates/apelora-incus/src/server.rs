@@ -3,8 +3,7 @@
 use serde::Deserialize;
 
 use crate::Member;
-use crate::envelope::wrong;
-use crate::error::{Problem, Refusal};
+use crate::error::{Problem, Refusal, wrong};
 use crate::strict_json::{ConfigSubset, Object, list};
 
 /// The answering Incus daemon's description of itself.

@@ -76,12 +76,11 @@ fn path_matches(pattern: &str, path: &str) -> bool {
     for c in path.chars() {
         let mut next = vec![false; pieces.len() + 1];
         for (i, piece) in pieces.iter().enumerate() {
-            let after = match piece {
+            next[i + 1] = match piece {
                 PatternPart::Literal(wanted) => at[i] && c == *wanted,
                 PatternPart::WithinSegment => (at[i] || at[i + 1]) && c != '/',
                 PatternPart::Anything => at[i] || at[i + 1],
             };
-            next[i + 1] = after;
         }
         at = next;
         skip_anything(&pieces, &mut at);

@@ -64,13 +64,12 @@ pub(crate) enum Login {
 pub(crate) struct KeystoneApi {
     pool: ConnectionPool,
     tokens: String,
-    credentials: Credentials,
 }
 
 impl KeystoneApi {
     /// Creates the Keystone API client. `base` is the URL path including the version, such as `/v3`.
-    pub(crate) fn new(pool: ConnectionPool, base: &str, credentials: Credentials) -> Self {
-        Self { pool, tokens: format!("{base}/auth/tokens?nocatalog"), credentials }
+    pub(crate) fn new(pool: ConnectionPool, base: &str) -> Self {
+        Self { pool, tokens: format!("{base}/auth/tokens?nocatalog") }
     }
 
     /// Sends a request. If nothing could be sent, retries once after a short pause.
@@ -115,13 +114,8 @@ impl KeystoneApi {
         }
     }
 
-    /// Gets a token for this service.
-    pub(crate) async fn log_in(&self, by: Instant) -> Result<Login, KeystoneError> {
-        self.log_in_as(&self.credentials, by).await
-    }
-
     /// Logs in with the given account and gets a token for it.
-    pub(crate) async fn log_in_as(
+    pub(crate) async fn log_in(
         &self,
         credentials: &Credentials,
         by: Instant,

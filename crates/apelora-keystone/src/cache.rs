@@ -64,7 +64,7 @@ impl TokenCache {
             return CacheLookup::Wait(awaited.clone());
         }
         if self.in_flight.len() >= self.limits.waiting {
-            return CacheLookup::Ready(Err(Refusal::unavailable(KeystoneError::Overloaded)));
+            return CacheLookup::Ready(Err(Refusal::from(KeystoneError::Overloaded)));
         }
         let (sender, awaited) = watch::channel(None);
         self.in_flight.insert(key, awaited.clone());
@@ -90,14 +90,11 @@ impl TokenCache {
                 None => {}
             }
         }
-        match self.unknown.get(&key) {
-            Some(until) if at < *until => Some(Err(Refusal::Invalid(InvalidToken::Unknown))),
-            Some(_) => {
-                self.unknown.pop(&key);
-                None
-            }
-            None => None,
+        if at < *self.unknown.get(&key)? {
+            return Some(Err(Refusal::Invalid(InvalidToken::Unknown)));
         }
+        self.unknown.pop(&key);
+        None
     }
 
     /// Forgets a revoked token.

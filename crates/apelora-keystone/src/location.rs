@@ -22,7 +22,7 @@ impl Location {
         let uri: Uri = url.trim().parse().map_err(|_| unusable(url, "it is not a URL"))?;
         let authority = uri.authority().ok_or_else(|| unusable(url, "it has no scheme and host"))?.as_str();
         if authority.contains('@') {
-            return Err(unusable("https://…@…", "a user in it is not used"));
+            return Err(unusable(url, "a user in it is not used"));
         }
         if uri.query().is_some() || url.contains('#') {
             return Err(unusable(url, "it has a query or a fragment"));

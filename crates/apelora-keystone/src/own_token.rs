@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::api::{KeystoneApi, Login};
 use crate::refusal::DEFAULT_RETRY_AFTER;
-use crate::{AccountError, KeystoneError, Refusal, Token};
+use crate::{AccountError, Credentials, KeystoneError, Refusal, Token};
 
 /// Minimum interval between attempts to renew the token before it expires.
 ///
@@ -36,6 +36,7 @@ struct OwnTokenState {
 }
 
 pub(crate) struct OwnToken {
+    credentials: Credentials,
     pause: Duration,
     state: Mutex<OwnTokenState>,
     /// Locked during a login, so that there is only one at a time.
@@ -43,8 +44,8 @@ pub(crate) struct OwnToken {
 }
 
 impl OwnToken {
-    pub(crate) fn new(pause: Duration) -> Self {
-        Self { pause, state: Mutex::default(), login_lock: tokio::sync::Mutex::default() }
+    pub(crate) fn new(credentials: Credentials, pause: Duration) -> Self {
+        Self { credentials, pause, state: Mutex::default(), login_lock: tokio::sync::Mutex::default() }
     }
 
     /// Returns a valid token. Logs in if there is none.
@@ -65,19 +66,16 @@ impl OwnToken {
         api: &KeystoneApi,
         by: Instant,
     ) -> Result<IssuedToken, Refusal> {
-        let late = |_| Refusal::unavailable(KeystoneError::Deadline);
-        let _alone = timeout_at(by, self.login_lock.lock()).await.map_err(late)?;
+        let _alone = timeout_at(by, self.login_lock.lock()).await.map_err(|_| KeystoneError::Deadline)?;
         if let Some(held) = self.alive(generation) {
             return Ok(held);
         }
         let start = Instant::now();
         if let Some((why, until)) = self.state().refused.filter(|&(_, until)| start < until) {
-            return Err(Refusal::OwnCredentials {
-                why,
-                retry_after: (until - start).max(Duration::from_secs(1)),
-            });
+            let retry_after = (until - start).max(Duration::from_secs(1));
+            return Err(Refusal::OwnCredentials { why, retry_after });
         }
-        match api.log_in(by).await.map_err(Refusal::unavailable)? {
+        match api.log_in(&self.credentials, by).await? {
             Login::In { token, life } => {
                 let mut state = self.state();
                 state.generation += 1;

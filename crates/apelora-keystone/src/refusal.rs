@@ -35,15 +35,17 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
-    pub(crate) fn unavailable(why: KeystoneError) -> Self {
+impl From<KeystoneError> for Refusal {
+    fn from(why: KeystoneError) -> Self {
         let retry_after = match &why {
             KeystoneError::Status { retry_after: Some(asked), .. } => *asked,
             _ => DEFAULT_RETRY_AFTER,
         };
         Self::Unavailable { why, retry_after }
     }
+}
 
+impl Refusal {
     /// A stable code for logs and metrics.
     #[must_use]
     pub fn code(&self) -> &'static str {

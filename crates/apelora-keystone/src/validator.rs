@@ -11,7 +11,8 @@ use crate::api::{ExpiredTokens, KeystoneApi, Login, TokenVerdict};
 use crate::cache::{CacheLookup, Key, TokenCache, ValidationOutcome};
 use crate::journal::FailureLog;
 use crate::location::Location;
-use crate::own_token::{IssuedToken, OwnToken};
+use crate::own_token::OwnToken;
+use crate::refusal::DEFAULT_RETRY_AFTER;
 use crate::{
     AccountError, Config, ConfigError, Credentials, Identity, InvalidToken, KeystoneError, Refusal,
     ServiceIdentity, Token, ValidatorLimits,
@@ -76,12 +77,12 @@ impl Validator {
         let peer = Peer { dial, endpoint, trust: config.trust, identity: None, limits: http };
         let pool = ConnectionPool::new(peer, limits.concurrent);
         Ok(Self(Arc::new(Inner {
-            api: KeystoneApi::new(pool, &location.base, config.credentials),
+            api: KeystoneApi::new(pool, &location.base),
             location,
             service_type: config.service_type,
             service_token_roles: config.service_token_roles,
             limits,
-            own: OwnToken::new(limits.login_pause),
+            own: OwnToken::new(config.credentials, limits.login_pause),
             cache: Mutex::new(TokenCache::new(limits)),
             running: Semaphore::new(limits.concurrent),
             journal: FailureLog::default(),
@@ -115,9 +116,8 @@ impl Validator {
     /// Returns [`Refusal::Unavailable`] if Keystone gives no usable answer.
     pub async fn log_in_as(&self, account: &Credentials, by: Instant) -> Result<Option<Token>, Refusal> {
         let by = by.min(Instant::now() + self.0.limits.decision);
-        let late = |_| Refusal::unavailable(KeystoneError::Deadline);
-        let _permit = timeout_at(by, self.0.running.acquire()).await.map_err(late)?;
-        let login = self.0.api.log_in_as(account, by).await.map_err(Refusal::unavailable);
+        let _permit = timeout_at(by, self.0.running.acquire()).await.map_err(|_| KeystoneError::Deadline)?;
+        let login = self.0.api.log_in(account, by).await.map_err(Refusal::from);
         match login.inspect_err(|why| self.0.journal.undecided(why))? {
             Login::In { token, .. } => Ok(Some(token)),
             Login::Refused(_) => Ok(None),
@@ -131,7 +131,7 @@ impl Validator {
     /// be valid, and this service accepts it for as long as Keystone does.
     pub async fn revoke(&self, token: &Token, by: Instant) -> Result<(), Refusal> {
         let by = by.min(Instant::now() + self.0.limits.decision);
-        let revoked = self.0.api.revoke(token, by).await.map_err(Refusal::unavailable);
+        let revoked = self.0.api.revoke(token, by).await.map_err(Refusal::from);
         self.0.cache().forget(token.digest());
         revoked.inspect_err(|why| self.0.journal.undecided(why))
     }
@@ -205,7 +205,7 @@ impl Validator {
                     (awaited, false)
                 }
             };
-            let late = Refusal::unavailable(KeystoneError::Deadline);
+            let late = Refusal::from(KeystoneError::Deadline);
             let outcome = match timeout_at(by, awaited.wait_for(Option::is_some)).await {
                 Ok(Ok(landed)) => landed.clone(),
                 Ok(Err(_)) => None,
@@ -215,7 +215,7 @@ impl Validator {
                 // We joined a validation that hit its own, earlier deadline. Retry, as ours has not passed.
                 Some(Err(why)) if joined && why == late && Instant::now() < by => {}
                 Some(outcome) => return outcome,
-                None => return Err(Refusal::unavailable(KeystoneError::Cancelled)),
+                None => return Err(Refusal::from(KeystoneError::Cancelled)),
             }
         }
     }
@@ -232,37 +232,22 @@ impl Inner {
         expired_tokens: ExpiredTokens,
         by: Instant,
     ) -> Result<Identity, Refusal> {
-        let late = |_| Refusal::unavailable(KeystoneError::Deadline);
-        let _permit = timeout_at(by, self.running.acquire()).await.map_err(late)?;
+        let _permit = timeout_at(by, self.running.acquire()).await.map_err(|_| KeystoneError::Deadline)?;
         let own = self.own.get(&self.api, by).await?;
         self.renew_early();
-        let verdict = self.once(&own, token, expired_tokens, by).await?;
-        let verdict = match verdict {
-            // The token may have been revoked, or Keystone's keys were rotated twice.
-            TokenVerdict::OwnTokenRefused => {
-                let own = self.own.newer_than(own.generation, &self.api, by).await?;
-                self.once(&own, token, expired_tokens, by).await?
-            }
-            decided => decided,
-        };
-        let own_trouble =
-            |why| Refusal::OwnCredentials { why, retry_after: crate::refusal::DEFAULT_RETRY_AFTER };
+        let mut verdict = self.api.validate(&own.token, token, expired_tokens, by).await?;
+        // The service's own token may have been revoked, or Keystone's keys may have been rotated twice.
+        if matches!(verdict, TokenVerdict::OwnTokenRefused) {
+            let own = self.own.newer_than(own.generation, &self.api, by).await?;
+            verdict = self.api.validate(&own.token, token, expired_tokens, by).await?;
+        }
+        let own_trouble = |why| Refusal::OwnCredentials { why, retry_after: DEFAULT_RETRY_AFTER };
         match verdict {
             TokenVerdict::Valid(identity) => Ok(*identity),
             TokenVerdict::Unknown => Err(Refusal::Invalid(InvalidToken::Unknown)),
             TokenVerdict::OwnTokenRefused => Err(own_trouble(AccountError::TokenRefused)),
             TokenVerdict::OwnTokenForbidden => Err(own_trouble(AccountError::Forbidden)),
         }
-    }
-
-    async fn once(
-        &self,
-        own: &IssuedToken,
-        token: &Token,
-        expired_tokens: ExpiredTokens,
-        by: Instant,
-    ) -> Result<TokenVerdict, Refusal> {
-        self.api.validate(&own.token, token, expired_tokens, by).await.map_err(Refusal::unavailable)
     }
 
     /// Renews the service's own token in the background, while the old one is still valid.
@@ -316,7 +301,7 @@ impl Drop for Validation {
     fn drop(&mut self) {
         // The runtime stopped or the task panicked. Send an error, so that callers do not wait forever.
         if self.sender.borrow().is_none() {
-            let given_up = Err(Refusal::unavailable(KeystoneError::Cancelled));
+            let given_up = Err(Refusal::from(KeystoneError::Cancelled));
             self.inner.cache().complete(self.key, &given_up, self.start);
         }
     }
