@@ -14,9 +14,9 @@ mod maintenance;
 mod member;
 mod member_detail;
 mod open_enum;
-mod past_state;
 mod service;
 mod settings;
+mod state_history;
 
 pub use audit::{AuditRow, AuditTrail};
 pub use confirmation::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, TrustAgain, Trusted};
@@ -33,6 +33,6 @@ pub use member_detail::{
     Explanation, Guard, Instance, MapEntry, MemberDetail, Recovery, StoredProof, VoidReason,
 };
 pub use open_enum::OpenEnum;
-pub use past_state::{PastState, PastStates};
 pub use service::{MaintenanceApi, Service};
 pub use settings::{Setting, Settings};
+pub use state_history::{PastState, PastStates};

@@ -56,6 +56,8 @@ pub struct MaintenanceEntries {
 
 /// A page of the active entries of all nodes, oldest first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = PlacedMaintenanceEntries)]
+// RENAME NodeEntryPage
 pub struct PlacedMaintenanceEntries {
     /// The entries of the nodes that the caller may see.
     pub maintenance: Vec<PlacedMaintenanceEntry>,
@@ -66,6 +68,8 @@ pub struct PlacedMaintenanceEntries {
 
 /// An active entry with its node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = PlacedMaintenanceEntry)]
+// RENAME NodeEntry
 pub struct PlacedMaintenanceEntry {
     /// The node of the entry.
     pub node: MaintainedNode,

@@ -296,8 +296,8 @@ impl From<&MapStatus> for BmcMap {
 }
 
 impl From<condition::Condition> for Condition {
-    fn from(of: condition::Condition) -> Self {
-        let condition::Condition { state, needs_person, will_be_switched_off, reason, sentence } = of;
+    fn from(condition: condition::Condition) -> Self {
+        let condition::Condition { state, needs_person, will_be_switched_off, reason, sentence } = condition;
         Self { state, needs_person, will_be_switched_off, reason, sentence }
     }
 }

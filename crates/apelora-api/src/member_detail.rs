@@ -64,6 +64,8 @@ pub enum VoidReason {
 
 /// The result of a guard. A guard is a check that can prevent a power-off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Guard)]
+// RENAME GuardOutcome
 pub struct Guard {
     /// The name of the guard.
     pub guard: String,

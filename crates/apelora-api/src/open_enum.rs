@@ -28,8 +28,8 @@ impl<T: Copy> OpenEnum<T> {
 
 impl<T: DeserializeOwned> From<&str> for OpenEnum<T> {
     fn from(text: &str) -> Self {
-        let word: StrDeserializer<'_, Error> = text.into_deserializer();
-        T::deserialize(word).map_or_else(|_| Self::Other(text.to_owned()), Self::Known)
+        let deserializer: StrDeserializer<'_, Error> = text.into_deserializer();
+        T::deserialize(deserializer).map_or_else(|_| Self::Other(text.to_owned()), Self::Known)
     }
 }
 
@@ -57,17 +57,17 @@ mod tests {
     use super::*;
 
     /// Asserts that each value in `known` serializes to the string that `text` returns, and parses back.
-    fn check<T>(known: impl IntoIterator<Item = T>, text: fn(T) -> &'static str)
+    fn assert_round_trip<T>(known: impl IntoIterator<Item = T>, text: fn(T) -> &'static str)
     where
         T: Copy + fmt::Debug + PartialEq + Serialize + DeserializeOwned,
     {
         for value in known {
-            let word = OpenEnum::Known(value);
-            assert_eq!(word.to_string(), text(value));
-            assert_eq!(OpenEnum::<T>::from(text(value)), word);
-            let json = serde_json::to_string(&word).unwrap();
+            let wrapped = OpenEnum::Known(value);
+            assert_eq!(wrapped.to_string(), text(value));
+            assert_eq!(OpenEnum::<T>::from(text(value)), wrapped);
+            let json = serde_json::to_string(&wrapped).unwrap();
             assert_eq!(json, format!("\"{}\"", text(value)));
-            assert_eq!(serde_json::from_str::<OpenEnum<T>>(&json).unwrap(), word);
+            assert_eq!(serde_json::from_str::<OpenEnum<T>>(&json).unwrap(), wrapped);
         }
         let newer = serde_json::from_str::<OpenEnum<T>>("\"of a newer version\"").unwrap();
         assert_eq!(newer, OpenEnum::<T>::Other("of a newer version".to_owned()));
@@ -78,12 +78,12 @@ mod tests {
     #[test]
     fn words_are_the_stable_names_and_unknown_ones_survive() {
         use PowerState::{Off, On, Paused, PoweringOff, PoweringOn, Unknown};
-        check(RecordStatus::ALL, RecordStatus::as_str);
-        check(ProofKind::ALL, ProofKind::as_str);
-        check(RestartStep::ALL, RestartStep::as_str);
-        check(ReasonCode::ALL.iter().copied(), ReasonCode::as_str);
-        check(Scope::ALL, Scope::as_str);
-        check([Action::Intent, Action::Watch, Action::Refuse], Action::as_str);
-        check([On, Off, PoweringOn, PoweringOff, Paused, Unknown], PowerState::as_str);
+        assert_round_trip(RecordStatus::ALL, RecordStatus::as_str);
+        assert_round_trip(ProofKind::ALL, ProofKind::as_str);
+        assert_round_trip(RestartStep::ALL, RestartStep::as_str);
+        assert_round_trip(ReasonCode::ALL.iter().copied(), ReasonCode::as_str);
+        assert_round_trip(Scope::ALL, Scope::as_str);
+        assert_round_trip([Action::Intent, Action::Watch, Action::Refuse], Action::as_str);
+        assert_round_trip([On, Off, PoweringOn, PoweringOff, Paused, Unknown], PowerState::as_str);
     }
 }

@@ -13,25 +13,25 @@ use apelora_maintenance::json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-fn check<T: DeserializeOwned + Serialize>(name: &str) {
+fn assert_round_trip<T: DeserializeOwned + Serialize>(name: &str) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/cluster-api").join(name);
     let recorded = std::fs::read_to_string(path).unwrap();
-    let read: T = serde_json::from_str(&recorded).unwrap_or_else(|why| panic!("{name}: {why}"));
-    assert_eq!(json::to_string(&read).unwrap(), recorded, "{name}");
+    let parsed: T = serde_json::from_str(&recorded).unwrap_or_else(|error| panic!("{name}: {error}"));
+    assert_eq!(json::to_string(&parsed).unwrap(), recorded, "{name}");
 }
 
 #[test]
 fn types_read_and_write_the_recorded_responses() {
-    check::<AuditTrail>("audit.json");
-    check::<ConfirmedOff>("confirm-off.json");
-    check::<BootEnded>("end-boot.json");
-    check::<Explanation>("explain.json");
-    check::<FenceRecord>("fence-record.json");
-    check::<FenceRecords>("fence-records.json");
-    check::<PlacedMaintenanceEntries>("maintenance.json");
-    check::<MemberDetail>("member.json");
-    check::<Members>("members.json");
-    check::<Service>("service.json");
-    check::<Settings>("settings.json");
-    check::<Trusted>("trust.json");
+    assert_round_trip::<AuditTrail>("audit.json");
+    assert_round_trip::<ConfirmedOff>("confirm-off.json");
+    assert_round_trip::<BootEnded>("end-boot.json");
+    assert_round_trip::<Explanation>("explain.json");
+    assert_round_trip::<FenceRecord>("fence-record.json");
+    assert_round_trip::<FenceRecords>("fence-records.json");
+    assert_round_trip::<PlacedMaintenanceEntries>("maintenance.json");
+    assert_round_trip::<MemberDetail>("member.json");
+    assert_round_trip::<Members>("members.json");
+    assert_round_trip::<Service>("service.json");
+    assert_round_trip::<Settings>("settings.json");
+    assert_round_trip::<Trusted>("trust.json");
 }

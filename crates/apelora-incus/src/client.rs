@@ -11,14 +11,14 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::envelope::{self, Content};
-use crate::error::{IncusError, Problem, Refusal, wrong};
+use crate::error::{IncusError, Problem, Refusal, invalid_answer};
 use crate::instance::RawInstance;
-use crate::member::MemberState;
-use crate::operation::Operation;
+use crate::member::RawMemberState;
+use crate::operation::RawOperation;
 use crate::request::{ApiRequest, MAX_BODY};
-use crate::resources::Resources;
+use crate::resources::RawResources;
 use crate::server::RawServer;
-use crate::strict_json::Object;
+use crate::strict_json::JsonObject;
 use crate::{Instance, Member, MemberResources, OperationId, OperationOutcome, Pool, ServerInfo, View};
 
 /// The limits of the connection. Each request may set a lower size limit for its response body.
@@ -53,13 +53,14 @@ impl Client {
 
     /// Like [`new`](Self::new), but opens its streams through `dial`.
     #[must_use]
+    // RENAME with_dialer
     pub fn through(
         dial: Arc<dyn Dial>,
         endpoint: Endpoint,
         trust: Trust,
         identity: Option<Arc<ClientIdentity>>,
     ) -> Self {
-        Self::of(Peer { dial, endpoint, trust, identity, limits: LIMITS })
+        Self::from_peer(Peer { dial, endpoint, trust, identity, limits: LIMITS })
     }
 
     /// Creates a client for the same endpoint with its own connection.
@@ -67,11 +68,12 @@ impl Client {
     /// [`view`](Self::view) must send two requests over the same connection. Make concurrent calls on another
     /// client, so that they cannot take that connection away.
     #[must_use]
+    // RENAME with_own_connection
     pub fn another(&self) -> Self {
-        Self::of(self.0.peer().clone())
+        Self::from_peer(self.0.peer().clone())
     }
 
-    fn of(peer: Peer) -> Self {
+    fn from_peer(peer: Peer) -> Self {
         Self(ConnectionPool::new(peer, 1))
     }
 
@@ -86,13 +88,13 @@ impl Client {
     /// # Errors
     /// Fails if Incus does not send a valid answer. If Incus returns only its public information, the error
     /// is [`Refusal::Untrusted`].
-    pub async fn server(&self, by: Instant) -> Result<ServerInfo, IncusError> {
-        Ok(self.server_over(by).await?.0)
+    pub async fn server(&self, deadline: Instant) -> Result<ServerInfo, IncusError> {
+        Ok(self.server_with_connection(deadline).await?.0)
     }
 
     /// Reads the member list, as the answering member sees it.
-    pub async fn members(&self, by: Instant) -> Result<Vec<Member>, IncusError> {
-        Ok(self.members_over(by).await?.0)
+    pub async fn members(&self, deadline: Instant) -> Result<Vec<Member>, IncusError> {
+        Ok(self.members_with_connection(deadline).await?.0)
     }
 
     /// Reads the member list and the name of the member that answered.
@@ -104,16 +106,16 @@ impl Client {
     /// Fails if either request fails. The error is [`Refusal::NotClustered`] if the Incus daemon is not in a
     /// cluster. It is [`Problem::ConnectionChanged`] if the connection broke, or was taken by a concurrent
     /// call, between the two requests. In that case a retry may succeed.
-    pub async fn view(&self, by: Instant) -> Result<View, IncusError> {
-        let (server, first) = self.server_over(by).await?;
+    pub async fn view(&self, deadline: Instant) -> Result<View, IncusError> {
+        let (server, server_connection) = self.server_with_connection(deadline).await?;
         if !server.clustered {
             let text = format!("{} is not part of a cluster", server.name);
             let refused = Problem::Refused { kind: Refusal::NotClustered, code: 500, text };
-            return Err(self.failed(ApiRequest::Server, refused));
+            return Err(self.error(ApiRequest::Server, refused));
         }
-        let (members, second) = self.members_over(by).await?;
-        if first != second {
-            return Err(self.failed(ApiRequest::Members, Problem::ConnectionChanged));
+        let (members, members_connection) = self.members_with_connection(deadline).await?;
+        if server_connection != members_connection {
+            return Err(self.error(ApiRequest::Members, Problem::ConnectionChanged));
         }
         Ok(View { server, members })
     }
@@ -122,8 +124,9 @@ impl Client {
     ///
     /// Incus forwards the request to that member. The call hangs for 10 s or more if the member is dead but
     /// Incus has not marked it Offline yet. An error does not prove anything about the member.
-    pub async fn member_state(&self, name: &str, by: Instant) -> Result<MemberResources, IncusError> {
-        let state = self.object::<MemberState>(ApiRequest::MemberState { member: name }, by).await?.0;
+    pub async fn member_state(&self, name: &str, deadline: Instant) -> Result<MemberResources, IncusError> {
+        let state =
+            self.get_object::<RawMemberState>(ApiRequest::MemberState { member: name }, deadline).await?.0;
         Ok(state.sysinfo.0)
     }
 
@@ -131,23 +134,24 @@ impl Client {
     ///
     /// A restricted client certificate is sufficient. Incus forwards the request to that member. The call
     /// hangs for 10 s or more if the member is dead but Incus has not marked it Offline yet.
-    pub async fn hardware_uuid(&self, member: &str, by: Instant) -> Result<Option<String>, IncusError> {
-        let resources = self.object::<Resources>(ApiRequest::Hardware { member }, by).await?.0;
+    pub async fn hardware_uuid(&self, member: &str, deadline: Instant) -> Result<Option<String>, IncusError> {
+        let resources = self.get_object::<RawResources>(ApiRequest::Hardware { member }, deadline).await?.0;
         Ok(resources.uuid())
     }
 
     /// Reads all instances of all projects that this client may see.
     ///
     /// The call hangs for up to 30 s if a member is dead but Incus has not marked it Offline yet.
-    pub async fn instances(&self, by: Instant) -> Result<Vec<Instance>, IncusError> {
-        self.all_instances(false, by).await
+    pub async fn instances(&self, deadline: Instant) -> Result<Vec<Instance>, IncusError> {
+        self.all_instances(false, deadline).await
     }
 
     /// Like [`instances`](Self::instances), but with [`Instance::has_backups`].
     ///
     /// This is much more expensive, because Incus reads the state of every instance.
-    pub async fn instances_in_full(&self, by: Instant) -> Result<Vec<Instance>, IncusError> {
-        self.all_instances(true, by).await
+    // RENAME instances_with_backups
+    pub async fn instances_in_full(&self, deadline: Instant) -> Result<Vec<Instance>, IncusError> {
+        self.all_instances(true, deadline).await
     }
 
     /// Reads one instance. An answer about another instance is an error.
@@ -155,13 +159,18 @@ impl Client {
     /// # Errors
     /// Returns an [`IncusError`] if the request fails, with [`Refusal::NotFound`] if the instance does not
     /// exist.
-    pub async fn instance(&self, project: &str, name: &str, by: Instant) -> Result<Instance, IncusError> {
-        let ask = ApiRequest::Instance { project, name };
-        let instance = self.object::<RawInstance>(ask, by).await?.0;
-        let instance = instance.read("metadata", false).map_err(|why| self.failed(ask, why))?;
+    pub async fn instance(
+        &self,
+        project: &str,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Instance, IncusError> {
+        let request = ApiRequest::Instance { project, name };
+        let instance = self.get_object::<RawInstance>(request, deadline).await?.0;
+        let instance = instance.convert("metadata", false).map_err(|error| self.error(request, error))?;
         if (instance.project.as_str(), instance.name.as_str()) != (project, name) {
             let other = format!("it is {}/{}", instance.project, instance.name);
-            return Err(self.failed(ask, wrong("metadata", other)));
+            return Err(self.error(request, invalid_answer("metadata", other)));
         }
         Ok(instance)
     }
@@ -169,8 +178,8 @@ impl Client {
     /// Reads all storage pools.
     ///
     /// A restricted client certificate may not be allowed to see them ([`Refusal::Restricted`]).
-    pub async fn pools(&self, by: Instant) -> Result<Vec<Pool>, IncusError> {
-        Ok(self.objects(ApiRequest::Pools, by).await?.0)
+    pub async fn pools(&self, deadline: Instant) -> Result<Vec<Pool>, IncusError> {
+        Ok(self.get_list(ApiRequest::Pools, deadline).await?.0)
     }
 
     /// Asks Incus to reassign an instance to another member in the Incus database.
@@ -186,9 +195,9 @@ impl Client {
         project: &str,
         name: &str,
         target: &str,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<OperationId, IncusError> {
-        self.accepted(ApiRequest::Move { project, name, target }, by).await
+        self.start_operation(ApiRequest::Move { project, name, target }, deadline).await
     }
 
     /// Asks Incus to start an instance on its current member.
@@ -200,9 +209,9 @@ impl Client {
         &self,
         project: &str,
         name: &str,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<OperationId, IncusError> {
-        self.accepted(ApiRequest::Start { project, name }, by).await
+        self.start_operation(ApiRequest::Start { project, name }, deadline).await
     }
 
     /// Asks Incus to evacuate a member. Each instance moves or stops according to its `cluster.evacuate`.
@@ -213,8 +222,8 @@ impl Client {
     /// # Errors
     /// Fails unless Incus confirms that it accepted the request. [`IncusError::may_have_been_sent`] says
     /// whether Incus may have received the request.
-    pub async fn evacuate(&self, member: &str, by: Instant) -> Result<OperationId, IncusError> {
-        self.accepted(ApiRequest::Evacuate { member }, by).await
+    pub async fn evacuate(&self, member: &str, deadline: Instant) -> Result<OperationId, IncusError> {
+        self.start_operation(ApiRequest::Evacuate { member }, deadline).await
     }
 
     /// Asks Incus to restore an evacuated member. Moved instances return, and stopped ones start.
@@ -224,42 +233,46 @@ impl Client {
     /// # Errors
     /// Fails unless Incus confirms that it accepted the request. [`IncusError::may_have_been_sent`] says
     /// whether Incus may have received the request.
-    pub async fn restore(&self, member: &str, by: Instant) -> Result<OperationId, IncusError> {
-        self.accepted(ApiRequest::Restore { member }, by).await
+    pub async fn restore(&self, member: &str, deadline: Instant) -> Result<OperationId, IncusError> {
+        self.start_operation(ApiRequest::Restore { member }, deadline).await
     }
 
     /// Waits until an operation ends, with requests of at most 30 s each.
     ///
     /// # Errors
-    /// Returns [`Problem::StillRunning`] if the operation has not ended by the deadline `by`. After any other
+    /// Returns [`Problem::StillRunning`] if the operation has not ended by the deadline `deadline`. After any other
     /// error the result is unknown, as with [`OperationOutcome::Unknown`]. An error never implies that the
     /// operation failed: read the instance again to find out.
-    pub async fn wait(&self, operation: &OperationId, by: Instant) -> Result<OperationOutcome, IncusError> {
+    pub async fn wait(
+        &self,
+        operation: &OperationId,
+        deadline: Instant,
+    ) -> Result<OperationOutcome, IncusError> {
         loop {
-            let asked = Instant::now();
-            let left = by.saturating_duration_since(asked);
+            let start = Instant::now();
+            let remaining = deadline.saturating_duration_since(start);
             // The `timeout` parameter is in whole seconds. Leave one second for the answer to arrive.
-            let seconds = left.saturating_sub(Duration::from_secs(1)).min(MAX_WAIT).as_secs();
-            let ask = ApiRequest::Wait { operation, seconds };
+            let seconds = remaining.saturating_sub(Duration::from_secs(1)).min(MAX_WAIT).as_secs();
+            let request = ApiRequest::Wait { operation, seconds };
             if seconds == 0 {
-                let ended = self.poll_operation(operation, None, by).await?;
-                return ended.ok_or_else(|| self.failed(ask, Problem::StillRunning));
+                let outcome = self.poll_operation(operation, None, deadline).await?;
+                return outcome.ok_or_else(|| self.error(request, Problem::StillRunning));
             }
-            let end = by.min(asked + Duration::from_secs(seconds) + WAIT_MARGIN);
-            let ended = match self.object::<Operation>(ask, end).await {
-                Ok((shown, _)) => shown.ended(operation).map_err(|why| self.failed(ask, why))?,
+            let attempt_deadline = deadline.min(start + Duration::from_secs(seconds) + WAIT_MARGIN);
+            let outcome = match self.get_object::<RawOperation>(request, attempt_deadline).await {
+                Ok((state, _)) => state.outcome(operation).map_err(|error| self.error(request, error))?,
                 // The operation may have failed or may not exist, or the wait may have timed out. Read the
                 // operation to find out.
-                Err(why) => match why.refusal() {
-                    Some(Refusal::Untrusted | Refusal::Restricted) | None => return Err(why),
-                    Some(_) => self.poll_operation(operation, why.code(), end).await?,
+                Err(error) => match error.refusal() {
+                    Some(Refusal::Untrusted | Refusal::Restricted) | None => return Err(error),
+                    Some(_) => self.poll_operation(operation, error.code(), attempt_deadline).await?,
                 },
             };
-            if let Some(ended) = ended {
-                return Ok(ended);
+            if let Some(outcome) = outcome {
+                return Ok(outcome);
             }
             // Limits the request rate if the server answers without waiting.
-            sleep_until(by.min(asked + MIN_WAIT_INTERVAL)).await;
+            sleep_until(deadline.min(start + MIN_WAIT_INTERVAL)).await;
         }
     }
 
@@ -271,96 +284,115 @@ impl Client {
         &self,
         operation: &OperationId,
         code: Option<u64>,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Option<OperationOutcome>, IncusError> {
-        let ask = ApiRequest::Operation(operation);
-        let ended = match self.object::<Operation>(ask, by).await {
-            Ok((shown, _)) => shown.ended(operation).map_err(|why| self.failed(ask, why))?,
-            Err(why) if why.refusal() == Some(Refusal::NotFound) => Some(OperationOutcome::Unknown),
-            Err(why) => return Err(why),
+        let request = ApiRequest::Operation(operation);
+        let outcome = match self.get_object::<RawOperation>(request, deadline).await {
+            Ok((state, _)) => state.outcome(operation).map_err(|error| self.error(request, error))?,
+            Err(error) if error.refusal() == Some(Refusal::NotFound) => Some(OperationOutcome::Unknown),
+            Err(error) => return Err(error),
         };
-        Ok(match (ended, code) {
+        Ok(match (outcome, code) {
             (Some(OperationOutcome::Failed { text, .. }), Some(code)) => {
                 Some(OperationOutcome::Failed { code, text })
             }
-            (ended, _) => ended,
+            (outcome, _) => outcome,
         })
     }
 
-    async fn server_over(&self, by: Instant) -> Result<(ServerInfo, ConnectionId), IncusError> {
-        let (raw, id) = self.object::<RawServer>(ApiRequest::Server, by).await?;
-        let server = ServerInfo::try_from(raw).map_err(|why| self.failed(ApiRequest::Server, why))?;
-        Ok((server, id))
+    async fn server_with_connection(
+        &self,
+        deadline: Instant,
+    ) -> Result<(ServerInfo, ConnectionId), IncusError> {
+        let (raw, connection) = self.get_object::<RawServer>(ApiRequest::Server, deadline).await?;
+        let server = ServerInfo::try_from(raw).map_err(|error| self.error(ApiRequest::Server, error))?;
+        Ok((server, connection))
     }
 
-    async fn members_over(&self, by: Instant) -> Result<(Vec<Member>, ConnectionId), IncusError> {
-        let (members, id) = self.objects::<Member>(ApiRequest::Members, by).await?;
-        if let Some(at) = members.iter().position(|member| member.name.is_empty()) {
-            let field = format!("metadata[{at}].server_name");
-            return Err(self.failed(ApiRequest::Members, wrong(&field, "it is empty")));
+    async fn members_with_connection(
+        &self,
+        deadline: Instant,
+    ) -> Result<(Vec<Member>, ConnectionId), IncusError> {
+        let (members, connection) = self.get_list::<Member>(ApiRequest::Members, deadline).await?;
+        if let Some(index) = members.iter().position(|member| member.name.is_empty()) {
+            let field = format!("metadata[{index}].server_name");
+            return Err(self.error(ApiRequest::Members, invalid_answer(&field, "it is empty")));
         }
-        Ok((members, id))
+        Ok((members, connection))
     }
 
-    async fn all_instances(&self, full: bool, by: Instant) -> Result<Vec<Instance>, IncusError> {
-        let ask = ApiRequest::Instances { full };
-        let all = self.objects(ask, by).await?.0;
-        RawInstance::read_all(all, full).map_err(|why| self.failed(ask, why))
+    async fn all_instances(
+        &self,
+        with_backups: bool,
+        deadline: Instant,
+    ) -> Result<Vec<Instance>, IncusError> {
+        let request = ApiRequest::Instances { with_backups };
+        let instances = self.get_list(request, deadline).await?.0;
+        RawInstance::convert_all(instances, with_backups).map_err(|error| self.error(request, error))
     }
 
-    async fn accepted(&self, ask: ApiRequest<'_>, by: Instant) -> Result<OperationId, IncusError> {
-        match self.ask::<serde::de::IgnoredAny>(ask, by).await?.0 {
+    async fn start_operation(
+        &self,
+        request: ApiRequest<'_>,
+        deadline: Instant,
+    ) -> Result<OperationId, IncusError> {
+        match self.send::<serde::de::IgnoredAny>(request, deadline).await?.0 {
             Content::Async(operation) => Ok(operation),
-            Content::Sync(_) => Err(self.failed(ask, wrong("type", "sync, where async was expected"))),
+            Content::Sync(_) => {
+                Err(self.error(request, invalid_answer("type", "sync, where async was expected")))
+            }
         }
     }
 
-    async fn object<T: DeserializeOwned + Send + 'static>(
+    async fn get_object<T: DeserializeOwned + Send + 'static>(
         &self,
-        ask: ApiRequest<'_>,
-        by: Instant,
+        request: ApiRequest<'_>,
+        deadline: Instant,
     ) -> Result<(T, ConnectionId), IncusError> {
-        let (Object(answer), id) = self.sync(ask, by).await?;
-        Ok((answer, id))
+        let (JsonObject(answer), connection) = self.get_sync(request, deadline).await?;
+        Ok((answer, connection))
     }
 
-    async fn objects<T: DeserializeOwned + Send + 'static>(
+    async fn get_list<T: DeserializeOwned + Send + 'static>(
         &self,
-        ask: ApiRequest<'_>,
-        by: Instant,
+        request: ApiRequest<'_>,
+        deadline: Instant,
     ) -> Result<(Vec<T>, ConnectionId), IncusError> {
-        let (answers, id) = self.sync::<Vec<Object<T>>>(ask, by).await?;
-        Ok((answers.into_iter().map(|Object(answer)| answer).collect(), id))
+        let (answers, connection) = self.get_sync::<Vec<JsonObject<T>>>(request, deadline).await?;
+        Ok((answers.into_iter().map(|JsonObject(answer)| answer).collect(), connection))
     }
 
-    async fn sync<T: DeserializeOwned + Send + 'static>(
+    async fn get_sync<T: DeserializeOwned + Send + 'static>(
         &self,
-        ask: ApiRequest<'_>,
-        by: Instant,
+        request: ApiRequest<'_>,
+        deadline: Instant,
     ) -> Result<(T, ConnectionId), IncusError> {
-        match self.ask(ask, by).await? {
-            (Content::Sync(answer), id) => Ok((answer, id)),
-            (Content::Async(_), _) => Err(self.failed(ask, wrong("type", "async, where sync was expected"))),
+        match self.send(request, deadline).await? {
+            (Content::Sync(answer), connection) => Ok((answer, connection)),
+            (Content::Async(_), _) => {
+                Err(self.error(request, invalid_answer("type", "async, where sync was expected")))
+            }
         }
     }
 
-    async fn ask<T: DeserializeOwned + Send + 'static>(
+    async fn send<T: DeserializeOwned + Send + 'static>(
         &self,
-        ask: ApiRequest<'_>,
-        by: Instant,
+        request: ApiRequest<'_>,
+        deadline: Instant,
     ) -> Result<(Content<T>, ConnectionId), IncusError> {
-        let failed = |problem| self.failed(ask, problem);
-        let request = ask.request().map_err(failed)?;
-        let answer = self.0.send(request, by).await.map_err(|why| failed(Problem::Http(why)))?;
-        let id = answer.connection;
-        let any_status = ask.ignores_http_status();
+        let to_error = |problem| self.error(request, problem);
+        let http_request = request.to_http().map_err(to_error)?;
+        let answer =
+            self.0.send(http_request, deadline).await.map_err(|error| to_error(Problem::Http(error)))?;
+        let connection = answer.connection;
+        let ignore_status = request.ignores_http_status();
         let content = if answer.body.len() <= BLOCKING_PARSE_THRESHOLD {
-            envelope::read(&answer, any_status)
+            envelope::parse_answer(&answer, ignore_status)
         } else {
-            let reading = tokio::task::spawn_blocking(move || envelope::read(&answer, any_status));
-            match timeout_at(by, reading).await {
+            let parsing = tokio::task::spawn_blocking(move || envelope::parse_answer(&answer, ignore_status));
+            match timeout_at(deadline, parsing).await {
                 Ok(Ok(content)) => content,
-                Ok(Err(why)) => Err(wrong("body", why.to_string())),
+                Ok(Err(error)) => Err(invalid_answer("body", error.to_string())),
                 Err(_) => Err(Problem::Http(HttpError::Deadline {
                     during: TimeoutPhase::Body,
                     sent: true,
@@ -368,11 +400,11 @@ impl Client {
                 })),
             }
         };
-        content.map(|content| (content, id)).map_err(failed)
+        content.map(|content| (content, connection)).map_err(to_error)
     }
 
-    fn failed(&self, ask: ApiRequest<'_>, problem: Problem) -> IncusError {
-        IncusError { endpoint: self.endpoint().to_string(), asked: ask.shown(), problem }
+    fn error(&self, request: ApiRequest<'_>, problem: Problem) -> IncusError {
+        IncusError { endpoint: self.endpoint().to_string(), request: request.describe(), problem }
     }
 }
 

@@ -44,6 +44,7 @@ const GENERATED_SOURCES: [&str; 2] = ["cloud-init:config", "agent:config"];
 impl Device {
     /// How tightly the device binds its instance to the current server.
     #[must_use]
+    // RENAME server_binding
     pub fn tie(&self) -> ServerBinding {
         match self.kind.as_str() {
             "none" => ServerBinding::Free,
@@ -73,15 +74,15 @@ pub(crate) struct RawDevice {
 }
 
 impl RawDevice {
-    pub(crate) fn named(self, name: String) -> Device {
-        let set = |value: Option<String>| value.filter(|text| !text.is_empty());
+    pub(crate) fn into_device(self, name: String) -> Device {
+        let non_empty = |value: Option<String>| value.filter(|text| !text.is_empty());
         Device {
             name,
             kind: self.kind,
-            pool: set(self.pool),
-            source: set(self.source),
-            path: set(self.path),
-            network: set(self.network),
+            pool: non_empty(self.pool),
+            source: non_empty(self.source),
+            path: non_empty(self.path),
+            network: non_empty(self.network),
         }
     }
 }
@@ -92,7 +93,7 @@ mod tests {
 
     #[test]
     fn what_ties_an_instance_to_its_server() {
-        for (json, tie) in [
+        for (json, binding) in [
             (r#"{"type":"disk","path":"/","pool":"local"}"#, ServerBinding::Free),
             (r#"{"type":"disk","path":"/data","pool":"shared","source":"vol"}"#, ServerBinding::Free),
             (r#"{"type":"disk","path":"/data","source":"/srv/data"}"#, ServerBinding::Server),
@@ -116,8 +117,8 @@ mod tests {
             (r#"{"type":"Disk","pool":"shared"}"#, ServerBinding::Server),
             (r#"{"type":""}"#, ServerBinding::Server),
         ] {
-            let device = serde_json::from_str::<RawDevice>(json).unwrap().named("d".to_owned());
-            assert_eq!(device.tie(), tie, "{json}");
+            let device = serde_json::from_str::<RawDevice>(json).unwrap().into_device("d".to_owned());
+            assert_eq!(device.tie(), binding, "{json}");
         }
     }
 }

@@ -10,12 +10,12 @@ const TEXT_LIMIT: usize = 2000;
 /// A failed API call. This error is no evidence that a member is Offline or that a background operation
 /// failed.
 #[derive(Debug, thiserror::Error)]
-#[error("{asked} at {endpoint}: {problem}{}", self.what_to_do())]
+#[error("{request} at {endpoint}: {problem}{}", self.remedy_suffix())]
 pub struct IncusError {
     /// The endpoint of the request.
     pub endpoint: String,
     /// The method and path of the request.
-    pub asked: String,
+    pub request: String,
     /// The problem.
     #[source]
     pub problem: Problem,
@@ -39,27 +39,27 @@ pub enum Problem {
         text: String,
     },
     /// The answer does not have the documented format.
-    #[error("the answer cannot be used: {field}: {why}")]
-    NotUnderstood {
+    #[error("the answer cannot be used: {field}: {reason}")]
+    InvalidAnswer {
         /// The invalid part: `status`, `content-type`, `body`, or the path of a field, such as
         /// `metadata[2].status`.
         field: String,
         /// What is wrong with it.
-        why: String,
+        reason: String,
     },
     /// The server answered with a redirect. Redirects are never followed.
     #[error("the server answers with a redirect ({0}), which is not followed")]
     Redirect(u16),
     /// The request was not sent, because it contains an unsafe name, such as `..`, that could select the
     /// wrong resource.
-    #[error("the name `{name}` of the {what} is not used: {why}")]
+    #[error("the name `{name}` of the {kind} is not used: {reason}")]
     Name {
         /// The kind of object.
-        what: &'static str,
+        kind: &'static str,
         /// The name, truncated to 80 characters.
         name: String,
         /// The reason.
-        why: NameProblem,
+        reason: NameProblem,
     },
     /// The operation had not ended by the deadline.
     #[error("the operation has not ended yet")]
@@ -92,6 +92,7 @@ pub enum NameProblem {
 ///
 /// For finer distinctions, check the error's code and text, or read the cluster's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+// RENAME RefusalKind
 pub enum Refusal {
     /// Incus does not trust this client (`not authorized`, or `auth` is not `trusted`).
     Untrusted,
@@ -111,7 +112,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn of(code: u64, text: &str) -> Self {
+    pub(crate) fn classify(code: u64, text: &str) -> Self {
         // These two kinds are recognised by their text, because their codes are not unique.
         if text.contains("Certificate is restricted") {
             Self::Restricted
@@ -135,7 +136,7 @@ impl IncusError {
     #[must_use]
     pub fn remedy(&self) -> Option<&'static str> {
         match &self.problem {
-            Problem::Http(why) => of_http(why, self.endpoint.starts_with("unix:")),
+            Problem::Http(error) => http_remedy(error, self.endpoint.starts_with("unix:")),
             Problem::Refused { kind: Refusal::Untrusted, .. } => Some(
                 "the server does not trust this client: add its certificate with `incus config trust add-certificate FILE`, \
                  and check APELORA_INCUS_CLIENT_CERT",
@@ -150,7 +151,7 @@ impl IncusError {
             Problem::Redirect(_) => {
                 Some("name the Incus server itself in APELORA_INCUS_URL, not a proxy in front of it")
             }
-            Problem::NotUnderstood { .. } => Some(
+            Problem::InvalidAnswer { .. } => Some(
                 "check that APELORA_INCUS_URL names an Incus server, and its version against the supported ones",
             ),
             _ => None,
@@ -181,28 +182,30 @@ impl IncusError {
     #[must_use]
     pub fn may_have_been_sent(&self) -> bool {
         match &self.problem {
-            Problem::Http(why) => why.may_have_been_sent(),
+            Problem::Http(error) => error.may_have_been_sent(),
             Problem::Name { .. } => false,
             _ => true,
         }
     }
 
-    fn what_to_do(&self) -> String {
+    fn remedy_suffix(&self) -> String {
         self.remedy().map(|remedy| format!("; {remedy}")).unwrap_or_default()
     }
 }
 
-fn of_http(why: &HttpError, unix: bool) -> Option<&'static str> {
-    match why {
-        HttpError::NotSent(Cause::Connect { why, .. }) if unix => Some(match why.kind() {
-            ErrorKind::PermissionDenied => {
-                "add the service's user to the group incus-admin and restart the service"
-            }
-            ErrorKind::NotFound => {
-                "check that Incus is installed here and that APELORA_INCUS_URL names its socket; the socket exists on members only"
-            }
-            _ => "check that incusd runs",
-        }),
+fn http_remedy(error: &HttpError, is_unix_socket: bool) -> Option<&'static str> {
+    match error {
+        HttpError::NotSent(Cause::Connect { why: io_error, .. }) if is_unix_socket => {
+            Some(match io_error.kind() {
+                ErrorKind::PermissionDenied => {
+                    "add the service's user to the group incus-admin and restart the service"
+                }
+                ErrorKind::NotFound => {
+                    "check that Incus is installed here and that APELORA_INCUS_URL names its socket; the socket exists on members only"
+                }
+                _ => "check that incusd runs",
+            })
+        }
         HttpError::Tls(TlsRefusal::NotPinned(_)) => Some(
             "put the present cluster certificate (/var/lib/incus/cluster.crt) into the file of APELORA_INCUS_SERVER_CERT; \
              keep the old one beside it while members are renewed; if nobody renewed it, the connection is being intercepted",
@@ -223,11 +226,11 @@ fn of_http(why: &HttpError, unix: bool) -> Option<&'static str> {
 }
 
 /// Makes a peer's text safe to print.
-pub(crate) fn shown(text: &str) -> String {
+pub(crate) fn sanitise(text: &str) -> String {
     text.chars().take(TEXT_LIMIT).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 /// Creates the problem for an answer whose `field` does not have the documented format.
-pub(crate) fn wrong(field: &str, why: impl AsRef<str>) -> Problem {
-    Problem::NotUnderstood { field: shown(field), why: shown(why.as_ref()) }
+pub(crate) fn invalid_answer(field: &str, reason: impl AsRef<str>) -> Problem {
+    Problem::InvalidAnswer { field: sanitise(field), reason: sanitise(reason.as_ref()) }
 }

@@ -15,6 +15,7 @@ pub struct LastHeartbeat {
     ///
     /// This can overstate the member's downtime, because it includes periods in which the cluster could not
     /// store any heartbeats.
+    // RENAME age
     pub ago: Duration,
 }
 
@@ -26,22 +27,22 @@ impl LastHeartbeat {
     /// heartbeat.
     pub(crate) fn parse(message: &str) -> Option<Self> {
         let (ago, at) = message.trim().strip_prefix("No heartbeat for ")?.split_once('(')?;
-        let at = timestamp(at.strip_suffix(')')?).filter(|at| *at >= 0)?;
-        Some(Self { at, ago: duration(ago.trim())? })
+        let at = parse_timestamp(at.strip_suffix(')')?).filter(|at| *at >= 0)?;
+        Some(Self { at, ago: parse_duration(ago.trim())? })
     }
 }
 
 /// Parses a date, a time and an offset. Ignores the name of the time zone after them.
-fn timestamp(text: &str) -> Option<i64> {
+fn parse_timestamp(text: &str) -> Option<i64> {
     let mut words = text.split_ascii_whitespace();
     let (date, clock, offset) = (words.next()?, words.next()?, words.next()?);
 
-    let [year, month, day] = numbers(date, '-')?;
-    let date = Date::from_calendar_date(year.into(), Month::try_from(small(month)?).ok()?, small(day)?);
+    let [year, month, day] = parse_triple(date, '-')?;
+    let date = Date::from_calendar_date(year.into(), Month::try_from(to_u8(month)?).ok()?, to_u8(day)?);
 
     // Drop fractions of a second, as newer versions of Incus do.
-    let [hour, minute, second] = numbers(clock.split('.').next()?, ':')?;
-    let clock = Time::from_hms(small(hour)?, small(minute)?, small(second)?);
+    let [hour, minute, second] = parse_triple(clock.split('.').next()?, ':')?;
+    let clock = Time::from_hms(to_u8(hour)?, to_u8(minute)?, to_u8(second)?);
 
     let (sign, digits) = match offset.split_at_checked(1)? {
         ("+", digits) => (1, digits),
@@ -55,10 +56,10 @@ fn timestamp(text: &str) -> Option<i64> {
     Some(PrimitiveDateTime::new(date.ok()?, clock.ok()?).assume_offset(offset.ok()?).unix_timestamp())
 }
 
-fn numbers(text: &str, between: char) -> Option<[u16; 3]> {
-    let mut parts = text.split(between).map(number);
-    let three = [parts.next()??, parts.next()??, parts.next()??];
-    parts.next().is_none().then_some(three)
+fn parse_triple(text: &str, separator: char) -> Option<[u16; 3]> {
+    let mut parts = text.split(separator).map(number);
+    let triple = [parts.next()??, parts.next()??, parts.next()??];
+    parts.next().is_none().then_some(triple)
 }
 
 /// Parses a number that consists only of digits. `str::parse` alone would also accept a sign.
@@ -66,12 +67,12 @@ fn number(text: &str) -> Option<u16> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
-fn small(number: u16) -> Option<u8> {
+fn to_u8(number: u16) -> Option<u8> {
     u8::try_from(number).ok()
 }
 
 /// Parses a Go duration such as `39.782644253s`, `1m3.8s` or `26h3m0.5s`.
-fn duration(text: &str) -> Option<Duration> {
+fn parse_duration(text: &str) -> Option<Duration> {
     let mut sum = Duration::ZERO;
     let mut rest = text;
     while let Some(end) = rest.find(|c: char| !c.is_ascii_digit() && c != '.') {

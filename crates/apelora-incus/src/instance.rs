@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::device::RawDevice;
-use crate::error::{Problem, wrong};
-use crate::strict_json::{ConfigSubset, Object, UniqueMap, nullable};
+use crate::error::{Problem, invalid_answer};
+use crate::strict_json::{ConfigSubset, JsonObject, UniqueMap, nullable};
 use crate::{Device, ServerBinding};
 
 /// An instance, as one member reports it. Project and name identify it.
@@ -73,12 +73,12 @@ pub enum Autostart {
 }
 
 impl Autostart {
-    fn of(word: Option<String>) -> Self {
-        let Some(word) = word.filter(|word| !word.is_empty()) else { return Self::Unset };
-        match word.to_ascii_lowercase().as_str() {
+    fn parse(value: Option<String>) -> Self {
+        let Some(value) = value.filter(|value| !value.is_empty()) else { return Self::Unset };
+        match value.to_ascii_lowercase().as_str() {
             "true" | "1" | "yes" | "on" => Self::Yes,
             "false" | "0" | "no" | "off" => Self::No,
-            _ => Self::Other(word),
+            _ => Self::Other(value),
         }
     }
 
@@ -87,12 +87,13 @@ impl Autostart {
     ///
     /// An unknown value yields `Some(false)`.
     #[must_use]
+    // RENAME as_bool
     pub fn setting(&self) -> Option<bool> {
         match self {
             Self::Unset => None,
             Self::Yes => Some(true),
             Self::No => Some(false),
-            Self::Other(word) if word == "last-state" => None,
+            Self::Other(value) if value == "last-state" => None,
             Self::Other(_) => Some(false),
         }
     }
@@ -123,6 +124,7 @@ impl InstanceConfig {
 
     /// How tightly the most restrictive device binds the instance to its server.
     #[must_use]
+    // RENAME server_binding
     pub fn tie(&self) -> ServerBinding {
         self.devices.iter().map(Device::tie).max().unwrap_or(ServerBinding::Free)
     }
@@ -171,7 +173,7 @@ pub(crate) struct RawInstance {
     #[serde(deserialize_with = "nullable")]
     devices: Option<IgnoredAny>,
     expanded_config: Option<ConfigSubset>,
-    expanded_devices: Option<UniqueMap<Object<RawDevice>>>,
+    expanded_devices: Option<UniqueMap<JsonObject<RawDevice>>>,
     // Missing unless requested, and null if there are none.
     #[serde(default, deserialize_with = "present")]
     backups: Option<Option<Vec<IgnoredAny>>>,
@@ -179,46 +181,51 @@ pub(crate) struct RawInstance {
 
 /// Distinguishes a null from a missing value.
 fn present<'de, T: Deserialize<'de>, D: serde::Deserializer<'de>>(
-    from: D,
+    deserializer: D,
 ) -> Result<Option<Option<T>>, D::Error> {
-    Option::deserialize(from).map(Some)
+    Option::deserialize(deserializer).map(Some)
 }
 
 impl RawInstance {
     /// Converts the deserialised JSON to an [`Instance`].
     ///
-    /// `place` is the instance's JSON path, for error messages. `full` says whether the request asked for
+    /// `path` is the instance's JSON path, for error messages. `with_backups` says whether the request asked for
     /// backups.
-    pub(crate) fn read(self, place: &str, full: bool) -> Result<Instance, Problem> {
+    pub(crate) fn convert(self, path: &str, with_backups: bool) -> Result<Instance, Problem> {
         for (field, value) in [("name", &self.name), ("project", &self.project), ("location", &self.location)]
         {
             if value.is_empty() {
-                return Err(wrong(&format!("{place}.{field}"), "it is empty"));
+                return Err(invalid_answer(&format!("{path}.{field}"), "it is empty"));
             }
         }
         if self.config.is_some() != self.devices.is_some() {
-            return Err(wrong(place, "one of config and devices is null and the other is not"));
+            return Err(invalid_answer(path, "one of config and devices is null and the other is not"));
         }
-        if full && self.backups.is_none() {
-            return Err(wrong(&format!("{place}.backups"), "it is missing"));
+        if with_backups && self.backups.is_none() {
+            return Err(invalid_answer(&format!("{path}.backups"), "it is missing"));
         }
-        let known = self.config.is_some();
-        let has_backups = self.backups.filter(|_| known && full);
+        let has_config = self.config.is_some();
+        let has_backups = self.backups.filter(|_| has_config && with_backups);
         let has_backups = has_backups.map(|list| list.is_some_and(|backups| !backups.is_empty()));
-        let config = known.then(|| {
+        let config = has_config.then(|| {
             // The server omits an empty map.
             let mut config = self.expanded_config.unwrap_or_default();
             let devices = self.expanded_devices.map_or_else(BTreeMap::new, |devices| devices.0);
-            let mut set = |key| config.take(key).filter(|value: &String| !value.is_empty());
+            let mut non_empty = |key| config.take(key).filter(|value: &String| !value.is_empty());
             InstanceConfig {
                 architecture: self.architecture,
                 ephemeral: self.ephemeral,
-                autostart: Autostart::of(set("boot.autostart")),
-                autostart_priority: set("boot.autostart.priority").and_then(|p| p.parse().ok()).unwrap_or(0),
-                evacuate: set("cluster.evacuate"),
-                last_power: set("volatile.last_state.power"),
-                memory: set("limits.memory"),
-                devices: devices.into_iter().map(|(name, Object(device))| device.named(name)).collect(),
+                autostart: Autostart::parse(non_empty("boot.autostart")),
+                autostart_priority: non_empty("boot.autostart.priority")
+                    .and_then(|p| p.parse().ok())
+                    .unwrap_or(0),
+                evacuate: non_empty("cluster.evacuate"),
+                last_power: non_empty("volatile.last_state.power"),
+                memory: non_empty("limits.memory"),
+                devices: devices
+                    .into_iter()
+                    .map(|(name, JsonObject(device))| device.into_device(name))
+                    .collect(),
             }
         });
         let Self { project, name, location, status, kind, .. } = self;
@@ -226,18 +233,21 @@ impl RawInstance {
     }
 
     /// Converts a deserialised list of instances. Fails if the list contains the same instance twice.
-    pub(crate) fn read_all(all: Vec<Self>, full: bool) -> Result<Vec<Instance>, Problem> {
-        let mut read = Vec::with_capacity(all.len());
-        let mut seen = BTreeSet::new();
-        for (at, raw) in all.into_iter().enumerate() {
-            let place = format!("metadata[{at}]");
-            let instance = raw.read(&place, full)?;
-            if !seen.insert((instance.project.clone(), instance.name.clone())) {
-                return Err(wrong(&place, format!("{}/{} is there twice", instance.project, instance.name)));
+    pub(crate) fn convert_all(list: Vec<Self>, with_backups: bool) -> Result<Vec<Instance>, Problem> {
+        let mut instances = Vec::with_capacity(list.len());
+        let mut names = BTreeSet::new();
+        for (index, raw) in list.into_iter().enumerate() {
+            let path = format!("metadata[{index}]");
+            let instance = raw.convert(&path, with_backups)?;
+            if !names.insert((instance.project.clone(), instance.name.clone())) {
+                return Err(invalid_answer(
+                    &path,
+                    format!("{}/{} is there twice", instance.project, instance.name),
+                ));
             }
-            read.push(instance);
+            instances.push(instance);
         }
-        Ok(read)
+        Ok(instances)
     }
 }
 
@@ -269,7 +279,7 @@ mod tests {
 
     #[test]
     fn autostart_is_read_as_incus_reads_it() {
-        for (word, setting) in [
+        for (value, setting) in [
             (None, None),
             (Some(""), None),
             (Some("last-state"), None),
@@ -284,7 +294,7 @@ mod tests {
             (Some("perhaps"), Some(false)),
             (Some("Last-State"), Some(false)),
         ] {
-            assert_eq!(Autostart::of(word.map(str::to_owned)).setting(), setting, "{word:?}");
+            assert_eq!(Autostart::parse(value.map(str::to_owned)).setting(), setting, "{value:?}");
         }
     }
 
@@ -308,8 +318,8 @@ mod tests {
             ("-1", None),
             ("99999999999999999999", None),
         ] {
-            let read = InstanceConfig { memory: Some(text.to_owned()), ..config(&[]) };
-            assert_eq!(read.memory_bytes(), bytes, "{text}");
+            let limited = InstanceConfig { memory: Some(text.to_owned()), ..config(&[]) };
+            assert_eq!(limited.memory_bytes(), bytes, "{text}");
         }
         assert_eq!(config(&[]).memory_bytes(), None);
     }

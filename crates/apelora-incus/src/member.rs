@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::LastHeartbeat;
-use crate::strict_json::{Object, list};
+use crate::strict_json::{JsonObject, nullable_list};
 
 /// A member in the member list.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -21,7 +21,7 @@ pub struct Member {
     /// Whether it has a role in the Incus database.
     pub database: bool,
     /// Its roles.
-    #[serde(deserialize_with = "list")]
+    #[serde(deserialize_with = "nullable_list")]
     pub roles: Vec<String>,
     /// Its failure domain. The value is `default` if none is set.
     pub failure_domain: String,
@@ -32,6 +32,7 @@ pub struct Member {
 impl Member {
     /// Whether this member is the leader of Incus' cluster database, according to the member that answered.
     #[must_use]
+    // RENAME is_database_leader
     pub fn leads(&self) -> bool {
         self.roles.iter().any(|role| role == "database-leader")
     }
@@ -62,6 +63,6 @@ pub struct MemberResources {
 }
 
 #[derive(Deserialize)]
-pub(crate) struct MemberState {
-    pub(crate) sysinfo: Object<MemberResources>,
+pub(crate) struct RawMemberState {
+    pub(crate) sysinfo: JsonObject<MemberResources>,
 }

@@ -2,13 +2,13 @@
 
 use serde::Deserialize;
 
-use crate::error::{Problem, shown, wrong};
+use crate::error::{Problem, invalid_answer, sanitise};
 
 /// The prefix of all operation paths.
 const PREFIX: &str = "/1.0/operations/";
 
 /// The lowest status code of a finished operation (`tests/data/incus/README.md` section 1).
-const FINAL: u16 = 200;
+const SUCCESS: u16 = 200;
 
 /// An operation, identified by its path `/1.0/operations/UUID`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,7 +45,7 @@ impl std::fmt::Display for OperationId {
 
 fn is_uuid(text: &str) -> bool {
     text.len() == 36
-        && text.bytes().enumerate().all(|(at, byte)| match at {
+        && text.bytes().enumerate().all(|(index, byte)| match index {
             8 | 13 | 18 | 23 => byte == b'-',
             _ => byte.is_ascii_hexdigit(),
         })
@@ -72,26 +72,26 @@ pub enum OperationOutcome {
 
 /// An operation as the server reports it.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Operation {
+pub(crate) struct RawOperation {
     id: String,
     status: String,
     status_code: u16,
     err: String,
 }
 
-impl Operation {
+impl RawOperation {
     /// The operation's result. Returns `None` if it is still running.
     ///
     /// Fails if Incus reported an operation other than `expected`.
-    pub(crate) fn ended(&self, expected: &OperationId) -> Result<Option<OperationOutcome>, Problem> {
+    pub(crate) fn outcome(&self, expected: &OperationId) -> Result<Option<OperationOutcome>, Problem> {
         if self.id != expected.uuid() {
-            return Err(wrong("metadata.id", "it is another operation"));
+            return Err(invalid_answer("metadata.id", "it is another operation"));
         }
         Ok(match self.status_code {
-            FINAL => Some(OperationOutcome::Success),
-            code if code > FINAL => {
+            SUCCESS => Some(OperationOutcome::Success),
+            code if code > SUCCESS => {
                 let text = if self.err.is_empty() { &self.status } else { &self.err };
-                Some(OperationOutcome::Failed { code: code.into(), text: shown(text) })
+                Some(OperationOutcome::Failed { code: code.into(), text: sanitise(text) })
             }
             _ => None,
         })
@@ -108,7 +108,7 @@ mod tests {
         let operation = OperationId::parse(path).unwrap();
         assert_eq!((operation.as_str(), operation.uuid()), (path, &path[16..]));
         assert_eq!(OperationId::parse(&format!("{path}?project=web")), Some(operation));
-        for wrong in [
+        for path in [
             "",
             "/1.0/operations/",
             "/1.0/operations/95b24ff9-ca1e-4972-9cf0-7cd2a2cc0f3",
@@ -118,7 +118,7 @@ mod tests {
             "https://elsewhere/1.0/operations/95b24ff9-ca1e-4972-9cf0-7cd2a2cc0f3d",
             "1.0/operations/95b24ff9-ca1e-4972-9cf0-7cd2a2cc0f3d",
         ] {
-            assert_eq!(OperationId::parse(wrong), None, "{wrong}");
+            assert_eq!(OperationId::parse(path), None, "{path}");
         }
     }
 }

@@ -14,13 +14,13 @@ pub struct Pool {
 }
 
 /// The drivers whose volumes are available on every member (`tests/data/incus/README.md` section 1).
-const SHARED: [&str; 4] = ["ceph", "linstor", "lvmcluster", "truenas"];
+const SHARED_DRIVERS: [&str; 4] = ["ceph", "linstor", "lvmcluster", "truenas"];
 
 impl Pool {
     /// Whether its volumes are available on every member. Returns false for an unknown driver.
     #[must_use]
     pub fn is_shared(&self) -> bool {
-        SHARED.contains(&self.driver.as_str())
+        SHARED_DRIVERS.contains(&self.driver.as_str())
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) enum ApiRequest<'a> {
     Members,
     MemberState { member: &'a str },
     Hardware { member: &'a str },
-    Instances { full: bool },
+    Instances { with_backups: bool },
     Instance { project: &'a str, name: &'a str },
     Pools,
     Move { project: &'a str, name: &'a str, target: &'a str },
@@ -53,7 +53,7 @@ impl ApiRequest<'_> {
     }
 
     /// Maximum size of the answer, in bytes.
-    fn limit(self) -> usize {
+    fn max_answer_bytes(self) -> usize {
         match self {
             Self::Instances { .. } => MAX_BODY,
             Self::Members | Self::Pools | Self::Hardware { .. } => 8 * MIB,
@@ -62,21 +62,21 @@ impl ApiRequest<'_> {
     }
 
     /// Formats the method and path for error messages. Names are percent-encoded as in the request.
-    pub(crate) fn shown(self) -> String {
+    pub(crate) fn describe(self) -> String {
         let method = match self.method() {
             Method::Post => "POST",
             Method::Put => "PUT",
             _ => "GET",
         };
-        format!("{method} {}", self.raw_path())
+        format!("{method} {}", self.path())
     }
 
     /// Builds the HTTP request. Rejects unsafe names, such as `..`, that could select the wrong resource.
-    pub(crate) fn request(self) -> Result<Request, Problem> {
+    pub(crate) fn to_http(self) -> Result<Request, Problem> {
         self.check_names()?;
-        let request = Request::new(self.method(), &self.raw_path())
+        let request = Request::new(self.method(), &self.path())
             .header(ACCEPT, HeaderValue::from_static("application/json"))
-            .answer_at_most(self.limit());
+            .answer_at_most(self.max_answer_bytes());
         let body = match self {
             Self::Move { .. } => r#"{"migration":true}"#,
             Self::Start { .. } => r#"{"action":"start","timeout":-1}"#,
@@ -105,7 +105,7 @@ impl ApiRequest<'_> {
         }
     }
 
-    fn raw_path(self) -> String {
+    fn path(self) -> String {
         let encode = |name| utf8_percent_encode(name, ENCODED);
         match self {
             Self::Server => "/1.0".to_owned(),
@@ -114,8 +114,12 @@ impl ApiRequest<'_> {
                 format!("/1.0/cluster/members/{}/state", encode(member))
             }
             Self::Hardware { member } => format!("/1.0/resources?target={}", encode(member)),
-            Self::Instances { full: false } => "/1.0/instances?recursion=1&all-projects=true".to_owned(),
-            Self::Instances { full: true } => "/1.0/instances?recursion=2&all-projects=true".to_owned(),
+            Self::Instances { with_backups: false } => {
+                "/1.0/instances?recursion=1&all-projects=true".to_owned()
+            }
+            Self::Instances { with_backups: true } => {
+                "/1.0/instances?recursion=2&all-projects=true".to_owned()
+            }
             Self::Instance { project, name } => {
                 format!("/1.0/instances/{}?project={}", encode(name), encode(project))
             }
@@ -133,17 +137,18 @@ impl ApiRequest<'_> {
     }
 }
 
+/// The kind of name in the `target` query parameter, as error messages call it.
 const TARGET: &str = "target member";
 
-fn check_name(what: &'static str, name: &str) -> Result<(), Problem> {
-    let why = match name {
+fn check_name(kind: &'static str, name: &str) -> Result<(), Problem> {
+    let reason = match name {
         "" => NameProblem::Empty,
         "." | ".." => NameProblem::Dots,
         _ if name.len() > NAME_LIMIT => NameProblem::Long,
-        _ if what == TARGET && name.starts_with('@') => NameProblem::Group,
+        _ if kind == TARGET && name.starts_with('@') => NameProblem::Group,
         _ => return Ok(()),
     };
-    Err(Problem::Name { what, name: name.chars().take(80).collect(), why })
+    Err(Problem::Name { kind, name: name.chars().take(80).collect(), reason })
 }
 
 #[cfg(test)]
@@ -154,18 +159,18 @@ mod tests {
     fn names_are_encoded() {
         let strange = ApiRequest::Move { project: "a&b=c", name: "s/1?x#é", target: "m 1%" };
         assert_eq!(
-            strange.shown(),
+            strange.describe(),
             "POST /1.0/instances/s%2F1%3Fx%23%C3%A9?project=a%26b%3Dc&target=m%201%25"
         );
-        assert!(strange.request().is_ok());
+        assert!(strange.to_http().is_ok());
         let plain = ApiRequest::Start { project: "default", name: "web-1.a_b~c" };
-        assert_eq!(plain.shown(), "PUT /1.0/instances/web-1.a_b~c/state?project=default");
+        assert_eq!(plain.describe(), "PUT /1.0/instances/web-1.a_b~c/state?project=default");
     }
 
     #[test]
     fn names_that_mean_something_else_are_not_sent() {
         let long = "x".repeat(NAME_LIMIT + 1);
-        for (ask, why) in [
+        for (request, reason) in [
             (ApiRequest::Instance { project: "default", name: "" }, NameProblem::Empty),
             (ApiRequest::Instance { project: "", name: "s1" }, NameProblem::Empty),
             (ApiRequest::Instance { project: "default", name: ".." }, NameProblem::Dots),
@@ -178,11 +183,11 @@ mod tests {
             (ApiRequest::Move { project: "default", name: "s1", target: "" }, NameProblem::Empty),
             (ApiRequest::Move { project: "default", name: "s1", target: "@all" }, NameProblem::Group),
         ] {
-            match ask.request() {
-                Err(Problem::Name { why: told, .. }) => assert_eq!(told, why, "{ask:?}"),
-                other => panic!("{ask:?}: {other:?}"),
+            match request.to_http() {
+                Err(Problem::Name { reason: actual, .. }) => assert_eq!(actual, reason, "{request:?}"),
+                other => panic!("{request:?}: {other:?}"),
             }
         }
-        assert!(ApiRequest::Instance { project: "default", name: "@s1" }.request().is_ok());
+        assert!(ApiRequest::Instance { project: "default", name: "@s1" }.to_http().is_ok());
     }
 }

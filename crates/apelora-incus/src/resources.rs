@@ -2,22 +2,22 @@
 
 use serde::Deserialize;
 
-use crate::strict_json::Object;
+use crate::strict_json::JsonObject;
 
 #[derive(Deserialize)]
-pub(crate) struct Resources {
-    system: Option<Object<System>>,
+pub(crate) struct RawResources {
+    system: Option<JsonObject<RawSystem>>,
 }
 
 #[derive(Deserialize)]
-struct System {
+struct RawSystem {
     uuid: Option<String>,
 }
 
-impl Resources {
+impl RawResources {
     /// The hardware UUID. Returns `None` if it is missing or empty, which means that the firmware has none.
     pub(crate) fn uuid(self) -> Option<String> {
-        let Object(system) = self.system?;
+        let JsonObject(system) = self.system?;
         system.uuid.filter(|uuid| !uuid.is_empty())
     }
 }

@@ -3,8 +3,8 @@
 use serde::Deserialize;
 
 use crate::Member;
-use crate::error::{Problem, Refusal, wrong};
-use crate::strict_json::{ConfigSubset, Object, list};
+use crate::error::{Problem, Refusal, invalid_answer};
+use crate::strict_json::{ConfigSubset, JsonObject, nullable_list};
 
 /// The answering Incus daemon's description of itself.
 ///
@@ -56,7 +56,7 @@ pub(crate) struct RawServer {
     auth: String,
     // `config` and `environment` are missing if the server does not trust the client.
     config: Option<ConfigSubset>,
-    environment: Option<Object<Environment>>,
+    environment: Option<JsonObject<Environment>>,
 }
 
 #[derive(Deserialize)]
@@ -64,7 +64,7 @@ struct Environment {
     server_name: String,
     server_version: String,
     server_clustered: bool,
-    #[serde(deserialize_with = "list")]
+    #[serde(deserialize_with = "nullable_list")]
     architectures: Vec<String>,
     certificate_fingerprint: String,
 }
@@ -78,21 +78,21 @@ impl TryFrom<RawServer> for ServerInfo {
                 "the server gave only its public answer, because it does not trust this client".to_owned();
             return Err(Problem::Refused { kind: Refusal::Untrusted, code: 403, text });
         }
-        let Some(Object(environment)) = raw.environment else {
-            return Err(wrong("metadata.environment", "it is missing"));
+        let Some(JsonObject(environment)) = raw.environment else {
+            return Err(invalid_answer("metadata.environment", "it is missing"));
         };
         if environment.server_name.is_empty() {
-            return Err(wrong("metadata.environment.server_name", "it is empty"));
+            return Err(invalid_answer("metadata.environment.server_name", "it is empty"));
         }
         let mut config = raw.config.unwrap_or_default();
         let healing = match config.take("cluster.healing_threshold").as_deref() {
             _ if config.is_empty() => HealingSetting::Hidden,
             None | Some("" | "0") => HealingSetting::Off,
-            Some(set) => HealingSetting::On(set.to_owned()),
+            Some(threshold) => HealingSetting::On(threshold.to_owned()),
         };
         let offline_threshold = match config.take("cluster.offline_threshold") {
             Some(text) if !text.is_empty() => Some(text.parse().map_err(|_| {
-                wrong("metadata.config.cluster.offline_threshold", "it is not a number of seconds")
+                invalid_answer("metadata.config.cluster.offline_threshold", "it is not a number of seconds")
             })?),
             _ => None,
         };

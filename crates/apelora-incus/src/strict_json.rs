@@ -10,23 +10,23 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
 
 /// A value that must be a JSON object. A derived `Deserialize` would also accept an array.
-pub(crate) struct Object<T>(pub(crate) T);
+pub(crate) struct JsonObject<T>(pub(crate) T);
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for JsonObject<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct ObjectVisitor<T>(PhantomData<T>);
         impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
-            type Value = Object<T>;
+            type Value = JsonObject<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an object")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Object<T>, A::Error> {
-                T::deserialize(MapAccessDeserializer::new(map)).map(Object)
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<JsonObject<T>, A::Error> {
+                T::deserialize(MapAccessDeserializer::new(map)).map(JsonObject)
             }
         }
-        from.deserialize_map(ObjectVisitor(PhantomData))
+        deserializer.deserialize_map(ObjectVisitor(PhantomData))
     }
 }
 
@@ -34,25 +34,27 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
 ///
 /// Use it with `#[serde(deserialize_with)]`, which does not treat a missing value as `null`.
 pub(crate) fn nullable<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
-    from: D,
+    deserializer: D,
 ) -> Result<Option<T>, D::Error> {
-    Option::deserialize(from)
+    Option::deserialize(deserializer)
 }
 
 /// Reads a list. Go writes an empty one as `null`.
-pub(crate) fn list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Vec<T>, D::Error> {
-    Option::deserialize(from).map(Option::unwrap_or_default)
+pub(crate) fn nullable_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// A configuration map of which only some keys are kept. The rest may be large or secret.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigSubset {
-    kept: BTreeMap<&'static str, String>,
-    any: bool,
+    values: BTreeMap<&'static str, String>,
+    had_keys: bool,
 }
 
 /// The configuration keys that this crate needs.
-const KEPT_KEYS: [&str; 7] = [
+const NEEDED_KEYS: [&str; 7] = [
     "boot.autostart",
     "boot.autostart.priority",
     "cluster.evacuate",
@@ -63,19 +65,19 @@ const KEPT_KEYS: [&str; 7] = [
 ];
 
 impl ConfigSubset {
-    /// Removes and returns the value of `key`, which should be one of `KEPT_KEYS`.
+    /// Removes and returns the value of `key`, which should be one of `NEEDED_KEYS`.
     pub(crate) fn take(&mut self, key: &str) -> Option<String> {
-        self.kept.remove(key)
+        self.values.remove(key)
     }
 
     /// Whether the original map was empty.
     pub(crate) fn is_empty(&self) -> bool {
-        !self.any
+        !self.had_keys
     }
 }
 
 impl<'de> Deserialize<'de> for ConfigSubset {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct SubsetVisitor;
         impl<'de> Visitor<'de> for SubsetVisitor {
             type Value = ConfigSubset;
@@ -85,21 +87,21 @@ impl<'de> Deserialize<'de> for ConfigSubset {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<ConfigSubset, A::Error> {
-                let mut picked = ConfigSubset::default();
+                let mut subset = ConfigSubset::default();
                 while let Some(key) = map.next_key::<std::borrow::Cow<'de, str>>()? {
-                    picked.any = true;
-                    let Some(known) = KEPT_KEYS.into_iter().find(|known| *known == key) else {
+                    subset.had_keys = true;
+                    let Some(known) = NEEDED_KEYS.into_iter().find(|known| *known == key) else {
                         map.next_value::<IgnoredAny>()?;
                         continue;
                     };
-                    if picked.kept.insert(known, map.next_value()?).is_some() {
+                    if subset.values.insert(known, map.next_value()?).is_some() {
                         return Err(A::Error::custom(format!("`{known}` is there twice")));
                     }
                 }
-                Ok(picked)
+                Ok(subset)
             }
         }
-        from.deserialize_map(SubsetVisitor)
+        deserializer.deserialize_map(SubsetVisitor)
     }
 }
 
@@ -108,7 +110,7 @@ impl<'de> Deserialize<'de> for ConfigSubset {
 pub(crate) struct UniqueMap<T>(pub(crate) BTreeMap<String, T>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for UniqueMap<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct UniqueMapVisitor<T>(PhantomData<T>);
         impl<'de, T: Deserialize<'de>> Visitor<'de> for UniqueMapVisitor<T> {
             type Value = UniqueMap<T>;
@@ -118,16 +120,16 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for UniqueMap<T> {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<UniqueMap<T>, A::Error> {
-                let mut all = BTreeMap::new();
+                let mut entries = BTreeMap::new();
                 while let Some(key) = map.next_key::<String>()? {
-                    if all.contains_key(&key) {
+                    if entries.contains_key(&key) {
                         return Err(A::Error::custom(format!("`{key}` is there twice")));
                     }
-                    all.insert(key, map.next_value()?);
+                    entries.insert(key, map.next_value()?);
                 }
-                Ok(UniqueMap(all))
+                Ok(UniqueMap(entries))
             }
         }
-        from.deserialize_map(UniqueMapVisitor(PhantomData))
+        deserializer.deserialize_map(UniqueMapVisitor(PhantomData))
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use apelora_http::{Endpoint, EndpointError};
 
 /// The default port of an Incus server.
-const PORT: u16 = 8443;
+const DEFAULT_PORT: u16 = 8443;
 
 /// Why an address is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -17,12 +17,12 @@ pub enum UrlError {
     #[error("`{0}` names no socket: write unix:///var/lib/incus/unix.socket")]
     Socket(String),
     /// The text after `https://` is not a host with an optional port.
-    #[error("`{url}` is not an Incus address: {why}")]
+    #[error("`{url}` is not an Incus address: {reason}")]
     Host {
         /// The address.
         url: String,
         /// The reason.
-        why: EndpointError,
+        reason: EndpointError,
     },
 }
 
@@ -33,20 +33,21 @@ pub enum UrlError {
 /// # Errors
 /// Fails if `url` has another form, or contains a path, query or user in addition to the host.
 pub fn endpoint(url: &str) -> Result<Endpoint, UrlError> {
-    let shown = || url.chars().take(200).collect::<String>();
+    let truncated = || url.chars().take(200).collect::<String>();
     if let Some(path) = url.strip_prefix("unix://") {
         let path = Path::new(path);
         return if path.is_absolute() && path.file_name().is_some() {
             Ok(Endpoint::unix(path))
         } else {
-            Err(UrlError::Socket(shown()))
+            Err(UrlError::Socket(truncated()))
         };
     }
-    let Some(host) = url.strip_prefix("https://") else { return Err(UrlError::Scheme(shown())) };
+    let Some(host) = url.strip_prefix("https://") else { return Err(UrlError::Scheme(truncated())) };
     let host = host.strip_suffix('/').unwrap_or(host);
-    let named = if host.starts_with('[') { !host.ends_with(']') } else { host.contains(':') };
-    let read = if named { Endpoint::https(host) } else { Endpoint::https(&format!("{host}:{PORT}")) };
-    read.map_err(|why| UrlError::Host { url: shown(), why })
+    let has_port = if host.starts_with('[') { !host.ends_with(']') } else { host.contains(':') };
+    let parsed =
+        if has_port { Endpoint::https(host) } else { Endpoint::https(&format!("{host}:{DEFAULT_PORT}")) };
+    parsed.map_err(|reason| UrlError::Host { url: truncated(), reason })
 }
 
 #[cfg(test)]
@@ -55,7 +56,7 @@ mod tests {
 
     #[test]
     fn addresses_are_read() {
-        for (url, shown) in [
+        for (url, expected) in [
             ("https://10.118.1.11:8443", "https://10.118.1.11:8443"),
             ("https://incus1.example.org", "https://incus1.example.org:8443"),
             ("https://incus1:443/", "https://incus1"),
@@ -63,7 +64,7 @@ mod tests {
             ("https://[2001:db8::1]:9443", "https://[2001:db8::1]:9443"),
             ("unix:///var/lib/incus/unix.socket", "unix:/var/lib/incus/unix.socket"),
         ] {
-            assert_eq!(endpoint(url).unwrap().to_string(), shown, "{url}");
+            assert_eq!(endpoint(url).unwrap().to_string(), expected, "{url}");
         }
     }
 

@@ -39,11 +39,11 @@ enum PatternPart {
 }
 
 /// Parses a pattern. Returns `None` if a brace is unbalanced; such a pattern matches nothing.
-fn pieces(pattern: &str) -> Option<Vec<PatternPart>> {
-    let mut pieces = Vec::new();
+fn parse_pattern(pattern: &str) -> Option<Vec<PatternPart>> {
+    let mut parts = Vec::new();
     let mut rest = pattern.chars();
     while let Some(c) = rest.next() {
-        pieces.push(match c {
+        parts.push(match c {
             '{' => {
                 let (name, after) = rest.as_str().split_once('}')?;
                 if name.contains('{') {
@@ -61,37 +61,37 @@ fn pieces(pattern: &str) -> Option<Vec<PatternPart>> {
             other => PatternPart::Literal(other),
         });
     }
-    Some(pieces)
+    Some(parts)
 }
 
 /// Whether a path matches a pattern.
 ///
 /// All candidate matches are tracked in parallel, so this takes O(pattern length × path length) time.
 fn path_matches(pattern: &str, path: &str) -> bool {
-    let Some(pieces) = pieces(pattern) else { return false };
-    // at[i]: the first i pieces match the path so far.
-    let mut at = vec![false; pieces.len() + 1];
-    at[0] = true;
-    skip_anything(&pieces, &mut at);
+    let Some(parts) = parse_pattern(pattern) else { return false };
+    // `matched[i]` is true if the first `i` parts match the path so far.
+    let mut matched = vec![false; parts.len() + 1];
+    matched[0] = true;
+    skip_empty_wildcards(&parts, &mut matched);
     for c in path.chars() {
-        let mut next = vec![false; pieces.len() + 1];
-        for (i, piece) in pieces.iter().enumerate() {
-            next[i + 1] = match piece {
-                PatternPart::Literal(wanted) => at[i] && c == *wanted,
-                PatternPart::WithinSegment => (at[i] || at[i + 1]) && c != '/',
-                PatternPart::Anything => at[i] || at[i + 1],
+        let mut next = vec![false; parts.len() + 1];
+        for (i, part) in parts.iter().enumerate() {
+            next[i + 1] = match part {
+                PatternPart::Literal(expected) => matched[i] && c == *expected,
+                PatternPart::WithinSegment => (matched[i] || matched[i + 1]) && c != '/',
+                PatternPart::Anything => matched[i] || matched[i + 1],
             };
         }
-        at = next;
-        skip_anything(&pieces, &mut at);
+        matched = next;
+        skip_empty_wildcards(&parts, &mut matched);
     }
-    at[pieces.len()]
+    matched[parts.len()]
 }
 
-fn skip_anything(pieces: &[PatternPart], at: &mut [bool]) {
-    for (i, piece) in pieces.iter().enumerate() {
-        if matches!(piece, PatternPart::Anything) && at[i] {
-            at[i + 1] = true;
+fn skip_empty_wildcards(parts: &[PatternPart], matched: &mut [bool]) {
+    for (i, part) in parts.iter().enumerate() {
+        if matches!(part, PatternPart::Anything) && matched[i] {
+            matched[i + 1] = true;
         }
     }
 }

@@ -53,9 +53,9 @@ pub(crate) enum TokenVerdict {
 
 /// Keystone's answer to a login.
 pub(crate) enum Login {
-    In {
+    Accepted {
         token: Token,
-        life: Duration,
+        lifetime: Duration,
     },
     /// Keystone refused the login with the given HTTP status.
     Refused(u16),
@@ -63,54 +63,55 @@ pub(crate) enum Login {
 
 pub(crate) struct KeystoneApi {
     pool: ConnectionPool,
-    tokens: String,
+    tokens_path: String,
 }
 
 impl KeystoneApi {
     /// Creates the Keystone API client. `base` is the URL path including the version, such as `/v3`.
     pub(crate) fn new(pool: ConnectionPool, base: &str) -> Self {
-        Self { pool, tokens: format!("{base}/auth/tokens?nocatalog") }
+        Self { pool, tokens_path: format!("{base}/auth/tokens?nocatalog") }
     }
 
     /// Sends a request. If nothing could be sent, retries once after a short pause.
-    async fn send(&self, request: Request, by: Instant) -> Result<Answer, HttpError> {
-        let first = self.pool.send(request.clone(), by).await;
+    async fn send(&self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
+        let result = self.pool.send(request.clone(), deadline).await;
         // Do not retry TLS errors: the certificate would be refused again.
-        let is_unsent = matches!(first, Err(HttpError::NotSent(_) | HttpError::Deadline { sent: false, .. }));
-        let again = Instant::now() + RETRY_DELAY;
-        if !is_unsent || again >= by {
-            return first;
+        let is_unsent =
+            matches!(result, Err(HttpError::NotSent(_) | HttpError::Deadline { sent: false, .. }));
+        let retry_at = Instant::now() + RETRY_DELAY;
+        if !is_unsent || retry_at >= deadline {
+            return result;
         }
-        sleep_until(again).await;
-        self.pool.send(request, by).await
+        sleep_until(retry_at).await;
+        self.pool.send(request, deadline).await
     }
 
     /// Asks Keystone to validate the token `subject`.
     pub(crate) async fn validate(
         &self,
-        own: &Token,
+        own_token: &Token,
         subject: &Token,
         expired_tokens: ExpiredTokens,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<TokenVerdict, KeystoneError> {
         let path = match expired_tokens {
-            ExpiredTokens::Refused => self.tokens.clone(),
-            ExpiredTokens::Accepted => format!("{}&allow_expired=1", self.tokens),
+            ExpiredTokens::Refused => self.tokens_path.clone(),
+            ExpiredTokens::Accepted => format!("{}&allow_expired=1", self.tokens_path),
         };
         let request = Request::new(Method::Get, &path)
-            .header(X_AUTH_TOKEN, own.header())
+            .header(X_AUTH_TOKEN, own_token.header())
             .header(X_SUBJECT_TOKEN, subject.header())
             .header(ACCESS_RULES, HeaderValue::from_static("1.0"))
             .header(ACCEPT, JSON)
             .header(USER_AGENT, AGENT);
-        let answer = self.send(request, by).await?;
+        let answer = self.send(request, deadline).await?;
         match answer.status {
-            200 => Ok(TokenVerdict::Valid(Box::new(Identity::read(&answer.body)?))),
+            200 => Ok(TokenVerdict::Valid(Box::new(Identity::parse(&answer.body)?))),
             // A 404 that does not come from Keystone says nothing about the token.
             404 if is_from_keystone(&answer) => Ok(TokenVerdict::Unknown),
             401 => Ok(TokenVerdict::OwnTokenRefused),
             403 => Ok(TokenVerdict::OwnTokenForbidden),
-            _ => Err(no_decision(&answer)),
+            _ => Err(unexpected_status(&answer)),
         }
     }
 
@@ -118,67 +119,67 @@ impl KeystoneApi {
     pub(crate) async fn log_in(
         &self,
         credentials: &Credentials,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Login, KeystoneError> {
-        let request = Request::new(Method::Post, &self.tokens)
+        let request = Request::new(Method::Post, &self.tokens_path)
             .header(ACCEPT, JSON)
             .header(CONTENT_TYPE, JSON)
             .header(USER_AGENT, AGENT)
             .body(login_body(credentials)?)
             // A retry is safe: at worst, Keystone issues a second token.
             .repeatable();
-        let answer = self.send(request, by).await?;
+        let answer = self.send(request, deadline).await?;
         match answer.status {
-            201 => logged_in(&answer),
+            201 => parse_login(&answer),
             401 => Ok(Login::Refused(401)),
             400 | 403 | 404 if is_from_keystone(&answer) => Ok(Login::Refused(answer.status)),
-            _ => Err(no_decision(&answer)),
+            _ => Err(unexpected_status(&answer)),
         }
     }
 
     /// Revokes a token. Succeeds even if the token is already invalid.
-    pub(crate) async fn revoke(&self, token: &Token, by: Instant) -> Result<(), KeystoneError> {
-        let request = Request::new(Method::Delete, &self.tokens)
+    pub(crate) async fn revoke(&self, token: &Token, deadline: Instant) -> Result<(), KeystoneError> {
+        let request = Request::new(Method::Delete, &self.tokens_path)
             .header(X_AUTH_TOKEN, token.header())
             .header(X_SUBJECT_TOKEN, token.header())
             .header(ACCEPT, JSON)
             .header(USER_AGENT, AGENT)
             .repeatable();
-        let answer = self.send(request, by).await?;
+        let answer = self.send(request, deadline).await?;
         match answer.status {
             204 | 401 => Ok(()),
             404 if is_from_keystone(&answer) => Ok(()),
-            _ => Err(no_decision(&answer)),
+            _ => Err(unexpected_status(&answer)),
         }
     }
 }
 
-fn logged_in(answer: &Answer) -> Result<Login, KeystoneError> {
+fn parse_login(answer: &Answer) -> Result<Login, KeystoneError> {
     let token = answer.headers.get(X_SUBJECT_TOKEN).and_then(|value| Token::read(value.as_bytes()).ok());
-    let token = token.ok_or(KeystoneError::Answer("the log-in gives no token"))?;
+    let token = token.ok_or(KeystoneError::InvalidAnswer("the log-in gives no token"))?;
     // Both timestamps come from Keystone's clock, so clock skew between the hosts does not affect the
     // lifetime.
-    let life = serde_json::from_slice::<LoginBody>(&answer.body)
+    let lifetime = serde_json::from_slice::<LoginBody>(&answer.body)
         .ok()
         .and_then(|LoginBody { token: LifetimeFields { issued_at, expires_at } }| {
             let issued = OffsetDateTime::parse(&issued_at, &Rfc3339).ok()?;
             Duration::try_from(OffsetDateTime::parse(&expires_at, &Rfc3339).ok()? - issued).ok()
         })
-        .filter(|life| !life.is_zero())
-        .ok_or(KeystoneError::Answer("the log-in gives no lifetime"))?;
-    Ok(Login::In { token, life: life.min(MAX_LIFETIME) })
+        .filter(|lifetime| !lifetime.is_zero())
+        .ok_or(KeystoneError::InvalidAnswer("the log-in gives no lifetime"))?;
+    Ok(Login::Accepted { token, lifetime: lifetime.min(MAX_LIFETIME) })
 }
 
 /// Builds the error for an answer in which Keystone neither accepts nor rejects the token.
-fn no_decision(answer: &Answer) -> KeystoneError {
+fn unexpected_status(answer: &Answer) -> KeystoneError {
     let status = answer.status;
     if matches!(status, 300..=399 | 404 | 405) {
         return KeystoneError::NotKeystone(status);
     }
-    let asked = answer.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
+    let seconds = answer.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
     KeystoneError::Status {
         status,
-        retry_after: asked.map(|seconds: u64| Duration::from_secs(seconds.clamp(1, 60))),
+        retry_after: seconds.map(|seconds: u64| Duration::from_secs(seconds.clamp(1, 60))),
     }
 }
 
@@ -232,15 +233,15 @@ fn login_body(account: &Credentials) -> Result<Bytes, KeystoneError> {
     };
     let parts = || user.iter().chain(project);
     // Reserve room for worst-case escaping. Reallocation would leave a copy of the password in memory.
-    let longest = 6 * parts().map(|(_, text)| text.len()).sum::<usize>();
-    let mut written = Zeroizing::new(Vec::with_capacity(longest + 512));
-    for (before, text) in parts() {
-        written.extend_from_slice(before.as_bytes());
-        serde_json::to_writer(&mut *written, text)
-            .map_err(|_| KeystoneError::Answer("the login request cannot be encoded"))?;
+    let max_escaped_len = 6 * parts().map(|(_, text)| text.len()).sum::<usize>();
+    let mut body = Zeroizing::new(Vec::with_capacity(max_escaped_len + 512));
+    for (prefix, text) in parts() {
+        body.extend_from_slice(prefix.as_bytes());
+        serde_json::to_writer(&mut *body, text)
+            .map_err(|_| KeystoneError::InvalidAnswer("the login request cannot be encoded"))?;
     }
-    written.extend_from_slice(end.as_bytes());
-    Ok(Bytes::from_owner(written))
+    body.extend_from_slice(end.as_bytes());
+    Ok(Bytes::from_owner(body))
 }
 
 #[cfg(test)]
@@ -249,23 +250,23 @@ mod tests {
 
     #[test]
     fn the_log_in_is_scoped_and_written_without_growing() {
-        let own = Credentials {
+        let account = Credentials {
             username: "apelora".into(),
             password: "p\"\u{1}\\ß".into(),
             user_domain_name: "Default".into(),
             project_name: "service".into(),
             project_domain_name: "Default".into(),
         };
-        let written: serde_json::Value = serde_json::from_slice(&login_body(&own).unwrap()).unwrap();
-        let wanted = serde_json::json!({"auth": {
+        let body: serde_json::Value = serde_json::from_slice(&login_body(&account).unwrap()).unwrap();
+        let expected = serde_json::json!({"auth": {
             "identity": {"methods": ["password"], "password": {"user": {
                 "name": "apelora", "domain": {"name": "Default"}, "password": "p\"\u{1}\\ß"}}},
             "scope": {"project": {"name": "service", "domain": {"name": "Default"}}}}});
-        assert_eq!(written, wanted);
+        assert_eq!(body, expected);
 
-        let operator = Credentials { project_name: String::new(), ..own };
-        let written: serde_json::Value = serde_json::from_slice(&login_body(&operator).unwrap()).unwrap();
-        assert_eq!(written["auth"]["identity"], wanted["auth"]["identity"]);
-        assert_eq!(written["auth"]["scope"], serde_json::json!({"system": {"all": true}}));
+        let operator = Credentials { project_name: String::new(), ..account };
+        let body: serde_json::Value = serde_json::from_slice(&login_body(&operator).unwrap()).unwrap();
+        assert_eq!(body["auth"]["identity"], expected["auth"]["identity"]);
+        assert_eq!(body["auth"]["scope"], serde_json::json!({"system": {"all": true}}));
     }
 }

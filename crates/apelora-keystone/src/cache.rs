@@ -16,7 +16,7 @@ use crate::token::TokenDigest;
 use crate::{Identity, InvalidToken, KeystoneError, Refusal, ValidatorLimits};
 
 /// The cache key: the token's digest, and whether an expired token is accepted.
-pub(crate) type Key = (TokenDigest, ExpiredTokens);
+pub(crate) type CacheKey = (TokenDigest, ExpiredTokens);
 
 /// The result of a validation.
 pub(crate) type ValidationOutcome = Result<Arc<Identity>, Refusal>;
@@ -26,11 +26,11 @@ pub(crate) type OutcomeReceiver = watch::Receiver<Option<ValidationOutcome>>;
 
 pub(crate) struct TokenCache {
     limits: ValidatorLimits,
-    valid: LruCache<Key, (Arc<Identity>, Instant)>,
+    valid: LruCache<CacheKey, (Arc<Identity>, Instant)>,
     /// Tokens unknown to Keystone. They have their own cache, so that a flood of them cannot evict valid
     /// tokens.
-    unknown: LruCache<Key, Instant>,
-    in_flight: HashMap<Key, OutcomeReceiver>,
+    unknown: LruCache<CacheKey, Instant>,
+    in_flight: HashMap<CacheKey, OutcomeReceiver>,
 }
 
 /// The result of a cache lookup.
@@ -46,39 +46,39 @@ pub(crate) enum CacheLookup {
 
 impl TokenCache {
     pub(crate) fn new(limits: ValidatorLimits) -> Self {
-        let entries = |n: usize| NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN);
+        let capacity = |n: usize| NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN);
         Self {
             limits,
-            valid: LruCache::new(entries(limits.cache_entries)),
-            unknown: LruCache::new(entries(limits.refusal_cache_entries)),
+            valid: LruCache::new(capacity(limits.cache_entries)),
+            unknown: LruCache::new(capacity(limits.refusal_cache_entries)),
             in_flight: HashMap::new(),
         }
     }
 
     /// Looks up a token, or registers a new validation. `now` is the wall clock.
-    pub(crate) fn lookup(&mut self, key: Key, now: OffsetDateTime) -> CacheLookup {
+    pub(crate) fn lookup(&mut self, key: CacheKey, now: OffsetDateTime) -> CacheLookup {
         if let Some(outcome) = self.cached(key, now) {
             return CacheLookup::Ready(outcome);
         }
-        if let Some(awaited) = self.in_flight.get(&key) {
-            return CacheLookup::Wait(awaited.clone());
+        if let Some(receiver) = self.in_flight.get(&key) {
+            return CacheLookup::Wait(receiver.clone());
         }
         if self.in_flight.len() >= self.limits.waiting {
             return CacheLookup::Ready(Err(Refusal::from(KeystoneError::Overloaded)));
         }
-        let (sender, awaited) = watch::channel(None);
-        self.in_flight.insert(key, awaited.clone());
-        CacheLookup::Validate(sender, awaited)
+        let (sender, receiver) = watch::channel(None);
+        self.in_flight.insert(key, receiver.clone());
+        CacheLookup::Validate(sender, receiver)
     }
 
-    fn cached(&mut self, key: Key, now: OffsetDateTime) -> Option<ValidationOutcome> {
-        let at = Instant::now();
+    fn cached(&mut self, key: CacheKey, now: OffsetDateTime) -> Option<ValidationOutcome> {
+        let instant = Instant::now();
         let (digest, expired_tokens) = key;
         // A lookup that accepts expired tokens can also use the cached result of one that did not.
         let strict = (digest, ExpiredTokens::Refused);
         for key in if expired_tokens == ExpiredTokens::Accepted { vec![strict, key] } else { vec![key] } {
             match self.valid.get(&key) {
-                Some((identity, until)) if at < *until => {
+                Some((identity, expiry)) if instant < *expiry => {
                     if key.1 == ExpiredTokens::Accepted || now < identity.expires_at {
                         return Some(Ok(Arc::clone(identity)));
                     }
@@ -90,7 +90,7 @@ impl TokenCache {
                 None => {}
             }
         }
-        if at < *self.unknown.get(&key)? {
+        if instant < *self.unknown.get(&key)? {
             return Some(Err(Refusal::Invalid(InvalidToken::Unknown)));
         }
         self.unknown.pop(&key);
@@ -105,7 +105,7 @@ impl TokenCache {
 
     /// Completes a validation that began at `start`. Caches the result only if Keystone itself gave the
     /// verdict.
-    pub(crate) fn complete(&mut self, key: Key, outcome: &ValidationOutcome, start: Instant) {
+    pub(crate) fn complete(&mut self, key: CacheKey, outcome: &ValidationOutcome, start: Instant) {
         self.in_flight.remove(&key);
         match outcome {
             Ok(identity) if !self.limits.cache.is_zero() => {

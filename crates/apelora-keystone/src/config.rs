@@ -89,12 +89,12 @@ impl Default for ValidatorLimits {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The URL is not valid for a Keystone.
-    #[error("the Keystone URL `{url}` cannot be used: {why}; write https://host:5000/v3")]
+    #[error("the Keystone URL `{url}` cannot be used: {reason}; write https://host:5000/v3")]
     Url {
         /// The URL, without the password that it may have contained.
         url: String,
         /// The reason.
-        why: String,
+        reason: String,
     },
     /// The URL uses plain HTTP to another host.
     #[error(
@@ -115,13 +115,13 @@ pub enum ConfigError {
 
 impl Config {
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        let own = &self.credentials;
+        let account = &self.credentials;
         for (value, name) in [
-            (own.username.as_str(), "user name"),
-            (own.password.expose_secret(), "password"),
-            (own.user_domain_name.as_str(), "user domain name"),
-            (own.project_name.as_str(), "project name"),
-            (own.project_domain_name.as_str(), "project domain name"),
+            (account.username.as_str(), "user name"),
+            (account.password.expose_secret(), "password"),
+            (account.user_domain_name.as_str(), "user domain name"),
+            (account.project_name.as_str(), "project name"),
+            (account.project_domain_name.as_str(), "project domain name"),
             (self.service_type.as_str(), "service type"),
         ] {
             if value.is_empty() {

@@ -70,36 +70,38 @@ impl Identity {
     /// Parses the body of `GET /v3/auth/tokens`.
     ///
     /// A body without a user or with an unclear scope is refused.
-    pub(crate) fn read(body: &[u8]) -> Result<Self, KeystoneError> {
+    pub(crate) fn parse(body: &[u8]) -> Result<Self, KeystoneError> {
         // Discard serde's error message, which may quote the input.
         let TokenBody { token } = serde_json::from_slice(body)
-            .map_err(|_| KeystoneError::Answer("the body does not describe a token"))?;
-        let user_id = named(token.user.id).ok_or(KeystoneError::Answer("the user has no id"))?;
+            .map_err(|_| KeystoneError::InvalidAnswer("the body does not describe a token"))?;
+        let user_id = non_empty(token.user.id).ok_or(KeystoneError::InvalidAnswer("the user has no id"))?;
         let expires_at = OffsetDateTime::parse(&token.expires_at, &Rfc3339)
-            .map_err(|_| KeystoneError::Answer("expires_at is not a time"))?;
+            .map_err(|_| KeystoneError::InvalidAnswer("expires_at is not a time"))?;
         let system_scope = token.system.is_some_and(|system| system.all).then(|| "all".to_owned());
 
         let domain_id = match token.domain {
-            Some(domain) => Some(named(domain.id).ok_or(KeystoneError::Answer("the domain has no id"))?),
+            Some(domain) => {
+                Some(non_empty(domain.id).ok_or(KeystoneError::InvalidAnswer("the domain has no id"))?)
+            }
             None => None,
         };
         let (project_id, project_name, project_domain_id) = match token.project {
             Some(project) => (
-                Some(named(project.id).ok_or(KeystoneError::Answer("the project has no id"))?),
+                Some(non_empty(project.id).ok_or(KeystoneError::InvalidAnswer("the project has no id"))?),
                 project.name,
-                project.domain.and_then(|domain| named(domain.id)),
+                project.domain.and_then(|domain| non_empty(domain.id)),
             ),
             None => (None, None, None),
         };
         let scopes = [system_scope.is_some(), domain_id.is_some(), project_id.is_some()];
         if scopes.into_iter().filter(|&scoped| scoped).count() > 1 {
-            return Err(KeystoneError::Answer("the token has more than one scope"));
+            return Err(KeystoneError::InvalidAnswer("the token has more than one scope"));
         }
 
         Ok(Self {
             user_id,
             user_name: token.user.name.unwrap_or_default(),
-            user_domain_id: token.user.domain.and_then(|domain| named(domain.id)),
+            user_domain_id: token.user.domain.and_then(|domain| non_empty(domain.id)),
             system_scope,
             domain_id,
             project_id,
@@ -122,7 +124,7 @@ impl Identity {
 }
 
 /// Maps an empty id to `None`.
-fn named(id: Option<String>) -> Option<String> {
+fn non_empty(id: Option<String>) -> Option<String> {
     id.filter(|id| !id.is_empty())
 }
 
@@ -135,7 +137,7 @@ struct TokenBody {
 struct TokenFields {
     user: Entity,
     expires_at: String,
-    system: Option<System>,
+    system: Option<SystemScope>,
     domain: Option<Entity>,
     project: Option<Entity>,
     roles: Option<Vec<Role>>,
@@ -152,7 +154,7 @@ struct Entity {
 }
 
 #[derive(Deserialize)]
-struct System {
+struct SystemScope {
     #[serde(default)]
     all: bool,
 }
@@ -173,17 +175,17 @@ mod tests {
 
     use super::*;
 
-    fn read(change: impl FnOnce(&mut Value)) -> Result<Identity, KeystoneError> {
+    fn parse_modified(change: impl FnOnce(&mut Value)) -> Result<Identity, KeystoneError> {
         let mut body = json!({"token": {
             "methods": ["password"], "expires_at": "2026-11-30T00:50:45.000000Z",
             "user": {"id": "u1", "name": "ann", "domain": {"id": "default", "name": "Default"}}}});
         change(&mut body["token"]);
-        Identity::read(body.to_string().as_bytes())
+        Identity::parse(body.to_string().as_bytes())
     }
 
     #[test]
     fn an_unscoped_token_has_no_roles() {
-        let unscoped = read(|_| ()).unwrap();
+        let unscoped = parse_modified(|_| ()).unwrap();
         assert_eq!(unscoped.roles, Vec::<String>::new());
         assert_eq!(
             (&unscoped.project_id, &unscoped.domain_id, &unscoped.system_scope),
@@ -195,19 +197,19 @@ mod tests {
     #[test]
     fn only_a_system_scope_over_all_is_one() {
         assert_eq!(
-            read(|t| t["system"] = json!({"all": true})).unwrap().system_scope.as_deref(),
+            parse_modified(|t| t["system"] = json!({"all": true})).unwrap().system_scope.as_deref(),
             Some("all")
         );
-        assert_eq!(read(|t| t["system"] = json!({"all": false})).unwrap().system_scope, None);
-        assert_eq!(read(|t| t["system"] = json!({})).unwrap().system_scope, None);
-        assert_eq!(read(|t| t["system"] = json!(null)).unwrap().system_scope, None);
-        assert!(read(|t| t["system"] = json!({"all": "true"})).is_err());
+        assert_eq!(parse_modified(|t| t["system"] = json!({"all": false})).unwrap().system_scope, None);
+        assert_eq!(parse_modified(|t| t["system"] = json!({})).unwrap().system_scope, None);
+        assert_eq!(parse_modified(|t| t["system"] = json!(null)).unwrap().system_scope, None);
+        assert!(parse_modified(|t| t["system"] = json!({"all": "true"})).is_err());
     }
 
     #[test]
     fn the_admin_project_is_taken_from_the_token() {
-        assert!(!read(|t| t["is_admin_project"] = json!(false)).unwrap().is_admin_project);
-        assert!(read(|t| t["is_admin_project"] = json!("False")).is_err());
+        assert!(!parse_modified(|t| t["is_admin_project"] = json!(false)).unwrap().is_admin_project);
+        assert!(parse_modified(|t| t["is_admin_project"] = json!("False")).is_err());
     }
 
     #[test]
@@ -230,24 +232,24 @@ mod tests {
             ("rules as text", json!({"application_credential": {"access_rules": "GET /"}})),
             ("half a rule", json!({"application_credential": {"access_rules": [{"method": "GET"}]}})),
         ] {
-            let read = read(|token| {
+            let result = parse_modified(|token| {
                 for (key, value) in change.as_object().unwrap() {
                     token[key] = value.clone();
                 }
             });
-            assert!(matches!(read, Err(KeystoneError::Answer(_))), "{name}: {read:?}");
+            assert!(matches!(result, Err(KeystoneError::InvalidAnswer(_))), "{name}: {result:?}");
         }
         for body in ["", "null", "[]", "{}", "{\"token\": null}", "<html>", "{\"token\": {}}"] {
-            assert!(Identity::read(body.as_bytes()).is_err(), "{body}");
+            assert!(Identity::parse(body.as_bytes()).is_err(), "{body}");
         }
-        assert!(Identity::read(format!("{}1{}", "[".repeat(9_999), "]".repeat(9_999)).as_bytes()).is_err());
+        assert!(Identity::parse(format!("{}1{}", "[".repeat(9_999), "]".repeat(9_999)).as_bytes()).is_err());
     }
 
     #[test]
     fn no_rules_allow_all_and_an_empty_list_allows_nothing() {
-        let all = read(|t| t["application_credential"] = json!({"id": "a"})).unwrap();
+        let all = parse_modified(|t| t["application_credential"] = json!({"id": "a"})).unwrap();
         assert!(all.allows("baremetal", "DELETE", "/v1/nodes/a"));
-        let none = read(|t| t["application_credential"] = json!({"access_rules": []})).unwrap();
+        let none = parse_modified(|t| t["application_credential"] = json!({"access_rules": []})).unwrap();
         assert!(!none.allows("baremetal", "GET", "/v1/nodes"));
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::{KeystoneApi, Login};
-use crate::refusal::DEFAULT_RETRY_AFTER;
+use crate::error::DEFAULT_RETRY_AFTER;
 use crate::{AccountError, Credentials, KeystoneError, Refusal, Token};
 
 /// Minimum interval between attempts to renew the token before it expires.
@@ -28,7 +28,7 @@ pub(crate) struct IssuedToken {
 
 #[derive(Default)]
 struct OwnTokenState {
-    held: Option<IssuedToken>,
+    current: Option<IssuedToken>,
     generation: u64,
     next_renewal: Option<Instant>,
     /// Why Keystone refused the login, and when the next attempt is allowed.
@@ -37,23 +37,23 @@ struct OwnTokenState {
 
 pub(crate) struct OwnToken {
     credentials: Credentials,
-    pause: Duration,
+    login_pause: Duration,
     state: Mutex<OwnTokenState>,
     /// Locked during a login, so that there is only one at a time.
     login_lock: tokio::sync::Mutex<()>,
 }
 
 impl OwnToken {
-    pub(crate) fn new(credentials: Credentials, pause: Duration) -> Self {
-        Self { credentials, pause, state: Mutex::default(), login_lock: tokio::sync::Mutex::default() }
+    pub(crate) fn new(credentials: Credentials, login_pause: Duration) -> Self {
+        Self { credentials, login_pause, state: Mutex::default(), login_lock: tokio::sync::Mutex::default() }
     }
 
     /// Returns a valid token. Logs in if there is none.
-    pub(crate) async fn get(&self, api: &KeystoneApi, by: Instant) -> Result<IssuedToken, Refusal> {
-        if let Some(held) = self.alive(0) {
-            return Ok(held);
+    pub(crate) async fn get(&self, api: &KeystoneApi, deadline: Instant) -> Result<IssuedToken, Refusal> {
+        if let Some(issued) = self.cached_newer_than(0) {
+            return Ok(issued);
         }
-        self.newer_than(0, api, by).await
+        self.newer_than(0, api, deadline).await
     }
 
     /// Returns a token that is of a later generation than `generation`.
@@ -64,37 +64,41 @@ impl OwnToken {
         &self,
         generation: u64,
         api: &KeystoneApi,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<IssuedToken, Refusal> {
-        let _alone = timeout_at(by, self.login_lock.lock()).await.map_err(|_| KeystoneError::Deadline)?;
-        if let Some(held) = self.alive(generation) {
-            return Ok(held);
+        let _guard =
+            timeout_at(deadline, self.login_lock.lock()).await.map_err(|_| KeystoneError::Deadline)?;
+        if let Some(issued) = self.cached_newer_than(generation) {
+            return Ok(issued);
         }
         let start = Instant::now();
-        if let Some((why, until)) = self.state().refused.filter(|&(_, until)| start < until) {
+        if let Some((reason, until)) = self.state().refused.filter(|&(_, until)| start < until) {
             let retry_after = (until - start).max(Duration::from_secs(1));
-            return Err(Refusal::OwnCredentials { why, retry_after });
+            return Err(Refusal::OwnCredentials { reason, retry_after });
         }
-        match api.log_in(&self.credentials, by).await? {
-            Login::In { token, life } => {
+        match api.log_in(&self.credentials, deadline).await? {
+            Login::Accepted { token, lifetime } => {
                 let mut state = self.state();
                 state.generation += 1;
-                let held = IssuedToken {
+                let issued = IssuedToken {
                     token,
                     generation: state.generation,
                     // Count the lifetime from before the request, so that we never overestimate it.
-                    renew_at: start + life * 4 / 5,
-                    valid_until: start + life,
+                    renew_at: start + lifetime * 4 / 5,
+                    valid_until: start + lifetime,
                 };
-                state.held = Some(held.clone());
+                state.current = Some(issued.clone());
                 state.refused = None;
-                tracing::debug!(life = ?life, "obtained a Keystone token for this service");
-                Ok(held)
+                tracing::debug!(life = ?lifetime, "obtained a Keystone token for this service");
+                Ok(issued)
             }
             Login::Refused(status) => {
-                let why = AccountError::Login(status);
-                self.state().refused = Some((why, start + self.pause));
-                Err(Refusal::OwnCredentials { why, retry_after: self.pause.max(DEFAULT_RETRY_AFTER) })
+                let reason = AccountError::Login(status);
+                self.state().refused = Some((reason, start + self.login_pause));
+                Err(Refusal::OwnCredentials {
+                    reason,
+                    retry_after: self.login_pause.max(DEFAULT_RETRY_AFTER),
+                })
             }
         }
     }
@@ -102,11 +106,11 @@ impl OwnToken {
     /// Returns the token's generation if the token is due for renewal.
     ///
     /// At most one caller per `RENEWAL_PAUSE` gets `Some`.
-    pub(crate) fn due(&self) -> Option<u64> {
+    pub(crate) fn claim_renewal(&self) -> Option<u64> {
         let mut state = self.state();
         let now = Instant::now();
-        let held = state.held.as_ref().filter(|held| now >= held.renew_at)?;
-        let generation = held.generation;
+        let issued = state.current.as_ref().filter(|issued| now >= issued.renew_at)?;
+        let generation = issued.generation;
         if state.next_renewal.is_some_and(|next| now < next) {
             return None;
         }
@@ -114,9 +118,12 @@ impl OwnToken {
         Some(generation)
     }
 
-    fn alive(&self, newer_than: u64) -> Option<IssuedToken> {
+    fn cached_newer_than(&self, generation: u64) -> Option<IssuedToken> {
         let now = Instant::now();
-        self.state().held.clone().filter(|held| held.generation > newer_than && now < held.valid_until)
+        self.state()
+            .current
+            .clone()
+            .filter(|issued| issued.generation > generation && now < issued.valid_until)
     }
 
     fn state(&self) -> MutexGuard<'_, OwnTokenState> {

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 use crate::InvalidToken;
 
 /// Maximum length of a token in bytes. Fernet tokens are about 200 bytes long.
-pub const LONGEST_TOKEN: usize = 8 * 1024;
+pub const MAX_TOKEN_BYTES: usize = 8 * 1024;
 
 /// A token from a request. It cannot be printed, and its memory is overwritten when dropped.
 #[derive(Clone)]
@@ -24,14 +24,15 @@ impl Token {
     ///
     /// # Errors
     /// Returns [`InvalidToken::Missing`] if the value is empty, [`InvalidToken::TooLong`] if it exceeds
-    /// [`LONGEST_TOKEN`], and [`InvalidToken::Malformed`] if it contains anything but visible ASCII. Keystone
+    /// [`MAX_TOKEN_BYTES`], and [`InvalidToken::Malformed`] if it contains anything but visible ASCII. Keystone
     /// is not asked about such tokens.
+    // RENAME parse
     pub fn read(raw: &[u8]) -> Result<Self, InvalidToken> {
         let trimmed = raw.trim_ascii();
         if trimmed.is_empty() {
             return Err(InvalidToken::Missing);
         }
-        if trimmed.len() > LONGEST_TOKEN {
+        if trimmed.len() > MAX_TOKEN_BYTES {
             return Err(InvalidToken::TooLong);
         }
         if !trimmed.iter().all(u8::is_ascii_graphic) {
@@ -76,19 +77,19 @@ mod tests {
 
     #[test]
     fn what_can_be_no_token_is_refused_here() {
-        for (raw, why) in [
+        for (raw, reason) in [
             (b"".to_vec(), InvalidToken::Missing),
             (b" \t ".to_vec(), InvalidToken::Missing),
-            (vec![b'a'; LONGEST_TOKEN + 1], InvalidToken::TooLong),
+            (vec![b'a'; MAX_TOKEN_BYTES + 1], InvalidToken::TooLong),
             (b"two words".to_vec(), InvalidToken::Malformed),
             (b"line\r\nX-Roles: admin".to_vec(), InvalidToken::Malformed),
             (b"nul\0".to_vec(), InvalidToken::Malformed),
             ("tök".as_bytes().to_vec(), InvalidToken::Malformed),
             (vec![0xff, 0xfe], InvalidToken::Malformed),
         ] {
-            assert_eq!(Token::read(&raw).unwrap_err(), why);
+            assert_eq!(Token::read(&raw).unwrap_err(), reason);
         }
-        assert!(Token::read(&vec![b'a'; LONGEST_TOKEN]).is_ok());
+        assert!(Token::read(&vec![b'a'; MAX_TOKEN_BYTES]).is_ok());
     }
 
     #[test]

@@ -8,11 +8,11 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::{ExpiredTokens, KeystoneApi, Login, TokenVerdict};
-use crate::cache::{CacheLookup, Key, TokenCache, ValidationOutcome};
-use crate::journal::FailureLog;
-use crate::location::Location;
+use crate::cache::{CacheKey, CacheLookup, TokenCache, ValidationOutcome};
+use crate::error::DEFAULT_RETRY_AFTER;
+use crate::failure_log::FailureLog;
 use crate::own_token::OwnToken;
-use crate::refusal::DEFAULT_RETRY_AFTER;
+use crate::url::KeystoneUrl;
 use crate::{
     AccountError, Config, ConfigError, Credentials, Identity, InvalidToken, KeystoneError, Refusal,
     ServiceIdentity, Token, ValidatorLimits,
@@ -20,26 +20,26 @@ use crate::{
 
 /// Maximum size of an answer's head and body, in bytes. Keystone's description of a token, without the
 /// catalog, is about 1 KiB.
-const ANSWER_HEAD: usize = 32 * 1024;
-const ANSWER_BODY: usize = 256 * 1024;
+const MAX_HEAD_BYTES: usize = 32 * 1024;
+const MAX_BODY_BYTES: usize = 256 * 1024;
 
 /// Validates tokens. Clones share the connections, the cache and the service's own token.
 ///
 /// The validator needs a Tokio runtime. A validation continues even if the caller that started it is
 /// cancelled, because other callers may be waiting for the result.
 #[derive(Clone)]
-pub struct Validator(Arc<Inner>);
+pub struct Validator(Arc<ValidatorState>);
 
-struct Inner {
-    location: Location,
+struct ValidatorState {
+    url: KeystoneUrl,
     service_type: String,
     service_token_roles: Vec<String>,
     limits: ValidatorLimits,
     api: KeystoneApi,
-    own: OwnToken,
+    own_token: OwnToken,
     cache: Mutex<TokenCache>,
-    running: Semaphore,
-    journal: FailureLog,
+    request_slots: Semaphore,
+    failure_log: FailureLog,
 }
 
 /// The parts of an HTTP request that are needed to authenticate its caller.
@@ -61,38 +61,38 @@ impl Validator {
     /// # Errors
     /// Fails if the configuration is invalid. The error names the field and the remedy.
     pub fn new(config: Config) -> Result<Self, ConfigError> {
-        Self::through(Arc::new(Network), config)
+        Self::with_dialer(Arc::new(Network), config)
     }
 
     /// Like [`new`](Self::new), but opens its streams through `dial`.
     ///
     /// # Errors
     /// Fails if the configuration is invalid.
-    pub fn through(dial: Arc<dyn Dial>, config: Config) -> Result<Self, ConfigError> {
+    pub fn with_dialer(dial: Arc<dyn Dial>, config: Config) -> Result<Self, ConfigError> {
         config.check()?;
-        let location = Location::read(&config.url, config.allow_plain_http)?;
+        let url = KeystoneUrl::parse(&config.url, config.allow_plain_http)?;
         let limits = config.limits;
-        let http = ConnectionLimits { connect: limits.connect, head: ANSWER_HEAD, body: ANSWER_BODY };
-        let endpoint = location.endpoint.clone();
+        let http = ConnectionLimits { connect: limits.connect, head: MAX_HEAD_BYTES, body: MAX_BODY_BYTES };
+        let endpoint = url.endpoint.clone();
         let peer = Peer { dial, endpoint, trust: config.trust, identity: None, limits: http };
         let pool = ConnectionPool::new(peer, limits.concurrent);
-        Ok(Self(Arc::new(Inner {
-            api: KeystoneApi::new(pool, &location.base),
-            location,
+        Ok(Self(Arc::new(ValidatorState {
+            api: KeystoneApi::new(pool, &url.base),
+            url,
             service_type: config.service_type,
             service_token_roles: config.service_token_roles,
             limits,
-            own: OwnToken::new(config.credentials, limits.login_pause),
+            own_token: OwnToken::new(config.credentials, limits.login_pause),
             cache: Mutex::new(TokenCache::new(limits)),
-            running: Semaphore::new(limits.concurrent),
-            journal: FailureLog::default(),
+            request_slots: Semaphore::new(limits.concurrent),
+            failure_log: FailureLog::default(),
         })))
     }
 
     /// Keystone's URL with its version, such as `https://keystone:5000/v3`.
     #[must_use]
     pub fn url(&self) -> String {
-        self.0.location.to_string()
+        self.0.url.to_string()
     }
 
     /// Logs the service in, so that a wrong password is detected at startup.
@@ -103,9 +103,9 @@ impl Validator {
     /// Returns [`Refusal::Unavailable`] if Keystone gives no usable answer, or [`Refusal::OwnCredentials`] if
     /// it refuses the service's account.
     pub async fn log_in(&self) -> Result<(), Refusal> {
-        let by = Instant::now() + self.0.limits.decision;
-        let held = self.0.own.get(&self.0.api, by).await;
-        held.map(drop).inspect_err(|why| self.0.journal.undecided(why))
+        let deadline = Instant::now() + self.0.limits.decision;
+        let result = self.0.own_token.get(&self.0.api, deadline).await;
+        result.map(drop).inspect_err(|refusal| self.0.failure_log.record_failure(refusal))
     }
 
     /// Gets a token for a person's account. Returns `None` if Keystone refuses the login.
@@ -114,12 +114,18 @@ impl Validator {
     ///
     /// # Errors
     /// Returns [`Refusal::Unavailable`] if Keystone gives no usable answer.
-    pub async fn log_in_as(&self, account: &Credentials, by: Instant) -> Result<Option<Token>, Refusal> {
-        let by = by.min(Instant::now() + self.0.limits.decision);
-        let _permit = timeout_at(by, self.0.running.acquire()).await.map_err(|_| KeystoneError::Deadline)?;
-        let login = self.0.api.log_in(account, by).await.map_err(Refusal::from);
-        match login.inspect_err(|why| self.0.journal.undecided(why))? {
-            Login::In { token, .. } => Ok(Some(token)),
+    pub async fn log_in_as(
+        &self,
+        account: &Credentials,
+        deadline: Instant,
+    ) -> Result<Option<Token>, Refusal> {
+        let deadline = deadline.min(Instant::now() + self.0.limits.decision);
+        let _permit = timeout_at(deadline, self.0.request_slots.acquire())
+            .await
+            .map_err(|_| KeystoneError::Deadline)?;
+        let login = self.0.api.log_in(account, deadline).await.map_err(Refusal::from);
+        match login.inspect_err(|refusal| self.0.failure_log.record_failure(refusal))? {
+            Login::Accepted { token, .. } => Ok(Some(token)),
             Login::Refused(_) => Ok(None),
         }
     }
@@ -129,91 +135,94 @@ impl Validator {
     /// # Errors
     /// Returns [`Refusal::Unavailable`] if Keystone does not confirm the revocation. The token may then still
     /// be valid, and this service accepts it for as long as Keystone does.
-    pub async fn revoke(&self, token: &Token, by: Instant) -> Result<(), Refusal> {
-        let by = by.min(Instant::now() + self.0.limits.decision);
-        let revoked = self.0.api.revoke(token, by).await.map_err(Refusal::from);
+    pub async fn revoke(&self, token: &Token, deadline: Instant) -> Result<(), Refusal> {
+        let deadline = deadline.min(Instant::now() + self.0.limits.decision);
+        let revoked = self.0.api.revoke(token, deadline).await.map_err(Refusal::from);
         self.0.cache().forget(token.digest());
-        revoked.inspect_err(|why| self.0.journal.undecided(why))
+        revoked.inspect_err(|refusal| self.0.failure_log.record_failure(refusal))
     }
 
     /// Identifies the caller of a request.
     ///
-    /// `now` is the wall-clock time. The call returns before the deadline `by`, and within
+    /// `now` is the wall-clock time. The call returns before the deadline `deadline`, and within
     /// [`ValidatorLimits::decision`].
     ///
     /// # Errors
     /// Returns a [`Refusal`] if a token is invalid or cannot be validated.
     pub async fn validate(
         &self,
-        question: &AuthRequest<'_>,
+        request: &AuthRequest<'_>,
         now: OffsetDateTime,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Identity, Refusal> {
-        let by = by.min(Instant::now() + self.0.limits.decision);
-        let service = match question.service_token {
-            Some(token) => Some(self.service(token, now, by).await?),
+        let deadline = deadline.min(Instant::now() + self.0.limits.decision);
+        let service = match request.service_token {
+            Some(token) => Some(self.validate_service_token(token, now, deadline).await?),
             None => None,
         };
         let expired_tokens = if service.is_some() { ExpiredTokens::Accepted } else { ExpiredTokens::Refused };
-        let user = self.known(question.token, expired_tokens, now, by).await?;
+        let user = self.validate_cached(request.token, expired_tokens, now, deadline).await?;
         // Skip the access rules for a forwarded request: they apply to the user's original request.
-        if service.is_none() && !user.allows(&self.0.service_type, question.method, question.path) {
+        if service.is_none() && !user.allows(&self.0.service_type, request.method, request.path) {
             return Err(Refusal::Invalid(InvalidToken::AccessRules));
         }
         Ok(Identity { service, ..Identity::clone(&user) })
     }
 
     /// Validates a service token. The user inherits neither the scope nor the roles of that token.
-    async fn service(
+    async fn validate_service_token(
         &self,
         token: &Token,
         now: OffsetDateTime,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<ServiceIdentity, Refusal> {
-        let known = self.known(token, ExpiredTokens::Refused, now, by).await.map_err(|why| match why {
-            Refusal::Invalid(_) => Refusal::Invalid(InvalidToken::ServiceToken),
-            other => other,
-        })?;
-        if !known.roles.iter().any(|role| self.0.service_token_roles.contains(role)) {
+        let identity =
+            self.validate_cached(token, ExpiredTokens::Refused, now, deadline).await.map_err(|refusal| {
+                match refusal {
+                    Refusal::Invalid(_) => Refusal::Invalid(InvalidToken::ServiceToken),
+                    other => other,
+                }
+            })?;
+        if !identity.roles.iter().any(|role| self.0.service_token_roles.contains(role)) {
             return Err(Refusal::Invalid(InvalidToken::ServiceRole));
         }
-        Ok(ServiceIdentity::from(&*known))
+        Ok(ServiceIdentity::from(&*identity))
     }
 
-    async fn known(
+    async fn validate_cached(
         &self,
         token: &Token,
         expired_tokens: ExpiredTokens,
         now: OffsetDateTime,
-        by: Instant,
+        deadline: Instant,
     ) -> ValidationOutcome {
         let key = (token.digest(), expired_tokens);
         loop {
             let lookup = self.0.cache().lookup(key, now);
-            let (mut awaited, joined) = match lookup {
+            let (mut receiver, joined) = match lookup {
                 CacheLookup::Ready(outcome) => {
-                    if let Err(why @ Refusal::Unavailable { .. }) = &outcome {
-                        self.0.journal.undecided(why);
+                    if let Err(refusal @ Refusal::Unavailable { .. }) = &outcome {
+                        self.0.failure_log.record_failure(refusal);
                     }
                     return outcome;
                 }
-                CacheLookup::Wait(awaited) => (awaited, true),
-                CacheLookup::Validate(sender, awaited) => {
+                CacheLookup::Wait(receiver) => (receiver, true),
+                CacheLookup::Validate(sender, receiver) => {
                     let validation =
                         Validation { inner: Arc::clone(&self.0), key, sender, start: Instant::now() };
                     tokio::spawn(validation.run(token.clone(), now));
-                    (awaited, false)
+                    (receiver, false)
                 }
             };
-            let late = Refusal::from(KeystoneError::Deadline);
-            let outcome = match timeout_at(by, awaited.wait_for(Option::is_some)).await {
-                Ok(Ok(landed)) => landed.clone(),
+            let timed_out = Refusal::from(KeystoneError::Deadline);
+            let outcome = match timeout_at(deadline, receiver.wait_for(Option::is_some)).await {
+                Ok(Ok(outcome)) => outcome.clone(),
                 Ok(Err(_)) => None,
-                Err(_) => return Err(late),
+                Err(_) => return Err(timed_out),
             };
             match outcome {
                 // We joined a validation that hit its own, earlier deadline. Retry, as ours has not passed.
-                Some(Err(why)) if joined && why == late && Instant::now() < by => {}
+                Some(Err(refusal)) if joined && refusal == timed_out && Instant::now() < deadline => {}
                 Some(outcome) => return outcome,
                 None => return Err(Refusal::from(KeystoneError::Cancelled)),
             }
@@ -221,43 +230,44 @@ impl Validator {
     }
 }
 
-impl Inner {
+impl ValidatorState {
     fn cache(&self) -> MutexGuard<'_, TokenCache> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn ask(
+    async fn query_keystone(
         self: &Arc<Self>,
         token: &Token,
         expired_tokens: ExpiredTokens,
-        by: Instant,
+        deadline: Instant,
     ) -> Result<Identity, Refusal> {
-        let _permit = timeout_at(by, self.running.acquire()).await.map_err(|_| KeystoneError::Deadline)?;
-        let own = self.own.get(&self.api, by).await?;
+        let _permit =
+            timeout_at(deadline, self.request_slots.acquire()).await.map_err(|_| KeystoneError::Deadline)?;
+        let own = self.own_token.get(&self.api, deadline).await?;
         self.renew_early();
-        let mut verdict = self.api.validate(&own.token, token, expired_tokens, by).await?;
+        let mut verdict = self.api.validate(&own.token, token, expired_tokens, deadline).await?;
         // The service's own token may have been revoked, or Keystone's keys may have been rotated twice.
         if matches!(verdict, TokenVerdict::OwnTokenRefused) {
-            let own = self.own.newer_than(own.generation, &self.api, by).await?;
-            verdict = self.api.validate(&own.token, token, expired_tokens, by).await?;
+            let own = self.own_token.newer_than(own.generation, &self.api, deadline).await?;
+            verdict = self.api.validate(&own.token, token, expired_tokens, deadline).await?;
         }
-        let own_trouble = |why| Refusal::OwnCredentials { why, retry_after: DEFAULT_RETRY_AFTER };
+        let account_error = |reason| Refusal::OwnCredentials { reason, retry_after: DEFAULT_RETRY_AFTER };
         match verdict {
             TokenVerdict::Valid(identity) => Ok(*identity),
             TokenVerdict::Unknown => Err(Refusal::Invalid(InvalidToken::Unknown)),
-            TokenVerdict::OwnTokenRefused => Err(own_trouble(AccountError::TokenRefused)),
-            TokenVerdict::OwnTokenForbidden => Err(own_trouble(AccountError::Forbidden)),
+            TokenVerdict::OwnTokenRefused => Err(account_error(AccountError::TokenRefused)),
+            TokenVerdict::OwnTokenForbidden => Err(account_error(AccountError::Forbidden)),
         }
     }
 
     /// Renews the service's own token in the background, while the old one is still valid.
     fn renew_early(self: &Arc<Self>) {
-        let Some(generation) = self.own.due() else { return };
+        let Some(generation) = self.own_token.claim_renewal() else { return };
         let inner = Arc::clone(self);
         tokio::spawn(async move {
-            let by = Instant::now() + inner.limits.decision;
-            if let Err(why) = inner.own.newer_than(generation, &inner.api, by).await {
-                tracing::warn!(code = why.code(), "our own Keystone token is not renewed yet: {why}");
+            let deadline = Instant::now() + inner.limits.decision;
+            if let Err(refusal) = inner.own_token.newer_than(generation, &inner.api, deadline).await {
+                tracing::warn!(code = refusal.code(), "our own Keystone token is not renewed yet: {refusal}");
             }
         });
     }
@@ -265,8 +275,8 @@ impl Inner {
 
 /// A running validation, whose result several callers may await.
 struct Validation {
-    inner: Arc<Inner>,
-    key: Key,
+    inner: Arc<ValidatorState>,
+    key: CacheKey,
     sender: watch::Sender<Option<ValidationOutcome>>,
     start: Instant,
 }
@@ -274,15 +284,16 @@ struct Validation {
 impl Validation {
     async fn run(self, token: Token, now: OffsetDateTime) {
         let (_, expired_tokens) = self.key;
-        let asked = self.inner.ask(&token, expired_tokens, self.start + self.inner.limits.decision).await;
-        match &asked {
-            Ok(_) | Err(Refusal::Invalid(_)) => self.inner.journal.decided(),
-            Err(why) => self.inner.journal.undecided(why),
+        let result =
+            self.inner.query_keystone(&token, expired_tokens, self.start + self.inner.limits.decision).await;
+        match &result {
+            Ok(_) | Err(Refusal::Invalid(_)) => self.inner.failure_log.record_success(),
+            Err(refusal) => self.inner.failure_log.record_failure(refusal),
         }
         let expired = |identity: &Identity| {
             expired_tokens == ExpiredTokens::Refused && identity.expires_at <= now + self.start.elapsed()
         };
-        let outcome = match asked {
+        let outcome = match result {
             Ok(identity) if expired(&identity) => {
                 tracing::warn!(
                     "Keystone accepts a token that has expired by this host's clock: compare the clocks"
@@ -301,8 +312,8 @@ impl Drop for Validation {
     fn drop(&mut self) {
         // The runtime stopped or the task panicked. Send an error, so that callers do not wait forever.
         if self.sender.borrow().is_none() {
-            let given_up = Err(Refusal::from(KeystoneError::Cancelled));
-            self.inner.cache().complete(self.key, &given_up, self.start);
+            let cancelled = Err(Refusal::from(KeystoneError::Cancelled));
+            self.inner.cache().complete(self.key, &cancelled, self.start);
         }
     }
 }

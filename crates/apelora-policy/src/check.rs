@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use crate::format::{FormatFault, FormatString};
+use crate::format_string::{FormatError, FormatString};
 use crate::left_side::{self, LeftSide};
-use crate::parse::{Expr, ParseFailure, RuleSyntaxError, parse};
+use crate::parse::{Expr, ParseError, RuleSyntaxError, parse};
 
 /// A compiled rule.
 #[derive(Debug, Clone)]
@@ -23,44 +23,44 @@ pub(crate) enum CompiledExpr {
 #[derive(Debug, Clone)]
 pub(crate) struct RuleCheck {
     pub(crate) text: String,
-    pub(crate) what: CheckKind,
+    pub(crate) kind: CheckKind,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) enum CheckKind {
     /// `rule:name`. `rule` is the index of that rule, set after all rules were read.
     Rule { name: String, rule: Option<usize> },
-    /// `role:name`. `lowered` caches the lower-case name if the name has no `%(key)s` placeholder.
-    Role { wanted: FormatString, lowered: Option<String> },
+    /// `role:name`. `lowercase` caches the lower-case name if the name has no `%(key)s` placeholder.
+    Role { expected: FormatString, lowercase: Option<String> },
     /// A comparison with a literal, such as `'text':…` or `None:…`.
-    Literal { value: String, wanted: FormatString },
+    Literal { value: String, expected: FormatString },
     /// A comparison with one of the caller's credentials, such as `project_id:…`.
-    Credential { path: Vec<String>, wanted: FormatString },
+    Credential { path: Vec<String>, expected: FormatString },
     /// A check that is not `@`, `!` or `kind:match`. It is always false, and using it under `not` is an
     /// error.
     Malformed,
     /// A check that cannot be evaluated for any caller. A policy file that contains one is rejected.
-    Unreadable(CheckFault),
+    Invalid(CheckError),
 }
 
 /// An error in the text of a check or rule that prevents its evaluation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum CheckFault {
+pub(crate) enum CheckError {
     #[error(
         "the check '{0}' would ask a server on the network, which is not supported; write the condition into the rule"
     )]
     External(String),
     #[error(
-        "the check '{check}' cannot be read, because {why} before the ':'; write a credential such as 'project_id' there, or a text in quotes"
+        "the check '{check}' cannot be read, because {reason} before the ':'; write a credential such as 'project_id' there, or a text in quotes"
     )]
-    LeftSide { check: String, why: &'static str },
+    LeftSide { check: String, reason: &'static str },
     #[error(
-        "the check '{check}' cannot be read, because {why}; insert a value with '%(key)s' and write '%%' for a percent sign"
+        "the check '{check}' cannot be read, because {reason}; insert a value with '%(key)s' and write '%%' for a percent sign"
     )]
-    Format { check: String, why: String },
+    Format { check: String, reason: String },
     #[error(
         "it nests deeper than {} levels; split it into several rules and name them with 'rule:'",
-        crate::parse::DEPTH_MAX
+        crate::parse::MAX_DEPTH
     )]
     TooDeep,
 }
@@ -70,53 +70,53 @@ impl CompiledExpr {
     ///
     /// # Errors
     /// Fails if the rule nests too deeply.
-    pub(crate) fn of_text(text: &str) -> Result<Self, CheckFault> {
+    pub(crate) fn from_text(text: &str) -> Result<Self, CheckError> {
         if text.is_empty() {
             return Ok(Self::Always);
         }
         match parse(text) {
-            Ok(rule) => Ok(Self::of_expr(rule)),
-            Err(ParseFailure::Broken(broken)) => Ok(Self::Broken(broken)),
-            Err(ParseFailure::TooDeep) => Err(CheckFault::TooDeep),
+            Ok(rule) => Ok(Self::from_expr(rule)),
+            Err(ParseError::Broken(broken)) => Ok(Self::Broken(broken)),
+            Err(ParseError::TooDeep) => Err(CheckError::TooDeep),
         }
     }
 
     /// Compiles the old list form of a rule.
     ///
     /// The outer list holds alternatives. All checks of an inner list must hold.
-    pub(crate) fn of_lists(alternatives: &[Vec<String>]) -> Self {
+    pub(crate) fn from_lists(alternatives: &[Vec<String>]) -> Self {
         if alternatives.is_empty() {
             return Self::Always;
         }
-        let mut nodes = Vec::new();
+        let mut branches = Vec::new();
         for checks in alternatives.iter().filter(|checks| !checks.is_empty()) {
-            let mut all: Vec<_> = checks.iter().map(|check| Self::of_check(check)).collect();
-            nodes.push(if all.len() == 1 { all.remove(0) } else { Self::And(all) });
+            let mut all: Vec<_> = checks.iter().map(|check| Self::from_check(check)).collect();
+            branches.push(if all.len() == 1 { all.remove(0) } else { Self::And(all) });
         }
-        match nodes.len() {
+        match branches.len() {
             0 => Self::Never,
-            1 => nodes.remove(0),
-            _ => Self::Or(nodes),
+            1 => branches.remove(0),
+            _ => Self::Or(branches),
         }
     }
 
-    fn of_expr(expr: Expr<'_>) -> Self {
-        let all = |items: Vec<Expr<'_>>| items.into_iter().map(Self::of_expr).collect();
+    fn from_expr(expr: Expr<'_>) -> Self {
+        let compile_all = |items: Vec<Expr<'_>>| items.into_iter().map(Self::from_expr).collect();
         match expr {
-            Expr::Check(text) => Self::of_check(text),
-            Expr::Not(inner) => Self::Not(Box::new(Self::of_expr(*inner))),
-            Expr::And(items) => Self::And(all(items)),
-            Expr::Or(items) => Self::Or(all(items)),
+            Expr::Check(text) => Self::from_check(text),
+            Expr::Not(inner) => Self::Not(Box::new(Self::from_expr(*inner))),
+            Expr::And(items) => Self::And(compile_all(items)),
+            Expr::Or(items) => Self::Or(compile_all(items)),
         }
     }
 
-    fn of_check(text: &str) -> Self {
+    fn from_check(text: &str) -> Self {
         match text {
             "@" => Self::Always,
             "!" => Self::Never,
             _ => {
-                let what = CheckKind::of(text).unwrap_or_else(CheckKind::Unreadable);
-                Self::Check(RuleCheck { text: text.to_owned(), what })
+                let kind = CheckKind::parse(text).unwrap_or_else(CheckKind::Invalid);
+                Self::Check(RuleCheck { text: text.to_owned(), kind })
             }
         }
     }
@@ -161,30 +161,30 @@ impl CompiledExpr {
 }
 
 impl CheckKind {
-    fn of(text: &str) -> Result<Self, CheckFault> {
-        let Some((kind, wanted)) = text.split_once(':') else { return Ok(Self::Malformed) };
+    fn parse(text: &str) -> Result<Self, CheckError> {
+        let Some((kind, expected)) = text.split_once(':') else { return Ok(Self::Malformed) };
         match kind {
-            "rule" => return Ok(Self::Rule { name: wanted.to_owned(), rule: None }),
-            "http" | "https" => return Err(CheckFault::External(text.to_owned())),
+            "rule" => return Ok(Self::Rule { name: expected.to_owned(), rule: None }),
+            "http" | "https" => return Err(CheckError::External(text.to_owned())),
             _ => {}
         }
-        let wanted = match FormatString::parse(wanted) {
+        let expected = match FormatString::parse(expected) {
             Ok(format) => format,
-            Err(FormatFault::WholeTarget) if kind == "role" || left_side::read(kind).is_ok() => {
+            Err(FormatError::WholeTarget) if kind == "role" || left_side::parse(kind).is_ok() => {
                 return Ok(Self::Malformed);
             }
-            Err(fault) => {
-                return Err(CheckFault::Format { check: text.to_owned(), why: fault.to_string() });
+            Err(error) => {
+                return Err(CheckError::Format { check: text.to_owned(), reason: error.to_string() });
             }
         };
         if kind == "role" {
-            let lowered = wanted.constant().map(str::to_lowercase);
-            return Ok(Self::Role { wanted, lowered });
+            let lowercase = expected.constant().map(str::to_lowercase);
+            return Ok(Self::Role { expected, lowercase });
         }
-        match left_side::read(kind) {
-            Ok(LeftSide::Literal(value)) => Ok(Self::Literal { value, wanted }),
-            Ok(LeftSide::Path(path)) => Ok(Self::Credential { path, wanted }),
-            Err(why) => Err(CheckFault::LeftSide { check: text.to_owned(), why }),
+        match left_side::parse(kind) {
+            Ok(LeftSide::Literal(value)) => Ok(Self::Literal { value, expected }),
+            Ok(LeftSide::Path(path)) => Ok(Self::Credential { path, expected }),
+            Err(reason) => Err(CheckError::LeftSide { check: text.to_owned(), reason }),
         }
     }
 }
@@ -194,10 +194,10 @@ impl CheckKind {
 /// Two texts that differ only in whitespace or parentheses have the same normal form.
 impl fmt::Display for CompiledExpr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (items, word) = match self {
+        let (items, operator) = match self {
             Self::Always => return f.write_str("@"),
             Self::Never | Self::Broken(_) => return f.write_str("!"),
-            Self::Check(RuleCheck { what: CheckKind::Malformed, text }) if !text.contains(':') => {
+            Self::Check(RuleCheck { kind: CheckKind::Malformed, text }) if !text.contains(':') => {
                 return f.write_str("!");
             }
             Self::Check(check) => return f.write_str(&check.text),
@@ -208,7 +208,7 @@ impl fmt::Display for CompiledExpr {
         f.write_str("(")?;
         for (i, item) in items.iter().enumerate() {
             if i > 0 {
-                f.write_str(word)?;
+                f.write_str(operator)?;
             }
             item.fmt(f)?;
         }

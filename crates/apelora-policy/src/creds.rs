@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::text;
+use crate::python;
 
 /// The scope of a caller's token: system, domain or project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -125,8 +125,9 @@ impl Creds {
     ///
     /// `elevated_service_project` is the project whose services count as system members, or `None` if
     /// `APELORA_SERVICE_ROLE_ELEVATED` is off.
-    pub fn of(who: &Identity, elevated_service_project: Option<&str>) -> Self {
-        let Value::Object(mut values) = json!(who) else { unreachable!("a struct is a JSON object") };
+    // RENAME from_identity
+    pub fn of(identity: &Identity, elevated_service_project: Option<&str>) -> Self {
+        let Value::Object(mut values) = json!(identity) else { unreachable!("a struct is a JSON object") };
         if let Some(project) = elevated_service_project {
             values.insert(SERVICE_PROJECT_KEY.to_owned(), Value::String(project.to_owned()));
         }
@@ -136,16 +137,16 @@ impl Creds {
     /// Creates credentials from an arbitrary JSON object. The value of `system_scope`, if set, is copied to
     /// the key `system`.
     pub fn from_map(mut values: Map<String, Value>) -> Self {
-        if let Some(scope) = values.get("system_scope").filter(|scope| text::is_truthy(scope)).cloned() {
+        if let Some(scope) = values.get("system_scope").filter(|scope| python::is_truthy(scope)).cloned() {
             values.insert("system".to_owned(), scope);
         }
-        let roles = Roles::read(values.get("roles"));
+        let roles = Roles::from_value(values.get("roles"));
         Self { values, roles }
     }
 
     /// The scope of the caller's token.
     pub fn token_scope(&self) -> TokenScope {
-        let is_set = |name| self.values.get(name).is_some_and(text::is_truthy);
+        let is_set = |name| self.values.get(name).is_some_and(python::is_truthy);
         if is_set("system_scope") {
             TokenScope::System
         } else if is_set("domain_id") {
@@ -156,14 +157,15 @@ impl Creds {
     }
 
     /// Returns a credential if it is a non-empty string.
+    // RENAME get_str
     pub fn text(&self, name: &str) -> Option<&str> {
         self.values.get(name).and_then(Value::as_str).filter(|text| !text.is_empty())
     }
 
     /// Whether the caller has the role. The comparison is case-insensitive.
     pub fn has_role(&self, role: &str) -> bool {
-        let wanted = role.to_lowercase();
-        matches!(&self.roles, Roles::Names(names) if names.contains(&wanted))
+        let expected = role.to_lowercase();
+        matches!(&self.roles, Roles::Names(names) if names.contains(&expected))
     }
 
     pub(crate) fn value(&self, name: &str) -> Option<&Value> {
@@ -179,7 +181,7 @@ impl Roles {
     /// Extracts the role names by iterating over `roles` as Python would.
     ///
     /// A list yields its elements, a mapping its keys, and a string its characters.
-    fn read(value: Option<&Value>) -> Self {
+    fn from_value(value: Option<&Value>) -> Self {
         match value {
             None => Self::Absent,
             Some(Value::Array(items)) => items
@@ -207,8 +209,8 @@ mod tests {
 
     #[test]
     fn every_name_of_an_identity_is_listed() {
-        let who = Identity { system_scope: Some("all".to_owned()), ..Identity::default() };
-        let all = Creds::of(&who, Some("service"));
+        let identity = Identity { system_scope: Some("all".to_owned()), ..Identity::default() };
+        let all = Creds::of(&identity, Some("service"));
         let mut names: Vec<_> = all.values.keys().map(String::as_str).collect();
         let mut listed = NAMES.to_vec();
         names.sort_unstable();

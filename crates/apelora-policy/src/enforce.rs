@@ -5,15 +5,15 @@ use std::fmt;
 
 use serde_json::Value;
 
+use crate::built_in_rule::ScopeTypes;
 use crate::check::{CheckKind, CompiledExpr, RuleCheck};
 use crate::creds::{Creds, Roles, TokenScope};
 use crate::explain::Trace;
-use crate::format::FormatString;
-use crate::limits::{COST_MAX, DEPTH_MAX};
-use crate::registered::ScopeTypes;
+use crate::format_string::FormatString;
+use crate::limits::{MAX_CHECKS, MAX_DEPTH};
+use crate::python;
 use crate::rules::{Rule, Rules};
 use crate::target::PolicyTarget;
-use crate::text;
 
 /// The result of evaluating a rule.
 #[derive(Debug, Clone, Copy)]
@@ -23,6 +23,7 @@ pub struct PolicyDecision<'r> {
     /// The rule and the check that decided.
     ///
     /// Creating it allocates nothing. The text is built when it is displayed.
+    // RENAME reason
     pub because: DecisionReason<'r>,
 }
 
@@ -30,8 +31,8 @@ pub struct PolicyDecision<'r> {
 #[derive(Debug, Clone, Copy)]
 pub struct DecisionReason<'r> {
     rule: &'r str,
-    found: Option<&'r Rule>,
-    reason: DecidedBy<'r>,
+    resolved: Option<&'r Rule>,
+    decided_by: DecidedBy<'r>,
 }
 
 /// The part of a rule that determined the decision.
@@ -51,7 +52,7 @@ pub enum DecidedBy<'r> {
         /// The scope of the caller's token.
         token: TokenScope,
         /// The token scopes that the rule accepts.
-        wanted: ScopeTypes,
+        expected: ScopeTypes,
     },
     /// A check cannot be evaluated for the given credentials and target. The request is refused, even if
     /// other checks would allow it.
@@ -59,7 +60,7 @@ pub enum DecidedBy<'r> {
         /// The check's original text.
         text: &'r str,
         /// Why it cannot be evaluated.
-        why: Undecidable,
+        reason: Undecidable,
     },
     /// The rule does not exist, and there is no default rule.
     NoSuchRule,
@@ -79,10 +80,10 @@ pub enum Undecidable {
     NotANumber,
     /// The check is invalid. Files with such a check are refused.
     #[error("it cannot be read")]
-    Unreadable,
+    Invalid,
     /// The rules refer to each other in a cycle. Files with such rules are refused.
     #[error("the rules refer to each other in a cycle")]
-    Endless,
+    Cycle,
 }
 
 /// The name does not belong to a built-in rule.
@@ -101,7 +102,7 @@ impl Rules {
         creds: &Creds,
         target: &PolicyTarget<'_>,
     ) -> PolicyDecision<'r> {
-        self.judge(rule, creds, target, None)
+        self.evaluate(rule, creds, target, None)
     }
 
     /// Like [`Rules::enforce`], but accepts only the names of built-in rules.
@@ -121,38 +122,48 @@ impl Rules {
         }
     }
 
-    pub(crate) fn judge<'r>(
+    pub(crate) fn evaluate<'r>(
         &'r self,
         name: &'r str,
         creds: &Creds,
         target: &PolicyTarget<'_>,
         trace: Option<&mut Trace>,
     ) -> PolicyDecision<'r> {
-        let found = self.find(name).or_else(|| self.fallback.and_then(|index| self.rules.get(index)));
-        let decide = |allowed, reason| PolicyDecision {
+        let resolved = self.find(name).or_else(|| self.fallback.and_then(|index| self.rules.get(index)));
+        let decide = |allowed, decided_by| PolicyDecision {
             allowed,
-            because: DecisionReason { rule: name, found, reason },
+            because: DecisionReason { rule: name, resolved, decided_by },
         };
-        let Some(rule) = found else { return decide(false, DecidedBy::NoSuchRule) };
+        let Some(rule) = resolved else { return decide(false, DecidedBy::NoSuchRule) };
         // Skip the scope check if an unknown name fell back to the default rule.
-        if let Some(wanted) = rule.scopes.filter(|_| rule.name == name) {
+        if let Some(expected) = rule.scopes.filter(|_| rule.name == name) {
             let token = creds.token_scope();
-            if !wanted.admits(token) {
-                return decide(false, DecidedBy::Scope { token, wanted });
+            if !expected.accepts(token) {
+                return decide(false, DecidedBy::Scope { token, expected });
             }
         }
-        let mut judge = Evaluator { rules: self, creds, target, depth: 0, hops: 0, asked: 0, trace };
-        match judge.node(&rule.node) {
-            Ok(CheckVerdict { holds, by }) => decide(holds, by),
-            Err(UndecidedCheck { check, why }) => decide(false, DecidedBy::Undecided { text: check, why }),
+        let mut evaluator = Evaluator {
+            rules: self,
+            creds,
+            target,
+            depth: 0,
+            reference_depth: 0,
+            checks_evaluated: 0,
+            trace,
+        };
+        match evaluator.eval_expr(&rule.expr) {
+            Ok(CheckVerdict { holds, decided_by }) => decide(holds, decided_by),
+            Err(UndecidedCheck { check, reason }) => {
+                decide(false, DecidedBy::Undecided { text: check, reason })
+            }
         }
     }
 }
 
 impl<'r> DecisionReason<'r> {
     /// The reason for the decision.
-    pub const fn reason(&self) -> DecidedBy<'r> {
-        self.reason
+    pub const fn decided_by(&self) -> DecidedBy<'r> {
+        self.decided_by
     }
 }
 
@@ -160,21 +171,21 @@ impl<'r> DecisionReason<'r> {
 impl fmt::Display for DecisionReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "rule '{}'", self.rule)?;
-        match self.found {
+        match self.resolved {
             None => {}
             Some(rule) if rule.name == self.rule => write!(f, " ({})", rule.origin)?,
             Some(rule) => write!(f, " does not exist, so '{}' ({}) counts", rule.name, rule.origin)?,
         }
-        match self.reason {
+        match self.decided_by {
             DecidedBy::Check { text, holds: true } => write!(f, ": the check '{text}' holds"),
             DecidedBy::Check { text, holds: false } => write!(f, ": the check '{text}' does not hold"),
             DecidedBy::Constant => f.write_str(": it is the same for everybody"),
-            DecidedBy::Scope { token, wanted } => {
-                let wanted = wanted.names().join(" or ");
-                write!(f, ": it is for {wanted} scope, and the token has {} scope", token.as_str())
+            DecidedBy::Scope { token, expected } => {
+                let expected = expected.names().join(" or ");
+                write!(f, ": it is for {expected} scope, and the token has {} scope", token.as_str())
             }
-            DecidedBy::Undecided { text, why } => {
-                write!(f, ": the check '{text}' cannot be judged, because {why}")
+            DecidedBy::Undecided { text, reason } => {
+                write!(f, ": the check '{text}' cannot be judged, because {reason}")
             }
             DecidedBy::NoSuchRule => f.write_str(" does not exist"),
         }
@@ -184,22 +195,22 @@ impl fmt::Display for DecisionReason<'_> {
 struct CheckVerdict<'r> {
     holds: bool,
     /// The check that determined the result, or `Constant` if no check did.
-    by: DecidedBy<'r>,
+    decided_by: DecidedBy<'r>,
 }
 
 impl<'r> CheckVerdict<'r> {
     const fn constant(holds: bool) -> Self {
-        Self { holds, by: DecidedBy::Constant }
+        Self { holds, decided_by: DecidedBy::Constant }
     }
 
     fn from_check(check: &'r RuleCheck, holds: bool) -> Self {
-        Self { holds, by: DecidedBy::Check { text: &check.text, holds } }
+        Self { holds, decided_by: DecidedBy::Check { text: &check.text, holds } }
     }
 }
 
 struct UndecidedCheck<'r> {
     check: &'r str,
-    why: Undecidable,
+    reason: Undecidable,
 }
 
 type EvalResult<'r> = Result<CheckVerdict<'r>, UndecidedCheck<'r>>;
@@ -211,34 +222,34 @@ struct Evaluator<'r, 'c> {
     /// The current nesting depth, including that of the rules that led here.
     depth: usize,
     /// The number of references followed to get here.
-    hops: usize,
+    reference_depth: usize,
     /// The number of checks evaluated so far.
-    asked: usize,
+    checks_evaluated: usize,
     trace: Option<&'c mut Trace>,
 }
 
 impl<'r> Evaluator<'r, '_> {
     /// Evaluates a node of the expression tree. `and` and `or` short-circuit.
-    fn node(&mut self, node: &'r CompiledExpr) -> EvalResult<'r> {
+    fn eval_expr(&mut self, expr: &'r CompiledExpr) -> EvalResult<'r> {
         self.depth += 1;
-        let verdict = match node {
+        let verdict = match expr {
             CompiledExpr::Always => Ok(CheckVerdict::constant(true)),
             CompiledExpr::Never | CompiledExpr::Broken(_) => Ok(CheckVerdict::constant(false)),
             CompiledExpr::Not(inner) => {
-                self.node(inner).map(|verdict| CheckVerdict { holds: !verdict.holds, ..verdict })
+                self.eval_expr(inner).map(|verdict| CheckVerdict { holds: !verdict.holds, ..verdict })
             }
-            CompiledExpr::And(items) => self.until(items, false),
-            CompiledExpr::Or(items) => self.until(items, true),
-            CompiledExpr::Check(check) => self.check(check),
+            CompiledExpr::And(items) => self.eval_until(items, false),
+            CompiledExpr::Or(items) => self.eval_until(items, true),
+            CompiledExpr::Check(check) => self.eval_check(check),
         };
         self.depth -= 1;
         verdict
     }
 
-    fn until(&mut self, items: &'r [CompiledExpr], decisive: bool) -> EvalResult<'r> {
+    fn eval_until(&mut self, items: &'r [CompiledExpr], decisive: bool) -> EvalResult<'r> {
         let mut last = CheckVerdict::constant(!decisive);
         for item in items {
-            last = self.node(item)?;
+            last = self.eval_expr(item)?;
             if last.holds == decisive {
                 break;
             }
@@ -246,61 +257,66 @@ impl<'r> Evaluator<'r, '_> {
         Ok(last)
     }
 
-    fn check(&mut self, check: &'r RuleCheck) -> EvalResult<'r> {
-        self.asked += 1;
-        let at = self.trace.as_deref_mut().map(|trace| trace.begin(self.hops, &check.text));
-        let verdict = if let CheckKind::Rule { rule, .. } = check.what {
-            self.referred(check, rule)?
+    fn eval_check(&mut self, check: &'r RuleCheck) -> EvalResult<'r> {
+        self.checks_evaluated += 1;
+        let step = self.trace.as_deref_mut().map(|trace| trace.begin(self.reference_depth, &check.text));
+        let verdict = if let CheckKind::Rule { rule, .. } = check.kind {
+            self.eval_reference(check, rule)?
         } else {
-            let holds = self.holds(&check.what).map_err(|why| UndecidedCheck { check: &check.text, why })?;
+            let holds = self
+                .eval_comparison(&check.kind)
+                .map_err(|reason| UndecidedCheck { check: &check.text, reason })?;
             CheckVerdict::from_check(check, holds)
         };
-        if let (Some(trace), Some(at)) = (self.trace.as_deref_mut(), at) {
-            trace.end(at, verdict.holds, note(check, self.creds, self.target));
+        if let (Some(trace), Some(step)) = (self.trace.as_deref_mut(), step) {
+            trace.end(step, verdict.holds, describe_operands(check, self.creds, self.target));
         }
         Ok(verdict)
     }
 
-    fn referred(&mut self, check: &'r RuleCheck, rule: Option<usize>) -> EvalResult<'r> {
+    fn eval_reference(&mut self, check: &'r RuleCheck, rule: Option<usize>) -> EvalResult<'r> {
         let Some(rule) = rule.and_then(|index| self.rules.rules.get(index)) else {
             return Ok(CheckVerdict::from_check(check, false));
         };
         // Files that could reach these limits are refused when they are loaded.
-        if self.depth > DEPTH_MAX || self.asked > COST_MAX {
-            return Err(UndecidedCheck { check: &check.text, why: Undecidable::Endless });
+        if self.depth > MAX_DEPTH || self.checks_evaluated > MAX_CHECKS {
+            return Err(UndecidedCheck { check: &check.text, reason: Undecidable::Cycle });
         }
-        self.hops += 1;
-        let verdict = self.node(&rule.node)?;
-        self.hops -= 1;
+        self.reference_depth += 1;
+        let verdict = self.eval_expr(&rule.expr)?;
+        self.reference_depth -= 1;
         // If the referenced rule is constant, report the `rule:` reference as the deciding check.
-        Ok(if verdict.by == DecidedBy::Constant {
+        Ok(if verdict.decided_by == DecidedBy::Constant {
             CheckVerdict::from_check(check, verdict.holds)
         } else {
             verdict
         })
     }
 
-    fn holds(&self, what: &'r CheckKind) -> Result<bool, Undecidable> {
-        let fill = |wanted: &'r FormatString| wanted.fill(self.target).map_err(|_| Undecidable::NotANumber);
-        match what {
+    fn eval_comparison(&self, kind: &'r CheckKind) -> Result<bool, Undecidable> {
+        let fill =
+            |expected: &'r FormatString| expected.fill(self.target).map_err(|_| Undecidable::NotANumber);
+        match kind {
             CheckKind::Malformed | CheckKind::Rule { .. } => Ok(false),
-            CheckKind::Unreadable(_) => Err(Undecidable::Unreadable),
-            CheckKind::Role { lowered: Some(wanted), .. } => self.has_role(wanted),
-            CheckKind::Role { wanted, .. } => {
-                fill(wanted)?.map_or(Ok(false), |wanted| self.has_role(&wanted.to_lowercase()))
+            CheckKind::Invalid(_) => Err(Undecidable::Invalid),
+            CheckKind::Role { lowercase: Some(expected), .. } => self.has_role(expected),
+            CheckKind::Role { expected, .. } => {
+                fill(expected)?.map_or(Ok(false), |expected| self.has_role(&expected.to_lowercase()))
             }
-            CheckKind::Literal { value, wanted } => Ok(fill(wanted)?.is_some_and(|wanted| wanted == *value)),
-            CheckKind::Credential { path, wanted } => {
-                let Some(wanted) = fill(wanted)? else { return Ok(false) };
+            CheckKind::Literal { value, expected } => {
+                Ok(fill(expected)?.is_some_and(|expected| expected == *value))
+            }
+            CheckKind::Credential { path, expected } => {
+                let Some(expected) = fill(expected)? else { return Ok(false) };
                 let Some((first, rest)) = path.split_first() else { return Ok(false) };
-                self.creds.value(first).map_or(Ok(false), |value| any_matches(value, rest, &wanted))
+                self.creds.value(first).map_or(Ok(false), |value| any_matches(value, rest, &expected))
             }
         }
     }
 
-    fn has_role(&self, wanted: &str) -> Result<bool, Undecidable> {
+    fn has_role(&self, expected: &str) -> Result<bool, Undecidable> {
         match self.creds.roles() {
-            Roles::Names(names) => Ok(names.iter().any(|name| name == wanted)),
+            Roles::Names(names) => Ok(names.iter().any(|name| name == expected)),
             Roles::Absent => Ok(false),
             Roles::Unusable => Err(Undecidable::Roles),
         }
@@ -310,46 +326,48 @@ impl<'r> Evaluator<'r, '_> {
 /// Follows a path into a credential. Any element of a list may match.
 ///
 /// A list within a list is compared as text.
-fn any_matches(value: &Value, path: &[String], wanted: &str) -> Result<bool, Undecidable> {
-    let Value::Array(items) = value else { return matches(value, path, wanted) };
+fn any_matches(value: &Value, path: &[String], expected: &str) -> Result<bool, Undecidable> {
+    let Value::Array(items) = value else { return value_matches(value, path, expected) };
     for item in items {
-        if matches(item, path, wanted)? {
+        if value_matches(item, path, expected)? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-fn matches(value: &Value, path: &[String], wanted: &str) -> Result<bool, Undecidable> {
-    let Some((first, rest)) = path.split_first() else { return Ok(text::of_value(value) == wanted) };
+fn value_matches(value: &Value, path: &[String], expected: &str) -> Result<bool, Undecidable> {
+    let Some((first, rest)) = path.split_first() else { return Ok(python::to_str(value) == expected) };
     let Value::Object(fields) = value else { return Err(Undecidable::Path) };
-    fields.get(first).map_or(Ok(false), |inner| any_matches(inner, rest, wanted))
+    fields.get(first).map_or(Ok(false), |inner| any_matches(inner, rest, expected))
 }
 
 /// Describes the values that a check compares, for the explanation of a decision.
-fn note(check: &RuleCheck, creds: &Creds, target: &PolicyTarget<'_>) -> String {
-    let filled = |wanted: &FormatString| match wanted.fill(target) {
+fn describe_operands(check: &RuleCheck, creds: &Creds, target: &PolicyTarget<'_>) -> String {
+    let describe_expected = |expected: &FormatString| match expected.fill(target) {
         Ok(Some(text)) => format!("'{text}'"),
         Ok(None) => {
-            let missing: Vec<_> = wanted.keys().filter(|key| target.get(key).is_none()).collect();
+            let missing: Vec<_> = expected.keys().filter(|key| target.get(key).is_none()).collect();
             format!("nothing, because there is no '{}'", missing.join("', '"))
         }
         Err(_) => "nothing, because a value is not a number".to_owned(),
     };
-    match &check.what {
+    match &check.kind {
         CheckKind::Malformed => "malformed".to_owned(),
-        CheckKind::Unreadable(fault) => fault.to_string(),
+        CheckKind::Invalid(error) => error.to_string(),
         CheckKind::Rule { rule: None, .. } => "no such rule".to_owned(),
         CheckKind::Rule { .. } => String::new(),
-        CheckKind::Role { wanted, .. } => match creds.value("roles") {
+        CheckKind::Role { expected, .. } => match creds.value("roles") {
             None => "the caller has no roles".to_owned(),
-            Some(roles) => format!("{} in {}", filled(wanted), text::of_value(roles)),
+            Some(roles) => format!("{} in {}", describe_expected(expected), python::to_str(roles)),
         },
-        CheckKind::Literal { value, wanted } => format!("'{value}' against {}", filled(wanted)),
-        CheckKind::Credential { path, wanted } => {
+        CheckKind::Literal { value, expected } => {
+            format!("'{value}' against {}", describe_expected(expected))
+        }
+        CheckKind::Credential { path, expected } => {
             let value = path.first().and_then(|first| creds.value(first));
-            let value = value.map_or(Cow::Borrowed("nothing"), text::of_value);
-            format!("the caller has {value}, wanted is {}", filled(wanted))
+            let value = value.map_or(Cow::Borrowed("nothing"), python::to_str);
+            format!("the caller has {value}, wanted is {}", describe_expected(expected))
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::check::CheckFault;
+use crate::check::CheckError;
 
 /// An error that makes the policy files unusable. None of their rules takes effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,9 +29,9 @@ impl fmt::Display for PolicyError {
         match self.problems.as_slice() {
             [] => f.write_str("the policy cannot be used"),
             [only] => only.fmt(f),
-            [first, more @ ..] => {
-                let s = if more.len() == 1 { "" } else { "s" };
-                write!(f, "{first} (and {} more problem{s})", more.len())
+            [first, rest @ ..] => {
+                let plural = if rest.len() == 1 { "" } else { "s" };
+                write!(f, "{first} (and {} more problem{plural})", rest.len())
             }
         }
     }
@@ -70,34 +70,34 @@ impl fmt::Display for FilePosition {
 ///
 /// It says where the problem is and how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{place}{fault}")]
+#[error("{position}{kind}")]
 pub struct PolicyProblem {
     /// Where the problem is.
-    pub place: FilePosition,
-    pub(crate) fault: ProblemKind,
+    pub position: FilePosition,
+    pub(crate) kind: ProblemKind,
 }
 
 /// A warning about a rule that is valid but probably a mistake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyWarning {
     /// Where the suspicious rule is.
-    pub place: FilePosition,
-    pub(crate) remark: WarningKind,
+    pub position: FilePosition,
+    pub(crate) kind: WarningKind,
 }
 
 impl fmt::Display for PolicyWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.place, self.remark)
+        write!(f, "{}{}", self.position, self.kind)
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProblemKind {
-    #[error("the file, with its aliases written out, is larger than {} KiB; remove the rules that are the defaults", crate::limits::SIZE_MAX / 1024)]
+    #[error("the file, with its aliases written out, is larger than {} KiB; remove the rules that are the defaults", crate::limits::MAX_FILE_BYTES / 1024)]
     FileTooLarge,
     #[error(
         "the file has more than {} values; remove the rules that are the defaults",
-        crate::limits::VALUES_MAX
+        crate::limits::MAX_VALUES
     )]
     TooManyValues,
     #[error("this is not valid YAML: {0}; correct it or put the rule's text in double quotes")]
@@ -116,15 +116,15 @@ pub(crate) enum ProblemKind {
     Tag(String),
     #[error(
         "values nest more than {} levels deep; a rule is a text or a list of lists of texts",
-        crate::limits::NESTING_MAX
+        crate::limits::MAX_NESTING
     )]
     TooNested,
     #[error("'<<' is followed by {0}; name a mapping with an anchor there")]
     Merge(&'static str),
-    #[error("the rule is longer than {} KiB; split it into several rules and name them with 'rule:'", crate::limits::RULE_MAX / 1024)]
+    #[error("the rule is longer than {} KiB; split it into several rules and name them with 'rule:'", crate::limits::MAX_RULE_BYTES / 1024)]
     RuleTooLong,
     #[error("{0}")]
-    Check(#[from] CheckFault),
+    Check(#[from] CheckError),
     #[error(
         "the check '{0}' is malformed and is inside a 'not', where it would let everybody pass; write it as 'kind:match'"
     )]
@@ -137,11 +137,11 @@ pub(crate) enum ProblemKind {
     Cycle(String),
     #[error(
         "its references to other rules are more than {} levels deep; write the condition out",
-        crate::limits::DEPTH_MAX
+        crate::limits::MAX_DEPTH
     )]
     ReferencesTooDeep,
-    #[error("with the rules it refers to it has more than {} checks; simplify it", crate::limits::COST_MAX)]
-    TooCostly,
+    #[error("with the rules it refers to it has more than {} checks; simplify it", crate::limits::MAX_CHECKS)]
+    TooManyChecks,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -167,5 +167,5 @@ pub(crate) enum WarningKind {
     #[error(
         "this older name also replaces the defaults of {0}; name those rules themselves if that is not meant"
     )]
-    OlderName(String),
+    DeprecatedName(String),
 }

@@ -18,6 +18,7 @@ pub struct PolicyExplanation {
     /// The rule's text, if it exists.
     pub text: Option<String>,
     /// The reason for the decision, in one sentence.
+    // RENAME reason
     pub because: String,
     /// The evaluated checks, in order. Checks that could not change the result were skipped.
     pub steps: Vec<EvaluatedCheck>,
@@ -43,20 +44,20 @@ pub(crate) struct Trace {
 }
 
 /// Maximum number of checks in an explanation, to keep it readable.
-const STEPS_MAX: usize = 1_000;
+const MAX_STEPS: usize = 1_000;
 
 impl Trace {
     pub(crate) fn begin(&mut self, level: usize, text: &str) -> usize {
         let index = self.steps.len();
-        if index < STEPS_MAX {
+        if index < MAX_STEPS {
             let text = text.to_owned();
             self.steps.push(EvaluatedCheck { level, text, holds: None, note: String::new() });
         }
         index
     }
 
-    pub(crate) fn end(&mut self, at: usize, holds: bool, note: String) {
-        if let Some(step) = self.steps.get_mut(at) {
+    pub(crate) fn end(&mut self, index: usize, holds: bool, note: String) {
+        if let Some(step) = self.steps.get_mut(index) {
             step.holds = Some(holds);
             step.note = note;
         }
@@ -67,13 +68,13 @@ impl Rules {
     /// Evaluates a rule like [`Rules::enforce`] and explains the decision.
     pub fn explain(&self, rule: &str, creds: &Creds, target: &PolicyTarget<'_>) -> PolicyExplanation {
         let mut trace = Trace::default();
-        let decision = self.judge(rule, creds, target, Some(&mut trace));
-        let found = self.rule(rule);
+        let decision = self.evaluate(rule, creds, target, Some(&mut trace));
+        let definition = self.rule(rule);
         PolicyExplanation {
             allowed: decision.allowed,
             rule: rule.to_owned(),
-            origin: found.map(|(_, origin)| origin.to_string()),
-            text: found.map(|(text, _)| text.to_owned()),
+            origin: definition.map(|(_, origin)| origin.to_string()),
+            text: definition.map(|(text, _)| text.to_owned()),
             because: decision.because.to_string(),
             steps: trace.steps,
         }

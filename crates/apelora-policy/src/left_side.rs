@@ -7,10 +7,10 @@
 //! A few valid but pointless expressions are rejected too: calls with keyword arguments, keyword operators
 //! such as `in`, complex numbers and sets.
 
-use crate::literal::{Literal, escape};
+use crate::literal::{Literal, parse_escape};
 
 /// Maximum nesting of brackets.
-const DEPTH_MAX: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// The parsed left-hand side.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,15 +25,15 @@ pub(crate) enum LeftSide {
 ///
 /// # Errors
 /// Fails if `source` has a syntax error. The returned text describes the error.
-pub(crate) fn read(source: &str) -> Result<LeftSide, &'static str> {
-    let mut reader = PythonParser { rest: source, depth: 0 };
-    let value = reader.list()?;
+pub(crate) fn parse(source: &str) -> Result<LeftSide, &'static str> {
+    let mut parser = PythonParser { rest: source, depth: 0 };
+    let value = parser.top_level()?;
     // Python ignores a comment at the end.
-    if !reader.rest.is_empty() && !reader.rest.starts_with('#') {
+    if !parser.rest.is_empty() && !parser.rest.starts_with('#') {
         return Err("it is not an expression");
     }
     Ok(match value {
-        PythonExpr::Literal(literal) => LeftSide::Literal(literal.text()),
+        PythonExpr::Literal(literal) => LeftSide::Literal(literal.into_string()),
         PythonExpr::Other => LeftSide::Path(source.split('.').map(str::to_owned).collect()),
     })
 }
@@ -79,7 +79,7 @@ impl<'a> PythonParser<'a> {
     }
 
     /// Parses the outermost expression. As in Python, commas make it a tuple even without parentheses.
-    fn list(&mut self) -> Result<PythonExpr, &'static str> {
+    fn top_level(&mut self) -> Result<PythonExpr, &'static str> {
         let (items, commas) = self.items("")?;
         match (items.len(), commas) {
             (0, _) => Err("it is empty"),
@@ -108,28 +108,28 @@ impl<'a> PythonParser<'a> {
 
     /// Parses operands with operators between them.
     fn expression(&mut self) -> Result<PythonExpr, &'static str> {
-        let mut value = self.signed()?;
+        let mut value = self.unary()?;
         while OPERATORS.iter().any(|operator| self.eat(operator)) {
-            self.signed()?;
+            self.unary()?;
             value = PythonExpr::Other;
         }
         Ok(value)
     }
 
     /// Parses an operand with its unary signs. As in Python, `-1` is a literal but `--1` is not.
-    fn signed(&mut self) -> Result<PythonExpr, &'static str> {
+    fn unary(&mut self) -> Result<PythonExpr, &'static str> {
         let signs = self.eat_while(|c| matches!(c, '+' | '-' | '~'));
         Ok(match (signs, self.operand()?) {
             ("", value) => value,
-            ("+", PythonExpr::Literal(number @ (Literal::Whole(_) | Literal::Fraction(_)))) => {
+            ("+", PythonExpr::Literal(number @ (Literal::Int(_) | Literal::Float(_)))) => {
                 PythonExpr::Literal(number)
             }
-            ("-", PythonExpr::Literal(Literal::Whole(digits))) => {
+            ("-", PythonExpr::Literal(Literal::Int(digits))) => {
                 let zero = digits == "0";
-                PythonExpr::Literal(Literal::Whole(if zero { digits } else { format!("-{digits}") }))
+                PythonExpr::Literal(Literal::Int(if zero { digits } else { format!("-{digits}") }))
             }
-            ("-", PythonExpr::Literal(Literal::Fraction(number))) => {
-                PythonExpr::Literal(Literal::Fraction(-number))
+            ("-", PythonExpr::Literal(Literal::Float(number))) => {
+                PythonExpr::Literal(Literal::Float(-number))
             }
             _ => PythonExpr::Other,
         })
@@ -148,9 +148,9 @@ impl<'a> PythonParser<'a> {
                     _ => {}
                 }
             } else if self.eat("(") {
-                self.nested(")")?;
+                self.bracket_items(")")?;
             } else if self.eat("[") {
-                if self.nested("]")?.is_empty() {
+                if self.bracket_items("]")?.is_empty() {
                     return Err("a '[' is not followed by an index");
                 }
             } else {
@@ -160,13 +160,13 @@ impl<'a> PythonParser<'a> {
         }
     }
 
-    fn nested(&mut self, close: &str) -> Result<Vec<PythonExpr>, &'static str> {
+    fn bracket_items(&mut self, close: &str) -> Result<Vec<PythonExpr>, &'static str> {
         self.bracket(close).map(|(items, _)| items)
     }
 
     fn bracket(&mut self, close: &str) -> Result<(Vec<PythonExpr>, usize), &'static str> {
         self.depth += 1;
-        if self.depth > DEPTH_MAX {
+        if self.depth > MAX_DEPTH {
             return Err("its brackets nest too deeply");
         }
         let content = self.items(close)?;
@@ -180,8 +180,8 @@ impl<'a> PythonParser<'a> {
     fn atom(&mut self) -> Result<PythonExpr, &'static str> {
         let Some(first) = self.rest.chars().next() else { return Err("an operand is missing") };
         match first {
-            '\'' | '"' => self.texts(""),
-            '[' if self.eat("[") => Ok(collection(self.nested("]")?, Literal::List)),
+            '\'' | '"' => self.string_literals(""),
+            '[' if self.eat("[") => Ok(collection(self.bracket_items("]")?, Literal::List)),
             '(' if self.eat("(") => {
                 let (items, commas) = self.bracket(")")?;
                 if items.len() == 1 && commas == 0 {
@@ -192,50 +192,51 @@ impl<'a> PythonParser<'a> {
                 }
                 Ok(collection(items, Literal::Tuple))
             }
-            '{' if self.eat("{}") => Ok(PythonExpr::Literal(Literal::Mapping)),
+            '{' if self.eat("{}") => Ok(PythonExpr::Literal(Literal::EmptyDict)),
             '{' => Err("sets are not supported"),
-            '.' if self.eat("...") => Ok(PythonExpr::Literal(Literal::Word("Ellipsis"))),
+            '.' if self.eat("...") => Ok(PythonExpr::Literal(Literal::Constant("Ellipsis"))),
             '0'..='9' | '.' => self.number().map(PythonExpr::Literal),
             c if is_name_start(c) => {
                 let name = self.name();
                 if self.rest.starts_with(['\'', '"']) {
-                    return self.texts(name);
+                    return self.string_literals(name);
                 }
                 if is_keyword(name) {
                     return Err("it is a word that Python reserves");
                 }
-                Ok(constant(name).map_or(PythonExpr::Other, |word| PythonExpr::Literal(Literal::Word(word))))
+                Ok(constant(name)
+                    .map_or(PythonExpr::Other, |word| PythonExpr::Literal(Literal::Constant(word))))
             }
             _ => Err("it contains a character that has no meaning there"),
         }
     }
 
     fn name(&mut self) -> &'a str {
-        if self.rest.starts_with(is_name_start) { self.eat_while(is_name) } else { "" }
+        if self.rest.starts_with(is_name_start) { self.eat_while(is_name_char) } else { "" }
     }
 
     /// Parses and concatenates adjacent string literals. `first_prefix` is the prefix of the first, such as
     /// `r`.
-    fn texts(&mut self, first_prefix: &str) -> Result<PythonExpr, &'static str> {
+    fn string_literals(&mut self, first_prefix: &str) -> Result<PythonExpr, &'static str> {
         let mut prefix = first_prefix.to_ascii_lowercase();
         let mut text = String::new();
         let mut bytes = Vec::new();
-        let (mut parts, mut byte_parts, mut is_template) = (0, 0, false);
+        let (mut parts, mut byte_parts, mut is_f_string) = (0, 0, false);
         loop {
             let raw = prefix.contains('r');
             parts += 1;
             match prefix.as_str() {
-                "" | "u" | "r" => text.push_str(&self.quoted(raw, false)?),
+                "" | "u" | "r" => text.push_str(&self.string_literal(raw, false)?),
                 "b" | "br" | "rb" => {
                     byte_parts += 1;
-                    let part = self.quoted(raw, true)?;
+                    let part = self.string_literal(raw, true)?;
                     for c in part.chars() {
                         bytes.push(u8::try_from(u32::from(c)).map_err(|_| "bytes must be ASCII")?);
                     }
                 }
                 "f" | "fr" | "rf" => {
-                    is_template = true;
-                    if self.quoted(raw, false)?.contains(['{', '}']) {
+                    is_f_string = true;
+                    if self.string_literal(raw, false)?.contains(['{', '}']) {
                         return Err("text templates are not supported");
                     }
                 }
@@ -252,32 +253,32 @@ impl<'a> PythonParser<'a> {
         }
         match byte_parts {
             _ if byte_parts > 0 && byte_parts < parts => Err("bytes and text cannot be joined"),
-            0 if is_template => Ok(PythonExpr::Other),
+            0 if is_f_string => Ok(PythonExpr::Other),
             0 => Ok(PythonExpr::Literal(Literal::Text(text))),
             _ => Ok(PythonExpr::Literal(Literal::Bytes(bytes))),
         }
     }
 
     /// Parses a quoted string and resolves its escapes.
-    fn quoted(&mut self, raw: bool, bytes: bool) -> Result<String, &'static str> {
+    fn string_literal(&mut self, raw: bool, bytes: bool) -> Result<String, &'static str> {
         let mut chars = self.rest.chars();
-        let Some(mark) = chars.next() else { return Err("a text is not closed") };
+        let Some(quote) = chars.next() else { return Err("a text is not closed") };
         let mut out = String::new();
         loop {
             match chars.next() {
                 None => return Err("a text is not closed"),
-                Some(c) if c == mark => break,
+                Some(c) if c == quote => break,
                 Some('\\') if raw => {
                     out.push('\\');
                     out.push(chars.next().ok_or("a text is not closed")?);
                 }
-                Some('\\') => escape(&mut chars, &mut out, bytes)?,
+                Some('\\') => parse_escape(&mut chars, &mut out, bytes)?,
                 Some(c) if bytes && !c.is_ascii() => return Err("bytes must be ASCII"),
                 Some(c) => out.push(c),
             }
         }
         self.rest = chars.as_str();
-        if out.is_empty() && self.rest.starts_with(mark) {
+        if out.is_empty() && self.rest.starts_with(quote) {
             return Err("texts in triple quotes are not supported");
         }
         Ok(out)
@@ -291,39 +292,39 @@ impl<'a> PythonParser<'a> {
             _ => 10,
         };
         if radix != 10 {
-            let digits = &self.eat_while(is_name)[2..];
+            let digits = &self.eat_while(is_name_char)[2..];
             let digits = digits.strip_prefix('_').unwrap_or(digits);
-            let value = u128::from_str_radix(&ungrouped(digits)?, radix);
-            return value.map(|value| Literal::Whole(value.to_string())).map_err(|_| "a number is malformed");
+            let value = u128::from_str_radix(&strip_underscores(digits)?, radix);
+            return value.map(|value| Literal::Int(value.to_string())).map_err(|_| "a number is malformed");
         }
-        let mut is_whole = true;
-        let mut written = ungrouped_or_empty(self.digits())?;
+        let mut is_int = true;
+        let mut text = strip_underscores_or_empty(self.digits())?;
         if self.eat(".") {
-            is_whole = false;
-            written.push('.');
-            written.push_str(&ungrouped_or_empty(self.digits())?);
+            is_int = false;
+            text.push('.');
+            text.push_str(&strip_underscores_or_empty(self.digits())?);
         }
         if self.rest.starts_with(['e', 'E']) {
-            is_whole = false;
+            is_int = false;
             self.rest = &self.rest[1..];
-            written.push('e');
+            text.push('e');
             if self.rest.starts_with(['+', '-']) {
-                written.push_str(&self.rest[..1]);
+                text.push_str(&self.rest[..1]);
                 self.rest = &self.rest[1..];
             }
-            written.push_str(&ungrouped(self.digits())?);
+            text.push_str(&strip_underscores(self.digits())?);
         }
-        if self.rest.chars().next().is_some_and(is_name) {
+        if self.rest.chars().next().is_some_and(is_name_char) {
             return Err("a number is followed by a letter");
         }
-        if !is_whole {
-            return written.parse().map(Literal::Fraction).map_err(|_| "a number is malformed");
+        if !is_int {
+            return text.parse().map(Literal::Float).map_err(|_| "a number is malformed");
         }
-        let significant = written.trim_start_matches('0');
-        match (significant, written.len()) {
-            ("", _) => Ok(Literal::Whole("0".to_owned())),
+        let significant = text.trim_start_matches('0');
+        match (significant, text.len()) {
+            ("", _) => Ok(Literal::Int("0".to_owned())),
             (_, length) if significant.len() < length => Err("a number begins with a zero"),
-            _ => Ok(Literal::Whole(written)),
+            _ => Ok(Literal::Int(text)),
         }
     }
 
@@ -354,20 +355,20 @@ fn is_name_start(c: char) -> bool {
     c == '_' || c.is_alphabetic()
 }
 
-fn is_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c == '_' || c.is_alphanumeric()
 }
 
 /// Removes digit separators, as in `1_000`. Each underscore must be between two digits.
-fn ungrouped(digits: &str) -> Result<String, &'static str> {
+fn strip_underscores(digits: &str) -> Result<String, &'static str> {
     if digits.is_empty() || digits.starts_with('_') || digits.ends_with('_') || digits.contains("__") {
         return Err("a number is malformed");
     }
     Ok(digits.replace('_', ""))
 }
 
-fn ungrouped_or_empty(digits: &str) -> Result<String, &'static str> {
-    if digits.is_empty() { Ok(String::new()) } else { ungrouped(digits) }
+fn strip_underscores_or_empty(digits: &str) -> Result<String, &'static str> {
+    if digits.is_empty() { Ok(String::new()) } else { strip_underscores(digits) }
 }
 
 #[cfg(test)]
@@ -412,7 +413,7 @@ mod tests {
             ("1,2", "(1, 2)"),
             ("'x'#y", "x"),
         ] {
-            assert_eq!(read(source), Ok(LeftSide::Literal(text.to_owned())), "{source}");
+            assert_eq!(parse(source), Ok(LeftSide::Literal(text.to_owned())), "{source}");
         }
     }
 
@@ -441,7 +442,7 @@ mod tests {
             "nt",
         ] {
             let path = source.split('.').map(str::to_owned).collect();
-            assert_eq!(read(source), Ok(LeftSide::Path(path)), "{source}");
+            assert_eq!(parse(source), Ok(LeftSide::Path(path)), "{source}");
         }
     }
 
@@ -498,7 +499,7 @@ mod tests {
             "1e",
             &deep,
         ] {
-            assert!(read(source).is_err(), "{source}: {:?}", read(source));
+            assert!(parse(source).is_err(), "{source}: {:?}", parse(source));
         }
     }
 }

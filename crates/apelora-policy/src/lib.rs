@@ -7,41 +7,36 @@
 //!
 //! `docs/policy.md` describes the language, and where it is stricter than oslo.policy.
 
+mod analysis;
 mod authority;
+mod built_in_rule;
 mod check;
 mod creds;
 pub mod defaults;
 mod enforce;
 mod error;
-mod eval;
+mod eval_lines;
 mod explain;
-mod file;
-mod format;
+mod format_string;
 mod left_side;
 mod limits;
 mod literal;
 mod parse;
-mod references;
-mod registered;
+mod policy_file;
+pub mod python;
 mod rules;
 mod sample;
 mod target;
-mod text;
 mod yaml;
 
 pub use authority::{AuthoritySettings, Rank, authority};
+pub use built_in_rule::{BuiltInRule, DeprecatedRule, ScopeTypes};
 pub use creds::{Creds, Identity, TokenScope};
 pub use enforce::{DecidedBy, DecisionReason, NotRegistered, PolicyDecision, Undecidable};
 pub use error::{FilePosition, PolicyError, PolicyProblem, PolicyWarning};
-pub use eval::{EvalSummary, eval};
+pub use eval_lines::{EvalSummary, eval};
 pub use explain::{EvaluatedCheck, PolicyExplanation};
-pub use file::Source;
-pub use registered::{Deprecated, Registered, ScopeTypes};
-pub use rules::{Origin, RuleSettings, Rules};
+pub use policy_file::Source;
+pub use rules::{RuleOrigin, RuleSettings, Rules};
 pub use sample::sample;
 pub use target::{EntryTarget, PolicyTarget};
-
-/// Formats values in Python's notation, for the rule language and for Ironic's messages.
-pub mod python {
-    pub use crate::text::{quoted as repr, quoted_text as repr_text};
-}

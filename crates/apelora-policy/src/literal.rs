@@ -1,6 +1,6 @@
 //! Literal values in rules, and their conversion to strings for comparison.
 
-use crate::text;
+use crate::python;
 
 /// A value that Python reads as a literal.
 #[derive(Debug)]
@@ -8,58 +8,58 @@ pub(crate) enum Literal {
     Text(String),
     Bytes(Vec<u8>),
     /// An integer, as its digits without a sign.
-    Whole(String),
-    Fraction(f64),
-    Word(&'static str),
+    Int(String),
+    Float(f64),
+    Constant(&'static str),
     List(Vec<Literal>),
     Tuple(Vec<Literal>),
-    Mapping,
+    EmptyDict,
 }
 
 impl Literal {
-    pub(crate) fn text(self) -> String {
+    pub(crate) fn into_string(self) -> String {
         match self {
             Self::Text(text) => text,
-            other => other.quoted(),
+            other => other.repr(),
         }
     }
 
-    fn quoted(self) -> String {
+    fn repr(self) -> String {
         match self {
-            Self::Text(text) => text::quoted_text(&text),
-            // Python writes control characters and non-ASCII bytes as \xNN. `quoted_text` does so only up to
+            Self::Text(text) => python::repr_text(&text),
+            // Python writes control characters and non-ASCII bytes as \xNN. `repr_text` does so only up to
             // U+00A0, so the rest is converted here.
             Self::Bytes(bytes) => {
                 let text: String = bytes.iter().map(|byte| char::from(*byte)).collect();
-                let out: String = text::quoted_text(&text)
+                let out: String = python::repr_text(&text)
                     .chars()
                     .map(|c| if c.is_ascii() { c.to_string() } else { format!("\\x{:02x}", u32::from(c)) })
                     .collect();
                 format!("b{out}")
             }
-            Self::Whole(digits) => digits,
-            Self::Fraction(number) => text::of_float(number),
-            Self::Word(word) => word.to_owned(),
-            Self::List(items) => format!("[{}]", joined(items)),
-            Self::Tuple(items) if items.len() == 1 => format!("({},)", joined(items)),
-            Self::Tuple(items) => format!("({})", joined(items)),
-            Self::Mapping => "{}".to_owned(),
+            Self::Int(digits) => digits,
+            Self::Float(number) => python::format_float(number),
+            Self::Constant(name) => name.to_owned(),
+            Self::List(items) => format!("[{}]", join_reprs(items)),
+            Self::Tuple(items) if items.len() == 1 => format!("({},)", join_reprs(items)),
+            Self::Tuple(items) => format!("({})", join_reprs(items)),
+            Self::EmptyDict => "{}".to_owned(),
         }
     }
 }
 
-fn joined(items: Vec<Literal>) -> String {
-    items.into_iter().map(Literal::quoted).collect::<Vec<_>>().join(", ")
+fn join_reprs(items: Vec<Literal>) -> String {
+    items.into_iter().map(Literal::repr).collect::<Vec<_>>().join(", ")
 }
 
 /// Parses the escape after a backslash. An unknown escape keeps its backslash.
-pub(crate) fn escape(
+pub(crate) fn parse_escape(
     chars: &mut std::str::Chars<'_>,
     out: &mut String,
     bytes: bool,
 ) -> Result<(), &'static str> {
     let code = chars.next().ok_or("a text is not closed")?;
-    let plain = match code {
+    let unescaped = match code {
         '\\' | '\'' | '"' => code,
         'n' => '\n',
         't' => '\t',
@@ -68,21 +68,21 @@ pub(crate) fn escape(
         'b' => '\u{8}',
         'f' => '\u{c}',
         'v' => '\u{b}',
-        'x' => coded(chars, 2)?,
-        'u' if !bytes => coded(chars, 4)?,
-        'U' if !bytes => coded(chars, 8)?,
+        'x' => parse_hex_escape(chars, 2)?,
+        'u' if !bytes => parse_hex_escape(chars, 4)?,
+        'U' if !bytes => parse_hex_escape(chars, 8)?,
         'N' if !bytes => return Err("characters by name are not supported"),
-        '0'..='7' => octal(chars, code, bytes)?,
+        '0'..='7' => parse_octal_escape(chars, code, bytes)?,
         other => {
             out.push('\\');
             other
         }
     };
-    out.push(plain);
+    out.push(unescaped);
     Ok(())
 }
 
-fn coded(chars: &mut std::str::Chars<'_>, digits: usize) -> Result<char, &'static str> {
+fn parse_hex_escape(chars: &mut std::str::Chars<'_>, digits: usize) -> Result<char, &'static str> {
     let source = chars.as_str();
     let code = source.get(..digits).filter(|code| code.chars().all(|c| c.is_ascii_hexdigit()));
     let value = code.and_then(|code| u32::from_str_radix(code, 16).ok()).and_then(char::from_u32);
@@ -90,7 +90,11 @@ fn coded(chars: &mut std::str::Chars<'_>, digits: usize) -> Result<char, &'stati
     value.ok_or("an escape names no character")
 }
 
-fn octal(chars: &mut std::str::Chars<'_>, first: char, bytes: bool) -> Result<char, &'static str> {
+fn parse_octal_escape(
+    chars: &mut std::str::Chars<'_>,
+    first: char,
+    bytes: bool,
+) -> Result<char, &'static str> {
     let mut value = first.to_digit(8).unwrap_or(0);
     for _ in 0..2 {
         let Some(digit) = chars.clone().next().and_then(|c| c.to_digit(8)) else { break };

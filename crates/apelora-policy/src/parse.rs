@@ -1,7 +1,7 @@
 //! Parses the text of a rule into operators and checks, without interpreting the checks.
 
 /// Maximum nesting of `not` and parentheses. Redundant parentheses do not count.
-pub(crate) const DEPTH_MAX: usize = 400;
+pub(crate) const MAX_DEPTH: usize = 400;
 
 /// The structure of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,26 +76,26 @@ fn is_quoted(word: &str) -> bool {
 }
 
 /// Parses a non-empty rule.
-pub(crate) fn parse(text: &str) -> Result<Expr<'_>, ParseFailure> {
+pub(crate) fn parse(text: &str) -> Result<Expr<'_>, ParseError> {
     if text.chars().all(is_separator) {
         return Err(RuleSyntaxError::Blank.into());
     }
-    let mut parser = Parser { values: Vec::new(), operators: Vec::new(), wants_check: true };
-    tokens(text).try_for_each(|token| parser.take(token))?;
+    let mut parser = Parser { operands: Vec::new(), operators: Vec::new(), expects_operand: true };
+    tokens(text).try_for_each(|token| parser.push_token(token))?;
     parser.finish()
 }
 
 /// Why a rule cannot be parsed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ParseFailure {
+pub(crate) enum ParseError {
     Broken(RuleSyntaxError),
-    /// The rule nests deeper than [`DEPTH_MAX`].
+    /// The rule nests deeper than [`MAX_DEPTH`].
     TooDeep,
 }
 
-impl From<RuleSyntaxError> for ParseFailure {
-    fn from(broken: RuleSyntaxError) -> Self {
-        Self::Broken(broken)
+impl From<RuleSyntaxError> for ParseError {
+    fn from(error: RuleSyntaxError) -> Self {
+        Self::Broken(error)
     }
 }
 
@@ -112,115 +112,117 @@ struct Operand<'a> {
     expr: Expr<'a>,
     depth: usize,
     /// Whether the expression is parenthesised. If so, a following `and` is not flattened into it.
-    closed: bool,
+    parenthesised: bool,
 }
 
 /// A parser with two stacks instead of recursion.
 ///
 /// Recursion could overflow the call stack, because a rule of 64 KiB may have thousands of parentheses.
 struct Parser<'a> {
-    values: Vec<Operand<'a>>,
+    operands: Vec<Operand<'a>>,
     operators: Vec<Operator>,
-    wants_check: bool,
+    expects_operand: bool,
 }
 
 impl<'a> Parser<'a> {
-    fn take(&mut self, token: RuleToken<'a>) -> Result<(), ParseFailure> {
+    fn push_token(&mut self, token: RuleToken<'a>) -> Result<(), ParseError> {
         match token {
             RuleToken::Quoted => return Err(RuleSyntaxError::Quoted.into()),
-            RuleToken::Open | RuleToken::Not | RuleToken::Check(_) if !self.wants_check => {
+            RuleToken::Open | RuleToken::Not | RuleToken::Check(_) if !self.expects_operand => {
                 return Err(RuleSyntaxError::MissingOperator.into());
             }
-            RuleToken::And | RuleToken::Or | RuleToken::Close if self.wants_check => {
+            RuleToken::And | RuleToken::Or | RuleToken::Close if self.expects_operand => {
                 return Err(RuleSyntaxError::MissingCheck.into());
             }
             RuleToken::Open => self.operators.push(Operator::Open),
             RuleToken::Not => self.operators.push(Operator::Not),
             RuleToken::Check(text) => {
-                self.values.push(Operand { expr: Expr::Check(text), depth: 1, closed: true });
-                self.wants_check = false;
+                self.operands.push(Operand { expr: Expr::Check(text), depth: 1, parenthesised: true });
+                self.expects_operand = false;
             }
-            RuleToken::And => self.operator(Operator::And)?,
-            RuleToken::Or => self.operator(Operator::Or)?,
+            RuleToken::And => self.push_operator(Operator::And)?,
+            RuleToken::Or => self.push_operator(Operator::Or)?,
             RuleToken::Close => {
                 self.reduce_down_to(Operator::Or)?;
                 if self.operators.pop() != Some(Operator::Open) {
                     return Err(RuleSyntaxError::Unbalanced.into());
                 }
-                if let Some(value) = self.values.last_mut() {
-                    value.closed = true;
+                if let Some(operand) = self.operands.last_mut() {
+                    operand.parenthesised = true;
                 }
             }
         }
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Expr<'a>, ParseFailure> {
-        if self.wants_check {
+    fn finish(mut self) -> Result<Expr<'a>, ParseError> {
+        if self.expects_operand {
             return Err(RuleSyntaxError::MissingCheck.into());
         }
         self.reduce_down_to(Operator::Or)?;
         if !self.operators.is_empty() {
             return Err(RuleSyntaxError::Unbalanced.into());
         }
-        self.values.pop().map(|value| value.expr).ok_or_else(|| RuleSyntaxError::MissingCheck.into())
+        self.operands.pop().map(|operand| operand.expr).ok_or_else(|| RuleSyntaxError::MissingCheck.into())
     }
 
-    fn operator(&mut self, operator: Operator) -> Result<(), ParseFailure> {
+    fn push_operator(&mut self, operator: Operator) -> Result<(), ParseError> {
         self.reduce_down_to(operator)?;
         self.operators.push(operator);
-        self.wants_check = true;
+        self.expects_operand = true;
         Ok(())
     }
 
     /// Pops and applies operators from the stack while they bind at least as tightly as `weakest`.
-    fn reduce_down_to(&mut self, weakest: Operator) -> Result<(), ParseFailure> {
+    fn reduce_down_to(&mut self, weakest: Operator) -> Result<(), ParseError> {
         while let Some(operator) = self.operators.pop_if(|top| *top >= weakest) {
-            let Some(right) = self.values.pop() else { return Err(RuleSyntaxError::MissingCheck.into()) };
-            let value = if operator == Operator::Not {
+            let Some(right) = self.operands.pop() else { return Err(RuleSyntaxError::MissingCheck.into()) };
+            let operand = if operator == Operator::Not {
                 let depth = right.depth + 1;
-                Operand { expr: Expr::Not(Box::new(right.expr)), depth, closed: true }
+                Operand { expr: Expr::Not(Box::new(right.expr)), depth, parenthesised: true }
             } else {
-                let Some(left) = self.values.pop() else { return Err(RuleSyntaxError::MissingCheck.into()) };
+                let Some(left) = self.operands.pop() else {
+                    return Err(RuleSyntaxError::MissingCheck.into());
+                };
                 // After an `or`, `(a and b) and c` is flattened despite the parentheses. The meaning is the
                 // same.
-                let reaches_in = !left.closed
+                let flatten = !left.parenthesised
                     || (operator == Operator::And && self.operators.last() == Some(&Operator::Or));
-                join(operator, left, right, reaches_in)
+                join(operator, left, right, flatten)
             };
-            if value.depth > DEPTH_MAX {
-                return Err(ParseFailure::TooDeep);
+            if operand.depth > MAX_DEPTH {
+                return Err(ParseError::TooDeep);
             }
-            self.values.push(value);
+            self.operands.push(operand);
         }
         Ok(())
     }
 }
 
 /// Joins two operands. `a and b and c` becomes one list of three.
-fn join<'a>(operator: Operator, left: Operand<'a>, right: Operand<'a>, reaches_in: bool) -> Operand<'a> {
+fn join<'a>(operator: Operator, left: Operand<'a>, right: Operand<'a>, flatten: bool) -> Operand<'a> {
     let (depth, items) = match (operator, left.expr) {
-        (Operator::And, Expr::And(mut items)) | (Operator::Or, Expr::Or(mut items)) if reaches_in => {
+        (Operator::And, Expr::And(mut items)) | (Operator::Or, Expr::Or(mut items)) if flatten => {
             items.push(right.expr);
             (left.depth.max(right.depth + 1), items)
         }
         (_, left_expr) => (left.depth.max(right.depth) + 1, vec![left_expr, right.expr]),
     };
     let expr = if operator == Operator::And { Expr::And(items) } else { Expr::Or(items) };
-    Operand { expr, depth, closed: false }
+    Operand { expr, depth, parenthesised: false }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn shape(expr: &Expr<'_>) -> String {
+    fn render(expr: &Expr<'_>) -> String {
         let all = |items: &[Expr<'_>], word: &str| {
-            format!("({})", items.iter().map(shape).collect::<Vec<_>>().join(word))
+            format!("({})", items.iter().map(render).collect::<Vec<_>>().join(word))
         };
         match expr {
             Expr::Check(text) => (*text).to_owned(),
-            Expr::Not(inner) => format!("not {}", shape(inner)),
+            Expr::Not(inner) => format!("not {}", render(inner)),
             Expr::And(items) => all(items, " and "),
             Expr::Or(items) => all(items, " or "),
         }
@@ -240,7 +242,7 @@ mod tests {
             ("a\u{1c}or\u{3000}b", "(a or b)"),
         ] {
             match parse(text) {
-                Ok(rule) => assert_eq!(shape(&rule), expected, "{text}"),
+                Ok(rule) => assert_eq!(render(&rule), expected, "{text}"),
                 other => panic!("{text}: {other:?}"),
             }
         }
@@ -248,7 +250,7 @@ mod tests {
 
     #[test]
     fn anything_else_is_broken_as_a_whole() {
-        for (text, broken) in [
+        for (text, error) in [
             (" \u{1f}", RuleSyntaxError::Blank),
             ("a b", RuleSyntaxError::MissingOperator),
             ("a (b)", RuleSyntaxError::MissingOperator),
@@ -263,7 +265,7 @@ mod tests {
             ("(a))", RuleSyntaxError::Unbalanced),
             ("a or 'b'", RuleSyntaxError::Quoted),
         ] {
-            assert_eq!(parse(text), Err(ParseFailure::Broken(broken)), "{text}");
+            assert_eq!(parse(text), Err(ParseError::Broken(error)), "{text}");
         }
     }
 
@@ -272,10 +274,10 @@ mod tests {
         let parens = format!("{}a{}", "(".repeat(20_000), ")".repeat(20_000));
         assert_eq!(parse(&parens), Ok(Expr::Check("a")));
         assert!(parse(&vec!["a"; 10_000].join(" or ")).is_ok());
-        assert!(parse(&format!("{}a", "not ".repeat(DEPTH_MAX - 1))).is_ok());
-        assert_eq!(parse(&format!("{}a", "not ".repeat(DEPTH_MAX))), Err(ParseFailure::TooDeep));
-        assert_eq!(parse(&format!("{}a", "not ".repeat(20_000))), Err(ParseFailure::TooDeep));
+        assert!(parse(&format!("{}a", "not ".repeat(MAX_DEPTH - 1))).is_ok());
+        assert_eq!(parse(&format!("{}a", "not ".repeat(MAX_DEPTH))), Err(ParseError::TooDeep));
+        assert_eq!(parse(&format!("{}a", "not ".repeat(20_000))), Err(ParseError::TooDeep));
         let nested = format!("{}a{}", "(a and (b or ".repeat(5_000), "))".repeat(5_000));
-        assert_eq!(parse(&nested), Err(ParseFailure::TooDeep));
+        assert_eq!(parse(&nested), Err(ParseError::TooDeep));
     }
 }

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::analysis::{self, Strictness};
+use crate::built_in_rule::{BuiltInRule, DeprecatedRule, ScopeTypes};
 use crate::check::CompiledExpr;
 use crate::error::{FilePosition, PolicyError, PolicyProblem, PolicyWarning, ProblemKind, WarningKind};
-use crate::file::{self, Body, FileRule, Source};
-use crate::limits::RULE_MAX;
-use crate::references::{self, Strictness};
-use crate::registered::{Deprecated, Registered, ScopeTypes};
+use crate::limits::MAX_RULE_BYTES;
+use crate::policy_file::{self, FileRule, RuleBody, Source};
 
 /// How files and built-in rules are combined.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl Default for RuleSettings {
 
 /// Where a rule comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
+pub enum RuleOrigin {
     /// The built-in text.
     Default,
     /// The built-in rule and its deprecated predecessor, joined by `or` because `enforce_new_defaults` is
@@ -43,7 +43,7 @@ pub enum Origin {
         line: Option<usize>,
     },
     /// A policy file that overrides the rule under its deprecated name.
-    OlderName {
+    DeprecatedName {
         /// The older name.
         name: String,
         /// The file's name.
@@ -53,13 +53,13 @@ pub enum Origin {
     },
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for RuleOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("built-in default"),
             Self::DefaultOrDeprecated => f.write_str("built-in default or its deprecated predecessor"),
             Self::File { file, line } => write_position(f, file, *line),
-            Self::OlderName { name, file, line } => {
+            Self::DeprecatedName { name, file, line } => {
                 write_position(f, file, *line)?;
                 write!(f, ", under the older name '{name}'")
             }
@@ -77,31 +77,33 @@ fn write_position(f: &mut fmt::Formatter<'_>, file: &str, line: Option<usize>) -
 pub(crate) struct Rule {
     pub(crate) name: String,
     pub(crate) text: String,
-    pub(crate) origin: Origin,
-    pub(crate) node: CompiledExpr,
+    pub(crate) origin: RuleOrigin,
+    pub(crate) expr: CompiledExpr,
     /// The accepted token scopes. The value is `None` if the rule exists only in a file.
     pub(crate) scopes: Option<ScopeTypes>,
     /// Whether the rule is equivalent to the built-in one. Such a rule gets no warnings.
-    pub(crate) as_default: bool,
+    pub(crate) equals_default: bool,
 }
 
 impl Rule {
     /// Whether this rule was copied from a policy file's rule with the deprecated name.
     ///
     /// The rule set then contains the same definition under both names.
-    pub(crate) const fn is_from_older_name(&self) -> bool {
-        matches!(self.origin, Origin::OlderName { .. })
+    pub(crate) const fn is_from_deprecated_name(&self) -> bool {
+        matches!(self.origin, RuleOrigin::DeprecatedName { .. })
     }
 
-    pub(crate) fn problem(&self, fault: ProblemKind) -> PolicyProblem {
-        PolicyProblem { place: self.place(), fault }
+    pub(crate) fn problem(&self, kind: ProblemKind) -> PolicyProblem {
+        PolicyProblem { position: self.position(), kind }
     }
 
-    pub(crate) fn place(&self) -> FilePosition {
+    pub(crate) fn position(&self) -> FilePosition {
         let rule = Some(self.name.clone());
         match &self.origin {
-            Origin::Default | Origin::DefaultOrDeprecated => FilePosition { rule, ..FilePosition::default() },
-            Origin::File { file, line } | Origin::OlderName { file, line, .. } => {
+            RuleOrigin::Default | RuleOrigin::DefaultOrDeprecated => {
+                FilePosition { rule, ..FilePosition::default() }
+            }
+            RuleOrigin::File { file, line } | RuleOrigin::DeprecatedName { file, line, .. } => {
                 FilePosition { file: Some(Arc::clone(file)), line: *line, rule }
             }
         }
@@ -132,20 +134,20 @@ impl Rules {
         Self::compile_with(&crate::defaults::all().collect::<Vec<_>>(), sources, settings)
     }
 
-    /// Like [`Rules::compile`], but uses `registered` as the built-in rules.
+    /// Like [`Rules::compile`], but uses `built_in` as the built-in rules.
     ///
     /// # Errors
     /// Fails in the same cases as [`Rules::compile`], and also if a built-in rule is invalid.
     pub fn compile_with(
-        registered: &[Registered<'_>],
+        built_in: &[BuiltInRule<'_>],
         sources: &[Source<'_>],
         settings: &RuleSettings,
     ) -> Result<Self, PolicyError> {
         let mut builder = Builder::default();
         for source in sources {
-            builder.file(*source);
+            builder.add_file(*source);
         }
-        builder.defaults(registered, settings);
+        builder.merge_defaults(built_in, settings);
         builder.finish(settings, Strictness::Refuse)
     }
 
@@ -153,14 +155,17 @@ impl Rules {
     ///
     /// Unlike in a policy file, an invalid rule is accepted here. Only the decisions that use it are
     /// affected.
-    pub(crate) fn bare(rules: Vec<(String, Body)>, settings: &RuleSettings) -> Result<Self, PolicyError> {
+    pub(crate) fn from_bodies(
+        rules: Vec<(String, RuleBody)>,
+        settings: &RuleSettings,
+    ) -> Result<Self, PolicyError> {
         // Messages name the key of the `policy eval` input in place of a file.
         let file: Arc<str> = "rules".into();
         let mut builder = Builder::default();
         for (name, body) in rules {
-            builder.override_with(FileRule { name, line: None, file: Arc::clone(&file), body });
+            builder.add_override(FileRule { name, line: None, file: Arc::clone(&file), body });
         }
-        builder.defaults(&[], settings);
+        builder.merge_defaults(&[], settings);
         builder.finish(settings, Strictness::DeferToEvaluation)
     }
 
@@ -178,7 +183,7 @@ impl Rules {
     }
 
     /// The rule's text and origin, if it exists.
-    pub fn rule(&self, name: &str) -> Option<(&str, &Origin)> {
+    pub fn rule(&self, name: &str) -> Option<(&str, &RuleOrigin)> {
         self.find(name).map(|rule| (rule.text.as_str(), &rule.origin))
     }
 
@@ -191,7 +196,7 @@ impl Rules {
     /// Rules that differ only in whitespace, parentheses or letter case have the same normal form. The normal
     /// form of an invalid rule is `!`.
     pub fn normal_form(&self, name: &str) -> Option<String> {
-        self.find(name).map(|rule| rule.node.to_string())
+        self.find(name).map(|rule| rule.expr.to_string())
     }
 }
 
@@ -206,69 +211,72 @@ struct Builder {
 }
 
 impl Builder {
-    fn file(&mut self, source: Source<'_>) {
-        let content = file::read(source);
+    fn add_file(&mut self, source: Source<'_>) {
+        let content = policy_file::parse(source);
         self.problems.extend(content.problems);
         self.warnings.extend(content.warnings);
-        content.rules.into_iter().for_each(|rule| self.override_with(rule));
+        content.rules.into_iter().for_each(|rule| self.add_override(rule));
     }
 
-    fn override_with(&mut self, rule: FileRule) {
+    fn add_override(&mut self, rule: FileRule) {
         let compiled = match &rule.body {
-            body if body.size() > RULE_MAX => Err(ProblemKind::RuleTooLong),
-            Body::Text(text) => CompiledExpr::of_text(text).map_err(ProblemKind::from),
-            Body::Lists(lists) => Ok(CompiledExpr::of_lists(lists)),
-            Body::Template => Ok(CompiledExpr::Never),
+            body if body.size() > MAX_RULE_BYTES => Err(ProblemKind::RuleTooLong),
+            RuleBody::Text(text) => CompiledExpr::from_text(text).map_err(ProblemKind::from),
+            RuleBody::Lists(lists) => Ok(CompiledExpr::from_lists(lists)),
+            RuleBody::Template => Ok(CompiledExpr::Never),
         };
         match compiled {
-            Ok(node) => {
-                if self.overrides.insert(rule.name.clone(), (rule.clone(), node)).is_none() {
+            Ok(expr) => {
+                if self.overrides.insert(rule.name.clone(), (rule.clone(), expr)).is_none() {
                     self.names.push(rule.name);
                 }
             }
-            Err(fault) => self.problems.push(PolicyProblem { place: rule.place(), fault }),
+            Err(kind) => self.problems.push(PolicyProblem { position: rule.position(), kind }),
         }
     }
 
     /// Combines the built-in rules with the rules of the files.
-    fn defaults(&mut self, registered: &[Registered<'_>], settings: &RuleSettings) {
+    fn merge_defaults(&mut self, built_in: &[BuiltInRule<'_>], settings: &RuleSettings) {
         let mut replaced: HashMap<&str, Vec<&str>> = HashMap::new();
-        for default in registered {
+        for default in built_in {
             let scopes = Some(default.scopes);
             let name = default.name.to_owned();
-            if let Some((rule, node)) = self.overrides.get(default.name) {
-                let as_default = is_equivalent(node, default.check);
-                self.rules.push(Rule { name, scopes, as_default, ..of_file(rule, node) });
+            if let Some((rule, expr)) = self.overrides.get(default.name) {
+                let equals_default = is_equivalent(expr, default.check);
+                self.rules.push(Rule { name, scopes, equals_default, ..rule_from_file(rule, expr) });
                 continue;
             }
-            if let Some((older, (rule, node))) = self.older_override(default) {
-                replaced.entry(older.name).or_default().push(default.name);
-                let origin = Origin::OlderName {
-                    name: older.name.to_owned(),
+            if let Some((deprecated, (rule, expr))) = self.deprecated_override(default) {
+                replaced.entry(deprecated.name).or_default().push(default.name);
+                let origin = RuleOrigin::DeprecatedName {
+                    name: deprecated.name.to_owned(),
                     file: Arc::clone(&rule.file),
                     line: rule.line,
                 };
-                self.rules.push(Rule { name, scopes, origin, ..of_file(rule, node) });
+                self.rules.push(Rule { name, scopes, origin, ..rule_from_file(rule, expr) });
                 continue;
             }
-            match of_default(default, settings) {
-                Ok((text, node, origin)) => {
-                    self.rules.push(Rule { name, text, origin, node, scopes, as_default: true });
+            match compile_default(default, settings) {
+                Ok((text, expr, origin)) => {
+                    self.rules.push(Rule { name, text, origin, expr, scopes, equals_default: true });
                 }
-                Err(fault) => {
-                    let place = FilePosition { rule: Some(name), ..FilePosition::default() };
-                    self.problems.push(PolicyProblem { place, fault });
+                Err(kind) => {
+                    let position = FilePosition { rule: Some(name), ..FilePosition::default() };
+                    self.problems.push(PolicyProblem { position, kind });
                 }
             }
         }
         for name in std::mem::take(&mut self.names) {
-            let Some((rule, node)) = self.overrides.get(&name) else { continue };
-            if let Some(newer) = replaced.get(name.as_str()) {
-                let place = rule.place();
-                self.warnings.push(PolicyWarning { place, remark: WarningKind::OlderName(newer.join(", ")) });
+            let Some((rule, expr)) = self.overrides.get(&name) else { continue };
+            if let Some(successors) = replaced.get(name.as_str()) {
+                let position = rule.position();
+                self.warnings.push(PolicyWarning {
+                    position,
+                    kind: WarningKind::DeprecatedName(successors.join(", ")),
+                });
             }
-            if !registered.iter().any(|default| default.name == name) {
-                self.rules.push(of_file(rule, node));
+            if !built_in.iter().any(|default| default.name == name) {
+                self.rules.push(rule_from_file(rule, expr));
             }
         }
     }
@@ -276,24 +284,24 @@ impl Builder {
     /// Returns the override that a file defines under the rule's deprecated name, if any.
     ///
     /// An override is ignored if it equals the deprecated default, or merely refers to the new rule.
-    fn older_override<'d>(
+    fn deprecated_override<'d>(
         &self,
-        default: &Registered<'d>,
-    ) -> Option<(Deprecated<'d>, &(FileRule, CompiledExpr))> {
-        let older = default.deprecated.filter(|older| older.name != default.name)?;
-        let override_ = self.overrides.get(older.name)?;
-        let unchanged = is_equivalent(&override_.1, older.check);
-        let points_back = override_.1.to_string() == format!("rule:{}", default.name);
-        (!unchanged && !points_back).then_some((older, override_))
+        default: &BuiltInRule<'d>,
+    ) -> Option<(DeprecatedRule<'d>, &(FileRule, CompiledExpr))> {
+        let deprecated = default.deprecated.filter(|deprecated| deprecated.name != default.name)?;
+        let override_ = self.overrides.get(deprecated.name)?;
+        let unchanged = is_equivalent(&override_.1, deprecated.check);
+        let refers_to_successor = override_.1.to_string() == format!("rule:{}", default.name);
+        (!unchanged && !refers_to_successor).then_some((deprecated, override_))
     }
 
     fn finish(mut self, settings: &RuleSettings, strictness: Strictness) -> Result<Rules, PolicyError> {
         let by_name: HashMap<_, _> =
             self.rules.iter().enumerate().map(|(index, rule)| (rule.name.clone(), index)).collect();
         let fallback = by_name.get(&settings.default_rule).copied();
-        references::resolve(&mut self.rules, &by_name, fallback);
-        references::inspect(&self.rules, strictness, &mut self.problems);
-        references::remark(&self.rules, fallback, &mut self.warnings);
+        analysis::resolve(&mut self.rules, &by_name, fallback);
+        analysis::collect_problems(&self.rules, strictness, &mut self.problems);
+        analysis::collect_warnings(&self.rules, fallback, &mut self.warnings);
         if !self.problems.is_empty() {
             return Err(PolicyError::new(self.problems));
         }
@@ -301,33 +309,36 @@ impl Builder {
     }
 }
 
-fn is_equivalent(node: &CompiledExpr, text: &str) -> bool {
-    CompiledExpr::of_text(text).is_ok_and(|other| other.to_string() == node.to_string())
+fn is_equivalent(expr: &CompiledExpr, text: &str) -> bool {
+    CompiledExpr::from_text(text).is_ok_and(|other| other.to_string() == expr.to_string())
 }
 
-fn of_file(rule: &FileRule, node: &CompiledExpr) -> Rule {
+fn rule_from_file(rule: &FileRule, expr: &CompiledExpr) -> Rule {
     let text = match &rule.body {
-        Body::Text(text) => text.trim().to_owned(),
-        Body::Lists(_) | Body::Template => node.to_string(),
+        RuleBody::Text(text) => text.trim().to_owned(),
+        RuleBody::Lists(_) | RuleBody::Template => expr.to_string(),
     };
-    let origin = Origin::File { file: Arc::clone(&rule.file), line: rule.line };
-    Rule { name: rule.name.clone(), text, origin, node: node.clone(), scopes: None, as_default: false }
+    let origin = RuleOrigin::File { file: Arc::clone(&rule.file), line: rule.line };
+    Rule { name: rule.name.clone(), text, origin, expr: expr.clone(), scopes: None, equals_default: false }
 }
 
-fn of_default(
-    default: &Registered<'_>,
+fn compile_default(
+    default: &BuiltInRule<'_>,
     settings: &RuleSettings,
-) -> Result<(String, CompiledExpr, Origin), ProblemKind> {
-    let node = CompiledExpr::of_text(default.check)?;
-    let older =
-        default.deprecated.filter(|older| !settings.enforce_new_defaults && older.check != default.check);
-    let Some(older) = older else { return Ok((default.check.to_owned(), node, Origin::Default)) };
-    let text = format!("{} or {}", enclosed(default.check), enclosed(older.check));
-    let either = CompiledExpr::Or(vec![node, CompiledExpr::of_text(older.check)?]);
-    Ok((text, either, Origin::DefaultOrDeprecated))
+) -> Result<(String, CompiledExpr, RuleOrigin), ProblemKind> {
+    let expr = CompiledExpr::from_text(default.check)?;
+    let deprecated = default
+        .deprecated
+        .filter(|deprecated| !settings.enforce_new_defaults && deprecated.check != default.check);
+    let Some(deprecated) = deprecated else {
+        return Ok((default.check.to_owned(), expr, RuleOrigin::Default));
+    };
+    let text = format!("{} or {}", parenthesise(default.check), parenthesise(deprecated.check));
+    let either = CompiledExpr::Or(vec![expr, CompiledExpr::from_text(deprecated.check)?]);
+    Ok((text, either, RuleOrigin::DefaultOrDeprecated))
 }
 
 /// Formats a rule's text for embedding in another rule.
-fn enclosed(text: &str) -> String {
+fn parenthesise(text: &str) -> String {
     if text.is_empty() { "@".to_owned() } else { format!("({text})") }
 }

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
+use crate::built_in_rule::BuiltInRule;
 use crate::defaults;
-use crate::registered::Registered;
 
 /// Returns a sample policy file. It lists each built-in rule with its purpose and the API requests that use
 /// it.
@@ -19,13 +19,13 @@ pub fn sample() -> String {
     );
     for (heading, rules) in defaults::groups() {
         let _ = write!(out, "\n\n# {heading}\n# {}\n", "-".repeat(heading.len()));
-        rules.iter().for_each(|rule| one(&mut out, rule));
+        rules.iter().for_each(|rule| write_rule(&mut out, rule));
     }
     out
 }
 
 // Writing to a String cannot fail.
-fn one(out: &mut String, rule: &Registered<'_>) {
+fn write_rule(out: &mut String, rule: &BuiltInRule<'_>) {
     let _ = write!(out, "\n# {}\n", rule.description);
     for (method, path) in rule.operations {
         let _ = writeln!(out, "# {method} {path}");
@@ -34,16 +34,16 @@ fn one(out: &mut String, rule: &Registered<'_>) {
     if !scopes.is_empty() {
         let _ = writeln!(out, "# Token scope: {}", scopes.join(" or "));
     }
-    if let Some(older) = rule.deprecated {
-        if older.name != rule.name {
-            let _ = writeln!(out, "# Changing '{}' alone changes this rule, too.", older.name);
+    if let Some(deprecated) = rule.deprecated {
+        if deprecated.name != rule.name {
+            let _ = writeln!(out, "# Changing '{}' alone changes this rule, too.", deprecated.name);
         }
-        let _ = writeln!(out, "# Deprecated text: {}", quoted(older.check));
+        let _ = writeln!(out, "# Deprecated text: {}", quote(deprecated.check));
     }
-    let _ = writeln!(out, "{}: {}", quoted(rule.name), quoted(rule.check));
+    let _ = writeln!(out, "{}: {}", quote(rule.name), quote(rule.check));
 }
 
 /// Formats a double-quoted string that is valid in both YAML and JSON.
-fn quoted(text: &str) -> String {
+fn quote(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

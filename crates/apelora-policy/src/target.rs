@@ -75,8 +75,8 @@ impl<'a> PolicyTarget<'a> {
     ///
     /// `node.lessee` exists only if there is a lessee. An empty owner or lessee counts as absent.
     pub fn node(creds: &'a Creds, owner: Option<&'a str>, lessee: Option<&'a str>) -> Self {
-        let set = |value: Option<&'a str>| value.filter(|text| !text.is_empty());
-        let node = NodeTarget { owner: set(owner), lessee: set(lessee) };
+        let non_empty = |value: Option<&'a str>| value.filter(|text| !text.is_empty());
+        let node = NodeTarget { owner: non_empty(owner), lessee: non_empty(lessee) };
         Self { base: Base::Creds(creds), node: Some(node), entry: None }
     }
 
@@ -92,13 +92,13 @@ impl<'a> PolicyTarget<'a> {
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<TargetValue<'a>> {
-        self.of_node(key).or_else(|| self.of_entry(key)).or_else(|| match self.base {
+        self.node_value(key).or_else(|| self.entry_value(key)).or_else(|| match self.base {
             Base::Creds(creds) => creds.value(key).map(TargetValue::Value),
             Base::Values(values) => values.get(key).map(TargetValue::Value),
         })
     }
 
-    fn of_node(&self, key: &str) -> Option<TargetValue<'a>> {
+    fn node_value(&self, key: &str) -> Option<TargetValue<'a>> {
         let node = self.node?;
         match key {
             "node.owner" => Some(node.owner.map_or(TargetValue::Null, TargetValue::Text)),
@@ -107,7 +107,7 @@ impl<'a> PolicyTarget<'a> {
         }
     }
 
-    fn of_entry(&self, key: &str) -> Option<TargetValue<'a>> {
+    fn entry_value(&self, key: &str) -> Option<TargetValue<'a>> {
         let entry = self.entry?;
         let value = match key.strip_prefix("maintenance.")? {
             "uuid" => entry.uuid,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use granit_parser::{Event, Parser, ScalarStyle, Tag};
 
 use crate::error::ProblemKind;
-use crate::limits::{NESTING_MAX, VALUES_MAX};
+use crate::limits::{MAX_NESTING, MAX_VALUES};
 
 #[derive(Debug)]
 pub(crate) struct Yaml {
@@ -19,7 +19,7 @@ pub(crate) struct Yaml {
     /// Whether the value has a YAML anchor (`&name`).
     pub(crate) anchored: bool,
     /// The nesting depth with aliases expanded. A scalar has depth 1.
-    levels: usize,
+    depth: usize,
 }
 
 #[derive(Debug)]
@@ -34,11 +34,12 @@ pub(crate) enum YamlValue {
 }
 
 /// A problem and its line, if known.
-pub(crate) type LocatedFault = (Option<usize>, ProblemKind);
+pub(crate) type LocatedProblem = (Option<usize>, ProblemKind);
 
 /// Parses a file with at most one document. Returns `None` if there is none.
-pub(crate) fn read(text: &str) -> Result<Option<Arc<Yaml>>, LocatedFault> {
-    let mut reader = TreeBuilder { open: Vec::new(), anchors: HashMap::new(), root: None, left: VALUES_MAX };
+pub(crate) fn parse(text: &str) -> Result<Option<Arc<Yaml>>, LocatedProblem> {
+    let mut builder =
+        TreeBuilder { open: Vec::new(), anchors: HashMap::new(), root: None, values_left: MAX_VALUES };
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let tabs = tab_indents(text);
     let mut documents = 0_usize;
@@ -55,9 +56,9 @@ pub(crate) fn read(text: &str) -> Result<Option<Arc<Yaml>>, LocatedFault> {
         if event.is_node() && tabs.get(&span.start.line()) == Some(&span.start.col()) {
             return Err(syntax_error(line, "a tab is used for indentation instead of spaces"));
         }
-        reader.take(event, line)?;
+        builder.push_event(event, line)?;
     }
-    Ok(reader.root)
+    Ok(builder.root)
 }
 
 /// Maps the number of each tab-indented line to the length of its indentation.
@@ -65,15 +66,15 @@ pub(crate) fn read(text: &str) -> Result<Option<Arc<Yaml>>, LocatedFault> {
 /// Such tabs are valid inside a multi-line string, but not before a key or value. Ironic rejects the invalid
 /// ones, whereas our YAML library misses some.
 fn tab_indents(text: &str) -> HashMap<usize, usize> {
-    let blanks = |line: &str| line.len() - line.trim_start_matches([' ', '\t']).len();
+    let indent_len = |line: &str| line.len() - line.trim_start_matches([' ', '\t']).len();
     text.lines()
         .enumerate()
-        .filter(|(_, line)| line[..blanks(line)].contains('\t'))
-        .map(|(index, line)| (index + 1, blanks(line)))
+        .filter(|(_, line)| line[..indent_len(line)].contains('\t'))
+        .map(|(index, line)| (index + 1, indent_len(line)))
         .collect()
 }
 
-fn syntax_error(line: usize, message: &str) -> LocatedFault {
+fn syntax_error(line: usize, message: &str) -> LocatedProblem {
     (Some(line), ProblemKind::Yaml(message.to_owned()))
 }
 
@@ -81,7 +82,7 @@ struct TreeBuilder {
     open: Vec<OpenCollection>,
     anchors: HashMap<usize, Arc<Yaml>>,
     root: Option<Arc<Yaml>>,
-    left: usize,
+    values_left: usize,
 }
 
 /// A collection that is still being read.
@@ -94,21 +95,21 @@ struct OpenCollection {
 }
 
 impl TreeBuilder {
-    fn take(&mut self, event: Event<'_>, line: usize) -> Result<(), LocatedFault> {
+    fn push_event(&mut self, event: Event<'_>, line: usize) -> Result<(), LocatedProblem> {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
-                accept_tag(tag.as_deref(), "str", line)?;
+                check_tag(tag.as_deref(), "str", line)?;
                 // A scalar tagged `!!str` is a string, even if it is unquoted.
                 let plain = style == ScalarStyle::Plain && tag.is_none();
                 let value = YamlValue::Scalar { text: text.into_owned(), plain };
-                self.add(Yaml { line, value, anchored: anchor != 0, levels: 1 }, anchor)?;
+                self.add(Yaml { line, value, anchored: anchor != 0, depth: 1 }, anchor)?;
             }
             Event::SequenceStart(_, anchor, tag) => {
-                accept_tag(tag.as_deref(), "seq", line)?;
+                check_tag(tag.as_deref(), "seq", line)?;
                 self.begin(OpenCollection { line, anchor, is_mapping: false, children: Vec::new() })?;
             }
             Event::MappingStart(_, anchor, tag) => {
-                accept_tag(tag.as_deref(), "map", line)?;
+                check_tag(tag.as_deref(), "map", line)?;
                 self.begin(OpenCollection { line, anchor, is_mapping: true, children: Vec::new() })?;
             }
             Event::SequenceEnd | Event::MappingEnd => self.end()?,
@@ -117,49 +118,49 @@ impl TreeBuilder {
                     return Err(syntax_error(line, "an alias names a value it is part of"));
                 };
                 // Nested aliases could otherwise build a tree so deep that dropping it overflows the stack.
-                if self.open.len() + shared.levels > NESTING_MAX + 1 {
+                if self.open.len() + shared.depth > MAX_NESTING + 1 {
                     return Err((Some(line), ProblemKind::TooNested));
                 }
-                self.put(shared, line)?;
+                self.attach(shared, line)?;
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn begin(&mut self, collection: OpenCollection) -> Result<(), LocatedFault> {
-        if self.open.len() >= NESTING_MAX {
+    fn begin(&mut self, collection: OpenCollection) -> Result<(), LocatedProblem> {
+        if self.open.len() >= MAX_NESTING {
             return Err((Some(collection.line), ProblemKind::TooNested));
         }
         self.open.push(collection);
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), LocatedFault> {
+    fn end(&mut self) -> Result<(), LocatedProblem> {
         let Some(OpenCollection { line, anchor, is_mapping, children }) = self.open.pop() else {
             return Ok(());
         };
-        let levels = children.iter().map(|child| child.levels).max().unwrap_or(0) + 1;
+        let depth = children.iter().map(|child| child.depth).max().unwrap_or(0) + 1;
         let value = if is_mapping {
             let (pairs, _) = children.as_chunks();
             YamlValue::Mapping(pairs.iter().cloned().map(|[key, value]| (key, value)).collect())
         } else {
             YamlValue::Sequence(children)
         };
-        self.add(Yaml { line, value, anchored: anchor != 0, levels }, anchor)
+        self.add(Yaml { line, value, anchored: anchor != 0, depth }, anchor)
     }
 
-    fn add(&mut self, yaml: Yaml, anchor: usize) -> Result<(), LocatedFault> {
+    fn add(&mut self, yaml: Yaml, anchor: usize) -> Result<(), LocatedProblem> {
         let line = yaml.line;
         let yaml = Arc::new(yaml);
         if anchor != 0 {
             self.anchors.insert(anchor, Arc::clone(&yaml));
         }
-        self.put(yaml, line)
+        self.attach(yaml, line)
     }
 
-    fn put(&mut self, yaml: Arc<Yaml>, line: usize) -> Result<(), LocatedFault> {
-        self.left = self.left.checked_sub(1).ok_or((Some(line), ProblemKind::TooManyValues))?;
+    fn attach(&mut self, yaml: Arc<Yaml>, line: usize) -> Result<(), LocatedProblem> {
+        self.values_left = self.values_left.checked_sub(1).ok_or((Some(line), ProblemKind::TooManyValues))?;
         match self.open.last_mut() {
             None => self.root = Some(yaml),
             Some(collection) => collection.children.push(yaml),
@@ -169,10 +170,10 @@ impl TreeBuilder {
 }
 
 /// Rejects a YAML tag (such as `!!str`) that does not match the type of its value.
-fn accept_tag(tag: Option<&Tag>, core: &str, line: usize) -> Result<(), LocatedFault> {
+fn check_tag(tag: Option<&Tag>, expected: &str, line: usize) -> Result<(), LocatedProblem> {
     match tag {
         None => Ok(()),
-        Some(tag) if tag.is_yaml_core_schema_tag(core) => Ok(()),
+        Some(tag) if tag.is_yaml_core_schema_tag(expected) => Ok(()),
         Some(tag) => Err((Some(line), ProblemKind::Tag(tag.to_string()))),
     }
 }

@@ -4,19 +4,19 @@ use apelora_incus::{HealingSetting, IncusError, Problem, Refusal, ServerBinding}
 use serde_json::{Value, json};
 
 use crate::bodies::{OPERATION, accepted_body, envelope, error_body, instance, member, server};
-use crate::peer::{Peer, Reply, answer, piped, sync, whole};
-use crate::{later, listed};
+use crate::peer::{Peer, Reply, answer, http_response, pipe_client, sync};
+use crate::{far_deadline, summary};
 
-async fn members_of(status: u16, body: Value) -> Result<String, IncusError> {
+async fn parse_members(status: u16, body: Value) -> Result<String, IncusError> {
     let peer = Peer::new(move |_| answer(status, &body));
-    piped(&peer).members(later()).await.map(|members| listed::members(&members))
+    pipe_client(&peer).members(far_deadline()).await.map(|members| summary::members(&members))
 }
 
 #[tokio::test]
 async fn the_type_is_judged_and_the_status_must_agree() {
     let list = envelope(&json!([member("m1", "Restoring"), member("m2", "some New word")]));
-    assert_eq!(members_of(200, list.clone()).await.unwrap(), "m1 Restoring, m2 some New word");
-    let with = |key: &str, value: Value| {
+    assert_eq!(parse_members(200, list.clone()).await.unwrap(), "m1 Restoring, m2 some New word");
+    let with_field = |key: &str, value: Value| {
         let mut changed = list.clone();
         changed[key] = value;
         changed
@@ -34,12 +34,16 @@ async fn the_type_is_judged_and_the_status_must_agree() {
             accepted_body("/1.0/instances/s1"),
             "not understood: operation: `/1.0/instances/s1` is no operation",
         ),
-        (200, with("type", json!("Sync")), "not understood: type: `Sync` is not sync, async or error"),
-        (200, with("type", json!(1)), "not understood: type: invalid type: integer `1`, expected a string"),
-        (200, with("error_code", json!(-1)), "not understood: error_code: "),
+        (200, with_field("type", json!("Sync")), "not understood: type: `Sync` is not sync, async or error"),
         (
             200,
-            with("metadata", Value::Null),
+            with_field("type", json!(1)),
+            "not understood: type: invalid type: integer `1`, expected a string",
+        ),
+        (200, with_field("error_code", json!(-1)), "not understood: error_code: "),
+        (
+            200,
+            with_field("metadata", Value::Null),
             "not understood: metadata: invalid type: null, expected a sequence",
         ),
         (200, json!({"type": "sync"}), "not understood: body: missing field `operation`"),
@@ -66,8 +70,8 @@ async fn the_type_is_judged_and_the_status_must_agree() {
         (403, error_body(403, "not authorized"), "Untrusted 403: not authorized"),
         (400, error_body(400, "a\u{1b}[31m\nb"), "Conflict 400: a [31m b"),
     ] {
-        let told = listed::error(&members_of(status, body.clone()).await.unwrap_err());
-        assert!(told.starts_with(expected), "{status} {body}: {told}");
+        let actual = summary::error(&parse_members(status, body.clone()).await.unwrap_err());
+        assert!(actual.starts_with(expected), "{status} {body}: {actual}");
     }
 }
 
@@ -75,9 +79,9 @@ async fn the_type_is_judged_and_the_status_must_agree() {
 async fn an_error_names_endpoint_request_field_and_remedy() {
     let mut list = json!([member("m1", "Online"), member("m2", "Online")]);
     list[1]["status"] = json!(103);
-    let told = members_of(200, envelope(&list)).await.unwrap_err().to_string();
+    let actual = parse_members(200, envelope(&list)).await.unwrap_err().to_string();
     assert_eq!(
-        told,
+        actual,
         "GET /1.0/cluster/members?recursion=1 at unix:/piped: the answer cannot be used: metadata[1].status: invalid \
          type: integer `103`, expected a string; check that APELORA_INCUS_URL names an Incus server, and its version against \
          the supported ones"
@@ -97,39 +101,40 @@ async fn an_accepted_change_is_an_operation_and_nothing_else() {
         ),
     ] {
         let peer = Peer::new(move |_| answer(status, &body));
-        let told = piped(&peer).move_instance("default", "s1", "m1", later()).await.unwrap_err();
-        assert!(listed::error(&told).starts_with(expected), "{told}");
-        assert!(told.may_have_been_sent());
+        let actual =
+            pipe_client(&peer).move_instance("default", "s1", "m1", far_deadline()).await.unwrap_err();
+        assert!(summary::error(&actual).starts_with(expected), "{actual}");
+        assert!(actual.may_have_been_sent());
     }
 }
 
 #[tokio::test]
 async fn every_field_of_a_member_is_needed() {
-    let whole = member("m1", "Online");
+    let http_response = member("m1", "Online");
     for field in
         ["server_name", "status", "message", "roles", "url", "database", "failure_domain", "architecture"]
     {
-        let mut list = json!([whole.clone()]);
+        let mut list = json!([http_response.clone()]);
         list[0].as_object_mut().unwrap().remove(field).unwrap();
-        let told = listed::error(&members_of(200, envelope(&list)).await.unwrap_err());
-        assert_eq!(told, format!("not understood: metadata[0]: missing field `{field}`"));
+        let actual = summary::error(&parse_members(200, envelope(&list)).await.unwrap_err());
+        assert_eq!(actual, format!("not understood: metadata[0]: missing field `{field}`"));
     }
-    let mut bare = json!([whole]);
+    let mut bare = json!([http_response]);
     bare[0]["roles"] = Value::Null;
-    assert_eq!(members_of(200, envelope(&bare)).await.unwrap(), "m1 Online");
+    assert_eq!(parse_members(200, envelope(&bare)).await.unwrap(), "m1 Online");
     bare[0]["server_name"] = json!("");
-    let told = listed::error(&members_of(200, envelope(&bare)).await.unwrap_err());
-    assert_eq!(told, "not understood: metadata[0].server_name: it is empty");
+    let actual = summary::error(&parse_members(200, envelope(&bare)).await.unwrap_err());
+    assert_eq!(actual, "not understood: metadata[0].server_name: it is empty");
 }
 
-async fn raw(body: String, full: bool) -> Result<Vec<apelora_incus::Instance>, IncusError> {
-    let peer = Peer::new(move |_| Reply::Keep(whole(200, "application/json", body.as_bytes())));
-    let client = piped(&peer);
-    if full { client.instances_in_full(later()).await } else { client.instances(later()).await }
+async fn parse_instances(body: String, full: bool) -> Result<Vec<apelora_incus::Instance>, IncusError> {
+    let peer = Peer::new(move |_| Reply::Keep(http_response(200, "application/json", body.as_bytes())));
+    let client = pipe_client(&peer);
+    if full { client.instances_in_full(far_deadline()).await } else { client.instances(far_deadline()).await }
 }
 
 async fn instances(list: &Value) -> Result<Vec<apelora_incus::Instance>, IncusError> {
-    raw(envelope(list).to_string(), false).await
+    parse_instances(envelope(list).to_string(), false).await
 }
 
 #[tokio::test]
@@ -165,8 +170,8 @@ async fn an_instance_that_contradicts_the_contract_is_refused() {
     {
         let mut list = json!([instance("s1"), instance("s2")]);
         list[1].as_object_mut().unwrap().remove(field).unwrap();
-        let told = listed::error(&instances(&list).await.unwrap_err());
-        assert_eq!(told, format!("not understood: metadata[1]: missing field `{field}`"));
+        let actual = summary::error(&instances(&list).await.unwrap_err());
+        assert_eq!(actual, format!("not understood: metadata[1]: missing field `{field}`"));
     }
     type Change = fn(&mut Value);
     let changes: [(Change, &str); 7] = [
@@ -187,11 +192,11 @@ async fn an_instance_that_contradicts_the_contract_is_refused() {
     for (change, expected) in changes {
         let mut list = json!([instance("s1")]);
         change(&mut list[0]);
-        let told = listed::error(&instances(&list).await.unwrap_err());
-        assert!(told.starts_with(&format!("not understood: {expected}")), "{told}");
+        let actual = summary::error(&instances(&list).await.unwrap_err());
+        assert!(actual.starts_with(&format!("not understood: {expected}")), "{actual}");
     }
-    let told = listed::error(&instances(&json!([instance("s1"), instance("s1")])).await.unwrap_err());
-    assert_eq!(told, "not understood: metadata[1]: default/s1 is there twice");
+    let actual = summary::error(&instances(&json!([instance("s1"), instance("s1")])).await.unwrap_err());
+    assert_eq!(actual, "not understood: metadata[1]: default/s1 is there twice");
 }
 
 /// By default, the JSON parser would silently use the last of several duplicate keys.
@@ -208,10 +213,11 @@ async fn repeated_keys_are_refused() {
         (r#""pool":"shared""#, r#""pool":"local","pool":"shared""#),
     ] {
         assert!(body.contains(once), "{once}");
-        let told = listed::error(&raw(body.replacen(once, twice, 1), false).await.unwrap_err());
-        assert!(told.contains("duplicate field") || told.contains("is there twice"), "{twice}: {told}");
+        let actual =
+            summary::error(&parse_instances(body.replacen(once, twice, 1), false).await.unwrap_err());
+        assert!(actual.contains("duplicate field") || actual.contains("is there twice"), "{twice}: {actual}");
     }
-    assert!(raw(body, false).await.is_ok());
+    assert!(parse_instances(body, false).await.is_ok());
 }
 
 #[tokio::test]
@@ -222,28 +228,30 @@ async fn backups_are_known_when_they_were_asked_for() {
         (Value::Null, true, Some(false)),
         (Value::Null, false, None),
     ] {
-        let mut one = instance("s1");
-        one["backups"] = backups;
+        let mut item = instance("s1");
+        item["backups"] = backups;
         if !known {
-            one["config"] = Value::Null;
-            one["devices"] = Value::Null;
+            item["config"] = Value::Null;
+            item["devices"] = Value::Null;
         }
-        let body = envelope(&json!([one])).to_string();
-        assert_eq!(raw(body.clone(), true).await.unwrap()[0].has_backups, expected);
-        assert_eq!(raw(body, false).await.unwrap()[0].has_backups, None);
+        let body = envelope(&json!([item])).to_string();
+        assert_eq!(parse_instances(body.clone(), true).await.unwrap()[0].has_backups, expected);
+        assert_eq!(parse_instances(body, false).await.unwrap()[0].has_backups, None);
     }
-    let told = listed::error(&raw(envelope(&json!([instance("s1")])).to_string(), true).await.unwrap_err());
-    assert_eq!(told, "not understood: metadata[0].backups: it is missing");
+    let actual = summary::error(
+        &parse_instances(envelope(&json!([instance("s1")])).to_string(), true).await.unwrap_err(),
+    );
+    assert_eq!(actual, "not understood: metadata[0].backups: it is missing");
 }
 
 #[tokio::test]
 async fn another_instance_than_the_asked_one_is_refused() {
     let peer = Peer::new(|_| sync(&instance("s1")));
-    let client = piped(&peer);
-    assert!(client.instance("default", "s1", later()).await.is_ok());
+    let client = pipe_client(&peer);
+    assert!(client.instance("default", "s1", far_deadline()).await.is_ok());
     for (project, name) in [("default", "s2"), ("web", "s1")] {
-        let told = listed::error(&client.instance(project, name, later()).await.unwrap_err());
-        assert_eq!(told, "not understood: metadata: it is default/s1");
+        let actual = summary::error(&client.instance(project, name, far_deadline()).await.unwrap_err());
+        assert_eq!(actual, "not understood: metadata: it is default/s1");
     }
 }
 
@@ -259,20 +267,20 @@ async fn the_server_says_who_it_is_and_what_it_shows() {
         (Value::Null, HealingSetting::Hidden),
     ] {
         let peer = Peer::new(move |_| sync(&server(true, &config)));
-        assert_eq!(piped(&peer).server(later()).await.unwrap().healing, healing);
+        assert_eq!(pipe_client(&peer).server(far_deadline()).await.unwrap().healing, healing);
     }
 
     // What Incus returns to a client without a certificate (`tests/data/incus/README.md` section 1).
     let peer = Peer::new(|_| sync(&json!({"auth": "untrusted", "api_version": "1.0"})));
-    let refused = piped(&peer).server(later()).await.unwrap_err();
+    let refused = pipe_client(&peer).server(far_deadline()).await.unwrap_err();
     assert_eq!(refused.refusal(), Some(Refusal::Untrusted));
     assert!(refused.to_string().contains("incus config trust add-certificate"), "{refused}");
 
     let mut bare = server(true, &off);
     bare["environment"] = Value::Null;
     let peer = Peer::new(move |_| sync(&bare));
-    let told = listed::error(&piped(&peer).server(later()).await.unwrap_err());
-    assert_eq!(told, "not understood: metadata.environment: it is missing");
+    let actual = summary::error(&pipe_client(&peer).server(far_deadline()).await.unwrap_err());
+    assert_eq!(actual, "not understood: metadata.environment: it is missing");
 }
 
 #[tokio::test]
@@ -281,9 +289,9 @@ async fn a_view_is_one_members() {
     let list = json!([member("m1", "Online"), member("m2", "Offline")]);
     let script = |clustered: bool, keep: bool| {
         let (config, list) = (config.clone(), list.clone());
-        move |seen: &crate::peer::ReceivedRequest| match seen.path.as_str() {
+        move |request: &crate::peer::ReceivedRequest| match request.path.as_str() {
             "/1.0" if keep => sync(&server(clustered, &config)),
-            "/1.0" => Reply::Close(whole(
+            "/1.0" => Reply::Close(http_response(
                 200,
                 "application/json",
                 envelope(&server(clustered, &config)).to_string().as_bytes(),
@@ -292,19 +300,19 @@ async fn a_view_is_one_members() {
         }
     };
     let peer = Peer::new(script(true, true));
-    let view = piped(&peer).view(later()).await.unwrap();
+    let view = pipe_client(&peer).view(far_deadline()).await.unwrap();
     assert_eq!(
-        (view.server.name.as_str(), listed::members(&view.members).as_str()),
+        (view.server.name.as_str(), summary::members(&view.members).as_str()),
         ("m1", "m1 Online, m2 Offline")
     );
     assert_eq!(peer.connections(), 1);
 
     let peer = Peer::new(script(true, false));
-    let changed = piped(&peer).view(later()).await.unwrap_err();
+    let changed = pipe_client(&peer).view(far_deadline()).await.unwrap_err();
     assert!(matches!(changed.problem, Problem::ConnectionChanged), "{changed}");
 
     let peer = Peer::new(script(false, true));
-    let alone = piped(&peer).view(later()).await.unwrap_err();
+    let alone = pipe_client(&peer).view(far_deadline()).await.unwrap_err();
     assert_eq!(alone.refusal(), Some(Refusal::NotClustered));
     assert!(alone.to_string().contains("fencing needs a cluster"), "{alone}");
     assert_eq!(peer.lines(), ["GET /1.0"]);
@@ -315,12 +323,12 @@ async fn a_view_is_one_members() {
 async fn a_large_list_is_read() {
     let list: Vec<Value> = (0..4000)
         .map(|number| {
-            let mut one = instance(&format!("s{number}"));
-            one["expanded_config"]["user.user-data"] = json!("x".repeat(2000));
-            one
+            let mut item = instance(&format!("s{number}"));
+            item["expanded_config"]["user.user-data"] = json!("x".repeat(2000));
+            item
         })
         .collect();
     let body = envelope(&json!(list)).to_string();
     assert!(body.len() > 8 << 20, "{}", body.len());
-    assert_eq!(raw(body, false).await.unwrap().len(), 4000);
+    assert_eq!(parse_instances(body, false).await.unwrap().len(), 4000);
 }

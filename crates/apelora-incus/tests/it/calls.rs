@@ -10,8 +10,8 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::bodies::{OPERATION, accepted_body, envelope, member};
-use crate::peer::{Peer, Reply, answer, error, piped, sync, whole};
-use crate::{later, listed};
+use crate::peer::{Peer, Reply, answer, error, http_response, pipe_client, sync};
+use crate::{far_deadline, summary};
 
 fn accepted() -> Reply {
     answer(202, &accepted_body(OPERATION))
@@ -20,29 +20,30 @@ fn accepted() -> Reply {
 #[expect(clippy::disallowed_methods, reason = "the client's own test")]
 #[tokio::test]
 async fn exactly_these_requests_are_sent() {
-    let peer = Peer::new(|seen| match seen.method.as_str() {
+    let peer = Peer::new(|request| match request.method.as_str() {
         "GET" => error(404, "not here"),
         _ => accepted(),
     });
-    let client = piped(&peer);
-    let by = later();
+    let client = pipe_client(&peer);
+    let deadline = far_deadline();
     let operation = OperationId::parse(OPERATION).unwrap();
-    assert!(client.server(by).await.is_err());
-    assert!(client.members(by).await.is_err());
-    assert!(client.member_state("m 1", by).await.is_err());
-    assert!(client.hardware_uuid("m 1", by).await.is_err());
-    assert!(client.instances(by).await.is_err());
-    assert!(client.instances_in_full(by).await.is_err());
-    assert!(client.instance("web", "s/1", by).await.is_err());
-    assert!(client.pools(by).await.is_err());
-    client.move_instance("web", "s1", "m2", by).await.unwrap();
-    client.start_instance("web", "s1", by).await.unwrap();
-    client.evacuate("m 1", by).await.unwrap();
-    client.restore("m1", by).await.unwrap();
-    client.wait(&operation, by).await.unwrap();
+    assert!(client.server(deadline).await.is_err());
+    assert!(client.members(deadline).await.is_err());
+    assert!(client.member_state("m 1", deadline).await.is_err());
+    assert!(client.hardware_uuid("m 1", deadline).await.is_err());
+    assert!(client.instances(deadline).await.is_err());
+    assert!(client.instances_in_full(deadline).await.is_err());
+    assert!(client.instance("web", "s/1", deadline).await.is_err());
+    assert!(client.pools(deadline).await.is_err());
+    client.move_instance("web", "s1", "m2", deadline).await.unwrap();
+    client.start_instance("web", "s1", deadline).await.unwrap();
+    client.evacuate("m 1", deadline).await.unwrap();
+    client.restore("m1", deadline).await.unwrap();
+    client.wait(&operation, deadline).await.unwrap();
 
-    let seen = peer.seen();
-    let sent: Vec<_> = seen.iter().map(|s| (s.method.as_str(), s.path.as_str(), s.body.as_str())).collect();
+    let request = peer.requests();
+    let sent: Vec<_> =
+        request.iter().map(|s| (s.method.as_str(), s.path.as_str(), s.body.as_str())).collect();
     let wait = format!("{OPERATION}/wait?timeout=30");
     assert_eq!(
         sent,
@@ -63,39 +64,39 @@ async fn exactly_these_requests_are_sent() {
             ("GET", OPERATION, ""),
         ]
     );
-    assert_eq!(seen[0].head, "GET /1.0 HTTP/1.1\r\naccept: application/json\r\nhost: localhost\r\n\r\n");
-    assert!(seen[8].head.contains("content-type: application/json\r\n"), "{}", seen[8].head);
+    assert_eq!(request[0].head, "GET /1.0 HTTP/1.1\r\naccept: application/json\r\nhost: localhost\r\n\r\n");
+    assert!(request[8].head.contains("content-type: application/json\r\n"), "{}", request[8].head);
     assert_eq!(peer.connections(), 1, "all over one connection");
 }
 
 #[tokio::test]
 async fn a_name_that_could_mean_something_else_is_not_sent() {
     let peer = Peer::new(|_| accepted());
-    let client = piped(&peer);
+    let client = pipe_client(&peer);
     for refused in [
-        client.move_instance("default", "s1", "@rack1", later()).await.unwrap_err(),
-        client.move_instance("default", "..", "m1", later()).await.unwrap_err(),
-        client.start_instance("", "s1", later()).await.unwrap_err(),
+        client.move_instance("default", "s1", "@rack1", far_deadline()).await.unwrap_err(),
+        client.move_instance("default", "..", "m1", far_deadline()).await.unwrap_err(),
+        client.start_instance("", "s1", far_deadline()).await.unwrap_err(),
     ] {
         assert!(matches!(refused.problem, Problem::Name { .. }), "{refused}");
         assert!(!refused.may_have_been_sent());
     }
-    assert!(peer.seen().is_empty());
+    assert!(peer.requests().is_empty());
 }
 
 #[tokio::test]
 async fn a_connection_that_the_peer_has_closed_is_opened_again() {
-    let peer = Peer::new(|seen| {
-        let reply = if seen.method == "GET" { envelope(&json!([])) } else { accepted_body(OPERATION) };
-        let status = if seen.method == "GET" { 200 } else { 202 };
-        Reply::Close(whole(status, "application/json", reply.to_string().as_bytes()))
+    let peer = Peer::new(|request| {
+        let reply = if request.method == "GET" { envelope(&json!([])) } else { accepted_body(OPERATION) };
+        let status = if request.method == "GET" { 200 } else { 202 };
+        Reply::Close(http_response(status, "application/json", reply.to_string().as_bytes()))
     });
-    let client = piped(&peer);
+    let client = pipe_client(&peer);
     for _ in 0..2 {
-        client.members(later()).await.unwrap();
-        client.move_instance("default", "s1", "m1", later()).await.unwrap();
+        client.members(far_deadline()).await.unwrap();
+        client.move_instance("default", "s1", "m1", far_deadline()).await.unwrap();
     }
-    assert_eq!((peer.seen().len(), peer.connections()), (4, 4), "nothing was sent twice");
+    assert_eq!((peer.requests().len(), peer.connections()), (4, 4), "nothing was sent twice");
 }
 
 /// If the peer hangs up on a reused connection without answering, only read requests are retried, and only
@@ -103,45 +104,45 @@ async fn a_connection_that_the_peer_has_closed_is_opened_again() {
 #[tokio::test]
 async fn only_reads_are_repeated_once() {
     let vanishing = || {
-        Peer::new(|seen| match (seen.path.as_str(), seen.connection) {
-            ("/1.0/storage-pools?recursion=1", _) | (_, 2) if seen.method == "GET" => sync(&json!([])),
+        Peer::new(|request| match (request.path.as_str(), request.connection) {
+            ("/1.0/storage-pools?recursion=1", _) | (_, 2) if request.method == "GET" => sync(&json!([])),
             _ => Reply::Close(Vec::new()),
         })
     };
     let peer = vanishing();
-    let client = piped(&peer);
-    client.pools(later()).await.unwrap();
-    client.members(later()).await.unwrap();
-    assert_eq!((peer.seen().len(), peer.connections()), (3, 2));
+    let client = pipe_client(&peer);
+    client.pools(far_deadline()).await.unwrap();
+    client.members(far_deadline()).await.unwrap();
+    assert_eq!((peer.requests().len(), peer.connections()), (3, 2));
 
     let peer = vanishing();
-    let client = piped(&peer);
-    client.pools(later()).await.unwrap();
-    let lost = client.start_instance("default", "s1", later()).await.unwrap_err();
+    let client = pipe_client(&peer);
+    client.pools(far_deadline()).await.unwrap();
+    let lost = client.start_instance("default", "s1", far_deadline()).await.unwrap_err();
     assert!(matches!(lost.problem, Problem::Http(HttpError::MaybeSent { .. })), "{lost}");
     assert!(lost.may_have_been_sent());
-    assert_eq!((peer.seen().len(), peer.connections()), (2, 1), "{:?}", peer.lines());
+    assert_eq!((peer.requests().len(), peer.connections()), (2, 1), "{:?}", peer.lines());
 
     // Even a read is retried at most once, and never after it failed on a new connection.
     let silent = Peer::new(|_| Reply::Close(Vec::new()));
-    let client = piped(&silent);
-    assert!(client.members(later()).await.is_err());
-    assert_eq!(silent.seen().len(), 1);
-    let always = Peer::new(|seen| match seen.path.as_str() {
+    let client = pipe_client(&silent);
+    assert!(client.members(far_deadline()).await.is_err());
+    assert_eq!(silent.requests().len(), 1);
+    let always = Peer::new(|request| match request.path.as_str() {
         "/1.0/storage-pools?recursion=1" => sync(&json!([])),
         _ => Reply::Close(Vec::new()),
     });
-    let client = piped(&always);
-    client.pools(later()).await.unwrap();
-    assert!(client.members(later()).await.is_err());
-    assert_eq!(always.seen().len(), 3);
+    let client = pipe_client(&always);
+    client.pools(far_deadline()).await.unwrap();
+    assert!(client.members(far_deadline()).await.is_err());
+    assert_eq!(always.requests().len(), 3);
 }
 
 /// A dialler that never connects and counts the attempts.
 struct RefusingDial(AtomicU64);
 
 impl Dial for RefusingDial {
-    fn dial<'a>(&'a self, to: &'a Endpoint, _by: Instant) -> Dialing<'a> {
+    fn dial<'a>(&'a self, to: &'a Endpoint, _deadline: Instant) -> Dialing<'a> {
         self.0.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
             let why = std::io::ErrorKind::ConnectionRefused.into();
@@ -154,7 +155,7 @@ impl Dial for RefusingDial {
 async fn what_was_not_sent_says_so() {
     let dial = Arc::new(RefusingDial(AtomicU64::new(0)));
     let client = Client::through(dial.clone(), Endpoint::unix("/x".as_ref()), Trust::SystemRoots, None);
-    let refused = client.move_instance("default", "s1", "m1", later()).await.unwrap_err();
+    let refused = client.move_instance("default", "s1", "m1", far_deadline()).await.unwrap_err();
     assert!(!refused.may_have_been_sent(), "{refused}");
     assert_eq!(refused.remedy(), Some("check that incusd runs"));
     assert_eq!(dial.0.load(Ordering::Relaxed), 1);
@@ -162,11 +163,11 @@ async fn what_was_not_sent_says_so() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_hangs_delays_no_other() {
-    let peer = Peer::new(|seen| match seen.path.as_str() {
+    let peer = Peer::new(|request| match request.path.as_str() {
         "/1.0/cluster/members?recursion=1" => sync(&json!([member("m1", "Online")])),
         _ => Reply::Never,
     });
-    let client = piped(&peer);
+    let client = pipe_client(&peer);
     let start = Instant::now();
     let (slow, (members, after)) = tokio::join!(client.instances(start + Duration::from_secs(35)), async {
         let members = client.members(start + Duration::from_secs(5)).await;
@@ -174,10 +175,10 @@ async fn a_call_that_hangs_delays_no_other() {
     });
     let slow = slow.unwrap_err();
     assert!(matches!(slow.problem, Problem::Http(HttpError::Deadline { sent: true, .. })), "{slow}");
-    assert_eq!(listed::members(&members.unwrap()), "m1 Online");
+    assert_eq!(summary::members(&members.unwrap()), "m1 Online");
     assert!(after < Duration::from_secs(5), "{after:?}");
     assert_eq!(start.elapsed(), Duration::from_secs(35));
     // The next call opens a third connection and reuses neither of the earlier ones.
-    assert_eq!(listed::members(&client.members(later()).await.unwrap()), "m1 Online");
+    assert_eq!(summary::members(&client.members(far_deadline()).await.unwrap()), "m1 Online");
     assert_eq!(peer.connections(), 3);
 }

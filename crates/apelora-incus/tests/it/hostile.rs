@@ -8,8 +8,8 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::bodies::envelope;
-use crate::listed;
-use crate::peer::{Peer, ReceivedRequest, Reply, piped_tls, socket, whole};
+use crate::peer::{Peer, ReceivedRequest, Reply, http_response, socket, tls_pipe_client};
+use crate::summary;
 
 const JSON: &str = "application/json";
 
@@ -18,9 +18,9 @@ const LIMIT: Duration = Duration::from_secs(5);
 
 /// The result of requesting the member list (limit 8 MiB), and how many bytes the client accepted.
 struct Outcome {
-    how: &'static str,
+    transport: &'static str,
     error: IncusError,
-    took: Duration,
+    elapsed: Duration,
     written: u64,
 }
 
@@ -32,13 +32,13 @@ async fn outcomes(
         let socket = socket(&peer);
         let start = Instant::now();
         let error = socket.client().members(start + LIMIT).await.unwrap_err();
-        Outcome { how: "unix", error, took: start.elapsed(), written: peer.written() }
+        Outcome { transport: "unix", error, elapsed: start.elapsed(), written: peer.written() }
     };
     let tls = async |script| {
         let peer = Peer::new(script);
         let start = Instant::now();
-        let error = piped_tls(&peer).members(start + LIMIT).await.unwrap_err();
-        Outcome { how: "tls", error, took: start.elapsed(), written: peer.written() }
+        let error = tls_pipe_client(&peer).members(start + LIMIT).await.unwrap_err();
+        Outcome { transport: "tls", error, elapsed: start.elapsed(), written: peer.written() }
     };
     [unix(script.clone()).await, tls(script).await]
 }
@@ -46,31 +46,31 @@ async fn outcomes(
 #[tokio::test(start_paused = true)]
 async fn slowness_ends_at_the_deadline() {
     let body = envelope(&json!([])).to_string().into_bytes();
-    let all = whole(200, JSON, &body);
+    let all = http_response(200, JSON, &body);
     let head = all[..all.len() - body.len()].to_vec();
     let pause = Duration::from_millis(700);
-    let (of_head, of_body) = (all.clone(), head.clone());
+    let (slow_head, fast_head) = (all.clone(), head.clone());
     let slow: [(Box<dyn Fn() -> Reply + Send + Sync>, TimeoutPhase); 4] = [
         (Box::new(|| Reply::Never), TimeoutPhase::Head),
-        (Box::new(move || Reply::Drip(Vec::new(), of_head.clone(), pause)), TimeoutPhase::Head),
-        (Box::new(move || Reply::Drip(of_body.clone(), body.clone(), pause)), TimeoutPhase::Body),
+        (Box::new(move || Reply::Drip(Vec::new(), slow_head.clone(), pause)), TimeoutPhase::Head),
+        (Box::new(move || Reply::Drip(fast_head.clone(), body.clone(), pause)), TimeoutPhase::Body),
         (Box::new(move || Reply::Keep(head.clone())), TimeoutPhase::Body),
     ];
     for (reply, expected) in slow {
         let reply = std::sync::Arc::new(reply);
-        for Outcome { how, error, took, .. } in outcomes(move |_| reply()).await {
+        for Outcome { transport, error, elapsed, .. } in outcomes(move |_| reply()).await {
             match &error.problem {
                 Problem::Http(HttpError::Deadline { during, sent: true, .. }) => {
-                    assert_eq!(*during, expected, "{how}");
+                    assert_eq!(*during, expected, "{transport}");
                 }
-                _ => panic!("{how}: {error}"),
+                _ => panic!("{transport}: {error}"),
             }
-            assert_eq!(took, LIMIT, "{how}, {expected}");
+            assert_eq!(elapsed, LIMIT, "{transport}, {expected}");
         }
     }
 }
 
-const ALLOWED: u64 = 8 << 20;
+const MAX_MEMBERS_BYTES: u64 = 8 << 20;
 
 #[tokio::test]
 async fn too_much_is_refused_and_not_taken() {
@@ -86,12 +86,14 @@ async fn too_much_is_refused_and_not_taken() {
         (start("X-Filler: "), piece.to_vec(), Part::Head),
     ] {
         let script = move |_: &ReceivedRequest| Reply::Endless(first.clone(), again.clone());
-        for Outcome { how, error, written, .. } in outcomes(script).await {
+        for Outcome { transport, error, written, .. } in outcomes(script).await {
             match &error.problem {
-                Problem::Http(HttpError::TooLarge { part: told, .. }) => assert_eq!(*told, part, "{how}"),
-                _ => panic!("{how}: {error}"),
+                Problem::Http(HttpError::TooLarge { part: actual, .. }) => {
+                    assert_eq!(*actual, part, "{transport}")
+                }
+                _ => panic!("{transport}: {error}"),
             }
-            assert!(written < ALLOWED + (1 << 20), "{how}: {written}");
+            assert!(written < MAX_MEMBERS_BYTES + (1 << 20), "{transport}: {written}");
         }
     }
 }
@@ -122,38 +124,42 @@ async fn nonsense_is_named() {
     let twice = format!("{list}{list}");
     for (reply, expected) in [
         (
-            whole(200, "text/html", b"<html>"),
+            http_response(200, "text/html", b"<html>"),
             "not understood: content-type: text/html with status 200 is not JSON",
         ),
         (
-            whole(502, "text/html; charset=utf-8", b"<html>"),
+            http_response(502, "text/html; charset=utf-8", b"<html>"),
             "not understood: content-type: text/html with status 502",
         ),
         // A valid body with the wrong content type.
-        (whole(200, "text/plain", list.as_bytes()), "not understood: content-type: text/plain"),
-        (whole(200, "", list.as_bytes()), "not understood: content-type: "),
+        (http_response(200, "text/plain", list.as_bytes()), "not understood: content-type: text/plain"),
+        (http_response(200, "", list.as_bytes()), "not understood: content-type: "),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}".to_vec(), "not understood: content-type: nothing"),
-        (whole(200, JSON, b""), "not understood: body: EOF"),
-        (whole(204, JSON, b""), "not understood: body: EOF"),
-        (whole(200, JSON, cut.as_bytes()), "not understood: body: EOF"),
-        (whole(200, JSON, twice.as_bytes()), "not understood: body: trailing characters"),
-        (whole(200, JSON, b"\xff\xfe{}"), "not understood: body: invalid utf-8"),
-        (whole(200, JSON, nested("[", "]").as_bytes()), "not understood: metadata[0]: invalid type"),
+        (http_response(200, JSON, b""), "not understood: body: EOF"),
+        (http_response(204, JSON, b""), "not understood: body: EOF"),
+        (http_response(200, JSON, cut.as_bytes()), "not understood: body: EOF"),
+        (http_response(200, JSON, twice.as_bytes()), "not understood: body: trailing characters"),
+        (http_response(200, JSON, b"\xff\xfe{}"), "not understood: body: invalid utf-8"),
+        (http_response(200, JSON, nested("[", "]").as_bytes()), "not understood: metadata[0]: invalid type"),
         (
-            whole(200, JSON, nested(r#"{"a":"#, "}").replacen(":}", ":1}", 1).as_bytes()),
+            http_response(200, JSON, nested(r#"{"a":"#, "}").replacen(":}", ":1}", 1).as_bytes()),
             "not understood: metadata: invalid type",
         ),
-        (whole(200, JSON, "[".repeat(1_000_000).as_bytes()), "not understood: body: "),
-        (whole(301, JSON, list.as_bytes()), "the server answers with a redirect (301)"),
+        (http_response(200, JSON, "[".repeat(1_000_000).as_bytes()), "not understood: body: "),
+        (http_response(301, JSON, list.as_bytes()), "the server answers with a redirect (301)"),
         (
             b"HTTP/1.1 302 -\r\nLocation: https://10.0.0.1:8443/1.0\r\nContent-Length: 0\r\n\r\n".to_vec(),
             "the server answers with a redirect (302)",
         ),
     ] {
-        for Outcome { how, error, .. } in outcomes(move |_| Reply::Keep(reply.clone())).await {
-            let told = listed::error(&error);
-            assert!(told.starts_with(expected), "{how}: {}", told.chars().take(300).collect::<String>());
-            assert!(error.to_string().len() < 3000, "{how}");
+        for Outcome { transport, error, .. } in outcomes(move |_| Reply::Keep(reply.clone())).await {
+            let actual = summary::error(&error);
+            assert!(
+                actual.starts_with(expected),
+                "{transport}: {}",
+                actual.chars().take(300).collect::<String>()
+            );
+            assert!(error.to_string().len() < 3000, "{transport}");
         }
     }
 }
@@ -169,9 +175,9 @@ async fn deep_nesting_is_skipped_or_refused() {
         envelope(&json!("LIST")).to_string().replace("\"LIST\"", &list)
     };
     for (body, fine) in [(body("[]", &deep), true), (body(&deep, "{}"), false)] {
-        let bytes = whole(200, JSON, body.as_bytes());
+        let bytes = http_response(200, JSON, body.as_bytes());
         let peer = Peer::new(move |_| Reply::Keep(bytes.clone()));
-        let read = piped_tls(&peer).members(Instant::now() + LIMIT).await;
+        let read = tls_pipe_client(&peer).members(Instant::now() + LIMIT).await;
         assert_eq!(read.is_ok(), fine, "{read:?}");
     }
 }
@@ -179,7 +185,7 @@ async fn deep_nesting_is_skipped_or_refused() {
 #[tokio::test]
 async fn half_an_answer_is_none() {
     let list = envelope(&json!([])).to_string();
-    let all = whole(200, JSON, list.as_bytes());
+    let all = http_response(200, JSON, list.as_bytes());
     let head_only = all[..20].to_vec();
     let body_half = all[..all.len() - 5].to_vec();
     let chunked = format!(
@@ -189,29 +195,32 @@ async fn half_an_answer_is_none() {
     for (bytes, status) in
         [(Vec::new(), None), (head_only, None), (body_half, Some(200)), (chunked.into_bytes(), Some(200))]
     {
-        for Outcome { how, error, .. } in outcomes(move |_| Reply::Close(bytes.clone())).await {
+        for Outcome { transport, error, .. } in outcomes(move |_| Reply::Close(bytes.clone())).await {
             match &error.problem {
-                Problem::Http(HttpError::MaybeSent { status: told, .. }) => {
-                    assert_eq!(*told, status, "{how}");
+                Problem::Http(HttpError::MaybeSent { status: actual, .. }) => {
+                    assert_eq!(*actual, status, "{transport}");
                 }
-                _ => panic!("{how}: {error}"),
+                _ => panic!("{transport}: {error}"),
             }
         }
     }
-    for Outcome { how, error, .. } in outcomes(|_| Reply::Close(b"SSH-2.0-OpenSSH_9.2\r\n".to_vec())).await {
-        assert!(error.to_string().contains("does not speak HTTP/1.1"), "{how}: {error}");
+    for Outcome { transport, error, .. } in
+        outcomes(|_| Reply::Close(b"SSH-2.0-OpenSSH_9.2\r\n".to_vec())).await
+    {
+        assert!(error.to_string().contains("does not speak HTTP/1.1"), "{transport}: {error}");
     }
 }
 
 /// An unsolicited answer must not be mistaken for the answer to the next request.
 #[tokio::test]
 async fn an_answer_too_many_is_not_the_next_one() {
-    let fine = whole(200, JSON, envelope(&json!([])).to_string().as_bytes());
-    let forged = whole(200, JSON, br#"{"type":"sync","operation":"","error_code":0,"error":"","metadata":[{"name":"p","driver":"ceph","status":"Created"}]}"#);
+    let fine = http_response(200, JSON, envelope(&json!([])).to_string().as_bytes());
+    let forged = http_response(200, JSON, br#"{"type":"sync","operation":"","error_code":0,"error":"","metadata":[{"name":"p","driver":"ceph","status":"Created"}]}"#);
     let both = [fine.clone(), forged].concat();
-    let peer =
-        Peer::new(move |seen| Reply::Keep(if seen.connection == 1 { both.clone() } else { fine.clone() }));
-    let client = piped_tls(&peer);
+    let peer = Peer::new(move |request| {
+        Reply::Keep(if request.connection == 1 { both.clone() } else { fine.clone() })
+    });
+    let client = tls_pipe_client(&peer);
     client.members(Instant::now() + LIMIT).await.unwrap();
     assert!(client.pools(Instant::now() + LIMIT).await.unwrap().is_empty());
     assert_eq!(peer.connections(), 2);

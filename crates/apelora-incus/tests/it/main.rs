@@ -7,9 +7,9 @@ mod bodies;
 mod calls;
 mod hardware;
 mod hostile;
-mod listed;
 mod peer;
 mod recordings;
+mod summary;
 mod trust;
 mod wait;
 
@@ -18,6 +18,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A deadline so distant that no test reaches it.
-fn later() -> Instant {
+fn far_deadline() -> Instant {
     Instant::now() + Duration::from_secs(600)
 }

@@ -49,7 +49,7 @@ type Script = Box<dyn Fn(&ReceivedRequest) -> Reply + Send + Sync>;
 
 pub struct Peer {
     script: Script,
-    seen: Mutex<Vec<ReceivedRequest>>,
+    requests: Mutex<Vec<ReceivedRequest>>,
     connections: AtomicU64,
     written: AtomicU64,
 }
@@ -58,20 +58,20 @@ impl Peer {
     pub fn new(script: impl Fn(&ReceivedRequest) -> Reply + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
             script: Box::new(script),
-            seen: Mutex::default(),
+            requests: Mutex::default(),
             connections: AtomicU64::new(0),
             written: AtomicU64::new(0),
         })
     }
 
     /// Every request so far.
-    pub fn seen(&self) -> Vec<ReceivedRequest> {
-        self.seen.lock().unwrap().clone()
+    pub fn requests(&self) -> Vec<ReceivedRequest> {
+        self.requests.lock().unwrap().clone()
     }
 
     /// `METHOD path` of every request so far.
     pub fn lines(&self) -> Vec<String> {
-        self.seen().into_iter().map(|seen| format!("{} {}", seen.method, seen.path)).collect()
+        self.requests().into_iter().map(|request| format!("{} {}", request.method, request.path)).collect()
     }
 
     pub fn connections(&self) -> u64 {
@@ -85,27 +85,27 @@ impl Peer {
 
     async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, mut io: S) -> std::io::Result<()> {
         let connection = self.connections.fetch_add(1, Ordering::Relaxed) + 1;
-        let mut kept = Vec::new();
-        while let Some(seen) = read(&mut io, &mut kept, connection).await? {
-            let reply = (self.script)(&seen);
-            self.seen.lock().unwrap().push(seen);
+        let mut buffer = Vec::new();
+        while let Some(request) = read_request(&mut io, &mut buffer, connection).await? {
+            let reply = (self.script)(&request);
+            self.requests.lock().unwrap().push(request);
             match reply {
                 Reply::Keep(bytes) => self.write(&mut io, &bytes).await?,
                 Reply::Close(bytes) => {
                     self.write(&mut io, &bytes).await?;
                     break;
                 }
-                Reply::Drip(first, others, pause) => {
+                Reply::Drip(first, rest, pause) => {
                     self.write(&mut io, &first).await?;
-                    for byte in others {
+                    for byte in rest {
                         sleep(pause).await;
                         self.write(&mut io, &[byte]).await?;
                     }
                 }
-                Reply::Endless(first, again) => {
+                Reply::Endless(first, repeated) => {
                     self.write(&mut io, &first).await?;
                     loop {
-                        self.write(&mut io, &again).await?;
+                        self.write(&mut io, &repeated).await?;
                     }
                 }
                 Reply::Later(delay, bytes) => {
@@ -126,46 +126,46 @@ impl Peer {
     }
 }
 
-async fn read<S: AsyncRead + Unpin>(
+async fn read_request<S: AsyncRead + Unpin>(
     io: &mut S,
-    kept: &mut Vec<u8>,
+    buffer: &mut Vec<u8>,
     connection: u64,
 ) -> std::io::Result<Option<ReceivedRequest>> {
     let end = loop {
-        if let Some(end) = kept.windows(4).position(|four| four == b"\r\n\r\n") {
+        if let Some(end) = buffer.windows(4).position(|four| four == b"\r\n\r\n") {
             break end;
         }
-        if !more(io, kept).await? {
+        if !fill_buffer(io, buffer).await? {
             return Ok(None);
         }
     };
-    let head = String::from_utf8(kept.drain(..end + 4).collect()).unwrap();
+    let head = String::from_utf8(buffer.drain(..end + 4).collect()).unwrap();
     let length =
         head.lines().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
     let length: usize = length.unwrap_or(0);
-    while kept.len() < length {
-        if !more(io, kept).await? {
+    while buffer.len() < length {
+        if !fill_buffer(io, buffer).await? {
             return Ok(None);
         }
     }
-    let body = String::from_utf8(kept.drain(..length).collect()).unwrap();
+    let body = String::from_utf8(buffer.drain(..length).collect()).unwrap();
     let mut first = head.lines().next().unwrap().split(' ');
     let (method, path) = (first.next().unwrap().to_owned(), first.next().unwrap().to_owned());
     Ok(Some(ReceivedRequest { method, path, head, body, connection }))
 }
 
-async fn more<S: AsyncRead + Unpin>(io: &mut S, kept: &mut Vec<u8>) -> std::io::Result<bool> {
-    let mut piece = [0; 4096];
-    let read = io.read(&mut piece).await?;
-    kept.extend_from_slice(&piece[..read]);
-    Ok(read > 0)
+async fn fill_buffer<S: AsyncRead + Unpin>(io: &mut S, buffer: &mut Vec<u8>) -> std::io::Result<bool> {
+    let mut chunk = [0; 4096];
+    let length = io.read(&mut chunk).await?;
+    buffer.extend_from_slice(&chunk[..length]);
+    Ok(length > 0)
 }
 
 /// Dials a peer in this process, with or without TLS on top.
-struct Pipe(Arc<Peer>, Option<Arc<ServerConfig>>);
+struct PipeDial(Arc<Peer>, Option<Arc<ServerConfig>>);
 
-impl Dial for Pipe {
-    fn dial<'a>(&'a self, _to: &'a Endpoint, _by: Instant) -> Dialing<'a> {
+impl Dial for PipeDial {
+    fn dial<'a>(&'a self, _to: &'a Endpoint, _deadline: Instant) -> Dialing<'a> {
         Box::pin(async move {
             let (ours, theirs) = duplex(64 << 10);
             let (peer, tls) = (Arc::clone(&self.0), self.1.clone());
@@ -185,24 +185,24 @@ impl Dial for Pipe {
 }
 
 /// A client that uses an in-memory pipe, so a paused clock advances only when both ends are idle.
-pub fn piped(peer: &Arc<Peer>) -> Client {
-    let dial = Arc::new(Pipe(Arc::clone(peer), None));
+pub fn pipe_client(peer: &Arc<Peer>) -> Client {
+    let dial = Arc::new(PipeDial(Arc::clone(peer), None));
     Client::through(dial, Endpoint::unix("/piped".as_ref()), Trust::SystemRoots, None)
 }
 
-/// Like `piped`, but with TLS. The certificate is self-signed and names another host, as a cluster's does.
-pub fn piped_tls(peer: &Arc<Peer>) -> Client {
+/// Like `pipe_client`, but with TLS. The certificate is self-signed and names another host, as a cluster's does.
+pub fn tls_pipe_client(peer: &Arc<Peer>) -> Client {
     let (identity, trust) = cluster_certificate();
-    piped_tls_as(peer, &identity, trust, None)
+    tls_pipe_client_with(peer, &identity, trust, None)
 }
 
-pub fn piped_tls_as(
+pub fn tls_pipe_client_with(
     peer: &Arc<Peer>,
-    shown: &TlsIdentity,
+    certificate: &TlsIdentity,
     trust: Trust,
     identity: Option<Arc<ClientIdentity>>,
 ) -> Client {
-    let dial = Arc::new(Pipe(Arc::clone(peer), Some(shown.server(TlsVersion::V13).unwrap())));
+    let dial = Arc::new(PipeDial(Arc::clone(peer), Some(certificate.server(TlsVersion::V13).unwrap())));
     let endpoint = apelora_incus::endpoint("https://10.118.1.12").unwrap();
     Client::through(dial, endpoint, trust, identity)
 }
@@ -257,7 +257,7 @@ pub fn socket(peer: &Arc<Peer>) -> Socket {
 }
 
 /// Builds a complete HTTP answer that contains `body`.
-pub fn whole(status: u16, content_type: &str, body: &[u8]) -> Vec<u8> {
+pub fn http_response(status: u16, content_type: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
     let head =
         format!("HTTP/1.1 {status} -\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\n\r\n");
@@ -266,7 +266,7 @@ pub fn whole(status: u16, content_type: &str, body: &[u8]) -> Vec<u8> {
 
 /// Answers with a JSON body and keeps the connection open.
 pub fn answer(status: u16, body: &Value) -> Reply {
-    Reply::Keep(whole(status, "application/json", body.to_string().as_bytes()))
+    Reply::Keep(http_response(status, "application/json", body.to_string().as_bytes()))
 }
 
 /// A successful answer of Incus' type `sync`.

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use crate::peer::{Peer, Reply, answer, error, piped, sync};
-use crate::{later, listed};
+use crate::peer::{Peer, Reply, answer, error, pipe_client, sync};
+use crate::{far_deadline, summary};
 
 /// The client method to call when replaying a recorded answer.
 #[derive(Debug, Clone, Copy)]
@@ -32,11 +32,11 @@ enum Call {
 /// Whether the client sends the same request as in the recording. If not, the test replays the recorded
 /// answer to the most similar client method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
-    Own,
-    Foreign,
+enum RequestMatch {
+    Same,
+    Different,
 }
-use Asked::{Foreign, Own};
+use RequestMatch::{Different, Same};
 
 const HEALTHY: &str = "m1 Online leads, m2 Online, m3 Online";
 const NOT_READY: &str = "Failed 500: Server isn't ready yet";
@@ -46,147 +46,152 @@ const TIMED_OUT: &str = "Failed 500: context deadline exceeded";
 const NO_LIST: &str = "not understood: metadata: invalid type: map, expected a sequence";
 
 /// Columns: recorded file, client call, whether the client sends that same request, expected result.
-const EXPECTED: [(&str, Call, Asked, &str); 44] = [
+const EXPECTED: [(&str, Call, RequestMatch, &str); 44] = [
     (
         "back-online-instances",
         Call::Instances,
-        Own,
+        Same,
         "default/d3 container on m3 Running: x86_64 root=local autostart=None last=RUNNING Free, \
          default/s1 container on m1 Running: x86_64 root=shared autostart=None last=RUNNING Free, \
          default/s3 container on m1 Running: x86_64 root=shared autostart=Some(true) last=RUNNING Free, \
          default/s3b container on m3 Running: x86_64 root=shared autostart=None last=RUNNING Free",
     ),
-    ("back-online-members", Call::Members, Own, "m1 Online, m2 Online leads, m3 Online"),
-    ("dead-not-yet-offline-members", Call::Members, Own, HEALTHY),
+    ("back-online-members", Call::Members, Same, "m1 Online, m2 Online leads, m3 Online"),
+    ("dead-not-yet-offline-members", Call::Members, Same, HEALTHY),
     (
         "dead-not-yet-offline-move",
         Call::Move,
-        Own,
+        Same,
         "Failed 500: Missing event connection with target cluster member",
     ),
-    ("evacuate-accepted", Call::Evacuate, Foreign, "accepted 6163d15a-8b9b-4f72-a0de-c701071197fe"),
-    ("evacuate-offline-member", Call::Evacuate, Foreign, NOT_READY),
-    ("evacuate-wait", Call::Wait, Own, "Success"),
-    ("evacuated-members", Call::Members, Own, "m1 Online leads, m2 Evacuated, m3 Online"),
-    ("healed-by-incus-members", Call::Members, Own, "m1 Online, m2 Online leads, m3 Evacuated"),
-    ("healthy-cluster", Call::Server, Foreign, "not understood: metadata: missing field `auth`"),
+    ("evacuate-accepted", Call::Evacuate, Different, "accepted 6163d15a-8b9b-4f72-a0de-c701071197fe"),
+    ("evacuate-offline-member", Call::Evacuate, Different, NOT_READY),
+    ("evacuate-wait", Call::Wait, Same, "Success"),
+    ("evacuated-members", Call::Members, Same, "m1 Online leads, m2 Evacuated, m3 Online"),
+    ("healed-by-incus-members", Call::Members, Same, "m1 Online, m2 Online leads, m3 Evacuated"),
+    ("healthy-cluster", Call::Server, Different, "not understood: metadata: missing field `auth`"),
     (
         "healthy-instances-r1",
         Call::Instances,
-        Own,
+        Same,
         "default/d3 container on m3 Running: x86_64 root=local autostart=None last=RUNNING Free, \
          default/s1 container on m1 Running: x86_64 root=shared autostart=None last=RUNNING Free, \
          default/s3 container on m3 Running: x86_64 root=shared autostart=Some(true) last=RUNNING Free, \
          default/s3b container on m3 Running: x86_64 root=shared autostart=None last=RUNNING Free",
     ),
-    ("healthy-member-m2", Call::Members, Foreign, NO_LIST),
+    ("healthy-member-m2", Call::Members, Different, NO_LIST),
     (
         "healthy-member-state-m2",
         Call::State,
-        Own,
+        Same,
         "MemberResources { total_memory: 25276502016, free_memory: 17646551040, buffered_memory: \
          82710528, uptime: 1334 }",
     ),
     (
         "healthy-member-urls",
         Call::Members,
-        Foreign,
+        Different,
         "not understood: metadata[0]: invalid type: string \"/1.0/cluster/members/m1\", expected an object",
     ),
-    ("healthy-members", Call::Members, Own, HEALTHY),
+    ("healthy-members", Call::Members, Same, HEALTHY),
     (
         "healthy-server-info",
         Call::Server,
-        Own,
+        Same,
         "m1 6.0.4 clustered=true x86_64+i686 healing=off offline_threshold=Some(11)",
     ),
     (
         "healthy-storage-pools",
         Call::Pools,
-        Own,
+        Same,
         "local dir Created shared=false, shared lvmcluster Created shared=true",
     ),
-    ("healthy-warnings", Call::Members, Foreign, "not understood: metadata[0]: missing field `server_name`"),
-    ("member-not-found", Call::Members, Foreign, "NotFound 404: Cluster member not found"),
-    ("move-dir-accepted", Call::Move, Own, "accepted 92f2a9a7-7fc9-4f39-be95-cb32f56ff350"),
+    (
+        "healthy-warnings",
+        Call::Members,
+        Different,
+        "not understood: metadata[0]: missing field `server_name`",
+    ),
+    ("member-not-found", Call::Members, Different, "NotFound 404: Cluster member not found"),
+    ("move-dir-accepted", Call::Move, Same, "accepted 92f2a9a7-7fc9-4f39-be95-cb32f56ff350"),
     (
         "move-dir-wait",
         Call::Wait,
-        Own,
+        Same,
         "failed 404: Failed loading instance storage pool: Failed getting instance storage pool \
          name: Failed getting instance pool: Instance storage pool not found",
     ),
-    ("move-shared-accepted", Call::Move, Own, "accepted 95b24ff9-ca1e-4972-9cf0-7cd2a2cc0f3d"),
-    ("move-shared-wait", Call::Wait, Own, "Success"),
+    ("move-shared-accepted", Call::Move, Same, "accepted 95b24ff9-ca1e-4972-9cf0-7cd2a2cc0f3d"),
+    ("move-shared-wait", Call::Wait, Same, "Success"),
     (
         "move-without-target",
         Call::Move,
-        Foreign,
+        Different,
         "Conflict 400: Can't perform action as server is currently offline",
     ),
     (
         "moved-instance",
         Call::Instance,
-        Own,
+        Same,
         "default/s3 container on m1 Stopped: x86_64 root=shared autostart=Some(true) last=RUNNING Free",
     ),
-    ("one-offline-instance-get", Call::Instance, Own, NOT_READY),
+    ("one-offline-instance-get", Call::Instance, Same, NOT_READY),
     (
         "one-offline-instances-r1",
         Call::Instances,
-        Own,
+        Same,
         "default/d3 container on m3 Error: unknown, \
          default/s1 container on m1 Running: x86_64 root=shared autostart=None last=RUNNING Free, \
          default/s3 container on m3 Error: unknown, \
          default/s3b container on m3 Error: unknown",
     ),
-    ("one-offline-member-state", Call::State, Own, NOT_READY),
-    ("one-offline-members", Call::Members, Own, "m1 Online leads, m2 Online, m3 Offline"),
-    ("one-offline-start-in-place", Call::Start, Own, NOT_READY),
+    ("one-offline-member-state", Call::State, Same, NOT_READY),
+    ("one-offline-members", Call::Members, Same, "m1 Online leads, m2 Online, m3 Offline"),
+    ("one-offline-start-in-place", Call::Start, Same, NOT_READY),
     (
         "one-offline-warnings",
         Call::Members,
-        Foreign,
+        Different,
         "not understood: metadata[0]: missing field `server_name`",
     ),
-    ("operation-not-found", Call::Wait, Own, "Unknown"),
-    ("partition-cluster-from-isolated", Call::Server, Foreign, NO_QUORUM),
-    ("partition-members-from-isolated", Call::Members, Own, TIMED_OUT),
-    ("partition-members-from-majority", Call::Members, Own, "m1 Online leads, m2 Online, m3 Offline"),
+    ("operation-not-found", Call::Wait, Same, "Unknown"),
+    ("partition-cluster-from-isolated", Call::Server, Different, NO_QUORUM),
+    ("partition-members-from-isolated", Call::Members, Same, TIMED_OUT),
+    ("partition-members-from-majority", Call::Members, Same, "m1 Online leads, m2 Online, m3 Offline"),
     (
         "partition-server-info-from-isolated",
         Call::Server,
-        Own,
+        Same,
         "m3 6.0.4 clustered=true x86_64+i686 healing=off offline_threshold=Some(11)",
     ),
-    ("restore-wait", Call::Wait, Own, "Success"),
+    ("restore-wait", Call::Wait, Same, "Success"),
     (
         "split-brain-instances",
         Call::Instances,
-        Own,
+        Same,
         "default/d3 container on m3 Error: unknown, \
          default/s1 container on m1 Running: x86_64 root=shared autostart=None last=RUNNING Free, \
          default/s2 container on m2 Running: x86_64 root=shared autostart=None last=RUNNING Free, \
          default/s3 container on m1 Running: x86_64 root=shared autostart=Some(true) last=RUNNING Free, \
          default/s3n container on m3 Error: unknown",
     ),
-    ("start-after-lease-wait", Call::Wait, Own, "Success"),
-    ("start-locked-accepted", Call::Start, Own, "accepted e921ec9b-7a8d-4990-821e-b469ecc3b5a5"),
+    ("start-after-lease-wait", Call::Wait, Same, "Success"),
+    ("start-locked-accepted", Call::Start, Same, "accepted e921ec9b-7a8d-4990-821e-b469ecc3b5a5"),
     (
         "start-locked-wait",
         Call::Wait,
-        Own,
+        Same,
         "failed 500: Failed to activate LVM logical volume \"/dev/ilvg/containers_s3\": Failed to \
          run: lvchange --activate sy --ignoreactivationskip /dev/ilvg/containers_s3: exit status \
          5 (LV locked by other host: ilvg/containers_s3   Failed to lock logical volume \
          ilvg/containers_s3.)",
     ),
-    ("two-dead-instances-from-survivor", Call::Instances, Own, NO_QUORUM),
-    ("two-dead-members-from-survivor", Call::Members, Own, TIMED_OUT),
+    ("two-dead-instances-from-survivor", Call::Instances, Same, NO_QUORUM),
+    ("two-dead-members-from-survivor", Call::Members, Same, TIMED_OUT),
     (
         "two-dead-server-info-from-survivor",
         Call::Server,
-        Own,
+        Same,
         "m2 6.0.4 clustered=true x86_64+i686 healing=off offline_threshold=Some(11)",
     ),
 ];
@@ -211,37 +216,37 @@ fn recordings() -> BTreeMap<String, Value> {
 
 #[expect(clippy::disallowed_methods, reason = "the client's own test")]
 /// Makes one call with a deadline of 5 s and formats its result.
-async fn read(client: &Client, call: Call, operation: &str) -> String {
-    let by = Instant::now() + Duration::from_secs(5);
+async fn run_call(client: &Client, call: Call, operation: &str) -> String {
+    let deadline = Instant::now() + Duration::from_secs(5);
     let accepted = |operation: OperationId| format!("accepted {}", operation.uuid());
     let read = match call {
-        Call::Server => client.server(by).await.map(|server| listed::server(&server)),
-        Call::Members => client.members(by).await.map(|members| listed::members(&members)),
-        Call::State => client.member_state("m2", by).await.map(|state| format!("{state:?}")),
-        Call::Instances => client.instances(by).await.map(|instances| listed::instances(&instances)),
+        Call::Server => client.server(deadline).await.map(|server| summary::server(&server)),
+        Call::Members => client.members(deadline).await.map(|members| summary::members(&members)),
+        Call::State => client.member_state("m2", deadline).await.map(|state| format!("{state:?}")),
+        Call::Instances => client.instances(deadline).await.map(|instances| summary::instances(&instances)),
         Call::Instance => {
-            client.instance("default", "s3", by).await.map(|instance| listed::instance(&instance))
+            client.instance("default", "s3", deadline).await.map(|instance| summary::instance(&instance))
         }
-        Call::Pools => client.pools(by).await.map(|pools| listed::pools(&pools)),
-        Call::Move => client.move_instance("default", "s3", "m1", by).await.map(accepted),
-        Call::Start => client.start_instance("default", "s3", by).await.map(accepted),
-        Call::Evacuate => client.evacuate("m2", by).await.map(accepted),
+        Call::Pools => client.pools(deadline).await.map(|pools| summary::pools(&pools)),
+        Call::Move => client.move_instance("default", "s3", "m1", deadline).await.map(accepted),
+        Call::Start => client.start_instance("default", "s3", deadline).await.map(accepted),
+        Call::Evacuate => client.evacuate("m2", deadline).await.map(accepted),
         Call::Wait => {
             let operation = OperationId::parse(operation).unwrap();
-            client.wait(&operation, later()).await.map(|ended| match ended {
+            client.wait(&operation, far_deadline()).await.map(|ended| match ended {
                 OperationOutcome::Success => "Success".to_owned(),
                 OperationOutcome::Failed { code, text } => format!("failed {code}: {text}"),
                 OperationOutcome::Unknown => "Unknown".to_owned(),
             })
         }
     };
-    read.unwrap_or_else(|why| listed::error(&why))
+    read.unwrap_or_else(|why| summary::error(&why))
 }
 
 /// Builds a failed operation object from the recorded `/wait` answer `wait`.
 ///
 /// The client reads the operation after a failed `/wait`, but that second exchange was not recorded.
-fn operation_behind(path: &str, wait: &Value) -> Value {
+fn failed_operation(path: &str, wait: &Value) -> Value {
     let uuid = path.trim_start_matches("/1.0/operations/");
     json!({
         "id": uuid, "class": "task", "status": "Failure", "status_code": 400, "err": wait["error"], "location": "m1",
@@ -251,56 +256,60 @@ fn operation_behind(path: &str, wait: &Value) -> Value {
 #[tokio::test(start_paused = true)]
 async fn contract_incus_recordings() {
     let recordings = recordings();
-    let (mut judged, mut wrong) = (BTreeSet::new(), Vec::new());
-    for (file, call, asked, expected) in EXPECTED {
+    let (mut checked, mut mismatches) = (BTreeSet::new(), Vec::new());
+    for (file, call, request_match, expected) in EXPECTED {
         let recorded = recordings.get(file).unwrap_or_else(|| panic!("{file} is not there")).clone();
-        judged.insert(file.to_owned());
+        checked.insert(file.to_owned());
         let path = recorded["path"].as_str().unwrap().to_owned();
         let operation = path.split("/wait").next().unwrap().to_owned();
         let (waited, body) = (path.contains("/wait"), recorded["body"].clone());
         let status = u16::try_from(recorded["http_status"].as_u64().unwrap()).unwrap();
-        let peer = Peer::new(move |seen| {
+        let peer = Peer::new(move |request| {
             // After a `/wait` reports a failure, the client reads the operation, which was not recorded.
-            let operation_itself = waited && !seen.path.contains("/wait");
-            if operation_itself { sync(&operation_behind(&seen.path, &body)) } else { answer(status, &body) }
+            let operation_itself = waited && !request.path.contains("/wait");
+            if operation_itself {
+                sync(&failed_operation(&request.path, &body))
+            } else {
+                answer(status, &body)
+            }
         });
-        let read = read(&piped(&peer), call, &operation).await;
+        let read = run_call(&pipe_client(&peer), call, &operation).await;
         if read != expected {
-            wrong.push(format!("{file}: {read}"));
+            mismatches.push(format!("{file}: {read}"));
         }
-        if asked == Own {
-            wrong.extend(other_request(file, &recorded, &peer));
+        if request_match == Same {
+            mismatches.extend(request_mismatch(file, &recorded, &peer));
         }
     }
     for (file, expected) in TIMELINES {
         let recorded = recordings.get(file).unwrap_or_else(|| panic!("{file} is not there"));
-        judged.insert(file.to_owned());
+        checked.insert(file.to_owned());
         let read = timeline(recorded).await;
         if read != expected {
-            wrong.push(format!("{file}: {read:#?}"));
+            mismatches.push(format!("{file}: {read:#?}"));
         }
     }
     let all: BTreeSet<String> = recordings.into_keys().collect();
-    assert_eq!(judged, all, "every recording is judged");
+    assert_eq!(checked, all, "every recording is judged");
     assert!(!all.is_empty());
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    println!("{} recordings judged", judged.len());
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+    println!("{} recordings judged", checked.len());
 }
 
 /// Returns an error message if the client's request differs from the recorded one. Ignores `project=default`,
 /// which the recordings omit.
-fn other_request(file: &str, recorded: &Value, peer: &Arc<Peer>) -> Option<String> {
-    let seen = &peer.seen()[0];
-    let path = seen.path.replace("?project=default&", "?").replace("?project=default", "");
+fn request_mismatch(file: &str, recorded: &Value, peer: &Arc<Peer>) -> Option<String> {
+    let request = &peer.requests()[0];
+    let path = request.path.replace("?project=default&", "?").replace("?project=default", "");
     let recorded_path = recorded["path"].as_str().unwrap();
     let same_path = match (path.split_once("/wait?timeout="), recorded_path.split_once("/wait?timeout=")) {
         (Some((ours, _)), theirs) => ours == theirs.map_or(recorded_path, |(path, _)| path),
         // Ignore the names of instance and member, because the test uses its own.
         _ => strip_names(&path) == strip_names(recorded_path),
     };
-    let body: Value = serde_json::from_str(&seen.body).unwrap_or_default();
-    let same = same_path && recorded["method"] == seen.method.as_str() && recorded["request"] == body;
-    (!same).then(|| format!("{file}: {} {} {} was asked instead", seen.method, seen.path, seen.body))
+    let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
+    let same = same_path && recorded["method"] == request.method.as_str() && recorded["request"] == body;
+    (!same).then(|| format!("{file}: {} {} {} was asked instead", request.method, request.path, request.body))
 }
 
 fn strip_names(path: &str) -> String {
@@ -334,7 +343,7 @@ const TIMELINES: [(&str, &[&str]); 5] = [
 ];
 
 async fn timeline(recorded: &Value) -> Vec<String> {
-    let mut read_as = Vec::new();
+    let mut actual = Vec::new();
     for event in recorded["events"].as_array().unwrap() {
         if event.get("fault").is_some() {
             continue;
@@ -349,9 +358,9 @@ async fn timeline(recorded: &Value) -> Vec<String> {
                 code => error(u16::try_from(code).unwrap(), event["error"].as_str().unwrap()),
             }
         });
-        read_as.push(read(&piped(&peer), Call::Members, "").await);
+        actual.push(run_call(&pipe_client(&peer), Call::Members, "").await);
     }
-    read_as
+    actual
 }
 
 /// Builds a complete member object from the abbreviated form `short` that recorded timelines use.

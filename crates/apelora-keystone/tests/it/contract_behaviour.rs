@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::support::{Lab, data, json};
 
 /// Recorded exchanges that are skipped, because the validator never sends their requests.
-const NOT_ASKED: [&str; 18] = [
+const SKIPPED: [&str; 18] = [
     "discovery-root",
     "discovery-v3",
     "discovery-v3-slash",
@@ -57,7 +57,7 @@ async fn contract_keystone_behaviour() {
     let (mut ran, mut left) = (0, 0);
     for case in cases.as_array().unwrap() {
         let name = case["case"].as_str().unwrap();
-        if NOT_ASKED.contains(&name) {
+        if SKIPPED.contains(&name) {
             left += 1;
             continue;
         }
@@ -75,7 +75,7 @@ async fn contract_keystone_behaviour() {
                 // Validate each recorded token at a time within its own lifetime.
                 let issued = response["body"]["token"]["issued_at"].as_str().unwrap();
                 let now = time::OffsetDateTime::parse(issued, &time::format_description::well_known::Rfc3339);
-                let identity = lab.ask_at("subject", now.unwrap()).await;
+                let identity = lab.validate_at("subject", now.unwrap()).await;
                 if response["body"]["token"]["application_credential"]["access_rules"].is_array() {
                     assert!(identity.is_ok_and(|known| known.access_rules.is_some()), "{name}");
                 } else {
@@ -84,40 +84,48 @@ async fn contract_keystone_behaviour() {
                 }
             }
             (KeystoneCall::Validate, 404) if response["body"].is_object() => {
-                assert_eq!(lab.ask("subject").await, Err(Refusal::Invalid(InvalidToken::Unknown)), "{name}");
+                assert_eq!(
+                    lab.validate("subject").await,
+                    Err(Refusal::Invalid(InvalidToken::Unknown)),
+                    "{name}"
+                );
             }
             // A 404 page that does not come from Keystone says nothing about the token.
             (KeystoneCall::Validate, 404) => {
-                let refused = lab.ask("subject").await;
+                let refused = lab.validate("subject").await;
                 assert!(
-                    matches!(refused, Err(Refusal::Unavailable { why: KeystoneError::NotKeystone(404), .. })),
+                    matches!(
+                        refused,
+                        Err(Refusal::Unavailable { reason: KeystoneError::NotKeystone(404), .. })
+                    ),
                     "{name}: {refused:?}"
                 );
             }
             (KeystoneCall::Validate, 401 | 403) => {
-                let wanted = if status == 401 { AccountError::TokenRefused } else { AccountError::Forbidden };
-                let refused = lab.ask("subject").await;
+                let expected =
+                    if status == 401 { AccountError::TokenRefused } else { AccountError::Forbidden };
+                let refused = lab.validate("subject").await;
                 assert!(
-                    matches!(refused, Err(Refusal::OwnCredentials { why, .. }) if why == wanted),
+                    matches!(refused, Err(Refusal::OwnCredentials { reason, .. }) if reason == expected),
                     "{name}: {refused:?}"
                 );
-                assert_eq!(lab.asked().1, if status == 401 { 2 } else { 1 }, "{name}: log-ins");
+                assert_eq!(lab.request_counts().1, if status == 401 { 2 } else { 1 }, "{name}: log-ins");
             }
             (KeystoneCall::LogIn, 201) => assert_eq!(lab.validator.log_in().await, Ok(()), "{name}"),
             (KeystoneCall::LogIn, 400 | 401 | 404) => {
-                let refused = lab.ask("subject").await;
+                let refused = lab.validate("subject").await;
                 assert!(
-                    matches!(refused, Err(Refusal::OwnCredentials { why: AccountError::Login(with), .. })
-                        if with == status),
+                    matches!(refused, Err(Refusal::OwnCredentials { reason: AccountError::Login(actual), .. })
+                        if actual == status),
                     "{name}: {refused:?}"
                 );
-                assert_eq!(lab.asked().0, 0, "{name}: nothing is asked without a token of our own");
+                assert_eq!(lab.request_counts().0, 0, "{name}: nothing is asked without a token of our own");
             }
             other => panic!("{name}: {other:?} has no expectation"),
         }
         ran += 1;
     }
     println!("{ran} exchanges, {left} that the validator never begins");
-    assert_eq!((ran, left), (cases.as_array().unwrap().len() - NOT_ASKED.len(), NOT_ASKED.len()));
+    assert_eq!((ran, left), (cases.as_array().unwrap().len() - SKIPPED.len(), SKIPPED.len()));
     assert!(ran > 40);
 }

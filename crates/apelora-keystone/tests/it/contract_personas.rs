@@ -40,12 +40,12 @@ fn sorted(roles: &Value) -> Value {
 fn recorded(case: &str) -> Option<Value> {
     let live = json(&data("ironic-live.json"));
     let row = live["rows"].as_array().unwrap().iter().find(|row| row["case"] == case)?;
-    let mut wanted = row["context"]["creds"].clone();
-    wanted.as_object_mut()?.shift_remove("is_public_api");
+    let mut expected = row["context"]["creds"].clone();
+    expected.as_object_mut()?.shift_remove("is_public_api");
     for roles in ["roles", "service_roles"] {
-        wanted[roles] = sorted(&wanted[roles]);
+        expected[roles] = sorted(&expected[roles]);
     }
-    Some(wanted)
+    Some(expected)
 }
 
 #[tokio::test(start_paused = true)]
@@ -58,10 +58,10 @@ async fn contract_keystone_personas() {
             continue;
         };
         lab.keystone().know(persona, body(persona));
-        let identity = lab.ask(persona).await.unwrap();
-        let wanted =
+        let identity = lab.validate(persona).await.unwrap();
+        let expected =
             recorded(&format!("list:{persona}")).unwrap_or_else(|| panic!("no live row of {persona}"));
-        assert_eq!(same_keys(&credentials(&identity), &wanted), wanted, "{persona}");
+        assert_eq!(order_keys_like(&credentials(&identity), &expected), expected, "{persona}");
         assert_eq!(identity.user_name, body(persona)["token"]["user"]["name"], "{persona}");
         assert_eq!(identity.access_rules, None, "{persona}");
         ran += 1;
@@ -71,7 +71,7 @@ async fn contract_keystone_personas() {
 }
 
 /// Returns `value` with its keys ordered as in `like`. Panics if the two have different keys.
-fn same_keys(value: &Value, like: &Value) -> Value {
+fn order_keys_like(value: &Value, like: &Value) -> Value {
     let (value, like) = (value.as_object().unwrap(), like.as_object().unwrap());
     assert_eq!(value.len(), like.len(), "{value:?} {like:?}");
     like.keys().map(|key| (key.clone(), value[key].clone())).collect::<serde_json::Map<_, _>>().into()
@@ -90,18 +90,18 @@ async fn contract_keystone_service_tokens() {
     for (case, user, service) in cases {
         lab.keystone().know(user, body(user));
         lab.keystone().know(service, body(service));
-        let mut wanted = recorded(case).unwrap();
+        let mut expected = recorded(case).unwrap();
         // Deliberate deviation from the recording: system scope comes only from the user's token.
-        wanted["system_scope"] = Value::Null;
-        let identity = lab.ask_with(user, service).await.unwrap();
-        let given = credentials(&identity);
+        expected["system_scope"] = Value::Null;
+        let identity = lab.validate_with_service(user, service).await.unwrap();
+        let actual = credentials(&identity);
         // The recording used a different, equivalent service user.
         for key in
             ["user_id", "project_id", "system_scope", "roles", "service_roles", "service_project_domain_id"]
         {
-            assert_eq!(given[key], wanted[key], "{case} {key}");
+            assert_eq!(actual[key], expected[key], "{case} {key}");
         }
-        assert_eq!(given["service_user_id"], body(service)["token"]["user"]["id"], "{case}");
+        assert_eq!(actual["service_user_id"], body(service)["token"]["user"]["id"], "{case}");
     }
     println!("{} cases", cases.len());
 }

@@ -13,7 +13,7 @@ use crate::support::{Lab, NOW, body};
 
 const UNKNOWN: Refusal = Refusal::Invalid(InvalidToken::Unknown);
 
-fn slowly(seconds: u64, persona: &str) -> Option<HttpReply> {
+fn delayed_reply(seconds: u64, persona: &str) -> Option<HttpReply> {
     let answer = HttpReply::Whole(FullResponse::json(200, &body(persona)));
     Some(HttpReply::Later(Duration::from_secs(seconds), Box::new(answer)))
 }
@@ -21,15 +21,15 @@ fn slowly(seconds: u64, persona: &str) -> Option<HttpReply> {
 #[tokio::test(start_paused = true)]
 async fn a_hundred_who_ask_at_once_are_one_request() {
     for limits in [Duration::from_secs(300), Duration::ZERO] {
-        let lab = Lab::with(|l| l.cache = limits);
-        lab.keystone().set_instead(KeystoneCall::Validate, slowly(1, "nova"));
+        let lab = Lab::with_limits(|l| l.cache = limits);
+        lab.keystone().set_instead(KeystoneCall::Validate, delayed_reply(1, "nova"));
         let mut all = JoinSet::new();
         for _ in 0..100 {
             let lab = lab.clone();
-            all.spawn(async move { lab.ask("the-token").await.unwrap().user_name });
+            all.spawn(async move { lab.validate("the-token").await.unwrap().user_name });
         }
         assert_eq!(all.join_all().await, vec!["nova"; 100]);
-        assert_eq!(lab.asked(), (1, 1));
+        assert_eq!(lab.request_counts(), (1, 1));
     }
 }
 
@@ -40,44 +40,44 @@ async fn a_hundred_on_several_threads_are_one_request() {
     let mut all = JoinSet::new();
     for _ in 0..100 {
         let lab = lab.clone();
-        all.spawn(async move { lab.ask("the-token").await.unwrap().user_name });
+        all.spawn(async move { lab.validate("the-token").await.unwrap().user_name });
     }
     assert_eq!(all.join_all().await, vec!["nova"; 100]);
-    assert_eq!(lab.asked(), (1, 1));
+    assert_eq!(lab.request_counts(), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_question_goes_on_when_the_first_asker_leaves() {
     let lab = Lab::new();
-    lab.keystone().set_instead(KeystoneCall::Validate, slowly(2, "nova"));
+    lab.keystone().set_instead(KeystoneCall::Validate, delayed_reply(2, "nova"));
     let first = tokio::spawn({
         let lab = lab.clone();
-        async move { lab.ask("the-token").await }
+        async move { lab.validate("the-token").await }
     });
     sleep(Duration::from_millis(500)).await;
     let second = tokio::spawn({
         let lab = lab.clone();
-        async move { lab.ask("the-token").await }
+        async move { lab.validate("the-token").await }
     });
     sleep(Duration::from_millis(500)).await;
     first.abort();
     assert_eq!(second.await.unwrap().unwrap().user_name, "nova");
-    assert_eq!(lab.asked(), (1, 1));
+    assert_eq!(lab.request_counts(), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn who_joins_late_has_all_of_its_time() {
     let lab = Lab::new();
-    lab.keystone().set_instead(KeystoneCall::Validate, slowly(3600, "nova"));
+    lab.keystone().set_instead(KeystoneCall::Validate, delayed_reply(3600, "nova"));
     let first = tokio::spawn({
         let lab = lab.clone();
-        async move { lab.ask("the-token").await }
+        async move { lab.validate("the-token").await }
     });
     sleep(Duration::from_millis(4_900)).await;
-    lab.keystone().set_instead(KeystoneCall::Validate, slowly(3, "nova"));
-    assert_eq!(lab.ask("the-token").await.unwrap().user_name, "nova");
+    lab.keystone().set_instead(KeystoneCall::Validate, delayed_reply(3, "nova"));
+    assert_eq!(lab.validate("the-token").await.unwrap().user_name, "nova");
     assert!(first.await.unwrap().is_err());
-    assert_eq!(lab.asked(), (2, 1));
+    assert_eq!(lab.request_counts(), (2, 1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,39 +85,39 @@ async fn a_valid_token_is_remembered_for_the_cache_time() {
     let lab = Lab::new();
     lab.keystone().know("the-token", body("nova"));
     for _ in 0..3 {
-        assert!(lab.ask("the-token").await.is_ok());
+        assert!(lab.validate("the-token").await.is_ok());
     }
-    assert_eq!(lab.asked().0, 1);
+    assert_eq!(lab.request_counts().0, 1);
 
     // A revoked token keeps working only until its cache entry expires.
     lab.keystone().forget("the-token");
     advance(Duration::from_secs(299)).await;
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
     advance(Duration::from_secs(2)).await;
-    assert_eq!(lab.ask("the-token").await, Err(UNKNOWN));
-    assert_eq!(lab.asked().0, 2);
+    assert_eq!(lab.validate("the-token").await, Err(UNKNOWN));
+    assert_eq!(lab.request_counts().0, 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_a_cache_a_revocation_counts_at_once() {
-    let lab = Lab::with(|l| (l.cache, l.refusal_cache) = (Duration::ZERO, Duration::ZERO));
+    let lab = Lab::with_limits(|l| (l.cache, l.refusal_cache) = (Duration::ZERO, Duration::ZERO));
     lab.keystone().know("the-token", body("nova"));
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
     lab.keystone().forget("the-token");
-    assert_eq!(lab.ask("the-token").await, Err(UNKNOWN));
+    assert_eq!(lab.validate("the-token").await, Err(UNKNOWN));
     lab.keystone().know("the-token", body("nova"));
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_remembered_token_ends_when_it_expires() {
     let lab = Lab::new();
     lab.keystone().know("the-token", body("nova"));
-    let expires = lab.ask("the-token").await.unwrap().expires_at;
+    let expires = lab.validate("the-token").await.unwrap().expires_at;
     assert!(expires > NOW);
-    assert!(lab.ask_at("the-token", expires - Duration::from_micros(1)).await.is_ok());
-    assert_eq!(lab.ask_at("the-token", expires).await, Err(Refusal::Invalid(InvalidToken::Expired)));
-    assert_eq!(lab.asked().0, 1);
+    assert!(lab.validate_at("the-token", expires - Duration::from_micros(1)).await.is_ok());
+    assert_eq!(lab.validate_at("the-token", expires).await, Err(Refusal::Invalid(InvalidToken::Expired)));
+    assert_eq!(lab.request_counts().0, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,101 +125,101 @@ async fn a_token_that_is_expired_here_does_not_count_whatever_keystone_says() {
     let lab = Lab::new();
     lab.keystone().know("the-token", body("nova"));
     let late = datetime!(2026-11-30 09:00 UTC);
-    assert_eq!(lab.ask_at("the-token", late).await, Err(Refusal::Invalid(InvalidToken::Expired)));
+    assert_eq!(lab.validate_at("the-token", late).await, Err(Refusal::Invalid(InvalidToken::Expired)));
     // The time spent waiting for Keystone counts too.
     let lab = Lab::new();
     let expires = {
         lab.keystone().know("other", body("nova"));
-        lab.ask("other").await.unwrap().expires_at
+        lab.validate("other").await.unwrap().expires_at
     };
-    lab.keystone().set_instead(KeystoneCall::Validate, slowly(3, "nova"));
+    lab.keystone().set_instead(KeystoneCall::Validate, delayed_reply(3, "nova"));
     let just_before = expires - Duration::from_secs(2);
-    assert_eq!(lab.ask_at("the-token", just_before).await, Err(Refusal::Invalid(InvalidToken::Expired)));
+    assert_eq!(lab.validate_at("the-token", just_before).await, Err(Refusal::Invalid(InvalidToken::Expired)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unknown_token_is_remembered_for_a_moment() {
     let lab = Lab::new();
     for _ in 0..10 {
-        assert_eq!(lab.ask("the-token").await, Err(UNKNOWN));
+        assert_eq!(lab.validate("the-token").await, Err(UNKNOWN));
     }
-    assert_eq!(lab.asked().0, 1);
+    assert_eq!(lab.request_counts().0, 1);
     // A rejected token can become valid again, for example when the user's role is restored.
     lab.keystone().know("the-token", body("nova"));
     advance(Duration::from_secs(5)).await;
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_decision_is_not_remembered() {
     let lab = Lab::new();
     lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(FullResponse::empty(500))));
-    assert!(matches!(lab.ask("the-token").await, Err(Refusal::Unavailable { .. })));
+    assert!(matches!(lab.validate("the-token").await, Err(Refusal::Unavailable { .. })));
     lab.keystone().set_instead(KeystoneCall::Validate, None);
     lab.keystone().know("the-token", body("nova"));
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn memory_is_bounded_and_garbage_drives_out_garbage_only() {
-    let lab = Lab::with(|l| (l.cache_entries, l.refusal_cache_entries) = (2, 2));
+    let lab = Lab::with_limits(|l| (l.cache_entries, l.refusal_cache_entries) = (2, 2));
     for token in ["a", "b", "c"] {
         lab.keystone().know(token, body("nova"));
-        assert!(lab.ask(token).await.is_ok());
+        assert!(lab.validate(token).await.is_ok());
     }
     for n in 0..50 {
-        assert_eq!(lab.ask(&format!("garbage-{n}")).await, Err(UNKNOWN));
+        assert_eq!(lab.validate(&format!("garbage-{n}")).await, Err(UNKNOWN));
     }
-    assert_eq!(lab.asked().0, 53);
-    assert!(lab.ask("b").await.is_ok());
-    assert!(lab.ask("c").await.is_ok());
-    assert_eq!(lab.asked().0, 53);
-    assert!(lab.ask("a").await.is_ok());
-    assert_eq!(lab.ask("garbage-0").await, Err(UNKNOWN));
-    assert_eq!(lab.asked().0, 55);
+    assert_eq!(lab.request_counts().0, 53);
+    assert!(lab.validate("b").await.is_ok());
+    assert!(lab.validate("c").await.is_ok());
+    assert_eq!(lab.request_counts().0, 53);
+    assert!(lab.validate("a").await.is_ok());
+    assert_eq!(lab.validate("garbage-0").await, Err(UNKNOWN));
+    assert_eq!(lab.request_counts().0, 55);
 }
 
 #[tokio::test(start_paused = true)]
 async fn requests_at_one_time_are_bounded_and_connections_are_used_again() {
-    let lab = Lab::with(|l| l.concurrent = 10);
-    lab.keystone().set_instead(KeystoneCall::Validate, slowly(1, "nova"));
+    let lab = Lab::with_limits(|l| l.concurrent = 10);
+    lab.keystone().set_instead(KeystoneCall::Validate, delayed_reply(1, "nova"));
     let mut all = JoinSet::new();
     let start = Instant::now();
     for n in 0..40 {
         let lab = lab.clone();
-        all.spawn(async move { lab.ask(&format!("token-{n}")).await.unwrap().user_name });
+        all.spawn(async move { lab.validate(&format!("token-{n}")).await.unwrap().user_name });
     }
     assert_eq!(all.join_all().await.len(), 40);
     assert_eq!(start.elapsed().as_secs(), 4, "ten at a time, one second each");
-    assert_eq!(lab.asked(), (40, 1));
+    assert_eq!(lab.request_counts(), (40, 1));
     assert_eq!(lab.connections(), 10);
 }
 
 #[tokio::test(start_paused = true)]
 async fn beyond_the_waiting_ones_there_is_no_decision_at_once() {
-    let lab = Lab::with(|l| (l.concurrent, l.waiting) = (2, 5));
-    lab.keystone().set_instead(KeystoneCall::Validate, slowly(60, "nova"));
+    let lab = Lab::with_limits(|l| (l.concurrent, l.waiting) = (2, 5));
+    lab.keystone().set_instead(KeystoneCall::Validate, delayed_reply(60, "nova"));
     let mut all = JoinSet::new();
     for n in 0..5 {
         let lab = lab.clone();
-        all.spawn(async move { lab.ask(&format!("token-{n}")).await });
+        all.spawn(async move { lab.validate(&format!("token-{n}")).await });
     }
     sleep(Duration::from_secs(1)).await;
     let start = Instant::now();
-    let overloaded = lab.ask("one-more").await;
+    let overloaded = lab.validate("one-more").await;
     assert!(
-        matches!(overloaded, Err(Refusal::Unavailable { why: KeystoneError::Overloaded, .. })),
+        matches!(overloaded, Err(Refusal::Unavailable { reason: KeystoneError::Overloaded, .. })),
         "{overloaded:?}"
     );
     assert_eq!(start.elapsed(), Duration::ZERO);
     for outcome in all.join_all().await {
         assert!(
-            matches!(outcome, Err(Refusal::Unavailable { why: KeystoneError::Deadline, .. })),
+            matches!(outcome, Err(Refusal::Unavailable { reason: KeystoneError::Deadline, .. })),
             "{outcome:?}"
         );
     }
     // The validations that timed out have freed their slots in the queue.
     lab.keystone().set_instead(KeystoneCall::Validate, None);
     lab.keystone().know("one-more", body("nova"));
-    assert!(lab.ask("one-more").await.is_ok());
+    assert!(lab.validate("one-more").await.is_ok());
 }

@@ -1,10 +1,10 @@
 //! Tests access rules, service tokens, and tokens that are refused without a request to Keystone.
 
-use apelora_keystone::{AuthRequest, Identity, InvalidToken, LONGEST_TOKEN, Refusal, Token};
+use apelora_keystone::{AuthRequest, Identity, InvalidToken, MAX_TOKEN_BYTES, Refusal, Token};
 use apelora_lab::keystone::KeystoneCall;
 use serde_json::json;
 
-use crate::support::{Lab, NOW, body, far, token};
+use crate::support::{Lab, NOW, body, far_deadline, token};
 
 fn with_rules(rules: &serde_json::Value) -> serde_json::Value {
     let mut body = body("owner-a-appcred");
@@ -12,10 +12,10 @@ fn with_rules(rules: &serde_json::Value) -> serde_json::Value {
     body
 }
 
-async fn ask(lab: &Lab, raw: &str, method: &str, path: &str) -> Result<Identity, Refusal> {
+async fn validate(lab: &Lab, raw: &str, method: &str, path: &str) -> Result<Identity, Refusal> {
     let token = token(raw);
-    let question = AuthRequest { token: &token, service_token: None, method, path };
-    lab.validator.validate(&question, NOW, far()).await
+    let request = AuthRequest { token: &token, service_token: None, method, path };
+    lab.validator.validate(&request, NOW, far_deadline()).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -39,14 +39,14 @@ async fn rules_are_enforced_on_remembered_answers_too() {
         ("POST", "/v1/nodes/a/maintenance", false),
         ("DELETE", "/v1/nodes/a", false),
     ] {
-        let outcome = ask(&lab, "ruled", method, path).await;
+        let outcome = validate(&lab, "ruled", method, path).await;
         if allowed {
             assert_eq!(outcome.unwrap().access_rules.unwrap().len(), 3, "{method} {path}");
         } else {
             assert_eq!(outcome, Err(Refusal::Invalid(InvalidToken::AccessRules)), "{method} {path}");
         }
     }
-    assert_eq!(lab.asked().0, 1);
+    assert_eq!(lab.request_counts().0, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -54,7 +54,7 @@ async fn an_empty_list_of_rules_allows_nothing() {
     let lab = Lab::new();
     lab.keystone().know("ruled", with_rules(&json!([])));
     let refused = Err(Refusal::Invalid(InvalidToken::AccessRules));
-    assert_eq!(ask(&lab, "ruled", "GET", "/v1/nodes").await, refused);
+    assert_eq!(validate(&lab, "ruled", "GET", "/v1/nodes").await, refused);
 }
 
 /// Access rules apply to the user's original request, not to the request that a service forwards.
@@ -64,10 +64,13 @@ async fn a_service_may_pass_on_what_the_rules_do_not_name() {
     let rules = json!([{"service": "compute", "method": "POST", "path": "/v2.1/servers"}]);
     lab.keystone().know("ruled", with_rules(&rules));
     lab.keystone().know("service", body("nova"));
-    assert!(lab.ask_with("ruled", "service").await.is_ok());
-    assert_eq!(lab.ask("ruled").await, Err(Refusal::Invalid(InvalidToken::AccessRules)));
+    assert!(lab.validate_with_service("ruled", "service").await.is_ok());
+    assert_eq!(lab.validate("ruled").await, Err(Refusal::Invalid(InvalidToken::AccessRules)));
     lab.keystone().know("no-service", body("outsider-member"));
-    assert_eq!(lab.ask_with("ruled", "no-service").await, Err(Refusal::Invalid(InvalidToken::ServiceRole)));
+    assert_eq!(
+        lab.validate_with_service("ruled", "no-service").await,
+        Err(Refusal::Invalid(InvalidToken::ServiceRole))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,16 +78,22 @@ async fn a_service_token_must_be_valid_and_a_service() {
     let lab = Lab::new();
     lab.keystone().know("user", body("owner-a-member"));
     lab.keystone().know("admin", body("system-admin"));
-    assert_eq!(lab.ask_with("user", "garbage").await, Err(Refusal::Invalid(InvalidToken::ServiceToken)));
-    assert_eq!(lab.ask_with("user", "admin").await, Err(Refusal::Invalid(InvalidToken::ServiceRole)));
+    assert_eq!(
+        lab.validate_with_service("user", "garbage").await,
+        Err(Refusal::Invalid(InvalidToken::ServiceToken))
+    );
+    assert_eq!(
+        lab.validate_with_service("user", "admin").await,
+        Err(Refusal::Invalid(InvalidToken::ServiceRole))
+    );
     // If the service token is refused, the user's token is not validated at all.
     assert!(lab.keystone().last(KeystoneCall::Validate).unwrap().header("x-subject-token") == Some("admin"));
     lab.keystone().know("service", body("nova"));
-    let identity = lab.ask_with("user", "service").await.unwrap();
+    let identity = lab.validate_with_service("user", "service").await.unwrap();
     assert_eq!(identity.service.unwrap().roles, ["service"]);
     assert!(identity.roles.contains(&"member".to_owned()));
     assert!(!identity.roles.contains(&"service".to_owned()));
-    assert_eq!(lab.ask("user").await.unwrap().service, None);
+    assert_eq!(lab.validate("user").await.unwrap().service, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,10 +102,10 @@ async fn a_system_service_token_gives_its_scope_to_nobody() {
     lab.keystone().know("service", body("system-service"));
     for user in ["outsider-member", "owner-a-admin", "domain-admin", "unscoped"] {
         lab.keystone().know(user, body(user));
-        assert_eq!(lab.ask_with(user, "service").await.unwrap().system_scope, None, "{user}");
+        assert_eq!(lab.validate_with_service(user, "service").await.unwrap().system_scope, None, "{user}");
     }
     lab.keystone().know("system-reader", body("system-reader"));
-    let own = lab.ask_with("system-reader", "service").await.unwrap();
+    let own = lab.validate_with_service("system-reader", "service").await.unwrap();
     assert_eq!(own.system_scope.as_deref(), Some("all"));
     assert_eq!(own.roles, ["reader"]);
 }
@@ -108,15 +117,15 @@ async fn only_a_service_may_bring_an_expired_token() {
     let mut old = body("owner-a-member");
     old["token"]["expires_at"] = json!("2026-11-29T20:00:00.000000Z");
     lab.keystone().know_expired("old", old);
-    assert_eq!(lab.ask("old").await, Err(Refusal::Invalid(InvalidToken::Unknown)));
-    assert!(lab.ask_with("old", "service").await.is_ok());
-    let seen = lab.keystone().last(KeystoneCall::Validate).unwrap();
-    assert_eq!(seen.path, "/v3/auth/tokens?nocatalog&allow_expired=1");
+    assert_eq!(lab.validate("old").await, Err(Refusal::Invalid(InvalidToken::Unknown)));
+    assert!(lab.validate_with_service("old", "service").await.is_ok());
+    let received = lab.keystone().last(KeystoneCall::Validate).unwrap();
+    assert_eq!(received.path, "/v3/auth/tokens?nocatalog&allow_expired=1");
     // The cached result for the expired token applies only to requests with a service token.
-    let asked = lab.asked().0;
-    assert!(lab.ask_with("old", "service").await.is_ok());
-    assert_eq!(lab.ask("old").await, Err(Refusal::Invalid(InvalidToken::Unknown)));
-    assert_eq!(lab.asked().0, asked);
+    let requests_before = lab.request_counts().0;
+    assert!(lab.validate_with_service("old", "service").await.is_ok());
+    assert_eq!(lab.validate("old").await, Err(Refusal::Invalid(InvalidToken::Unknown)));
+    assert_eq!(lab.request_counts().0, requests_before);
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,15 +133,15 @@ async fn what_counts_for_anybody_also_counts_for_a_service() {
     let lab = Lab::new();
     lab.keystone().know("service", body("nova"));
     lab.keystone().know("user", body("owner-a-member"));
-    assert!(lab.ask("user").await.is_ok());
-    assert!(lab.ask_with("user", "service").await.is_ok());
-    assert_eq!(lab.asked().0, 2, "the user's token was remembered");
+    assert!(lab.validate("user").await.is_ok());
+    assert!(lab.validate_with_service("user", "service").await.is_ok());
+    assert_eq!(lab.request_counts().0, 2, "the user's token was remembered");
     // Once the user's token has expired, the cached result no longer applies.
     let (user, service) = (token("user"), token("service"));
-    let question =
+    let request =
         AuthRequest { token: &user, service_token: Some(&service), method: "GET", path: "/v1/nodes" };
-    let after = lab.ask("user").await.unwrap().expires_at;
-    let refused = lab.validator.validate(&question, after, far()).await;
+    let after = lab.validate("user").await.unwrap().expires_at;
+    let refused = lab.validator.validate(&request, after, far_deadline()).await;
     assert_eq!(
         refused,
         Err(Refusal::Invalid(InvalidToken::ServiceToken)),
@@ -144,10 +153,13 @@ async fn what_counts_for_anybody_also_counts_for_a_service() {
 async fn keystone_is_not_asked_about_what_can_be_no_token() {
     let lab = Lab::new();
     for raw in
-        [String::new(), "x".repeat(LONGEST_TOKEN + 1), "two words".into(), "a\r\nX-Roles: admin".into()]
+        [String::new(), "x".repeat(MAX_TOKEN_BYTES + 1), "two words".into(), "a\r\nX-Roles: admin".into()]
     {
         assert!(Token::read(raw.as_bytes()).is_err());
     }
-    assert_eq!(lab.ask(&"x".repeat(LONGEST_TOKEN)).await, Err(Refusal::Invalid(InvalidToken::Unknown)));
-    assert_eq!(lab.asked().0, 1);
+    assert_eq!(
+        lab.validate(&"x".repeat(MAX_TOKEN_BYTES)).await,
+        Err(Refusal::Invalid(InvalidToken::Unknown))
+    );
+    assert_eq!(lab.request_counts().0, 1);
 }

@@ -27,9 +27,9 @@ static CAPTURED: LazyLock<Mutex<HashMap<ThreadId, String>>> = LazyLock::new(Mute
 /// A per-thread subscriber would be unreliable: it can miss events if another thread reaches the same log
 /// statement first.
 #[derive(Clone, Copy)]
-struct Listener;
+struct LogCapture;
 
-impl Listener {
+impl LogCapture {
     fn start() -> Self {
         static STARTED: Once = Once::new();
         STARTED.call_once(|| tracing::subscriber::set_global_default(Self).unwrap());
@@ -46,22 +46,22 @@ impl Listener {
     }
 }
 
-impl Subscriber for Listener {
+impl Subscriber for LogCapture {
     fn enabled(&self, _: &Metadata<'_>) -> bool {
         true
     }
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        Self::write(|heard| span.record(&mut Writer(heard)));
+        Self::write(|log| span.record(&mut Writer(log)));
         Id::from_u64(1)
     }
     fn record(&self, _: &Id, values: &Record<'_>) {
-        Self::write(|heard| values.record(&mut Writer(heard)));
+        Self::write(|log| values.record(&mut Writer(log)));
     }
     fn record_follows_from(&self, _: &Id, _: &Id) {}
     fn event(&self, event: &Event<'_>) {
-        Self::write(|heard| {
-            write!(heard, "\n{} ", event.metadata().level()).unwrap();
-            event.record(&mut Writer(heard));
+        Self::write(|log| {
+            write!(log, "\n{} ", event.metadata().level()).unwrap();
+            event.record(&mut Writer(log));
         });
     }
     fn enter(&self, _: &Id) {}
@@ -78,8 +78,8 @@ impl Visit for Writer<'_> {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_secret_is_logged_or_printed() {
-    let listener = Listener::start();
-    let lab = Lab::with(|l| (l.cache, l.refusal_cache) = (Duration::ZERO, Duration::ZERO));
+    let capture = LogCapture::start();
+    let lab = Lab::with_limits(|l| (l.cache, l.refusal_cache) = (Duration::ZERO, Duration::ZERO));
     let mut printed = String::new();
     let echo = |status: u16| {
         FullResponse::json(status, &json!({"error": {"code": status, "message": format!("no {TOKEN}")}}))
@@ -113,21 +113,21 @@ async fn nothing_secret_is_logged_or_printed() {
         for call in [KeystoneCall::Validate, KeystoneCall::LogIn] {
             lab.keystone().set_instead(call, Some(reply.clone()));
             advance(Duration::from_secs(3601)).await;
-            let outcome = lab.ask(TOKEN).await;
+            let outcome = lab.validate(TOKEN).await;
             writeln!(printed, "{outcome:?}").unwrap();
-            if let Err(why) = outcome {
-                writeln!(printed, "{why} {}", why.code()).unwrap();
+            if let Err(reason) = outcome {
+                writeln!(printed, "{reason} {}", reason.code()).unwrap();
             }
             lab.keystone().set_instead(call, None);
         }
     }
     lab.keystone().set_account(Keystone::account("apelora", "another", "service", "Default"));
     advance(Duration::from_secs(3601)).await;
-    writeln!(printed, "{:?}", lab.ask(TOKEN).await).unwrap();
+    writeln!(printed, "{:?}", lab.validate(TOKEN).await).unwrap();
 
     let subject = token(TOKEN);
-    let question = AuthRequest { token: &subject, service_token: Some(&subject), method: "GET", path: "/" };
-    writeln!(printed, "{subject:?} {question:?} {:?}", lab.validator).unwrap();
+    let request = AuthRequest { token: &subject, service_token: Some(&subject), method: "GET", path: "/" };
+    writeln!(printed, "{subject:?} {request:?} {:?}", lab.validator).unwrap();
     writeln!(printed, "{:?}", config("https://keystone.example.org")).unwrap();
     writeln!(printed, "{:?}", Token::read(format!("{TOKEN} {TOKEN}").as_bytes())).unwrap();
     let mut bad = config(&format!("https://apelora:{PASSWORD}@keystone"));
@@ -136,12 +136,12 @@ async fn nothing_secret_is_logged_or_printed() {
     bad.credentials.username.clear();
     writeln!(printed, "{:?}", Validator::new(bad)).unwrap();
 
-    let heard = listener.captured();
+    let log = capture.captured();
     for level in ["ERROR", "WARN", "INFO", "DEBUG"] {
-        assert!(heard.contains(level), "nothing was logged as {level}: {heard}");
+        assert!(log.contains(level), "nothing was logged as {level}: {log}");
     }
-    assert!(heard.contains("check user, password, project"), "{heard}");
-    for text in [&heard, &printed] {
+    assert!(log.contains("check user, password, project"), "{log}");
+    for text in [&log, &printed] {
         for secret in [TOKEN, "nobody-may-read", "own-token", "S3cr3t", "marker\\\"", "another"] {
             assert!(!text.contains(secret), "{secret} in {text}");
         }
@@ -150,30 +150,30 @@ async fn nothing_secret_is_logged_or_printed() {
 
 #[tokio::test(start_paused = true)]
 async fn trouble_is_told_when_it_begins_and_now_and_then() {
-    let listener = Listener::start();
-    let lab = Lab::with(|l| l.cache = Duration::ZERO);
+    let capture = LogCapture::start();
+    let lab = Lab::with_limits(|l| l.cache = Duration::ZERO);
     lab.keystone().know(TOKEN, body("nova"));
     let broken = Some(HttpReply::Whole(FullResponse::empty(500)));
-    let told = |level: &str| listener.captured().matches(level).count();
+    let count_lines = |level: &str| capture.captured().matches(level).count();
     lab.keystone().set_instead(KeystoneCall::Validate, broken.clone());
     for second in 0..60 {
-        assert!(lab.ask(TOKEN).await.is_err());
-        assert_eq!(told("WARN"), 1 + second / 30, "after {second} s");
+        assert!(lab.validate(TOKEN).await.is_err());
+        assert_eq!(count_lines("WARN"), 1 + second / 30, "after {second} s");
         advance(Duration::from_secs(1)).await;
     }
-    assert_eq!(told("INFO"), 0);
+    assert_eq!(count_lines("INFO"), 0);
     lab.keystone().set_instead(KeystoneCall::Validate, None);
     for _ in 0..3 {
-        assert!(lab.ask(TOKEN).await.is_ok());
-        assert_eq!(told("INFO"), 1);
+        assert!(lab.validate(TOKEN).await.is_ok());
+        assert_eq!(count_lines("INFO"), 1);
     }
     // An intermittent failure is not logged on every occurrence either.
-    let before = told("WARN");
+    let before = count_lines("WARN");
     for _ in 0..10 {
         lab.keystone().set_instead(KeystoneCall::Validate, broken.clone());
-        assert!(lab.ask(TOKEN).await.is_err());
+        assert!(lab.validate(TOKEN).await.is_err());
         lab.keystone().set_instead(KeystoneCall::Validate, None);
-        assert!(lab.ask(TOKEN).await.is_ok());
+        assert!(lab.validate(TOKEN).await.is_ok());
     }
-    assert!(told("WARN") <= before + 1 && told("INFO") <= 2, "{}", listener.captured());
+    assert!(count_lines("WARN") <= before + 1 && count_lines("INFO") <= 2, "{}", capture.captured());
 }

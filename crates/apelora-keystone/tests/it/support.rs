@@ -26,9 +26,10 @@ pub(crate) const PASSWORD: &str = "S3cr3t-\"marker\"";
 
 /// The path of recorded data: under `APELORA_TEST_DATA` if that is set, otherwise in the workspace.
 pub(crate) fn data(name: &str) -> PathBuf {
-    let named = env("APELORA_TEST_DATA").map(PathBuf::from);
-    let above = || Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|folder| folder.join("tests/data"));
-    let root = named.or_else(|| above().find(|folder| folder.join("policy/keystone").is_dir()));
+    let from_env = env("APELORA_TEST_DATA").map(PathBuf::from);
+    let candidates =
+        || Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|folder| folder.join("tests/data"));
+    let root = from_env.or_else(|| candidates().find(|folder| folder.join("policy/keystone").is_dir()));
     root.expect("tests/data/policy, or a folder that APELORA_TEST_DATA names")
         .join("policy/keystone")
         .join(name)
@@ -89,21 +90,21 @@ pub(crate) fn config(url: &str) -> Config {
 
 /// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
 /// idle.
-struct Wire {
+struct PipeDial {
     server: Arc<HttpsServer<Keystone>>,
     refuse: Arc<AtomicU32>,
 }
 
-impl Dial for Wire {
-    fn dial<'a>(&'a self, _to: &'a Endpoint, _by: Instant) -> Dialing<'a> {
+impl Dial for PipeDial {
+    fn dial<'a>(&'a self, _to: &'a Endpoint, _deadline: Instant) -> Dialing<'a> {
         Box::pin(async move {
             match self.refuse.load(Ordering::Relaxed) {
                 0 => {}
                 u32::MAX => std::future::pending().await,
-                more => {
-                    self.refuse.store(more - 1, Ordering::Relaxed);
-                    let why = std::io::ErrorKind::ConnectionRefused.into();
-                    return Err(Cause::Connect { to: "keystone".to_owned(), why });
+                remaining => {
+                    self.refuse.store(remaining - 1, Ordering::Relaxed);
+                    let refused = std::io::ErrorKind::ConnectionRefused.into();
+                    return Err(Cause::Connect { to: "keystone".to_owned(), why: refused });
                 }
             }
             let (near, far) = duplex(64 * 1024);
@@ -124,17 +125,17 @@ pub(crate) struct Lab {
 
 impl Lab {
     pub(crate) fn new() -> Self {
-        Self::with(|_| ())
+        Self::with_limits(|_| ())
     }
 
-    pub(crate) fn with(change: impl FnOnce(&mut ValidatorLimits)) -> Self {
+    pub(crate) fn with_limits(change: impl FnOnce(&mut ValidatorLimits)) -> Self {
         let address = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 20));
         let server = server(address);
         let refuse = Arc::new(AtomicU32::new(0));
         let mut config = config(&format!("https://{address}:5000"));
         change(&mut config.limits);
-        let wire = Wire { server: Arc::clone(&server), refuse: Arc::clone(&refuse) };
-        let validator = Validator::through(Arc::new(wire), config).unwrap();
+        let dial = PipeDial { server: Arc::clone(&server), refuse: Arc::clone(&refuse) };
+        let validator = Validator::with_dialer(Arc::new(dial), config).unwrap();
         Self { server, validator, refuse }
     }
 
@@ -152,25 +153,25 @@ impl Lab {
     }
 
     /// The numbers of validation requests and of login requests that Keystone has received.
-    pub(crate) fn asked(&self) -> (usize, usize) {
+    pub(crate) fn request_counts(&self) -> (usize, usize) {
         (self.keystone().count(KeystoneCall::Validate), self.keystone().count(KeystoneCall::LogIn))
     }
 
-    pub(crate) async fn ask(&self, raw: &str) -> Result<Identity, Refusal> {
-        self.ask_at(raw, NOW).await
+    pub(crate) async fn validate(&self, raw: &str) -> Result<Identity, Refusal> {
+        self.validate_at(raw, NOW).await
     }
 
-    pub(crate) async fn ask_at(&self, raw: &str, now: OffsetDateTime) -> Result<Identity, Refusal> {
+    pub(crate) async fn validate_at(&self, raw: &str, now: OffsetDateTime) -> Result<Identity, Refusal> {
         let token = token(raw);
-        let question = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
-        self.validator.validate(&question, now, far()).await
+        let request = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
+        self.validator.validate(&request, now, far_deadline()).await
     }
 
-    pub(crate) async fn ask_with(&self, raw: &str, service: &str) -> Result<Identity, Refusal> {
+    pub(crate) async fn validate_with_service(&self, raw: &str, service: &str) -> Result<Identity, Refusal> {
         let (token, service) = (token(raw), token(service));
-        let question =
+        let request =
             AuthRequest { token: &token, service_token: Some(&service), method: "GET", path: "/v1/nodes" };
-        self.validator.validate(&question, NOW, far()).await
+        self.validator.validate(&request, NOW, far_deadline()).await
     }
 }
 
@@ -179,6 +180,6 @@ pub(crate) fn token(raw: &str) -> Token {
 }
 
 /// A deadline so distant that the validator's own timeout always expires first.
-pub(crate) fn far() -> Instant {
+pub(crate) fn far_deadline() -> Instant {
     Instant::now() + Duration::from_secs(3600)
 }

@@ -10,21 +10,21 @@ use apelora_lab::redfish::{AfterResponse, CertificateAuthority, Framing, FullRes
 use serde_json::json;
 use tokio::time::{Instant, advance};
 
-use crate::support::{Lab, NOW, body, ca_file, config, far, server, token};
+use crate::support::{Lab, NOW, body, ca_file, config, far_deadline, server, token};
 
 fn lab() -> Lab {
-    let lab = Lab::with(|l| l.cache = Duration::ZERO);
+    let lab = Lab::with_limits(|l| l.cache = Duration::ZERO);
     lab.keystone().know("the-token", body("nova"));
     lab
 }
 
-async fn unavailable(lab: &Lab) -> (KeystoneError, Duration) {
+async fn expect_unavailable(lab: &Lab) -> (KeystoneError, Duration) {
     let start = Instant::now();
-    let outcome = lab.ask("the-token").await;
-    let took = start.elapsed();
-    assert!(took <= Duration::from_millis(5_001), "{took:?}");
+    let outcome = lab.validate("the-token").await;
+    let elapsed = start.elapsed();
+    assert!(elapsed <= Duration::from_millis(5_001), "{elapsed:?}");
     match outcome {
-        Err(Refusal::Unavailable { why, retry_after }) => (why, retry_after),
+        Err(Refusal::Unavailable { reason, retry_after }) => (reason, retry_after),
         other => panic!("{other:?}"),
     }
 }
@@ -77,14 +77,18 @@ async fn whatever_keystone_does_there_is_an_answer_in_time() {
             advance(Duration::from_secs(3601)).await;
             lab.keystone().set_instead(call, Some(reply.clone()));
             if call == KeystoneCall::LogIn && name == "400" {
-                assert!(matches!(lab.ask("the-token").await, Err(Refusal::OwnCredentials { .. })));
+                assert!(matches!(lab.validate("the-token").await, Err(Refusal::OwnCredentials { .. })));
                 advance(Duration::from_secs(30)).await;
             } else {
-                let (_, retry_after) = unavailable(&lab).await;
+                let (_, retry_after) = expect_unavailable(&lab).await;
                 assert_eq!(retry_after, Duration::from_secs(5), "{name}");
             }
             lab.keystone().set_instead(call, None);
-            assert_eq!(lab.ask("the-token").await.unwrap().user_name, "nova", "after {name} at {call:?}");
+            assert_eq!(
+                lab.validate("the-token").await.unwrap().user_name,
+                "nova",
+                "after {name} at {call:?}"
+            );
         }
     }
 }
@@ -95,11 +99,11 @@ async fn the_caller_may_want_it_sooner() {
     let hang = HttpReply::Later(Duration::from_secs(3600), Box::new(HttpReply::Drop));
     lab.keystone().set_instead(KeystoneCall::Validate, Some(hang));
     let token = token("the-token");
-    let question = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
+    let request = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
     let start = Instant::now();
-    let by = start + Duration::from_secs(2);
-    let outcome = lab.validator.validate(&question, NOW, by).await;
-    assert!(matches!(outcome, Err(Refusal::Unavailable { why: KeystoneError::Deadline, .. })));
+    let deadline = start + Duration::from_secs(2);
+    let outcome = lab.validator.validate(&request, NOW, deadline).await;
+    assert!(matches!(outcome, Err(Refusal::Unavailable { reason: KeystoneError::Deadline, .. })));
     assert_eq!(start.elapsed().as_secs(), 2);
 }
 
@@ -113,15 +117,18 @@ async fn user_and_service_token_together_are_decided_in_time() {
     );
     lab.keystone().set_instead(KeystoneCall::Validate, Some(slow));
     let start = Instant::now();
-    let outcome = lab.ask_with("the-token", "service").await;
-    assert!(matches!(outcome, Err(Refusal::Unavailable { why: KeystoneError::Deadline, .. })), "{outcome:?}");
+    let outcome = lab.validate_with_service("the-token", "service").await;
+    assert!(
+        matches!(outcome, Err(Refusal::Unavailable { reason: KeystoneError::Deadline, .. })),
+        "{outcome:?}"
+    );
     assert_eq!(start.elapsed().as_secs(), 5);
 }
 
 #[tokio::test(start_paused = true)]
 async fn keystone_may_say_when_to_come_again_within_reason() {
     let lab = lab();
-    for (status, says, waits) in [
+    for (status, header, expected_secs) in [
         (503, "17", 17),
         (429, "2", 2),
         (503, "0", 1),
@@ -129,11 +136,11 @@ async fn keystone_may_say_when_to_come_again_within_reason() {
         (503, "-1", 5),
         (503, "Fri, 31 Dec 2027 23:59:59 GMT", 5),
     ] {
-        let answer = FullResponse::empty(status).with_header("Retry-After", says);
+        let answer = FullResponse::empty(status).with_header("Retry-After", header);
         lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(answer)));
-        let (why, retry_after) = unavailable(&lab).await;
-        assert!(matches!(why, KeystoneError::Status { status: with, .. } if with == status));
-        assert_eq!(retry_after, Duration::from_secs(waits), "{says}");
+        let (reason, retry_after) = expect_unavailable(&lab).await;
+        assert!(matches!(reason, KeystoneError::Status { status: actual, .. } if actual == status));
+        assert_eq!(retry_after, Duration::from_secs(expected_secs), "{header}");
     }
 }
 
@@ -141,51 +148,54 @@ async fn keystone_may_say_when_to_come_again_within_reason() {
 async fn one_refused_connect_is_tried_again_and_two_are_not() {
     let lab = lab();
     lab.refuse(1);
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
     let lab = self::lab();
     lab.refuse(2);
-    let (why, _) = unavailable(&lab).await;
-    assert!(matches!(&why, KeystoneError::Unreachable(text) if text.contains("check address")), "{why:?}");
-    assert!(lab.ask("the-token").await.is_ok());
+    let (reason, _) = expect_unavailable(&lab).await;
+    assert!(
+        matches!(&reason, KeystoneError::Unreachable(text) if text.contains("check address")),
+        "{reason:?}"
+    );
+    assert!(lab.validate("the-token").await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_host_that_swallows_everything_is_given_up_in_time() {
     let lab = lab();
     lab.refuse(u32::MAX);
-    assert_eq!(unavailable(&lab).await.0, KeystoneError::Deadline);
+    assert_eq!(expect_unavailable(&lab).await.0, KeystoneError::Deadline);
     lab.refuse(0);
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_was_closed_meanwhile_is_not_noticed_by_the_caller() {
     let lab = lab();
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
     let last = FullResponse { after: AfterResponse::Vanish, ..FullResponse::json(200, &body("nova")) };
     lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(last)));
     for _ in 0..3 {
-        assert!(lab.ask("the-token").await.is_ok());
+        assert!(lab.validate("the-token").await.is_ok());
     }
     assert_eq!(lab.connections(), 3, "one for the log-in and two answers, then one for each");
     // If the connection closes during a request, the request is retried exactly once on a new connection.
     lab.keystone().set_instead(KeystoneCall::Validate, None);
-    assert!(lab.ask("the-token").await.is_ok());
-    let asked = lab.asked().0;
+    assert!(lab.validate("the-token").await.is_ok());
+    let requests_before = lab.request_counts().0;
     lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Drop));
-    assert!(matches!(unavailable(&lab).await.0, KeystoneError::Broken(_)));
-    assert_eq!(lab.asked().0, asked + 2);
+    assert!(matches!(expect_unavailable(&lab).await.0, KeystoneError::Broken(_)));
+    assert_eq!(lab.request_counts().0, requests_before + 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_old_idle_connection_is_not_used() {
     let lab = lab();
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
     advance(Duration::from_secs(29)).await;
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
     assert_eq!(lab.connections(), 1);
     advance(Duration::from_secs(31)).await;
-    assert!(lab.ask("the-token").await.is_ok());
+    assert!(lab.validate("the-token").await.is_ok());
     assert_eq!(lab.connections(), 2);
 }
 
@@ -197,20 +207,20 @@ async fn the_certificate_must_be_one_of_the_operators() {
     let url = format!("https://{}/v3", listening.address());
     server.service().know("the-token", body("nova"));
     let token = token("the-token");
-    let question = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
+    let request = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
 
     let good = Validator::new(config(&url)).unwrap();
-    assert_eq!(good.validate(&question, NOW, far()).await.unwrap().user_name, "nova");
+    assert_eq!(good.validate(&request, NOW, far_deadline()).await.unwrap().user_name, "nova");
     assert_eq!(good.url(), url);
 
     let requests = server.stats().requests();
     let other = CertificateAuthority::new("Another authority").unwrap();
     let mut wrong = config(&url);
     wrong.trust = Trust::OnlyFile(ca_file(other.pem()));
-    let refused = Validator::new(wrong).unwrap().validate(&question, NOW, far()).await.unwrap_err();
-    assert!(matches!(refused, Refusal::Unavailable { why: KeystoneError::Tls(_), .. }), "{refused:?}");
+    let refused = Validator::new(wrong).unwrap().validate(&request, NOW, far_deadline()).await.unwrap_err();
+    assert!(matches!(refused, Refusal::Unavailable { reason: KeystoneError::Tls(_), .. }), "{refused:?}");
     assert!(refused.to_string().contains("CA file"), "{refused}");
     assert_eq!(server.stats().requests(), requests);
-    assert_eq!(good.validate(&question, NOW, far()).await.unwrap().user_name, "nova");
+    assert_eq!(good.validate(&request, NOW, far_deadline()).await.unwrap().user_name, "nova");
     assert_eq!(Refusal::Invalid(InvalidToken::Unknown).retry_after(), None);
 }

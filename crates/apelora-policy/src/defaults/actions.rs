@@ -4,21 +4,21 @@
 // and so that endpoints added later are protected by default.
 
 use super::{
-    OLDER_ADMIN, OLDER_READER, SYSTEM_ADMIN, SYSTEM_MEMBER_OR_OWNER_ADMIN, SYSTEM_MEMBER_OR_OWNER_MEMBER,
-    SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN, SYSTEM_OR_PROJECT_MEMBER, SYSTEM_OR_PROJECT_READER,
-    SYSTEM_READER, rule,
+    DEPRECATED_ADMIN, DEPRECATED_READER, SYSTEM_ADMIN, SYSTEM_MEMBER_OR_OWNER_ADMIN,
+    SYSTEM_MEMBER_OR_OWNER_MEMBER, SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN, SYSTEM_OR_PROJECT_MEMBER,
+    SYSTEM_OR_PROJECT_READER, SYSTEM_READER, rule,
 };
-use crate::registered::{Registered, ScopeTypes};
+use crate::built_in_rule::{BuiltInRule, ScopeTypes};
 
 /// The built-in rules for node actions and agent requests.
-pub(super) const ACTIONS: &[Registered<'static>] = &[
+pub(super) const ACTIONS: &[BuiltInRule<'static>] = &[
     rule(
         "baremetal:node:validate",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Check the settings of a node.",
         &[("GET", "/nodes/{node_ident}/validate")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:get_boot_device",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
@@ -28,14 +28,14 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
             ("GET", "/nodes/{node_ident}/management/boot_device/supported"),
         ],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
     rule(
         "baremetal:node:set_boot_device",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
         "Choose the boot device of a node.",
         &[("PUT", "/nodes/{node_ident}/management/boot_device")],
     )
-    .after("baremetal:node:set_maintenance", OLDER_ADMIN),
+    .replaces("baremetal:node:set_maintenance", DEPRECATED_ADMIN),
     rule(
         "baremetal:node:get_indicator_state",
         SYSTEM_OR_PROJECT_READER,
@@ -45,56 +45,56 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
             ("GET", "/nodes/{node_ident}/management/indicators"),
         ],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
     rule(
         "baremetal:node:set_indicator_state",
         SYSTEM_MEMBER_OR_OWNER_MEMBER,
         "Switch the indicator lights of a node.",
         &[("PUT", "/nodes/{node_ident}/management/indicators/{component}/{indicator}")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:inject_nmi",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
         "Send a non-maskable interrupt to a node.",
         &[("PUT", "/nodes/{node_ident}/management/inject_nmi")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:get_states",
         SYSTEM_OR_PROJECT_READER,
         "See the states of a node.",
         &[("GET", "/nodes/{node_ident}/states")],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
     rule(
         "baremetal:node:set_power_state",
         SYSTEM_OR_PROJECT_MEMBER,
         "Switch a node on or off.",
         &[("PUT", "/nodes/{node_ident}/states/power")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:set_boot_mode",
         SYSTEM_OR_PROJECT_MEMBER,
         "Choose the boot mode of a node.",
         &[("PUT", "/nodes/{node_ident}/states/boot_mode")],
     )
-    .after("baremetal:node:set_power_state", OLDER_ADMIN),
+    .replaces("baremetal:node:set_power_state", DEPRECATED_ADMIN),
     rule(
         "baremetal:node:set_secure_boot",
         SYSTEM_OR_PROJECT_MEMBER,
         "Switch secure boot of a node on or off.",
         &[("PUT", "/nodes/{node_ident}/states/secure_boot")],
     )
-    .after("baremetal:node:set_power_state", OLDER_ADMIN),
+    .replaces("baremetal:node:set_power_state", DEPRECATED_ADMIN),
     rule(
         "baremetal:node:set_provision_state",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Change the provision state of a node.",
         &[("PUT", "/nodes/{node_ident}/states/provision")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:set_provision_state:clean_steps",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
@@ -113,70 +113,70 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
         "Choose the RAID layout of a node.",
         &[("PUT", "/nodes/{node_ident}/states/raid")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:get_console",
         SYSTEM_MEMBER_OR_OWNER_MEMBER,
         "See how to reach the console of a node.",
         &[("GET", "/nodes/{node_ident}/states/console")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:set_console_state",
         SYSTEM_MEMBER_OR_OWNER_MEMBER,
         "Switch the console of a node on or off.",
         &[("PUT", "/nodes/{node_ident}/states/console")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:vif:list",
         SYSTEM_OR_PROJECT_READER,
         "See the virtual interfaces attached to a node.",
         &[("GET", "/nodes/{node_ident}/vifs")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:vif:attach",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Attach a virtual interface to a node.",
         &[("POST", "/nodes/{node_ident}/vifs")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:vif:detach",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Detach a virtual interface from a node.",
         &[("DELETE", "/nodes/{node_ident}/vifs/{node_vif_ident}")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:traits:list",
         SYSTEM_OR_PROJECT_READER,
         "See the traits of a node.",
         &[("GET", "/nodes/{node_ident}/traits")],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
     rule(
         "baremetal:node:traits:set",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
         "Set traits of a node.",
         &[("PUT", "/nodes/{node_ident}/traits"), ("PUT", "/nodes/{node_ident}/traits/{trait}")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:traits:delete",
         SYSTEM_MEMBER_OR_OWNER_ADMIN,
         "Remove traits from a node.",
         &[("DELETE", "/nodes/{node_ident}/traits"), ("DELETE", "/nodes/{node_ident}/traits/{trait}")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:bios:get",
         SYSTEM_OR_PROJECT_READER,
         "See the BIOS settings of a node.",
         &[("GET", "/nodes/{node_ident}/bios"), ("GET", "/nodes/{node_ident}/bios/{setting}")],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
     rule(
         "baremetal:shards:get",
         SYSTEM_READER,
@@ -220,43 +220,43 @@ pub(super) const ACTIONS: &[Registered<'static>] = &[
             ("DELETE", "/nodes/{node_ident}/vendor_passthru?method={method_name}"),
         ],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:ipa_heartbeat",
         "",
         "Report a heartbeat of a node's agent; the agent has no credentials.",
         &[("POST", "/heartbeat/{node_ident}")],
     )
-    .formerly("rule:public_api")
-    .scoped(ScopeTypes::ANY),
+    .with_deprecated("rule:public_api")
+    .with_scopes(ScopeTypes::ANY),
     rule(
         "baremetal:driver:ipa_lookup",
         "",
         "Find the node an agent runs on; the agent has no credentials.",
         &[("GET", "/lookup")],
     )
-    .formerly("rule:public_api")
-    .scoped(ScopeTypes::ANY),
+    .with_deprecated("rule:public_api")
+    .with_scopes(ScopeTypes::ANY),
     rule(
         "baremetal:driver:ipa_continue_inspection",
         "",
         "Report what an agent found on its node; the agent has no credentials.",
         &[("POST", "/continue_inspection")],
     )
-    .scoped(ScopeTypes::ANY),
+    .with_scopes(ScopeTypes::ANY),
     rule(
         "baremetal:driver:get",
         SYSTEM_READER,
         "See the hardware types.",
         &[("GET", "/drivers"), ("GET", "/drivers/{driver_name}")],
     )
-    .formerly(OLDER_READER)
-    .scoped(ScopeTypes { system: true, ..ScopeTypes::ANY }),
+    .with_deprecated(DEPRECATED_READER)
+    .with_scopes(ScopeTypes { system: true, ..ScopeTypes::ANY }),
     rule(
         "baremetal:conductor:get",
         SYSTEM_READER,
         "See the conductors.",
         &[("GET", "/conductors"), ("GET", "/conductors/{hostname}")],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
 ];

@@ -2,11 +2,11 @@
 //!
 //! They concern the whole deployment, so owners and lessees of nodes have no access.
 
-use super::{OLDER_ADMIN, OLDER_READER, SYSTEM_ADMIN, SYSTEM_READER, rule};
-use crate::registered::Registered;
+use super::{DEPRECATED_ADMIN, DEPRECATED_READER, SYSTEM_ADMIN, SYSTEM_READER, rule};
+use crate::built_in_rule::BuiltInRule;
 
 /// The built-in rules for the cluster API.
-pub(super) const CLUSTER: &[Registered<'static>] = &[
+pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
     rule(
         "apelora:member:get",
         SYSTEM_READER,
@@ -20,35 +20,35 @@ pub(super) const CLUSTER: &[Registered<'static>] = &[
             ("GET", "/apelora/v1/fence/records/{record}"),
         ],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
     rule(
         "apelora:member:confirm_off",
         SYSTEM_ADMIN,
         "Confirm that a member is off. Its instances then start elsewhere.",
         &[("POST", "/apelora/v1/members/{member}/confirm-off")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "apelora:member:trust",
         SYSTEM_ADMIN,
         "Trust a member's BMC again. The member may then be switched off.",
         &[("POST", "/apelora/v1/members/{member}/trust")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "apelora:member:end_boot",
         SYSTEM_ADMIN,
         "Confirm that a member hangs and is not booting. It may then be switched off.",
         &[("POST", "/apelora/v1/members/{member}/end-boot")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule("apelora:audit:get", SYSTEM_READER, "Read the audit trail.", &[("GET", "/apelora/v1/audit")])
-        .formerly(OLDER_READER),
+        .with_deprecated(DEPRECATED_READER),
     rule(
         "apelora:settings:get",
         SYSTEM_READER,
         "See the effective settings and the BMC map, without secrets.",
         &[("GET", "/apelora/v1/settings")],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
 ];

@@ -1,14 +1,14 @@
 //! Helper rules, which only other rules refer to.
 
 use super::rule;
-use crate::registered::{Registered, ScopeTypes};
+use crate::built_in_rule::{BuiltInRule, ScopeTypes};
 
-const fn helper(name: &'static str, check: &'static str, description: &'static str) -> Registered<'static> {
-    rule(name, check, description, &[]).scoped(ScopeTypes::ANY)
+const fn helper(name: &'static str, check: &'static str, description: &'static str) -> BuiltInRule<'static> {
+    rule(name, check, description, &[]).with_scopes(ScopeTypes::ANY)
 }
 
 /// The built-in helper rules.
-pub(super) const HELPERS: &[Registered<'static>] = &[
+pub(super) const HELPERS: &[BuiltInRule<'static>] = &[
     helper(
         "service_role",
         "role:service and project_name:%(config.service_project_name)s",

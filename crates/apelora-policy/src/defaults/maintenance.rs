@@ -1,27 +1,27 @@
 //! Rules for maintenance entries and the maintenance flag.
 
 use super::{
-    API_READER, OLDER_ADMIN, OLDER_READER, SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN, SYSTEM_OR_PROJECT_READER,
-    SYSTEM_READER, rule,
+    API_READER, DEPRECATED_ADMIN, DEPRECATED_READER, SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
+    SYSTEM_OR_PROJECT_READER, SYSTEM_READER, rule,
 };
-use crate::registered::Registered;
+use crate::built_in_rule::BuiltInRule;
 
 /// The built-in rules for maintenance.
-pub(super) const MAINTENANCE: &[Registered<'static>] = &[
+pub(super) const MAINTENANCE: &[BuiltInRule<'static>] = &[
     rule(
         "baremetal:node:set_maintenance",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Take a node out of service through the maintenance flag.",
         &[("PUT", "/nodes/{node_ident}/maintenance")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:clear_maintenance",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Put a node back into service: release every maintenance entry.",
         &[("DELETE", "/nodes/{node_ident}/maintenance")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     // The following rules copy the text of older rules instead of referring to them, so that overriding an
     // older rule does not silently change them.
     rule(
@@ -34,14 +34,14 @@ pub(super) const MAINTENANCE: &[Registered<'static>] = &[
             ("GET", "/apelora/v1/nodes/{node_ident}/release-check"),
         ],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
     rule(
         "baremetal:node:maintenance:add",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Add a typed maintenance entry to a node, which takes it out of service.",
         &[("POST", "/nodes/{node_ident}/maintenance")],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:maintenance:remove",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
@@ -51,7 +51,7 @@ pub(super) const MAINTENANCE: &[Registered<'static>] = &[
             ("DELETE", "/nodes/{node_ident}/maintenance"),
         ],
     )
-    .formerly(OLDER_ADMIN),
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "apelora:maintenance:list",
         API_READER,
@@ -64,5 +64,5 @@ pub(super) const MAINTENANCE: &[Registered<'static>] = &[
         "List the maintenance entries of all nodes.",
         &[("GET", "/apelora/v1/maintenance")],
     )
-    .formerly(OLDER_READER),
+    .with_deprecated(DEPRECATED_READER),
 ];

@@ -10,15 +10,15 @@ mod helpers;
 mod maintenance;
 mod nodes;
 
-use crate::registered::{Deprecated, Registered, ScopeTypes};
+use crate::built_in_rule::{BuiltInRule, DeprecatedRule, ScopeTypes};
 
 /// Returns all built-in rules: helpers first, then the others by group.
-pub fn all() -> impl Iterator<Item = Registered<'static>> {
+pub fn all() -> impl Iterator<Item = BuiltInRule<'static>> {
     groups().flat_map(|(_, rules)| rules.iter().copied())
 }
 
 /// Returns the built-in rules by group, with a heading for each.
-pub(crate) fn groups() -> impl Iterator<Item = (&'static str, &'static [Registered<'static>])> {
+pub(crate) fn groups() -> impl Iterator<Item = (&'static str, &'static [BuiltInRule<'static>])> {
     [
         ("Helpers that other rules refer to", helpers::HELPERS),
         ("Maintenance", maintenance::MAINTENANCE),
@@ -35,31 +35,31 @@ const fn rule(
     check: &'static str,
     description: &'static str,
     operations: &'static [(&'static str, &'static str)],
-) -> Registered<'static> {
+) -> BuiltInRule<'static> {
     let scopes = ScopeTypes::SYSTEM_OR_PROJECT;
-    Registered { name, check, scopes, deprecated: None, description, operations }
+    BuiltInRule { name, check, scopes, deprecated: None, description, operations }
 }
 
-impl Registered<'static> {
+impl BuiltInRule<'static> {
     /// Adds the deprecated rule that this one replaces.
-    const fn after(self, name: &'static str, check: &'static str) -> Self {
-        Self { deprecated: Some(Deprecated { name, check }), ..self }
+    const fn replaces(self, name: &'static str, check: &'static str) -> Self {
+        Self { deprecated: Some(DeprecatedRule { name, check }), ..self }
     }
 
     /// Adds the deprecated text that this rule had under the same name.
-    const fn formerly(self, check: &'static str) -> Self {
-        self.after(self.name, check)
+    const fn with_deprecated(self, check: &'static str) -> Self {
+        self.replaces(self.name, check)
     }
 
-    const fn scoped(self, scopes: ScopeTypes) -> Self {
+    const fn with_scopes(self, scopes: ScopeTypes) -> Self {
         Self { scopes, ..self }
     }
 }
 
 // Deprecated rule expressions, which predate token scopes.
 
-const OLDER_READER: &str = "rule:is_admin or rule:is_observer";
-const OLDER_ADMIN: &str = "rule:is_admin";
+const DEPRECATED_READER: &str = "rule:is_admin or rule:is_observer";
+const DEPRECATED_ADMIN: &str = "rule:is_admin";
 
 // Shared rule expressions, from the most to the least restrictive. Operators have a system-scoped token.
 // `service_role` matches the services of one trusted project, if that feature is enabled.

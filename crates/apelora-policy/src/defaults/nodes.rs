@@ -1,30 +1,30 @@
 //! Rules to create, read, change and delete nodes.
 
 use super::{
-    ADMIN_OR_SERVICE, API_READER, NODE_CREATOR, OLDER_ADMIN, OLDER_READER, PROJECT_ADMIN, SYSTEM_ADMIN,
-    SYSTEM_MEMBER, SYSTEM_MEMBER_OR_OWNER_ADMIN, SYSTEM_MEMBER_OR_OWNER_MEMBER,
+    ADMIN_OR_SERVICE, API_READER, DEPRECATED_ADMIN, DEPRECATED_READER, NODE_CREATOR, PROJECT_ADMIN,
+    SYSTEM_ADMIN, SYSTEM_MEMBER, SYSTEM_MEMBER_OR_OWNER_ADMIN, SYSTEM_MEMBER_OR_OWNER_MEMBER,
     SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN, SYSTEM_OR_OWNER_READER, SYSTEM_OR_PROJECT_MEMBER,
     SYSTEM_OR_PROJECT_READER, SYSTEM_READER, rule,
 };
-use crate::registered::{Registered, ScopeTypes};
+use crate::built_in_rule::{BuiltInRule, ScopeTypes};
 
 const PATCH_NODE: &[(&str, &str)] = &[("PATCH", "/nodes/{node_ident}")];
 
 /// Creates a rule for reading a node. The rule replaces the deprecated `baremetal:node:get`.
-const fn get(name: &'static str, check: &'static str, description: &'static str) -> Registered<'static> {
+const fn get(name: &'static str, check: &'static str, description: &'static str) -> BuiltInRule<'static> {
     rule(name, check, description, &[("GET", "/nodes/{node_ident}")])
-        .after("baremetal:node:get", OLDER_READER)
+        .replaces("baremetal:node:get", DEPRECATED_READER)
 }
 
 /// Creates a rule for changing a node. The rule replaces the deprecated `baremetal:node:update`.
-const fn update(name: &'static str, check: &'static str, description: &'static str) -> Registered<'static> {
-    rule(name, check, description, PATCH_NODE).after("baremetal:node:update", OLDER_ADMIN)
+const fn update(name: &'static str, check: &'static str, description: &'static str) -> BuiltInRule<'static> {
+    rule(name, check, description, PATCH_NODE).replaces("baremetal:node:update", DEPRECATED_ADMIN)
 }
 
 /// The built-in rules for nodes.
-pub(super) const NODES: &[Registered<'static>] = &[
+pub(super) const NODES: &[BuiltInRule<'static>] = &[
     rule("baremetal:node:create", NODE_CREATOR, "Create a node, with any owner.", &[("POST", "/nodes")])
-        .formerly(OLDER_ADMIN),
+        .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:create:self_owned_node",
         ADMIN_OR_SERVICE,
@@ -37,14 +37,14 @@ pub(super) const NODES: &[Registered<'static>] = &[
         "List the nodes of the caller's own project, owned or leased.",
         &[("GET", "/nodes"), ("GET", "/nodes/detail")],
     )
-    .formerly("rule:baremetal:node:get"),
+    .with_deprecated("rule:baremetal:node:get"),
     rule(
         "baremetal:node:list_all",
         SYSTEM_READER,
         "List all nodes.",
         &[("GET", "/nodes"), ("GET", "/nodes/detail")],
     )
-    .formerly("rule:baremetal:node:get"),
+    .with_deprecated("rule:baremetal:node:get"),
     get(
         "baremetal:node:get",
         SYSTEM_OR_PROJECT_READER,
@@ -117,24 +117,24 @@ pub(super) const NODES: &[Registered<'static>] = &[
         "Change the extra metadata of a node.",
         PATCH_NODE,
     )
-    .formerly("rule:baremetal:node:update"),
+    .with_deprecated("rule:baremetal:node:update"),
     rule(
         "baremetal:node:update_instance_info",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Change the instance settings of a node.",
         PATCH_NODE,
     )
-    .formerly("rule:baremetal:node:update"),
+    .with_deprecated("rule:baremetal:node:update"),
     rule(
         "baremetal:node:update_owner_provisioned",
         SYSTEM_ADMIN,
         "Change the owner of a node that is in use.",
         PATCH_NODE,
     )
-    .formerly(OLDER_ADMIN)
-    .scoped(ScopeTypes { system: true, ..ScopeTypes::ANY }),
+    .with_deprecated(DEPRECATED_ADMIN)
+    .with_scopes(ScopeTypes { system: true, ..ScopeTypes::ANY }),
     rule("baremetal:node:delete", SYSTEM_ADMIN, "Delete a node.", &[("DELETE", "/nodes/{node_ident}")])
-        .formerly(OLDER_ADMIN),
+        .with_deprecated(DEPRECATED_ADMIN),
     rule(
         "baremetal:node:delete:self_owned_node",
         PROJECT_ADMIN,
@@ -142,21 +142,21 @@ pub(super) const NODES: &[Registered<'static>] = &[
         &[("DELETE", "/nodes/{node_ident}")],
     ),
     rule("baremetal:node:disable_cleaning", SYSTEM_ADMIN, "Switch cleaning of a node off.", PATCH_NODE)
-        .formerly("rule:baremetal:node:update"),
+        .with_deprecated("rule:baremetal:node:update"),
     rule(
         "baremetal:node:history:get",
         SYSTEM_OR_OWNER_READER,
         "Read the history of a node.",
         &[("GET", "/nodes/{node_ident}/history"), ("GET", "/nodes/{node_ident}/history/{event_ident}")],
     )
-    .after("baremetal:node:get", OLDER_READER),
+    .replaces("baremetal:node:get", DEPRECATED_READER),
     rule(
         "baremetal:node:inventory:get",
         SYSTEM_OR_OWNER_READER,
         "Read the inventory of a node.",
         &[("GET", "/nodes/{node_ident}/inventory")],
     )
-    .after("baremetal:node:get", OLDER_READER),
+    .replaces("baremetal:node:get", DEPRECATED_READER),
     rule("baremetal:node:update:shard", SYSTEM_ADMIN, "Move a node to another shard.", PATCH_NODE),
     rule(
         "baremetal:node:update:parent_node",

@@ -7,10 +7,10 @@ use serde_json::Value;
 use time::macros::datetime;
 use uuid::Uuid;
 
-use crate::support::{creds, json, of_project, of_system};
+use crate::support::{creds, json, project_caller, system_caller};
 
-fn word(standing: Option<Rank>) -> &'static str {
-    match standing {
+fn rank_name(rank: Option<Rank>) -> &'static str {
+    match rank {
         Some(Rank::System) => "system",
         Some(Rank::Owner) => "owner",
         Some(Rank::Lessee) => "lessee",
@@ -18,8 +18,8 @@ fn word(standing: Option<Rank>) -> &'static str {
     }
 }
 
-fn scope(standing: Rank) -> Scope {
-    match standing {
+fn scope(rank: Rank) -> Scope {
+    match rank {
         Rank::System => Scope::System,
         Rank::Owner => Scope::Owner,
         Rank::Lessee => Scope::Lessee,
@@ -41,8 +41,8 @@ fn contract_authority_cases() {
             machine_accounts: Vec::new(),
         };
         let creds = Creds::from_map(case["creds"].as_object().unwrap().clone());
-        let standing = authority(&creds, case["owner"].as_str(), case["lessee"].as_str(), &settings);
-        assert_eq!(word(standing), case["authority"], "{case}");
+        let rank = authority(&creds, case["owner"].as_str(), case["lessee"].as_str(), &settings);
+        assert_eq!(rank_name(rank), case["authority"], "{case}");
     }
     println!("{} cases", cases.len());
     assert!(!cases.is_empty(), "no cases");
@@ -61,7 +61,7 @@ fn contract_release_cases() {
         let creds = Creds::from_map(persona["creds"].as_object().unwrap().clone());
         let settings = AuthoritySettings::default();
         let rank = authority(&creds, persona["owner"].as_str(), persona["lessee"].as_str(), &settings);
-        assert_eq!(word(rank), case["authority"], "{case}");
+        assert_eq!(rank_name(rank), case["authority"], "{case}");
 
         let caller = Authority {
             scope: rank.map(scope),
@@ -105,9 +105,9 @@ fn one_trust_domain_makes_everybody_an_operator() {
 #[test]
 fn nothing_equals_nothing() {
     let settings = AuthoritySettings::default();
-    let projectless = creds(&Identity { project_id: None, ..of_project("", &["admin"]) });
-    let empty = creds(&of_project("", &["admin"]));
-    let named_none = creds(&of_project("None", &["admin"]));
+    let projectless = creds(&Identity { project_id: None, ..project_caller("", &["admin"]) });
+    let empty = creds(&project_caller("", &["admin"]));
+    let named_none = creds(&project_caller("None", &["admin"]));
     for caller in [&projectless, &empty, &named_none] {
         for owner in [None, Some("")] {
             assert_eq!(authority(caller, owner, owner, &settings), None);
@@ -119,8 +119,8 @@ fn nothing_equals_nothing() {
 #[test]
 fn only_the_exact_system_scope_makes_an_operator() {
     let settings = AuthoritySettings::default();
-    for (scope, wanted) in [("all", Some(Rank::System)), ("ALL", None), ("", None), ("region", None)] {
-        let who = Identity { system_scope: Some(scope.to_owned()), ..of_system(&["admin"]) };
-        assert_eq!(authority(&creds(&who), Some("A"), None, &settings), wanted, "{scope}");
+    for (scope, expected) in [("all", Some(Rank::System)), ("ALL", None), ("", None), ("region", None)] {
+        let identity = Identity { system_scope: Some(scope.to_owned()), ..system_caller(&["admin"]) };
+        assert_eq!(authority(&creds(&identity), Some("A"), None, &settings), expected, "{scope}");
     }
 }

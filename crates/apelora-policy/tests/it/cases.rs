@@ -9,7 +9,7 @@ use crate::support::json;
 
 /// Returns a test case's expected result. This is oslo.policy's decision, unless the case specifies a
 /// deliberate deviation.
-fn wanted(case: &Value) -> &'static str {
+fn expected_result(case: &Value) -> &'static str {
     match (case.get("recommend").and_then(Value::as_str), &case["expected"]) {
         (Some("reject_at_load" | "internal_error"), _) => "reject",
         (Some("deny" | "forbid_403"), _) => "deny",
@@ -43,15 +43,26 @@ fn contract_policy_cases() {
     assert!(!cases.is_empty(), "no cases");
 
     let mut categories: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (case, answer) in cases.iter().zip(&answers) {
         *categories.entry(case["category"].as_str().unwrap()).or_default() += 1;
-        if answer["result"] != wanted(case) {
-            wrong.push(format!("{} wants {}: {answer} {}", case["id"], wanted(case), case["rules"]));
+        if answer["result"] != expected_result(case) {
+            mismatches.push(format!(
+                "{} wants {}: {answer} {}",
+                case["id"],
+                expected_result(case),
+                case["rules"]
+            ));
         }
     }
     println!("{} cases: {categories:?}, {summary:?}", cases.len());
-    assert!(wrong.is_empty(), "{} of {} cases differ:\n{}", wrong.len(), cases.len(), wrong.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} of {} cases differ:\n{}",
+        mismatches.len(),
+        cases.len(),
+        mismatches.join("\n")
+    );
     let EvalSummary { allowed, denied, rejected } = summary;
     assert_eq!(allowed + denied + rejected, cases.len());
 }
@@ -77,7 +88,7 @@ fn contract_policy_cases_as_files() {
         let compiled =
             Rules::compile_with(&[], &[Source { name: "rules", text: &file }], &RuleSettings::default());
         let id = case["id"].as_str().unwrap();
-        if MISTAKES_BEHIND_A_DECISION.contains(&id) || wanted(&case) == "reject" {
+        if MISTAKES_BEHIND_A_DECISION.contains(&id) || expected_result(&case) == "reject" {
             assert!(compiled.is_err(), "{case}");
             continue;
         }
@@ -89,7 +100,7 @@ fn contract_policy_cases_as_files() {
             assert_eq!(form, recorded, "{case}");
         }
         let decision = rules.enforce(name, &creds, &target);
-        assert_eq!(decision.allowed, wanted(&case) == "allow", "{case}: {}", decision.because);
+        assert_eq!(decision.allowed, expected_result(&case) == "allow", "{case}: {}", decision.because);
     }
     println!("{ran} cases");
     assert!(ran > 500, "only {ran} cases");

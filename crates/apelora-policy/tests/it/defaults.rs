@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use apelora_policy::{PolicyTarget, RuleSettings, Rules, Source, defaults, sample};
 use granit_parser::{Event, Parser};
 
-use crate::support::{built_in, creds, data, of_project, of_system, with_file};
+use crate::support::{built_in, compile_file, creds, data, project_caller, system_caller};
 
 /// One of Ironic's rules, as recorded.
 #[derive(Debug, Default)]
-struct Recorded {
+struct RecordedRule {
     check: String,
     scopes: Vec<String>,
     deprecated: Option<(String, String)>,
@@ -17,10 +17,10 @@ struct Recorded {
 }
 
 /// Reads the recorded rules from the mappings `base_rules` and `node_rules`, keyed by rule name.
-fn recorded() -> BTreeMap<String, Recorded> {
+fn recorded() -> BTreeMap<String, RecordedRule> {
     let text = data("ironic-defaults.yaml");
     let mut path: Vec<(String, bool)> = Vec::new();
-    let mut rules: BTreeMap<String, Recorded> = BTreeMap::new();
+    let mut rules: BTreeMap<String, RecordedRule> = BTreeMap::new();
     let mut key: Option<String> = None;
     for event in Parser::new_from_str(&text) {
         match event.unwrap().0 {
@@ -31,7 +31,7 @@ fn recorded() -> BTreeMap<String, Recorded> {
                 let in_mapping = path.last().is_some_and(|(_, is_mapping)| *is_mapping);
                 match key.take() {
                     None if in_mapping => key = Some(value.into_owned()),
-                    name => note(&mut rules, &path, name.as_deref(), &value),
+                    name => record_scalar(&mut rules, &path, name.as_deref(), &value),
                 }
             }
             _ => {}
@@ -40,7 +40,12 @@ fn recorded() -> BTreeMap<String, Recorded> {
     rules
 }
 
-fn note(rules: &mut BTreeMap<String, Recorded>, path: &[(String, bool)], key: Option<&str>, value: &str) {
+fn record_scalar(
+    rules: &mut BTreeMap<String, RecordedRule>,
+    path: &[(String, bool)],
+    key: Option<&str>,
+    value: &str,
+) {
     let [_, (section, _), (rule, _), inner @ ..] = path else { return };
     if section != "base_rules" && section != "node_rules" {
         return;
@@ -62,22 +67,23 @@ fn note(rules: &mut BTreeMap<String, Recorded>, path: &[(String, bool)], key: Op
 #[test]
 fn contract_default_rules() {
     let recorded = recorded();
-    let mut own: Vec<_> = defaults::all().map(|rule| rule.name).collect();
-    for (name, wanted) in &recorded {
+    let mut added: Vec<_> = defaults::all().map(|rule| rule.name).collect();
+    for (name, expected) in &recorded {
         let rule = defaults::all().find(|rule| rule.name == name).unwrap_or_else(|| panic!("no rule {name}"));
-        assert_eq!(rule.check, wanted.check, "{name}");
-        assert_eq!(rule.scopes.names(), wanted.scopes, "{name}");
-        let deprecated = rule.deprecated.map(|older| (older.name.to_owned(), older.check.to_owned()));
-        assert_eq!(deprecated, wanted.deprecated, "{name}");
+        assert_eq!(rule.check, expected.check, "{name}");
+        assert_eq!(rule.scopes.names(), expected.scopes, "{name}");
+        let deprecated =
+            rule.deprecated.map(|deprecated| (deprecated.name.to_owned(), deprecated.check.to_owned()));
+        assert_eq!(deprecated, expected.deprecated, "{name}");
         let operations: Vec<_> =
             rule.operations.iter().map(|(method, path)| ((*method).to_owned(), (*path).to_owned())).collect();
-        assert_eq!(operations, wanted.operations, "{name}");
-        own.retain(|other| other != name);
+        assert_eq!(operations, expected.operations, "{name}");
+        added.retain(|other| other != name);
     }
     println!("{} rules", recorded.len());
     assert!(recorded.len() > 70, "only {} rules were read", recorded.len());
     assert_eq!(
-        own,
+        added,
         [
             "baremetal:node:maintenance:get",
             "baremetal:node:maintenance:add",
@@ -112,17 +118,17 @@ fn nothing_of_the_cluster_is_for_a_project() {
 
 #[test]
 fn typed_maintenance_begins_at_the_level_of_the_older_rules() {
-    let of = |name: &str| defaults::all().find(|rule| rule.name == name).unwrap();
+    let default_rule = |name: &str| defaults::all().find(|rule| rule.name == name).unwrap();
     for (new, old) in [
         ("baremetal:node:maintenance:get", "baremetal:node:get"),
         ("baremetal:node:maintenance:add", "baremetal:node:set_maintenance"),
         ("baremetal:node:maintenance:remove", "baremetal:node:clear_maintenance"),
     ] {
-        assert_eq!(of(new).check, of(old).check);
-        assert_eq!(of(new).scopes, of(old).scopes);
-        assert_eq!(of(new).deprecated.unwrap().check, of(old).deprecated.unwrap().check);
+        assert_eq!(default_rule(new).check, default_rule(old).check);
+        assert_eq!(default_rule(new).scopes, default_rule(old).scopes);
+        assert_eq!(default_rule(new).deprecated.unwrap().check, default_rule(old).deprecated.unwrap().check);
         // Overriding the older rule in a file does not affect the new rule.
-        let rules = with_file(&format!("'{old}': '!'\n")).unwrap();
+        let rules = compile_file(&format!("'{old}': '!'\n")).unwrap();
         assert_eq!(rules.normal_form(new), built_in().normal_form(new));
     }
 }
@@ -141,7 +147,7 @@ fn every_rule_is_described_and_named_once() {
 #[test]
 fn the_sample_is_the_defaults() {
     let sample = sample();
-    let rules = with_file(&sample).unwrap();
+    let rules = compile_file(&sample).unwrap();
     let built_in = built_in();
     assert_eq!(rules.warnings(), []);
     assert_eq!(rules.names(), built_in.names());
@@ -157,7 +163,7 @@ fn older_deployments_keep_their_administrators() {
     let legacy = RuleSettings { enforce_new_defaults: false, ..RuleSettings::default() };
     let legacy = Rules::compile(&[], &legacy).unwrap();
     let current = built_in();
-    let admin = creds(&of_project("elsewhere", &["admin", "member", "reader"]));
+    let admin = creds(&project_caller("elsewhere", &["admin", "member", "reader"]));
     let target = PolicyTarget::node(&admin, Some("owner"), None);
     for name in ["baremetal:node:get", "baremetal:node:set_maintenance", "baremetal:node:maintenance:add"] {
         assert!(legacy.enforce(name, &admin, &target).allowed, "{name}");
@@ -169,14 +175,14 @@ fn older_deployments_keep_their_administrators() {
         Source { name: "policy.yaml", text: "'baremetal:node:get': role:reader and system_scope:all\n" };
     let pinned = Rules::compile(&[file], &settings).unwrap();
     assert!(!pinned.enforce("baremetal:node:get", &admin, &target).allowed);
-    let operator = creds(&of_system(&["reader"]));
+    let operator = creds(&system_caller(&["reader"]));
     assert!(pinned.enforce("baremetal:node:get", &operator, &target).allowed);
 }
 
 #[test]
 fn an_older_name_in_a_file_changes_the_rules_that_came_from_it() {
-    let rules = with_file("'baremetal:node:update': role:gardener\n").unwrap();
-    let gardener = creds(&of_project("p", &["gardener"]));
+    let rules = compile_file("'baremetal:node:update': role:gardener\n").unwrap();
+    let gardener = creds(&project_caller("p", &["gardener"]));
     let target = PolicyTarget::node(&gardener, None, None);
     assert!(rules.enforce("baremetal:node:update:name", &gardener, &target).allowed);
     assert!(!rules.enforce("baremetal:node:update:shard", &gardener, &target).allowed);

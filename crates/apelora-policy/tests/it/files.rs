@@ -3,10 +3,10 @@
 use apelora_policy::{PolicyTarget, RuleSettings, Rules, Source, eval};
 use serde_json::json;
 
-use crate::support::{built_in, creds, of_project, with_file, workspace};
+use crate::support::{built_in, compile_file, creds, project_caller, workspace};
 
-fn refusal(text: &str) -> String {
-    match with_file(text) {
+fn compile_error(text: &str) -> String {
+    match compile_file(text) {
         Ok(_) => panic!("{text:?} is not refused"),
         Err(error) => error.to_string(),
     }
@@ -14,7 +14,7 @@ fn refusal(text: &str) -> String {
 
 #[test]
 fn a_refusal_names_file_line_rule_and_remedy() {
-    for (text, wanted) in [
+    for (text, expected) in [
         (
             "a: \"@\"\nb: !\n",
             "policy.yaml:2: the tag '!' has no meaning here; remove it, and write a rule that begins with '!' in quotes",
@@ -56,16 +56,16 @@ fn a_refusal_names_file_line_rule_and_remedy() {
             "policy.yaml:2: the file holds a list, not a mapping of rules; write one 'name: \"rule\"' on each line",
         ),
     ] {
-        assert_eq!(refusal(text), wanted);
+        assert_eq!(compile_error(text), expected);
     }
 }
 
 #[test]
 fn every_problem_is_found_and_the_first_one_is_said() {
     let text = "a: not typo\nb: 1\nc: role:100%\nd: role:fine\n";
-    let error = with_file(text).unwrap_err();
+    let error = compile_file(text).unwrap_err();
     assert_eq!(error.problems().len(), 3);
-    let lines: Vec<_> = error.problems().iter().map(|problem| problem.place.line).collect();
+    let lines: Vec<_> = error.problems().iter().map(|problem| problem.position.line).collect();
     assert!(lines.contains(&Some(1)) && lines.contains(&Some(2)) && lines.contains(&Some(3)), "{lines:?}");
     assert!(error.to_string().ends_with("(and 2 more problems)"), "{error}");
 }
@@ -81,10 +81,10 @@ fn a_mistake_is_refused_where_a_reference_inverts_it() {
         "a: not role:%s\n",
         "'is_admin': typo\na: not rule:is_member\n'is_member': rule:is_admin\n",
     ] {
-        assert!(refusal(text).contains("inside a 'not'"), "{text}: {}", refusal(text));
+        assert!(compile_error(text).contains("inside a 'not'"), "{text}: {}", compile_error(text));
     }
     // Outside a `not`, a mistake can only deny access, so the file is accepted with warnings.
-    let rules = with_file("a: typo or role:x\nb: role:x and\n").unwrap();
+    let rules = compile_file("a: typo or role:x\nb: role:x and\n").unwrap();
     assert_eq!(rules.warnings().len(), 4, "{:?}", rules.warnings());
 }
 
@@ -95,18 +95,20 @@ fn long_deep_and_costly_rules_are_refused() {
         text.push_str(&format!("r{length}: role:x\n"));
         text
     };
-    assert!(with_file(&chain(400)).is_ok());
-    assert!(refusal(&chain(10_000)).contains("more than 600 levels deep"));
+    assert!(compile_file(&chain(400)).is_ok());
+    assert!(compile_error(&chain(10_000)).contains("more than 600 levels deep"));
     let tree = |length: usize| {
         let mut text: String =
             (0..length).map(|i| format!("r{i}: rule:r{j} and rule:r{j}\n", j = i + 1)).collect();
         text.push_str(&format!("r{length}: role:x\n"));
         text
     };
-    assert!(with_file(&tree(10)).is_ok());
-    assert!(refusal(&tree(60)).contains("more than 100000 checks"));
-    assert!(refusal(&format!("a: {}role:x\n", "not ".repeat(1_000))).contains("deeper than 400 levels"));
-    assert!(refusal(&format!("a: {}\n", "role:x or ".repeat(10_000))).contains("longer than 64 KiB"));
+    assert!(compile_file(&tree(10)).is_ok());
+    assert!(compile_error(&tree(60)).contains("more than 100000 checks"));
+    assert!(
+        compile_error(&format!("a: {}role:x\n", "not ".repeat(1_000))).contains("deeper than 400 levels")
+    );
+    assert!(compile_error(&format!("a: {}\n", "role:x or ".repeat(10_000))).contains("longer than 64 KiB"));
 }
 
 /// Rules of the maximum permitted depth do not overflow a small stack when they are evaluated or dropped.
@@ -116,8 +118,8 @@ fn the_limits_fit_a_small_stack() {
         let mut text = format!("r: \"{}rule:a0\"\n", "not ".repeat(390));
         text.push_str(&(0..190).map(|i| format!("a{i}: rule:a{}\n", i + 1)).collect::<String>());
         text.push_str("a190: role:x\n");
-        let rules = with_file(&text).unwrap();
-        let caller = creds(&of_project("p", &["x"]));
+        let rules = compile_file(&text).unwrap();
+        let caller = creds(&project_caller("p", &["x"]));
         assert!(rules.enforce("r", &caller, &PolicyTarget::caller(&caller)).allowed);
         assert!(rules.explain("r", &caller, &PolicyTarget::caller(&caller)).allowed);
         drop(rules.clone());
@@ -149,9 +151,9 @@ fn remarks_point_out_what_is_probably_not_meant() {
                 'baremetal:node:list_all': rule:helper or rule:nope or is_admim:True\n\
                 helper: user_id:%(maintenance.asserter)s or typo\n\
                 helper: user_id:%(maintenance.asserted_by)s or typo\n";
-    let rules = with_file(text).unwrap();
-    let said: Vec<_> = rules.warnings().iter().map(ToString::to_string).collect();
-    for wanted in [
+    let rules = compile_file(text).unwrap();
+    let warnings: Vec<_> = rules.warnings().iter().map(ToString::to_string).collect();
+    for expected in [
         "policy.yaml:1: rule 'baremetal:node:get': the rule is empty, so everybody passes",
         "policy.yaml:2: rule 'baremetal:node:gte': nothing asks for this rule and no other rule names it",
         "policy.yaml:3: rule 'baremetal:node:list': the rule can never hold, because an operator or a parenthesis lacks its check",
@@ -160,37 +162,37 @@ fn remarks_point_out_what_is_probably_not_meant() {
         "policy.yaml:5: rule 'helper': the name appears here and on line 6",
         "policy.yaml:6: rule 'helper': the check 'typo' is malformed",
     ] {
-        assert!(said.iter().any(|line| line.starts_with(wanted)), "{wanted} is not in {said:#?}");
+        assert!(warnings.iter().any(|line| line.starts_with(expected)), "{expected} is not in {warnings:#?}");
     }
     assert!(
-        said.iter().any(|line| line.contains("'baremetal:node:get': this older name also replaces")),
-        "{said:#?}"
+        warnings.iter().any(|line| line.contains("'baremetal:node:get': this older name also replaces")),
+        "{warnings:#?}"
     );
-    assert_eq!(said.len(), 8, "{said:#?}");
+    assert_eq!(warnings.len(), 8, "{warnings:#?}");
 }
 
 #[test]
 fn later_files_win_and_a_broken_one_refuses_all() {
-    let member = creds(&of_project("p", &["member"]));
-    let judge = |sources: &[Source<'_>]| {
+    let member = creds(&project_caller("p", &["member"]));
+    let is_allowed = |sources: &[Source<'_>]| {
         Rules::compile(sources, &RuleSettings::default())
             .map(|rules| rules.enforce("show_password", &member, &PolicyTarget::caller(&member)).allowed)
     };
     let main = Source { name: "policy.yaml", text: "show_password: role:member\n" };
-    let shut = Source { name: "policy.d/10.yaml", text: "show_password: '!'\n" };
+    let deny = Source { name: "policy.d/10.yaml", text: "show_password: '!'\n" };
     let broken = Source { name: "policy.d/20.yaml", text: "show_password: no\n" };
-    assert_eq!(judge(&[]), Ok(false));
-    assert_eq!(judge(&[main]), Ok(true));
-    assert_eq!(judge(&[main, shut]), Ok(false));
-    assert_eq!(judge(&[shut, main]), Ok(true));
-    let error = judge(&[main, broken]).unwrap_err();
+    assert_eq!(is_allowed(&[]), Ok(false));
+    assert_eq!(is_allowed(&[main]), Ok(true));
+    assert_eq!(is_allowed(&[main, deny]), Ok(false));
+    assert_eq!(is_allowed(&[deny, main]), Ok(true));
+    let error = is_allowed(&[main, broken]).unwrap_err();
     assert!(error.to_string().starts_with("policy.d/20.yaml:1: rule 'show_password': "), "{error}");
 }
 
 #[test]
 fn a_file_that_only_repeats_a_default_is_not_remarked_on() {
     let rules =
-        with_file("is_admin:  'rule:admin_api  OR (rule:is_member and role:baremetal_admin)'\n").unwrap();
+        compile_file("is_admin:  'rule:admin_api  OR (rule:is_member and role:baremetal_admin)'\n").unwrap();
     assert_eq!(rules.warnings(), []);
     assert_eq!(rules.normal_form("is_admin"), built_in().normal_form("is_admin"));
 }
@@ -203,7 +205,7 @@ fn the_guides_examples_can_be_loaded() {
         guide.split("```yaml\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     assert!(examples.len() >= 2);
     for example in examples {
-        let rules = with_file(example).unwrap_or_else(|error| panic!("{example}: {error}"));
+        let rules = compile_file(example).unwrap_or_else(|error| panic!("{example}: {error}"));
         assert_eq!(rules.warnings(), [], "{example}");
     }
 }

@@ -10,7 +10,7 @@ fn load(text: &str) -> Result<Rules, PolicyError> {
 }
 
 /// Generates tokens of the rule language, so that random rules cover all of its syntax.
-fn word() -> impl Strategy<Value = String> {
+fn token() -> impl Strategy<Value = String> {
     prop_oneof![
         3 => prop::sample::select(vec![
             "role:member", "role:%(a)s", "project_id:%(node.owner)s", "rule:a", "rule:b", "rule:nope", "@", "!",
@@ -23,7 +23,7 @@ fn word() -> impl Strategy<Value = String> {
 }
 
 fn rule() -> impl Strategy<Value = String> {
-    prop::collection::vec(word(), 0..12).prop_map(|words| words.join(" "))
+    prop::collection::vec(token(), 0..12).prop_map(|words| words.join(" "))
 }
 
 fn value() -> impl Strategy<Value = Value> {
@@ -96,16 +96,16 @@ proptest! {
     fn the_normal_form_says_the_same(
         a in rule(), creds in values(CREDS), target in values(TARGET),
     ) {
-        let one = json!({"a": a}).to_string();
-        if let Ok(rules) = load(&one) {
+        let original = json!({"a": a}).to_string();
+        if let Ok(rules) = load(&original) {
             let form = rules.normal_form("a").unwrap();
-            let two = json!({"a": form}).to_string();
-            let again = load(&two).unwrap();
+            let normalised = json!({"a": form}).to_string();
+            let reloaded = load(&normalised).unwrap();
             let creds = Creds::from_map(creds);
             let target = PolicyTarget::values(&target);
-            let (first, second) = (rules.enforce("a", &creds, &target), again.enforce("a", &creds, &target));
+            let (first, second) = (rules.enforce("a", &creds, &target), reloaded.enforce("a", &creds, &target));
             prop_assert_eq!(first.allowed, second.allowed);
-            prop_assert_eq!(again.normal_form("a").unwrap(), form);
+            prop_assert_eq!(reloaded.normal_form("a").unwrap(), form);
         }
     }
 

@@ -14,7 +14,7 @@ const GET: &str = "baremetal:node:get";
 /// enough.
 ///
 /// Returns `None` if the outcome of the request depends on more than policy rules.
-fn asked(method: &str, path: &str, body: &Value) -> Option<Vec<&'static str>> {
+fn rules_for_request(method: &str, path: &str, body: &Value) -> Option<Vec<&'static str>> {
     Some(match (method, path) {
         ("GET", "/v1/nodes/{N}") => vec![GET],
         ("DELETE", "/v1/nodes/{N}") => vec!["baremetal:node:delete", "baremetal:node:delete:self_owned_node"],
@@ -56,7 +56,7 @@ fn caller(row: &Value) -> Identity {
 }
 
 /// Evaluates the rules for a recorded request. The result is 404, 403 or success.
-fn judged(rules: &Rules, row: &Value, names: &[&str]) -> u16 {
+fn node_status(rules: &Rules, row: &Value, names: &[&str]) -> u16 {
     let elevated = row["config"]["rbac_service_role_elevated_access"] == true;
     let creds = Creds::of(&caller(row), elevated.then_some("service"));
     let (owner, lessee) = match row["node"].as_str().unwrap() {
@@ -75,7 +75,7 @@ fn judged(rules: &Rules, row: &Value, names: &[&str]) -> u16 {
 }
 
 /// Evaluates the rules for a list request: the caller sees all nodes, its project's nodes, or none.
-fn judged_list(rules: &Rules, row: &Value) -> u16 {
+fn list_status(rules: &Rules, row: &Value) -> u16 {
     let elevated = row["config"]["rbac_service_role_elevated_access"] == true;
     let creds = Creds::of(&caller(row), elevated.then_some("service"));
     let passes = |name| rules.enforce(name, &creds, &PolicyTarget::caller(&creds)).allowed;
@@ -91,19 +91,19 @@ fn contract_rbac_rows_by_rules() {
             .unwrap();
     let data = json("rbac-matrix.json");
     let mut ran: BTreeMap<String, usize> = BTreeMap::new();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for row in data["rows"].as_array().unwrap().iter().filter(|row| row["source"] == "measured") {
         let (method, path) = (row["method"].as_str().unwrap(), row["path"].as_str().unwrap());
         let is_list = method == "GET"
             && (path == "/v1/nodes" || path.starts_with("/v1/nodes?") || path == "/v1/nodes/detail");
-        let names = asked(method, path, &row["body"]);
+        let names = rules_for_request(method, path, &row["body"]);
         if names.is_none() && !is_list {
             continue;
         }
         let is_legacy = row["config"]["oslo_policy.enforce_new_defaults"] == false;
         let status = u16::try_from(row["expected_status"].as_u64().unwrap()).unwrap();
         // Ironic fails with an error on domain-scoped tokens instead of denying them.
-        let wanted = match status {
+        let expected = match status {
             200..=299 | 409 => 200,
             500 if row["domain"].is_string() => {
                 if is_list {
@@ -115,15 +115,15 @@ fn contract_rbac_rows_by_rules() {
             other => other,
         };
         let rules = if is_legacy { &legacy } else { &current };
-        let judged = names.map_or_else(|| judged_list(rules, row), |names| judged(rules, row, &names));
+        let actual = names.map_or_else(|| list_status(rules, row), |names| node_status(rules, row, &names));
         let group = path.split('?').next().unwrap_or(path);
         *ran.entry(format!("{method} {group}")).or_default() += 1;
-        if judged != wanted {
-            wrong.push(format!("{judged} instead of {status}: {row}"));
+        if actual != expected {
+            mismatches.push(format!("{actual} instead of {status}: {row}"));
         }
     }
     let total: usize = ran.values().sum();
     println!("{total} rows: {ran:?}");
     assert!(total > 1_500, "only {total} rows");
-    assert!(wrong.is_empty(), "{} of {total} rows differ:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{} of {total} rows differ:\n{}", mismatches.len(), mismatches.join("\n"));
 }

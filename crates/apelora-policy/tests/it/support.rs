@@ -25,7 +25,7 @@ pub fn json(path: &str) -> Value {
 }
 
 /// Compiles the built-in rules together with one policy file.
-pub fn with_file(text: &str) -> Result<Rules, PolicyError> {
+pub fn compile_file(text: &str) -> Result<Rules, PolicyError> {
     Rules::compile(&[Source { name: "policy.yaml", text }], &RuleSettings::default())
 }
 
@@ -34,7 +34,7 @@ pub fn built_in() -> Rules {
 }
 
 /// A caller with a project-scoped token.
-pub fn of_project(project: &str, roles: &[&str]) -> Identity {
+pub fn project_caller(project: &str, roles: &[&str]) -> Identity {
     Identity {
         user_id: Some("u1".to_owned()),
         project_id: Some(project.to_owned()),
@@ -44,10 +44,10 @@ pub fn of_project(project: &str, roles: &[&str]) -> Identity {
 }
 
 /// A caller with a system-scoped token.
-pub fn of_system(roles: &[&str]) -> Identity {
-    Identity { system_scope: Some("all".to_owned()), project_id: None, ..of_project("", roles) }
+pub fn system_caller(roles: &[&str]) -> Identity {
+    Identity { system_scope: Some("all".to_owned()), project_id: None, ..project_caller("", roles) }
 }
 
-pub fn creds(who: &Identity) -> Creds {
-    Creds::of(who, None)
+pub fn creds(identity: &Identity) -> Creds {
+    Creds::of(identity, None)
 }

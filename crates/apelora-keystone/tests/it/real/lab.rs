@@ -13,36 +13,36 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{env, far, token};
+use crate::support::{env, far_deadline, token};
 
 /// A generous timeout for steps that are normally instant but can be slow on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The default token lifetime in seconds.
 const DEFAULT_LIFETIME: u32 = 3600;
 
-pub(crate) struct Real {
+pub(crate) struct RealKeystone {
     folder: PathBuf,
-    known: Value,
+    manifest: Value,
     /// A file lock that lets only one test run at a time, even across processes, because tests stop or
     /// suspend the shared Keystone.
-    _turn: File,
+    _lock: File,
 }
 
-impl Real {
+impl RealKeystone {
     /// Acquires the lock, and starts Keystone unless it is already running.
-    pub(crate) fn take() -> Self {
+    pub(crate) fn acquire() -> Self {
         let folder =
             PathBuf::from(env("APELORA_TEST_KEYSTONE").expect("APELORA_TEST_KEYSTONE, as the suite sets it"));
-        let turn = File::create(folder.join("turn")).unwrap();
-        turn.lock().unwrap();
-        let known = crate::support::json(&folder.join("personas.json"));
-        let real = Self { folder, known, _turn: turn };
+        let lock = File::create(folder.join("turn")).unwrap();
+        lock.lock().unwrap();
+        let manifest = crate::support::json(&folder.join("personas.json"));
+        let real = Self { folder, manifest, _lock: lock };
         real.start();
         real
     }
 
-    fn script(&self, verb: &str, expiration: u32) {
+    fn run_script(&self, verb: &str, expiration: u32) {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|f| f.join("tests/labs").is_dir());
         let status = Command::new(root.unwrap().join("tests/labs/keystone.sh"))
             .arg(verb)
@@ -54,37 +54,37 @@ impl Real {
 
     /// Starts Keystone unless it is already running.
     pub(crate) fn start(&self) {
-        self.script("start", DEFAULT_LIFETIME);
+        self.run_script("start", DEFAULT_LIFETIME);
     }
 
     pub(crate) fn stop(&self) {
-        self.script("stop", DEFAULT_LIFETIME);
+        self.run_script("stop", DEFAULT_LIFETIME);
     }
 
     /// Restarts Keystone with a token lifetime of `secs` seconds. Dropping the guard restores the default.
-    pub(crate) fn with_token_lifetime(&self, secs: u32) -> ShortLived<'_> {
+    pub(crate) fn with_token_lifetime(&self, secs: u32) -> LifetimeGuard<'_> {
         self.stop();
-        self.script("start", secs);
-        ShortLived(self)
+        self.run_script("start", secs);
+        LifetimeGuard(self)
     }
 
     /// Suspends Keystone until the guard is dropped. Connections still succeed but get no answer.
-    pub(crate) fn freeze(&self) -> Frozen {
-        let frozen = Frozen(fs::read_to_string(self.folder.join("pid")).unwrap().trim().to_owned());
+    pub(crate) fn freeze(&self) -> FreezeGuard {
+        let frozen = FreezeGuard(fs::read_to_string(self.folder.join("pid")).unwrap().trim().to_owned());
         frozen.signal("-STOP");
         frozen
     }
 
     pub(crate) fn personas(&self) -> &[Value] {
-        self.known["personas"].as_array().unwrap()
+        self.manifest["personas"].as_array().unwrap()
     }
 
     pub(crate) fn persona(&self, name: &str) -> &Value {
-        self.personas().iter().find(|one| one["persona"] == name).unwrap()
+        self.personas().iter().find(|account| account["persona"] == name).unwrap()
     }
 
     pub(crate) fn id<'a>(&'a self, kind: &str, name: &str) -> &'a str {
-        self.known[kind][name].as_str().unwrap()
+        self.manifest[kind][name].as_str().unwrap()
     }
 
     /// Creates a validator that logs in as the test user `persona` and has its cache disabled.
@@ -98,7 +98,7 @@ impl Real {
     pub(crate) fn config(&self, persona: &str) -> Config {
         let account = self.persona(persona);
         Config {
-            url: self.known["url"].as_str().unwrap().to_owned(),
+            url: self.manifest["url"].as_str().unwrap().to_owned(),
             trust: Trust::SystemRoots,
             allow_plain_http: false,
             credentials: Credentials {
@@ -116,16 +116,16 @@ impl Real {
 
     /// Gets a new token for the test user `persona`, with that user's scope.
     pub(crate) async fn token(&self, persona: &str) -> String {
-        let one = self.persona(persona);
+        let account = self.persona(persona);
         let mut auth = json!({"identity": {"methods": ["password"], "password": {
-            "user": {"id": one["user_id"], "password": one["password"]}}}});
-        match one["scope"].as_str().unwrap() {
+            "user": {"id": account["user_id"], "password": account["password"]}}}});
+        match account["scope"].as_str().unwrap() {
             "system" => auth["scope"] = json!({"system": {"all": true}}),
             "domain" => auth["scope"] = json!({"domain": {"id": "default"}}),
-            "project" => auth["scope"] = json!({"project": {"id": one["project_id"]}}),
+            "project" => auth["scope"] = json!({"project": {"id": account["project_id"]}}),
             "application_credential" => {
                 auth = json!({"identity": {"methods": ["application_credential"], "application_credential": {
-                    "id": one["application_credential_id"], "secret": one["secret"]}}});
+                    "id": account["application_credential_id"], "secret": account["secret"]}}});
             }
             _ => {}
         }
@@ -154,14 +154,14 @@ impl Real {
         headers: &[(&'static str, &str)],
         body: &Value,
     ) -> Answer {
-        let url = self.known["url"].as_str().unwrap();
+        let url = self.manifest["url"].as_str().unwrap();
         let address = url.trim_start_matches("http://").trim_end_matches("/v3");
-        let limits = ConnectionLimits { connect: PATIENCE, head: 64 * 1024, body: 1 << 20 };
-        let by = Instant::now() + PATIENCE;
+        let limits = ConnectionLimits { connect: TIMEOUT, head: 64 * 1024, body: 1 << 20 };
+        let deadline = Instant::now() + TIMEOUT;
         let endpoint = Endpoint::plain_http(address).unwrap();
         let peer =
             Peer { dial: Arc::new(Network), endpoint, trust: Trust::SystemRoots, identity: None, limits };
-        let mut connection = peer.connect(by).await.unwrap();
+        let mut connection = peer.connect(deadline).await.unwrap();
         let mut request = Request::new(method, path);
         for &(name, value) in headers {
             request = request.header(HeaderName::from_static(name), HeaderValue::from_str(value).unwrap());
@@ -171,14 +171,14 @@ impl Real {
                 .header(CONTENT_TYPE, HeaderValue::from_static("application/json"))
                 .body(body.to_string().into_bytes());
         }
-        connection.send(request, by).await.unwrap()
+        connection.send(request, deadline).await.unwrap()
     }
 }
 
 /// Guard for a shortened token lifetime. Dropping it restores the default, even if the test fails.
-pub(crate) struct ShortLived<'a>(&'a Real);
+pub(crate) struct LifetimeGuard<'a>(&'a RealKeystone);
 
-impl Drop for ShortLived<'_> {
+impl Drop for LifetimeGuard<'_> {
     fn drop(&mut self) {
         self.0.stop();
         self.0.start();
@@ -186,15 +186,15 @@ impl Drop for ShortLived<'_> {
 }
 
 /// Guard for a suspended Keystone. Dropping it resumes Keystone.
-pub(crate) struct Frozen(String);
+pub(crate) struct FreezeGuard(String);
 
-impl Frozen {
+impl FreezeGuard {
     fn signal(&self, signal: &str) {
         assert!(Command::new("kill").args([signal, &self.0]).status().unwrap().success());
     }
 }
 
-impl Drop for Frozen {
+impl Drop for FreezeGuard {
     fn drop(&mut self) {
         self.signal("-CONT");
     }
@@ -205,11 +205,11 @@ pub(crate) fn now() -> OffsetDateTime {
     OffsetDateTime::now_utc()
 }
 
-pub(crate) async fn ask(validator: &Validator, raw: &str) -> Result<Identity, Refusal> {
-    ask_for(validator, raw, None, "GET", "/v1/nodes").await
+pub(crate) async fn validate(validator: &Validator, raw: &str) -> Result<Identity, Refusal> {
+    validate_request(validator, raw, None, "GET", "/v1/nodes").await
 }
 
-pub(crate) async fn ask_for(
+pub(crate) async fn validate_request(
     validator: &Validator,
     raw: &str,
     service: Option<&str>,
@@ -217,15 +217,15 @@ pub(crate) async fn ask_for(
     path: &str,
 ) -> Result<Identity, Refusal> {
     let (token, service) = (token(raw), service.map(token));
-    let question = AuthRequest { token: &token, service_token: service.as_ref(), method, path };
-    validator.validate(&question, now(), far()).await
+    let request = AuthRequest { token: &token, service_token: service.as_ref(), method, path };
+    validator.validate(&request, now(), far_deadline()).await
 }
 
 /// Retries until Keystone accepts or rejects the token. That can take a while under load or after a restart.
-pub(crate) async fn decision(validator: &Validator, raw: &str) -> Result<Identity, Refusal> {
-    let until = Instant::now() + PATIENCE;
+pub(crate) async fn validate_with_retries(validator: &Validator, raw: &str) -> Result<Identity, Refusal> {
+    let until = Instant::now() + TIMEOUT;
     loop {
-        match ask(validator, raw).await {
+        match validate(validator, raw).await {
             Err(Refusal::Unavailable { .. }) if Instant::now() < until => {
                 sleep(Duration::from_millis(200)).await;
             }

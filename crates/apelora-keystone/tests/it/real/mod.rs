@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::{sleep, timeout};
 
-use lab::{Real, ask, ask_for, decision, now};
+use lab::{RealKeystone, now, validate, validate_request, validate_with_retries};
 
 const UNKNOWN: Refusal = Refusal::Invalid(InvalidToken::Unknown);
 
@@ -20,17 +20,19 @@ const UNAVAILABLE_WITHIN: Duration = Duration::from_secs(6);
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_every_persona_is_who_it_is() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let validator = real.validator("ironic");
-    for one in real.personas() {
-        let name = one["persona"].as_str().unwrap();
+    for account in real.personas() {
+        let name = account["persona"].as_str().unwrap();
         let token = real.token(name).await;
-        let identity = decision(&validator, &token).await.unwrap_or_else(|why| panic!("{name}: {why}"));
-        assert_eq!(identity.user_id, one["user_id"], "{name}");
+        let identity = validate_with_retries(&validator, &token)
+            .await
+            .unwrap_or_else(|reason| panic!("{name}: {reason}"));
+        assert_eq!(identity.user_id, account["user_id"], "{name}");
         assert_eq!(identity.user_domain_id.as_deref(), Some("default"), "{name}");
-        let scope = one["scope"].as_str().unwrap();
+        let scope = account["scope"].as_str().unwrap();
         let project = if scope == "application_credential" || scope == "project" {
-            one["project_id"].as_str()
+            account["project_id"].as_str()
         } else {
             None
         };
@@ -39,7 +41,7 @@ async fn real_every_persona_is_who_it_is() {
         assert_eq!(identity.domain_id.as_deref(), (scope == "domain").then_some("default"), "{name}");
         let mut roles = identity.roles.clone();
         roles.sort();
-        let implied: &[&str] = match (scope, one["role"].as_str().unwrap()) {
+        let implied: &[&str] = match (scope, account["role"].as_str().unwrap()) {
             ("none", _) => &[],
             (_, "admin") => &["admin", "manager", "member", "reader"],
             (_, "manager") => &["manager", "member", "reader"],
@@ -59,28 +61,28 @@ async fn real_every_persona_is_who_it_is() {
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_tokens_that_do_not_count_any_more() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let validator = real.validator("ironic");
     let token = real.token("outsider-member").await;
-    assert!(decision(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
     // Some clients send the base64 padding that Keystone strips. Its length depends on the token's scope.
     let system = real.token("system-reader").await;
     for token in [&token, &system] {
         let padded = format!("{token:=<0$}", token.len().next_multiple_of(4));
         assert!(
-            decision(&validator, &padded).await.is_ok(),
+            validate_with_retries(&validator, &padded).await.is_ok(),
             "{} bytes, padded to {}",
             token.len(),
             padded.len()
         );
     }
     for bad in ["garbage", &token[..token.len() - 9], &token.replacen('A', "B", 20), &"x".repeat(8 * 1024)] {
-        let refused = decision(&validator, bad).await;
+        let refused = validate_with_retries(&validator, bad).await;
         assert_eq!(refused, Err(UNKNOWN), "{} bytes", bad.len());
     }
 
     real.revoke(&token).await;
-    assert_eq!(decision(&validator, &token).await, Err(UNKNOWN), "revoked");
+    assert_eq!(validate_with_retries(&validator, &token).await, Err(UNKNOWN), "revoked");
 
     let token = real.token("outsider-member").await;
     let user = real.persona("outsider-member")["user_id"].as_str().unwrap();
@@ -90,42 +92,46 @@ async fn real_tokens_that_do_not_count_any_more() {
         real.id("roles", "member")
     );
     real.admin(Method::Delete, &role, &Value::Null).await;
-    assert_eq!(decision(&validator, &token).await, Err(UNKNOWN), "role taken away");
+    assert_eq!(validate_with_retries(&validator, &token).await, Err(UNKNOWN), "role taken away");
     real.admin(Method::Put, &role, &Value::Null).await;
-    assert!(decision(&validator, &token).await.is_ok(), "role given back");
+    assert!(validate_with_retries(&validator, &token).await.is_ok(), "role given back");
 
     let enabled = |enabled: bool| json!({"user": {"enabled": enabled}});
     let path = format!("/v3/users/{user}");
     real.admin(Method::Patch, &path, &enabled(false)).await;
-    assert_eq!(decision(&validator, &token).await, Err(UNKNOWN), "user disabled");
+    assert_eq!(validate_with_retries(&validator, &token).await, Err(UNKNOWN), "user disabled");
     real.admin(Method::Patch, &path, &enabled(true)).await;
-    assert_eq!(decision(&validator, &token).await, Err(UNKNOWN), "an old token does not come back");
+    assert_eq!(
+        validate_with_retries(&validator, &token).await,
+        Err(UNKNOWN),
+        "an old token does not come back"
+    );
     // A revocation also covers tokens issued later in the same second, so wait for the next one.
     sleep(Duration::from_millis(1_500)).await;
     let token = real.token("outsider-member").await;
-    assert!(decision(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
 }
 
 /// A revocation takes effect when the cache entry expires (`docs/keystone.md`), or at once without a cache.
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_a_remembered_token_outlives_its_revocation() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let validator = Validator::new(real.config("ironic")).unwrap();
     let token = real.token("outsider-member").await;
-    assert!(decision(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
     real.revoke(&token).await;
-    assert!(ask(&validator, &token).await.is_ok());
-    assert_eq!(decision(&real.validator("ironic"), &token).await, Err(UNKNOWN));
+    assert!(validate(&validator, &token).await.is_ok());
+    assert_eq!(validate_with_retries(&real.validator("ironic"), &token).await, Err(UNKNOWN));
 }
 
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_access_rules_and_service_tokens() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let validator = Validator::new(real.config("ironic")).unwrap();
     let token = real.token("owner-a-appcred-rules").await;
-    assert_eq!(decision(&validator, &token).await.unwrap().access_rules.unwrap().len(), 2);
+    assert_eq!(validate_with_retries(&validator, &token).await.unwrap().access_rules.unwrap().len(), 2);
     for (method, path, allowed) in [
         ("GET", "/v1/nodes", true),
         ("GET", "/v1/nodes/a/maintenance", true),
@@ -134,7 +140,7 @@ async fn real_access_rules_and_service_tokens() {
         ("GET", "/v1/chassis", false),
     ] {
         let refused = Err(Refusal::Invalid(InvalidToken::AccessRules));
-        let outcome = ask_for(&validator, &token, None, method, path).await;
+        let outcome = validate_request(&validator, &token, None, method, path).await;
         assert_eq!(outcome.map(drop), if allowed { Ok(()) } else { refused }, "{method} {path}");
     }
 
@@ -142,43 +148,43 @@ async fn real_access_rules_and_service_tokens() {
     let system = real.token("system-service").await;
     let reader = real.token("owner-a-reader").await;
     for known in [&user, &nova, &system, &reader] {
-        assert!(decision(&validator, known).await.is_ok());
+        assert!(validate_with_retries(&validator, known).await.is_ok());
     }
-    let passed_on = ask_for(&validator, &user, Some(&nova), "GET", "/v1/nodes").await.unwrap();
-    assert_eq!(passed_on.service.unwrap().user_id, real.persona("nova")["user_id"]);
-    let passed_on = ask_for(&validator, &user, Some(&system), "GET", "/v1/nodes").await.unwrap();
-    assert_eq!(passed_on.system_scope, None);
-    let refused = ask_for(&validator, &user, Some(&reader), "GET", "/v1/nodes").await;
+    let forwarded = validate_request(&validator, &user, Some(&nova), "GET", "/v1/nodes").await.unwrap();
+    assert_eq!(forwarded.service.unwrap().user_id, real.persona("nova")["user_id"]);
+    let forwarded = validate_request(&validator, &user, Some(&system), "GET", "/v1/nodes").await.unwrap();
+    assert_eq!(forwarded.system_scope, None);
+    let refused = validate_request(&validator, &user, Some(&reader), "GET", "/v1/nodes").await;
     assert_eq!(refused, Err(Refusal::Invalid(InvalidToken::ServiceRole)));
-    let refused = ask_for(&validator, &user, Some("garbage"), "GET", "/v1/nodes").await;
+    let refused = validate_request(&validator, &user, Some("garbage"), "GET", "/v1/nodes").await;
     assert_eq!(refused, Err(Refusal::Invalid(InvalidToken::ServiceToken)));
 }
 
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_an_account_that_does_not_work_is_told_apart() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let token = real.token("owner-a-reader").await;
 
     let mut config = real.config("ironic");
     config.credentials.password = "wrong".into();
-    let refused = decision(&Validator::new(config).unwrap(), &token).await;
+    let refused = validate_with_retries(&Validator::new(config).unwrap(), &token).await;
     assert!(
-        matches!(refused, Err(Refusal::OwnCredentials { why: AccountError::Login(401), .. })),
+        matches!(refused, Err(Refusal::OwnCredentials { reason: AccountError::Login(401), .. })),
         "wrong password: {refused:?}"
     );
 
     let mut config = real.config("ironic");
     config.credentials.project_name = "owner-a".to_owned();
-    let refused = decision(&Validator::new(config).unwrap(), &token).await;
+    let refused = validate_with_retries(&Validator::new(config).unwrap(), &token).await;
     assert!(
-        matches!(refused, Err(Refusal::OwnCredentials { why: AccountError::Login(401), .. })),
+        matches!(refused, Err(Refusal::OwnCredentials { reason: AccountError::Login(401), .. })),
         "no role in the project: {refused:?}"
     );
 
-    let refused = decision(&real.validator("outsider-member"), &token).await;
+    let refused = validate_with_retries(&real.validator("outsider-member"), &token).await;
     assert!(
-        matches!(refused, Err(Refusal::OwnCredentials { why: AccountError::Forbidden, .. })),
+        matches!(refused, Err(Refusal::OwnCredentials { reason: AccountError::Forbidden, .. })),
         "no right to validate: {refused:?}"
     );
 }
@@ -186,58 +192,58 @@ async fn real_an_account_that_does_not_work_is_told_apart() {
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_our_own_token_is_replaced_when_it_was_revoked() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let validator = real.validator("ironic");
     let token = real.token("owner-a-member").await;
-    assert!(decision(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
     // Disabling a user revokes its tokens for good.
     let path = format!("/v3/users/{}", real.persona("ironic")["user_id"].as_str().unwrap());
     real.admin(Method::Patch, &path, &json!({"user": {"enabled": false}})).await;
     real.admin(Method::Patch, &path, &json!({"user": {"enabled": true}})).await;
     // A revocation also covers tokens issued later in the same second, so wait for the next one.
     sleep(Duration::from_millis(1_500)).await;
-    assert!(decision(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
 }
 
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_expired_tokens_and_our_own_short_one() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let validator = real.validator("ironic");
     let (old, expires_at) = short_token(&real, &validator).await;
     // Wait in real time for the token to expire. By then, the validator's own token has expired too.
     while now() <= expires_at {
         sleep(Duration::from_millis(500)).await;
     }
-    assert_eq!(decision(&validator, &old).await, Err(UNKNOWN));
+    assert_eq!(validate_with_retries(&validator, &old).await, Err(UNKNOWN));
     let nova = real.token("nova").await;
-    let passed_on = ask_for(&validator, &old, Some(&nova), "GET", "/v1/nodes").await;
-    assert_eq!(passed_on.unwrap().user_id, real.persona("owner-a-member")["user_id"]);
+    let forwarded = validate_request(&validator, &old, Some(&nova), "GET", "/v1/nodes").await;
+    assert_eq!(forwarded.unwrap().user_id, real.persona("owner-a-member")["user_id"]);
     let fresh = real.token("owner-a-member").await;
-    assert!(decision(&validator, &fresh).await.is_ok());
+    assert!(validate_with_retries(&validator, &fresh).await.is_ok());
 }
 
 /// Returns a short-lived token that `validator` has accepted once, and its expiry time. By that time, the
 /// validator's own token has expired too.
-async fn short_token(real: &Real, validator: &Validator) -> (String, OffsetDateTime) {
+async fn short_token(real: &RealKeystone, validator: &Validator) -> (String, OffsetDateTime) {
     // Retry with longer lifetimes: under load, tokens may expire before two logins and a validation finish.
-    for life in [10, 30, 90] {
-        let _short_lived = real.with_token_lifetime(life);
+    for lifetime in [10, 30, 90] {
+        let _short_lived = real.with_token_lifetime(lifetime);
         let token = real.token("owner-a-member").await;
-        if let Ok(known) = decision(validator, &token).await {
+        if let Ok(known) = validate_with_retries(validator, &token).await {
             return (token, known.expires_at);
         }
     }
     panic!("no token was known before it had ended");
 }
 
-async fn no_decision_in_time(validator: &Validator, token: &str) -> KeystoneError {
+async fn expect_unavailable(validator: &Validator, token: &str) -> KeystoneError {
     let outcome =
-        timeout(UNAVAILABLE_WITHIN, ask(validator, token)).await.expect("an answer within six seconds");
+        timeout(UNAVAILABLE_WITHIN, validate(validator, token)).await.expect("an answer within six seconds");
     match outcome {
-        Err(Refusal::Unavailable { why, retry_after }) => {
+        Err(Refusal::Unavailable { reason, retry_after }) => {
             assert!(!retry_after.is_zero());
-            why
+            reason
         }
         other => panic!("{other:?}"),
     }
@@ -246,61 +252,64 @@ async fn no_decision_in_time(validator: &Validator, token: &str) -> KeystoneErro
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_keystone_stopped_and_back() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let validator = real.validator("ironic");
     let token = real.token("owner-a-member").await;
-    assert!(decision(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
     real.stop();
     for _ in 0..3 {
-        let why = no_decision_in_time(&validator, &token).await;
-        assert!(matches!(why, KeystoneError::Unreachable(_) | KeystoneError::Broken(_)), "{why:?}");
+        let reason = expect_unavailable(&validator, &token).await;
+        assert!(matches!(reason, KeystoneError::Unreachable(_) | KeystoneError::Broken(_)), "{reason:?}");
     }
     // A new validator that has never reached Keystone fails and recovers in the same way.
     let another = real.validator("ironic");
-    no_decision_in_time(&another, &token).await;
+    expect_unavailable(&another, &token).await;
     real.start();
-    assert!(decision(&validator, &token).await.is_ok());
-    assert!(decision(&another, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&another, &token).await.is_ok());
 }
 
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_keystone_hung_and_back() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let validator = real.validator("ironic");
     let token = real.token("owner-a-member").await;
-    assert!(decision(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
     let frozen = real.freeze();
     for _ in 0..2 {
-        assert_eq!(no_decision_in_time(&validator, &token).await, KeystoneError::Deadline);
+        assert_eq!(expect_unavailable(&validator, &token).await, KeystoneError::Deadline);
     }
     let another = real.validator("ironic");
-    assert_eq!(no_decision_in_time(&another, &token).await, KeystoneError::Deadline);
+    assert_eq!(expect_unavailable(&another, &token).await, KeystoneError::Deadline);
     drop(frozen);
-    assert!(decision(&validator, &token).await.is_ok());
-    assert!(decision(&another, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&another, &token).await.is_ok());
 }
 
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_keystone_slow() {
-    let real = Real::take();
+    let real = RealKeystone::acquire();
     let validator = real.validator("ironic");
     let token = real.token("owner-a-member").await;
-    assert!(decision(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
     let frozen = real.freeze();
-    let asking = tokio::spawn({
+    let validation = tokio::spawn({
         let (validator, token) = (validator.clone(), token.clone());
-        async move { ask(&validator, &token).await }
+        async move { validate(&validator, &token).await }
     });
     sleep(Duration::from_secs(2)).await;
     drop(frozen);
     // Under heavy load the validation may time out, but it never returns a wrong result.
-    match asking.await.unwrap() {
+    match validation.await.unwrap() {
         Ok(identity) => assert_eq!(identity.user_id, real.persona("owner-a-member")["user_id"]),
-        Err(why) => {
-            assert!(matches!(why, Refusal::Unavailable { why: KeystoneError::Deadline, .. }), "{why:?}");
+        Err(reason) => {
+            assert!(
+                matches!(reason, Refusal::Unavailable { reason: KeystoneError::Deadline, .. }),
+                "{reason:?}"
+            );
         }
     }
-    assert!(decision(&validator, &token).await.is_ok());
+    assert!(validate_with_retries(&validator, &token).await.is_ok());
 }

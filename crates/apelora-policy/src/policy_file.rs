@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use crate::error::{FilePosition, PolicyProblem, PolicyWarning, ProblemKind, WarningKind};
-use crate::limits::{RULE_MAX, SIZE_MAX};
-use crate::yaml::{self, LocatedFault, Yaml, YamlValue};
+use crate::limits::{MAX_FILE_BYTES, MAX_RULE_BYTES};
+use crate::yaml::{self, LocatedProblem, Yaml, YamlValue};
 
 /// The name and content of a policy file.
 #[derive(Debug, Clone, Copy)]
@@ -23,10 +23,12 @@ impl<'a> Source<'a> {
     ///
     /// The main policy file comes first, then the files of the folder `policy.d` by name. Files whose names
     /// begin with a dot are left out. The caller must leave out sub-folders.
+    // RENAME sorted
     pub fn in_order(main: Option<Self>, folder: Vec<Self>) -> Vec<Self> {
-        let base = |source: &Source<'a>| source.name.rsplit('/').next().unwrap_or(source.name);
-        let mut folder: Vec<_> = folder.into_iter().filter(|source| !base(source).starts_with('.')).collect();
-        folder.sort_by(|a, b| base(a).cmp(base(b)));
+        let base_name = |source: &Source<'a>| source.name.rsplit('/').next().unwrap_or(source.name);
+        let mut folder: Vec<_> =
+            folder.into_iter().filter(|source| !base_name(source).starts_with('.')).collect();
+        folder.sort_by(|a, b| base_name(a).cmp(base_name(b)));
         main.into_iter().chain(folder).collect()
     }
 }
@@ -38,18 +40,18 @@ pub(crate) struct FileRule {
     /// The line number, starting at 1. The value is `None` if the rule was not parsed from a file.
     pub(crate) line: Option<usize>,
     pub(crate) file: Arc<str>,
-    pub(crate) body: Body,
+    pub(crate) body: RuleBody,
 }
 
 impl FileRule {
-    pub(crate) fn place(&self) -> FilePosition {
+    pub(crate) fn position(&self) -> FilePosition {
         FilePosition { file: Some(Arc::clone(&self.file)), line: self.line, rule: Some(self.name.clone()) }
     }
 }
 
 /// The possible forms of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Body {
+pub(crate) enum RuleBody {
     Text(String),
     Lists(Vec<Vec<String>>),
     /// A mapping that only serves as the source of YAML merges (`<<`). If it is evaluated as a policy rule,
@@ -57,67 +59,67 @@ pub(crate) enum Body {
     Template,
 }
 
-impl Body {
+impl RuleBody {
     /// The approximate size in bytes.
     pub(crate) fn size(&self) -> usize {
         match self {
             Self::Text(text) => text.len(),
-            Self::Lists(lists) => lists.iter().map(|checks| size_of(checks)).sum(),
+            Self::Lists(lists) => lists.iter().map(|checks| checks_size(checks)).sum(),
             Self::Template => 0,
         }
     }
 }
 
-fn size_of(checks: &[String]) -> usize {
+fn checks_size(checks: &[String]) -> usize {
     checks.iter().map(|check| check.len() + 1).sum::<usize>() + 1
 }
 
 /// The result of reading a file.
 #[derive(Debug, Default)]
-pub(crate) struct FileRead {
+pub(crate) struct ParsedFile {
     pub(crate) rules: Vec<FileRule>,
     pub(crate) problems: Vec<PolicyProblem>,
     pub(crate) warnings: Vec<PolicyWarning>,
 }
 
 /// Parses a policy file. If a name is defined more than once, the last definition wins.
-pub(crate) fn read(source: Source<'_>) -> FileRead {
-    let mut file = File { name: source.name.into(), size: 0, content: FileRead::default() };
-    if let Err((line, fault)) = file.read(source.text) {
-        file.problem(line, None, fault);
+pub(crate) fn parse(source: Source<'_>) -> ParsedFile {
+    let mut file = FileParser { name: source.name.into(), size: 0, parsed: ParsedFile::default() };
+    if let Err((line, kind)) = file.parse(source.text) {
+        file.add_problem(line, None, kind);
     }
-    file.content
+    file.parsed
 }
 
-struct File {
+struct FileParser {
     name: Arc<str>,
     /// The size of the names and rules read so far, in bytes. A YAML alias counts each time it is used.
     size: usize,
-    content: FileRead,
+    parsed: ParsedFile,
 }
 
-impl File {
-    fn place(&self, line: Option<usize>, rule: Option<&str>) -> FilePosition {
+impl FileParser {
+    fn position(&self, line: Option<usize>, rule: Option<&str>) -> FilePosition {
         FilePosition { file: Some(Arc::clone(&self.name)), line, rule: rule.map(str::to_owned) }
     }
 
-    fn problem(&mut self, line: Option<usize>, rule: Option<&str>, fault: ProblemKind) {
-        self.content.problems.push(PolicyProblem { place: self.place(line, rule), fault });
+    fn add_problem(&mut self, line: Option<usize>, rule: Option<&str>, kind: ProblemKind) {
+        self.parsed.problems.push(PolicyProblem { position: self.position(line, rule), kind });
     }
 
-    fn warn(&mut self, line: usize, rule: &str, remark: WarningKind) {
-        self.content.warnings.push(PolicyWarning { place: self.place(Some(line), Some(rule)), remark });
+    fn warn(&mut self, line: usize, rule: &str, kind: WarningKind) {
+        self.parsed.warnings.push(PolicyWarning { position: self.position(Some(line), Some(rule)), kind });
     }
 
-    fn read(&mut self, text: &str) -> Result<(), LocatedFault> {
-        if text.len() > SIZE_MAX {
+    fn parse(&mut self, text: &str) -> Result<(), LocatedProblem> {
+        if text.len() > MAX_FILE_BYTES {
             return Err((None, ProblemKind::FileTooLarge));
         }
-        let Some(root) = yaml::read(text)? else { return Ok(()) };
+        let Some(root) = yaml::parse(text)? else { return Ok(()) };
         let pairs = match &root.value {
             YamlValue::Mapping(pairs) => pairs,
             // The file is empty: it has only comments, or only `---`.
-            YamlValue::Scalar { text, plain: true } if not_text(text) == Some(NULL) => return Ok(()),
+            YamlValue::Scalar { text, plain: true } if non_string_type(text) == Some(NULL) => return Ok(()),
             YamlValue::Scalar { .. } => {
                 return Err((Some(root.line), ProblemKind::NotAMapping("a single value")));
             }
@@ -129,18 +131,23 @@ impl File {
         }
         let templates: Vec<_> = merged.iter().map(|(_, _, from)| Arc::as_ptr(from)).collect();
         for (key, value, _) in &merged {
-            self.rule(key, value, &templates)?;
+            self.add_rule(key, value, &templates)?;
         }
-        let from_merges = self.content.rules.len();
+        let merged_count = self.parsed.rules.len();
         for (key, value) in pairs.iter().filter(|(key, _)| !is_merge(key)) {
-            self.rule(key, value, &templates)?;
+            self.add_rule(key, value, &templates)?;
         }
-        self.keep_last(from_merges);
+        self.keep_last(merged_count);
         Ok(())
     }
 
     /// Collects the pairs that `<<` merges. Later pairs override earlier ones.
-    fn merge(&mut self, line: usize, value: &Arc<Yaml>, out: &mut Vec<Merged>) -> Result<(), LocatedFault> {
+    fn merge(
+        &mut self,
+        line: usize,
+        value: &Arc<Yaml>,
+        out: &mut Vec<MergedPair>,
+    ) -> Result<(), LocatedProblem> {
         let pairs = match &value.value {
             YamlValue::Mapping(pairs) => pairs,
             YamlValue::Sequence(items) => {
@@ -155,41 +162,46 @@ impl File {
             self.merge(line, inner, out)?;
         }
         for (key, inner) in pairs.iter().filter(|(key, _)| !is_merge(key)) {
-            self.grow(1, line)?;
+            self.add_size(1, line)?;
             out.push((Arc::clone(key), Arc::clone(inner), Arc::clone(value)));
         }
         Ok(())
     }
 
-    fn grow(&mut self, bytes: usize, line: usize) -> Result<(), LocatedFault> {
+    fn add_size(&mut self, bytes: usize, line: usize) -> Result<(), LocatedProblem> {
         self.size += bytes;
-        if self.size > SIZE_MAX { Err((Some(line), ProblemKind::FileTooLarge)) } else { Ok(()) }
+        if self.size > MAX_FILE_BYTES { Err((Some(line), ProblemKind::FileTooLarge)) } else { Ok(()) }
     }
 
-    fn rule(&mut self, key: &Yaml, value: &Arc<Yaml>, templates: &[*const Yaml]) -> Result<(), LocatedFault> {
+    fn add_rule(
+        &mut self,
+        key: &Yaml,
+        value: &Arc<Yaml>,
+        templates: &[*const Yaml],
+    ) -> Result<(), LocatedProblem> {
         let line = key.line;
         let YamlValue::Scalar { text: name, plain } = &key.value else {
             return Err((Some(line), ProblemKind::Name("a list or a mapping")));
         };
-        if let (true, Some(kind)) = (*plain, not_text(name)) {
-            if kind == NULL {
+        if let (true, Some(yaml_type)) = (*plain, non_string_type(name)) {
+            if yaml_type == NULL {
                 return Err((Some(line), ProblemKind::Name("missing")));
             }
-            match body(value, false) {
-                Ok(_) => self.warn(line, name, WarningKind::NotAName(kind)),
-                Err(fault) => self.problem(Some(line), Some(name), fault),
+            match parse_body(value, false) {
+                Ok(_) => self.warn(line, name, WarningKind::NotAName(yaml_type)),
+                Err(kind) => self.add_problem(Some(line), Some(name), kind),
             }
             return Ok(());
         }
-        self.grow(name.len(), line)?;
+        self.add_size(name.len(), line)?;
         let is_template = value.anchored && templates.contains(&Arc::as_ptr(value));
-        match body(value, is_template) {
+        match parse_body(value, is_template) {
             Ok(body) => {
-                self.grow(body.size(), line)?;
+                self.add_size(body.size(), line)?;
                 let file = Arc::clone(&self.name);
-                self.content.rules.push(FileRule { name: name.clone(), line: Some(line), file, body });
+                self.parsed.rules.push(FileRule { name: name.clone(), line: Some(line), file, body });
             }
-            Err(fault) => self.problem(Some(line), Some(name), fault),
+            Err(kind) => self.add_problem(Some(line), Some(name), kind),
         }
         Ok(())
     }
@@ -197,18 +209,18 @@ impl File {
     /// Keeps only the last rule of each name.
     ///
     /// Warns about each overridden rule, unless it came from a YAML merge, where overriding is normal.
-    fn keep_last(&mut self, from_merges: usize) {
+    fn keep_last(&mut self, merged_count: usize) {
         let mut last = std::collections::HashMap::new();
-        for (at, rule) in self.content.rules.iter().enumerate() {
-            last.insert(rule.name.clone(), at);
+        for (index, rule) in self.parsed.rules.iter().enumerate() {
+            last.insert(rule.name.clone(), index);
         }
-        let rules = std::mem::take(&mut self.content.rules);
+        let rules = std::mem::take(&mut self.parsed.rules);
         let lines: Vec<_> = rules.iter().map(|rule| rule.line).collect();
-        for (at, rule) in rules.into_iter().enumerate() {
+        for (index, rule) in rules.into_iter().enumerate() {
             match last.get(&rule.name) {
-                Some(kept) if *kept == at => self.content.rules.push(rule),
-                Some(kept) if at >= from_merges => {
-                    if let (Some(line), Some(later)) = (rule.line, lines[*kept]) {
+                Some(last_index) if *last_index == index => self.parsed.rules.push(rule),
+                Some(last_index) if index >= merged_count => {
+                    if let (Some(line), Some(later)) = (rule.line, lines[*last_index]) {
                         self.warn(line, &rule.name, WarningKind::Repeated(later));
                     }
                 }
@@ -219,17 +231,17 @@ impl File {
 }
 
 /// One pair from a YAML merge (`<<`): the key, the value, and the mapping that they came from.
-type Merged = (Arc<Yaml>, Arc<Yaml>, Arc<Yaml>);
+type MergedPair = (Arc<Yaml>, Arc<Yaml>, Arc<Yaml>);
 
 fn is_merge(key: &Yaml) -> bool {
     matches!(&key.value, YamlValue::Scalar { text, plain: true } if text == "<<")
 }
 
-fn body(value: &Yaml, is_template: bool) -> Result<Body, ProblemKind> {
+fn parse_body(value: &Yaml, is_template: bool) -> Result<RuleBody, ProblemKind> {
     match &value.value {
-        YamlValue::Scalar { text, plain } => match not_text(text) {
-            Some(kind) if *plain => Err(ProblemKind::NotText(format!("{kind} for YAML"))),
-            _ => Ok(Body::Text(text.clone())),
+        YamlValue::Scalar { text, plain } => match non_string_type(text) {
+            Some(yaml_type) if *plain => Err(ProblemKind::NotText(format!("{yaml_type} for YAML"))),
+            _ => Ok(RuleBody::Text(text.clone())),
         },
         YamlValue::Sequence(items) if items.is_empty() => {
             Err(ProblemKind::NotText("an empty list".to_owned()))
@@ -246,44 +258,44 @@ fn body(value: &Yaml, is_template: bool) -> Result<Body, ProblemKind> {
                     }
                 };
                 let checks: Vec<String> = checks?;
-                size += size_of(&checks);
+                size += checks_size(&checks);
                 // Check the size in every iteration, before YAML aliases can multiply it.
-                if size > RULE_MAX {
+                if size > MAX_RULE_BYTES {
                     return Err(ProblemKind::RuleTooLong);
                 }
                 lists.push(checks);
             }
-            Ok(Body::Lists(lists))
+            Ok(RuleBody::Lists(lists))
         }
-        YamlValue::Mapping(_) if is_template => Ok(Body::Template),
+        YamlValue::Mapping(_) if is_template => Ok(RuleBody::Template),
         YamlValue::Mapping(_) => Err(ProblemKind::NotText("a mapping".to_owned())),
     }
 }
 
 fn check_text(value: &Yaml) -> Result<String, ProblemKind> {
     match &value.value {
-        YamlValue::Scalar { text, plain } if !*plain || not_text(text).is_none() => Ok(text.clone()),
+        YamlValue::Scalar { text, plain } if !*plain || non_string_type(text).is_none() => Ok(text.clone()),
         _ => Err(ProblemKind::NotText("a list with items that are not strings".to_owned())),
     }
 }
 
-/// The result of [`not_text`] for a missing value.
+/// The result of [`non_string_type`] for a missing value.
 const NULL: &str = "null";
 
 /// Returns the YAML type of an unquoted scalar, or `None` if it is a string.
 ///
 /// This function follows YAML 1.1, like Ironic's parser. Anything that resembles a number or date is treated
 /// as one, because no rule looks like that.
-fn not_text(plain: &str) -> Option<&'static str> {
-    let word = plain.to_ascii_lowercase();
-    match word.as_str() {
+fn non_string_type(plain: &str) -> Option<&'static str> {
+    let lowercase = plain.to_ascii_lowercase();
+    match lowercase.as_str() {
         "" | "~" | "null" => return Some(NULL),
         "yes" | "no" | "true" | "false" | "on" | "off" => return Some("a truth value"),
         ".nan" | ".inf" | "+.inf" | "-.inf" => return Some("a number"),
         "=" | "<<" => return Some("a sign"),
         _ => {}
     }
-    let unsigned = word.strip_prefix(['+', '-']).unwrap_or(&word);
+    let unsigned = lowercase.strip_prefix(['+', '-']).unwrap_or(&lowercase);
     let digits = unsigned.strip_prefix('.').unwrap_or(unsigned);
     if !digits.starts_with(|c: char| c.is_ascii_digit()) {
         return None;
@@ -307,18 +319,18 @@ fn not_text(plain: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn one(text: &str) -> FileRead {
-        read(Source { name: "p.yaml", text })
+    fn parse_text(text: &str) -> ParsedFile {
+        parse(Source { name: "p.yaml", text })
     }
 
-    fn bodies(text: &str) -> Vec<(String, Body)> {
-        let content = one(text);
-        assert_eq!(content.problems, []);
-        content.rules.into_iter().map(|rule| (rule.name, rule.body)).collect()
+    fn bodies(text: &str) -> Vec<(String, RuleBody)> {
+        let parsed = parse_text(text);
+        assert_eq!(parsed.problems, []);
+        parsed.rules.into_iter().map(|rule| (rule.name, rule.body)).collect()
     }
 
-    fn text(name: &str, rule: &str) -> (String, Body) {
-        (name.to_owned(), Body::Text(rule.to_owned()))
+    fn text(name: &str, rule: &str) -> (String, RuleBody) {
+        (name.to_owned(), RuleBody::Text(rule.to_owned()))
     }
 
     #[test]
@@ -327,7 +339,8 @@ mod tests {
             bodies("a: role:x\n'b': \"!\"\nc: >\n  role:x\n  or role:y\n"),
             [text("a", "role:x"), text("b", "!"), text("c", "role:x or role:y\n")]
         );
-        let lists = Body::Lists(vec![vec!["role:x".to_owned(), "role:y".to_owned()], vec!["@".to_owned()]]);
+        let lists =
+            RuleBody::Lists(vec![vec!["role:x".to_owned(), "role:y".to_owned()], vec!["@".to_owned()]]);
         assert_eq!(bodies("a: [[role:x, role:y], \"@\"]\n"), [("a".to_owned(), lists)]);
         assert_eq!(bodies("{\"a\": \"\", \"b\": \"@\"}"), [text("a", ""), text("b", "@")]);
         assert_eq!(bodies("\u{feff}a: !!str 1\n"), [text("a", "1")]);
@@ -340,7 +353,10 @@ mod tests {
     fn merges_and_aliases_are_followed() {
         assert_eq!(bodies("a: &x role:x\nb: *x\n"), [text("a", "role:x"), text("b", "role:x")]);
         let merged = bodies("base: &b {r: role:x, s: role:y}\ns: role:z\n<<: *b\n");
-        assert_eq!(merged, [text("r", "role:x"), ("base".to_owned(), Body::Template), text("s", "role:z")]);
+        assert_eq!(
+            merged,
+            [text("r", "role:x"), ("base".to_owned(), RuleBody::Template), text("s", "role:z")]
+        );
     }
 
     #[test]
@@ -375,13 +391,13 @@ mod tests {
             "!!python/object/apply:os.system [\"true\"]",
             "!!int 1",
         ] {
-            let content = one(&format!("a: role:x\nr: {value}\n"));
-            assert_eq!(content.problems.len(), 1, "{value}: {:?}", content.rules);
-            assert_eq!(content.problems[0].place.line, Some(2), "{value}");
+            let parsed = parse_text(&format!("a: role:x\nr: {value}\n"));
+            assert_eq!(parsed.problems.len(), 1, "{value}: {:?}", parsed.rules);
+            assert_eq!(parsed.problems[0].position.line, Some(2), "{value}");
         }
         for value in ["1:%(e)s", "nope", "none", "role:1", "-", "0z", "2026-ab"] {
-            let content = one(&format!("r: {value}\n"));
-            assert!(content.problems.is_empty() || value == "-", "{value}: {:?}", content.problems);
+            let parsed = parse_text(&format!("r: {value}\n"));
+            assert!(parsed.problems.is_empty() || value == "-", "{value}: {:?}", parsed.problems);
         }
     }
 
@@ -405,17 +421,17 @@ mod tests {
             "a: %x\n",
             "a: {\n",
         ] {
-            assert_eq!(one(file).problems.len(), 1, "{file:?} {:?}", one(file));
+            assert_eq!(parse_text(file).problems.len(), 1, "{file:?} {:?}", parse_text(file));
         }
     }
 
     #[test]
     fn names_that_yaml_takes_for_something_else_are_pointed_out() {
-        let content = one("1: role:x\ntrue: role:y\nr: role:z\nr: role:w\n");
-        assert_eq!(content.rules.len(), 1);
-        assert_eq!(content.rules[0].body, Body::Text("role:w".to_owned()));
+        let parsed = parse_text("1: role:x\ntrue: role:y\nr: role:z\nr: role:w\n");
+        assert_eq!(parsed.rules.len(), 1);
+        assert_eq!(parsed.rules[0].body, RuleBody::Text("role:w".to_owned()));
         assert_eq!(
-            content.warnings.iter().map(|w| w.place.line).collect::<Vec<_>>(),
+            parsed.warnings.iter().map(|w| w.position.line).collect::<Vec<_>>(),
             [Some(1), Some(2), Some(3)]
         );
     }
@@ -426,28 +442,28 @@ mod tests {
         for i in 0..100 {
             file.push_str(&format!("r{i}: *x\n"));
         }
-        assert!(matches!(one(&file).problems[0].fault, ProblemKind::FileTooLarge));
+        assert!(matches!(parse_text(&file).problems[0].kind, ProblemKind::FileTooLarge));
         let mut file = "a0: &a0 [x]\n".to_owned();
         for i in 0..2_000 {
             file.push_str(&format!("a{}: &a{} [*a{i}]\n", i + 1, i + 1));
         }
-        assert!(matches!(one(&file).problems[0].fault, ProblemKind::TooNested));
+        assert!(matches!(parse_text(&file).problems[0].kind, ProblemKind::TooNested));
         let wide = format!("a: &x [{}]\nb: [{}]\n", "role:x,".repeat(1_000), "*x,".repeat(1_000));
-        assert!(matches!(one(&wide).problems[0].fault, ProblemKind::RuleTooLong));
+        assert!(matches!(parse_text(&wide).problems[0].kind, ProblemKind::RuleTooLong));
         let mut merges = "b0: &b0 {k: role:x}\n".to_owned();
         for i in 1..7 {
             merges
                 .push_str(&format!("b{i}: &b{i} {{<<: [{}]}}\n", vec![format!("*b{}", i - 1); 30].join(",")));
         }
         merges.push_str("<<: *b6\n");
-        assert!(!one(&merges).problems.is_empty());
+        assert!(!parse_text(&merges).problems.is_empty());
     }
 
     #[test]
     fn a_deep_or_large_file_is_refused() {
-        assert_eq!(one(&format!("a: {}", "[".repeat(100_000))).problems.len(), 1);
-        assert_eq!(one(&"a: b\n".repeat(300_000)).problems.len(), 1);
-        assert_eq!(one(&"{a: b}, ".repeat(10)).problems.len(), 1);
+        assert_eq!(parse_text(&format!("a: {}", "[".repeat(100_000))).problems.len(), 1);
+        assert_eq!(parse_text(&"a: b\n".repeat(300_000)).problems.len(), 1);
+        assert_eq!(parse_text(&"{a: b}, ".repeat(10)).problems.len(), 1);
     }
 
     #[test]

@@ -19,8 +19,8 @@ pub fn server(server: &ServerInfo) -> String {
 }
 
 pub fn members(members: &[Member]) -> String {
-    let one = |m: &Member| format!("{} {}{}", m.name, m.status, if m.leads() { " leads" } else { "" });
-    members.iter().map(one).collect::<Vec<_>>().join(", ")
+    let summarise = |m: &Member| format!("{} {}{}", m.name, m.status, if m.leads() { " leads" } else { "" });
+    members.iter().map(summarise).collect::<Vec<_>>().join(", ")
 }
 
 pub fn instances(instances: &[Instance]) -> String {
@@ -44,14 +44,14 @@ pub fn instance(instance: &Instance) -> String {
 }
 
 pub fn pools(pools: &[Pool]) -> String {
-    let one = |p: &Pool| format!("{} {} {} shared={}", p.name, p.driver, p.status, p.is_shared());
-    pools.iter().map(one).collect::<Vec<_>>().join(", ")
+    let summarise = |p: &Pool| format!("{} {} {} shared={}", p.name, p.driver, p.status, p.is_shared());
+    pools.iter().map(summarise).collect::<Vec<_>>().join(", ")
 }
 
 pub fn error(error: &IncusError) -> String {
     match &error.problem {
         Problem::Refused { kind, code, text } => format!("{kind:?} {code}: {text}"),
-        Problem::NotUnderstood { field, why } => format!("not understood: {field}: {why}"),
+        Problem::InvalidAnswer { field, reason } => format!("not understood: {field}: {reason}"),
         other => other.to_string(),
     }
 }

@@ -9,6 +9,7 @@ pub(crate) const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Why a request was not authenticated. The error never contains a token, a password or text from Keystone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+// RENAME AuthError
 pub enum Refusal {
     /// The token is not valid: HTTP 401.
     #[error("{0}")]
@@ -16,32 +17,32 @@ pub enum Refusal {
     /// Keystone could not validate the token: HTTP 503 with `Retry-After`.
     ///
     /// An outage is never reported as a 401. Expired cache entries are not used during an outage.
-    #[error("Keystone gives no decision: {why}")]
+    #[error("Keystone gives no decision: {reason}")]
     Unavailable {
         /// The reason.
-        why: KeystoneError,
+        reason: KeystoneError,
         /// When the client should retry.
         retry_after: Duration,
     },
     /// The service's own account does not work: HTTP 503 and an alarm.
     ///
     /// No caller can be authenticated until an operator fixes the account.
-    #[error("the service's own Keystone account does not work: {why}")]
+    #[error("the service's own Keystone account does not work: {reason}")]
     OwnCredentials {
         /// The reason.
-        why: AccountError,
+        reason: AccountError,
         /// When the client should retry.
         retry_after: Duration,
     },
 }
 
 impl From<KeystoneError> for Refusal {
-    fn from(why: KeystoneError) -> Self {
-        let retry_after = match &why {
-            KeystoneError::Status { retry_after: Some(asked), .. } => *asked,
+    fn from(reason: KeystoneError) -> Self {
+        let retry_after = match &reason {
+            KeystoneError::Status { retry_after: Some(delay), .. } => *delay,
             _ => DEFAULT_RETRY_AFTER,
         };
-        Self::Unavailable { why, retry_after }
+        Self::Unavailable { reason, retry_after }
     }
 }
 
@@ -50,7 +51,7 @@ impl Refusal {
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Invalid(why) => why.code(),
+            Self::Invalid(reason) => reason.code(),
             Self::Unavailable { .. } => "keystone_unavailable",
             Self::OwnCredentials { .. } => "keystone_own_credentials",
         }
@@ -74,7 +75,7 @@ pub enum InvalidToken {
     /// The request has no token.
     #[error("there is no token")]
     Missing,
-    /// The token is longer than [`LONGEST_TOKEN`](crate::LONGEST_TOKEN).
+    /// The token is longer than [`MAX_TOKEN_BYTES`](crate::MAX_TOKEN_BYTES).
     #[error("the token is too long")]
     TooLong,
     /// The token contains invalid bytes.
@@ -145,7 +146,7 @@ pub enum KeystoneError {
     NotKeystone(u16),
     /// The answer cannot be parsed.
     #[error("its answer cannot be used ({0})")]
-    Answer(&'static str),
+    InvalidAnswer(&'static str),
     /// Too many tokens are already waiting for validation.
     #[error("too many tokens are awaiting validation")]
     Overloaded,
@@ -155,12 +156,12 @@ pub enum KeystoneError {
 }
 
 impl From<HttpError> for KeystoneError {
-    fn from(why: HttpError) -> Self {
-        match why {
+    fn from(reason: HttpError) -> Self {
+        match reason {
             HttpError::NotSent(cause) => Self::Unreachable(cause.to_string()),
             HttpError::MaybeSent { cause, .. } => Self::Broken(cause.to_string()),
             HttpError::TooLarge { limit, .. } => Self::TooLarge(limit),
-            HttpError::Tls(why) => Self::Tls(why),
+            HttpError::Tls(reason) => Self::Tls(reason),
             HttpError::Deadline { .. } => Self::Deadline,
         }
     }

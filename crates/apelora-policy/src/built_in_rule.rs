@@ -4,7 +4,7 @@ use crate::creds::TokenScope;
 
 /// A built-in rule with its default expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Registered<'a> {
+pub struct BuiltInRule<'a> {
     /// The name, such as `baremetal:node:get`.
     pub name: &'a str,
     /// The rule's text.
@@ -12,7 +12,7 @@ pub struct Registered<'a> {
     /// The token scopes that the rule accepts.
     pub scopes: ScopeTypes,
     /// The older rule that this one replaces.
-    pub deprecated: Option<Deprecated<'a>>,
+    pub deprecated: Option<DeprecatedRule<'a>>,
     /// What the rule allows, in one sentence.
     pub description: &'a str,
     /// The method and path of the requests that use the rule.
@@ -21,7 +21,7 @@ pub struct Registered<'a> {
 
 /// An older rule that was replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Deprecated<'a> {
+pub struct DeprecatedRule<'a> {
     /// The old name, often the same as the new one. If a policy file defines a rule with the old name, that
     /// definition also applies to the new rule.
     pub name: &'a str,
@@ -45,7 +45,7 @@ impl ScopeTypes {
     pub const SYSTEM_OR_PROJECT: Self = Self { system: true, domain: false, project: true };
 
     /// Whether the rule accepts a token whose scope is `token`.
-    pub const fn admits(self, token: TokenScope) -> bool {
+    pub const fn accepts(self, token: TokenScope) -> bool {
         match token {
             _ if !self.system && !self.domain && !self.project => true,
             TokenScope::System => self.system,
@@ -58,7 +58,7 @@ impl ScopeTypes {
     pub fn names(self) -> Vec<&'static str> {
         [(self.system, "system"), (self.domain, "domain"), (self.project, "project")]
             .into_iter()
-            .filter_map(|(is_in, name)| is_in.then_some(name))
+            .filter_map(|(accepted, name)| accepted.then_some(name))
             .collect()
     }
 }

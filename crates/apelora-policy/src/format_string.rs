@@ -7,16 +7,16 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
+use crate::python;
 use crate::target::{PolicyTarget, TargetValue};
-use crate::text;
 
 /// Maximum width and precision. Without a limit, `%(key)999999999s` would build a text of that size.
-const WIDTH_MAX: usize = 1_000;
+const MAX_WIDTH: usize = 1_000;
 
 /// A parsed right-hand side.
 #[derive(Debug, Clone)]
 pub(crate) struct FormatString {
-    pieces: Vec<FormatPart>,
+    parts: Vec<FormatPart>,
 }
 
 #[derive(Debug, Clone)]
@@ -29,10 +29,10 @@ enum FormatPart {
 struct Placeholder {
     key: String,
     conversion: Conversion,
-    left: bool,
-    plus: bool,
-    blank: bool,
-    zero: bool,
+    left_align: bool,
+    plus_sign: bool,
+    space_sign: bool,
+    zero_pad: bool,
     alternate: bool,
     width: usize,
     precision: Option<usize>,
@@ -41,8 +41,8 @@ struct Placeholder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Conversion {
     #[default]
-    Text,
-    Quoted,
+    Str,
+    Repr,
     Decimal,
     Hex,
     UpperHex,
@@ -51,7 +51,7 @@ enum Conversion {
 
 /// Why a right-hand side is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FormatFault {
+pub(crate) enum FormatError {
     /// The string ends in the middle of a `%` conversion.
     #[error("it ends within a conversion that begins with '%'")]
     Incomplete,
@@ -62,7 +62,7 @@ pub(crate) enum FormatFault {
     #[error("'%' is followed by the unknown conversion '{0}'")]
     Conversion(char),
     /// The width or precision is `*` or above the limit.
-    #[error("a width or precision is '*' or over {WIDTH_MAX}")]
+    #[error("a width or precision is '*' or over {MAX_WIDTH}")]
     Width,
     /// A conversion has no `(key)`. A format string that is just `%s` gives `WholeTarget` instead.
     #[error("'%' is not followed by a '(key)'")]
@@ -79,8 +79,8 @@ pub(crate) enum FormatFault {
 pub(crate) struct NotANumber;
 
 impl FormatString {
-    pub(crate) fn parse(source: &str) -> Result<Self, FormatFault> {
-        let mut pieces = Vec::new();
+    pub(crate) fn parse(source: &str) -> Result<Self, FormatError> {
+        let mut parts = Vec::new();
         let mut text = String::new();
         let mut rest = source;
         let (mut fields, mut keyless) = (0, 0);
@@ -92,27 +92,27 @@ impl FormatString {
                 continue;
             }
             if !text.is_empty() {
-                pieces.push(FormatPart::Text(std::mem::take(&mut text)));
+                parts.push(FormatPart::Text(std::mem::take(&mut text)));
             }
             fields += 1;
             keyless += usize::from(!after.starts_with('('));
             let (field, after) = Placeholder::parse(after)?;
-            pieces.push(FormatPart::Field(field));
+            parts.push(FormatPart::Field(field));
             rest = after;
         }
         if keyless > 0 {
-            return Err(if fields == 1 { FormatFault::WholeTarget } else { FormatFault::MissingKey });
+            return Err(if fields == 1 { FormatError::WholeTarget } else { FormatError::MissingKey });
         }
         text.push_str(rest);
         if !text.is_empty() {
-            pieces.push(FormatPart::Text(text));
+            parts.push(FormatPart::Text(text));
         }
-        Ok(Self { pieces })
+        Ok(Self { parts })
     }
 
     /// Returns the string if it has no placeholders.
     pub(crate) fn constant(&self) -> Option<&str> {
-        match self.pieces.as_slice() {
+        match self.parts.as_slice() {
             [] => Some(""),
             [FormatPart::Text(text)] => Some(text),
             _ => None,
@@ -121,7 +121,7 @@ impl FormatString {
 
     /// The keys of all placeholders.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
-        self.pieces.iter().filter_map(|piece| match piece {
+        self.parts.iter().filter_map(|part| match part {
             FormatPart::Text(_) => None,
             FormatPart::Field(field) => Some(field.key.as_str()),
         })
@@ -134,12 +134,12 @@ impl FormatString {
     /// # Errors
     /// Fails if a numeric conversion such as `%(key)d` gets a value that is not a number.
     pub(crate) fn fill<'t>(&'t self, target: &PolicyTarget<'t>) -> Result<Option<Cow<'t, str>>, NotANumber> {
-        if let [piece] = self.pieces.as_slice() {
-            return piece.fill(target);
+        if let [part] = self.parts.as_slice() {
+            return part.fill(target);
         }
         let mut out = String::new();
-        for piece in &self.pieces {
-            let Some(text) = piece.fill(target)? else { return Ok(None) };
+        for part in &self.parts {
+            let Some(text) = part.fill(target)? else { return Ok(None) };
             out.push_str(&text);
         }
         Ok(Some(Cow::Owned(out)))
@@ -150,83 +150,83 @@ impl FormatPart {
     fn fill<'t>(&'t self, target: &PolicyTarget<'t>) -> Result<Option<Cow<'t, str>>, NotANumber> {
         match self {
             Self::Text(text) => Ok(Some(Cow::Borrowed(text))),
-            Self::Field(field) => target.get(&field.key).map(|found| field.convert(found)).transpose(),
+            Self::Field(field) => target.get(&field.key).map(|value| field.convert(value)).transpose(),
         }
     }
 }
 
 impl Placeholder {
     /// Parses the conversion after a `%`. Also returns the remaining text.
-    fn parse(source: &str) -> Result<(Self, &str), FormatFault> {
+    fn parse(source: &str) -> Result<(Self, &str), FormatError> {
         let mut field = Self::default();
         let has_key = source.starts_with('(');
         let mut rest = source;
         if let Some(inner) = source.strip_prefix('(') {
-            let end = closing(inner).ok_or(FormatFault::OpenKey)?;
+            let end = find_closing_paren(inner).ok_or(FormatError::OpenKey)?;
             field.key = inner[..end].to_owned();
             rest = &inner[end + 1..];
         }
         loop {
             match rest.chars().next() {
-                Some('-') => field.left = true,
-                Some('+') => field.plus = true,
-                Some(' ') => field.blank = true,
-                Some('0') => field.zero = true,
+                Some('-') => field.left_align = true,
+                Some('+') => field.plus_sign = true,
+                Some(' ') => field.space_sign = true,
+                Some('0') => field.zero_pad = true,
                 Some('#') => field.alternate = true,
                 _ => break,
             }
             rest = &rest[1..];
         }
-        (field.width, rest) = number(rest)?;
+        (field.width, rest) = parse_width(rest)?;
         if let Some(after) = rest.strip_prefix('.') {
-            let (precision, after) = number(after)?;
+            let (precision, after) = parse_width(after)?;
             field.precision = Some(precision);
             rest = after;
         }
         rest = rest.strip_prefix(['h', 'l', 'L']).unwrap_or(rest);
-        let letter = rest.chars().next().ok_or(FormatFault::Incomplete)?;
+        let letter = rest.chars().next().ok_or(FormatError::Incomplete)?;
         field.conversion = match letter {
-            's' => Conversion::Text,
-            'r' => Conversion::Quoted,
+            's' => Conversion::Str,
+            'r' => Conversion::Repr,
             'd' | 'i' | 'u' => Conversion::Decimal,
             'x' => Conversion::Hex,
             'X' => Conversion::UpperHex,
             'o' => Conversion::Octal,
-            other => return Err(FormatFault::Conversion(other)),
+            other => return Err(FormatError::Conversion(other)),
         };
-        if !has_key && !matches!(field.conversion, Conversion::Text | Conversion::Quoted) {
-            return Err(FormatFault::MissingKey);
+        if !has_key && !matches!(field.conversion, Conversion::Str | Conversion::Repr) {
+            return Err(FormatError::MissingKey);
         }
         Ok((field, &rest[letter.len_utf8()..]))
     }
 
-    fn convert<'t>(&self, found: TargetValue<'t>) -> Result<Cow<'t, str>, NotANumber> {
-        let text = match (self.conversion, found) {
-            (Conversion::Text, TargetValue::Text(text)) => Cow::Borrowed(text),
-            (Conversion::Text, TargetValue::Value(value)) => text::of_value(value),
-            (Conversion::Quoted, TargetValue::Text(text)) => Cow::Owned(text::quoted_text(text)),
-            (Conversion::Quoted, TargetValue::Value(value)) => Cow::Owned(text::quoted(value)),
-            (Conversion::Text | Conversion::Quoted, TargetValue::Null) => Cow::Borrowed("None"),
-            _ => return self.number(found).map(|number| Cow::Owned(self.pad(number, true))),
+    fn convert<'t>(&self, value: TargetValue<'t>) -> Result<Cow<'t, str>, NotANumber> {
+        let text = match (self.conversion, value) {
+            (Conversion::Str, TargetValue::Text(text)) => Cow::Borrowed(text),
+            (Conversion::Str, TargetValue::Value(value)) => python::to_str(value),
+            (Conversion::Repr, TargetValue::Text(text)) => Cow::Owned(python::repr_text(text)),
+            (Conversion::Repr, TargetValue::Value(value)) => Cow::Owned(python::repr(value)),
+            (Conversion::Str | Conversion::Repr, TargetValue::Null) => Cow::Borrowed("None"),
+            _ => return self.format_number(value).map(|number| Cow::Owned(self.pad(number, true))),
         };
         if self.width == 0 && self.precision.is_none() {
             return Ok(text);
         }
-        let cut: String = text.chars().take(self.precision.unwrap_or(usize::MAX)).collect();
-        Ok(Cow::Owned(self.pad((String::new(), cut), false)))
+        let truncated: String = text.chars().take(self.precision.unwrap_or(usize::MAX)).collect();
+        Ok(Cow::Owned(self.pad((String::new(), truncated), false)))
     }
 
     /// Formats a number. Returns two parts: the sign and radix prefix, and the digits.
-    fn number(&self, found: TargetValue<'_>) -> Result<(String, String), NotANumber> {
-        let whole = integer(found, self.conversion == Conversion::Decimal)?;
-        let magnitude = whole.unsigned_abs();
+    fn format_number(&self, value: TargetValue<'_>) -> Result<(String, String), NotANumber> {
+        let integer = to_integer(value, self.conversion == Conversion::Decimal)?;
+        let magnitude = integer.unsigned_abs();
         let (prefix, digits) = match self.conversion {
             Conversion::Hex => ("0x", format!("{magnitude:x}")),
             Conversion::UpperHex => ("0X", format!("{magnitude:X}")),
             Conversion::Octal => ("0o", format!("{magnitude:o}")),
             _ => ("", magnitude.to_string()),
         };
-        let sign = match (whole < 0, self.plus, self.blank) {
+        let sign = match (integer < 0, self.plus_sign, self.space_sign) {
             (true, _, _) => "-",
             (false, true, _) => "+",
             (false, false, true) => " ",
@@ -237,67 +237,65 @@ impl Placeholder {
     }
 
     fn pad(&self, (head, body): (String, String), numeric: bool) -> String {
-        let missing = self.width.saturating_sub(head.chars().count() + body.chars().count());
-        if self.left {
-            format!("{head}{body}{}", " ".repeat(missing))
-        } else if self.zero && numeric {
-            format!("{head}{}{body}", "0".repeat(missing))
+        let padding = self.width.saturating_sub(head.chars().count() + body.chars().count());
+        if self.left_align {
+            format!("{head}{body}{}", " ".repeat(padding))
+        } else if self.zero_pad && numeric {
+            format!("{head}{}{body}", "0".repeat(padding))
         } else {
-            format!("{}{head}{body}", " ".repeat(missing))
+            format!("{}{head}{body}", " ".repeat(padding))
         }
     }
 }
 
 /// Returns the index of the matching `)`. `inner` is the text after the opening `(` and may contain nested
 /// pairs.
-fn closing(inner: &str) -> Option<usize> {
+fn find_closing_paren(inner: &str) -> Option<usize> {
     let mut depth = 1_usize;
-    for (at, c) in inner.char_indices() {
+    for (index, c) in inner.char_indices() {
         match c {
             '(' => depth += 1,
             ')' => depth -= 1,
             _ => {}
         }
         if depth == 0 {
-            return Some(at);
+            return Some(index);
         }
     }
     None
 }
 
 /// Parses leading digits as a number. Returns zero if there are none.
-fn number(source: &str) -> Result<(usize, &str), FormatFault> {
+fn parse_width(source: &str) -> Result<(usize, &str), FormatError> {
     let end = source.find(|c: char| !c.is_ascii_digit()).unwrap_or(source.len());
     let (digits, rest) = source.split_at(end);
     if rest.starts_with('*') {
-        return Err(FormatFault::Width);
+        return Err(FormatError::Width);
     }
     if digits.is_empty() {
         return Ok((0, rest));
     }
     match digits.parse() {
-        Ok(value) if value <= WIDTH_MAX => Ok((value, rest)),
-        _ => Err(FormatFault::Width),
+        Ok(value) if value <= MAX_WIDTH => Ok((value, rest)),
+        _ => Err(FormatError::Width),
     }
 }
 
 /// Converts a value to an integer.
 ///
 /// As in Python, decimal conversions truncate a float, and the other conversions reject it.
-fn integer(found: TargetValue<'_>, cut_fractions: bool) -> Result<i128, NotANumber> {
-    let TargetValue::Value(value) = found else { return Err(NotANumber) };
+fn to_integer(value: TargetValue<'_>, truncate: bool) -> Result<i128, NotANumber> {
+    let TargetValue::Value(value) = value else { return Err(NotANumber) };
     match value {
         Value::Bool(flag) => Ok(i128::from(*flag)),
         Value::Number(number) => {
-            let written = number.to_string();
-            if let Ok(whole) = written.parse() {
-                return Ok(whole);
+            let text = number.to_string();
+            if let Ok(integer) = text.parse() {
+                return Ok(integer);
             }
-            match written.parse::<f64>() {
+            match text.parse::<f64>() {
                 // Float formatting is exact, so this yields the exact integer part.
-                Ok(fraction) if cut_fractions => {
-                    format!("{:.0}", fraction.trunc()).parse().map_err(|_| NotANumber)
-                }
+                Ok(float) if truncate => format!("{:.0}", float.trunc()).parse().map_err(|_| NotANumber),
                 _ => Err(NotANumber),
             }
         }
@@ -311,7 +309,7 @@ mod tests {
 
     use super::*;
 
-    fn filled(format: &str, values: &Value) -> Option<String> {
+    fn render(format: &str, values: &Value) -> Option<String> {
         let format = FormatString::parse(format).unwrap();
         format.fill(&PolicyTarget::values(values.as_object().unwrap())).unwrap().map(Cow::into_owned)
     }
@@ -334,13 +332,13 @@ mod tests {
             ("%(huge)d", "10000000000000000000000"),
         ] {
             if format.contains("% (") {
-                assert_eq!(FormatString::parse(format).unwrap_err(), FormatFault::Conversion('('));
+                assert_eq!(FormatString::parse(format).unwrap_err(), FormatError::Conversion('('));
                 continue;
             }
-            assert_eq!(filled(format, &values).as_deref(), Some(text), "{format}");
+            assert_eq!(render(format, &values).as_deref(), Some(text), "{format}");
         }
-        assert_eq!(filled("%(missing)s", &values), None);
-        assert_eq!(filled("x%(a)s%(missing)s", &values), None);
+        assert_eq!(render("%(missing)s", &values), None);
+        assert_eq!(render("x%(a)s%(missing)s", &values), None);
     }
 
     #[test]
@@ -354,24 +352,24 @@ mod tests {
 
     #[test]
     fn broken_formats_are_refused() {
-        for (format, fault) in [
-            ("100%", FormatFault::Incomplete),
-            ("%(x", FormatFault::OpenKey),
-            ("%((x)s", FormatFault::OpenKey),
-            ("%(x)", FormatFault::Incomplete),
-            ("%(x)z", FormatFault::Conversion('z')),
-            ("%(x)é", FormatFault::Conversion('é')),
-            ("%(x)*d", FormatFault::Width),
-            ("%(x)999999999s", FormatFault::Width),
-            ("%(x).1001s", FormatFault::Width),
-            ("%(x)99999999999999999999999s", FormatFault::Width),
-            ("%s", FormatFault::WholeTarget),
-            ("x%5rx", FormatFault::WholeTarget),
-            ("%d", FormatFault::MissingKey),
-            ("%s%s", FormatFault::MissingKey),
-            ("%(a)s%s", FormatFault::MissingKey),
+        for (format, error) in [
+            ("100%", FormatError::Incomplete),
+            ("%(x", FormatError::OpenKey),
+            ("%((x)s", FormatError::OpenKey),
+            ("%(x)", FormatError::Incomplete),
+            ("%(x)z", FormatError::Conversion('z')),
+            ("%(x)é", FormatError::Conversion('é')),
+            ("%(x)*d", FormatError::Width),
+            ("%(x)999999999s", FormatError::Width),
+            ("%(x).1001s", FormatError::Width),
+            ("%(x)99999999999999999999999s", FormatError::Width),
+            ("%s", FormatError::WholeTarget),
+            ("x%5rx", FormatError::WholeTarget),
+            ("%d", FormatError::MissingKey),
+            ("%s%s", FormatError::MissingKey),
+            ("%(a)s%s", FormatError::MissingKey),
         ] {
-            assert_eq!(FormatString::parse(format).err(), Some(fault), "{format}");
+            assert_eq!(FormatString::parse(format).err(), Some(error), "{format}");
         }
     }
 }

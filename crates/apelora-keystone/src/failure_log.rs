@@ -16,31 +16,32 @@ pub(crate) struct FailureLog(Mutex<LogState>);
 #[derive(Default)]
 struct LogState {
     /// Whether the last log message reported a Keystone failure.
-    trouble: bool,
-    last: Option<(&'static str, Instant)>,
+    failing: bool,
+    last_warning: Option<(&'static str, Instant)>,
 }
 
 impl FailureLog {
     /// Records that Keystone gave a verdict on a token. If Keystone was failing before, logs that it works
     /// again.
-    pub(crate) fn decided(&self) {
-        if std::mem::take(&mut self.state().trouble) {
+    pub(crate) fn record_success(&self) {
+        if std::mem::take(&mut self.state().failing) {
             tracing::info!("Keystone is validating tokens again");
         }
     }
 
     /// Logs that Keystone could not validate a token. Quick repeats are logged at debug level only.
-    pub(crate) fn undecided(&self, why: &Refusal) {
+    pub(crate) fn record_failure(&self, refusal: &Refusal) {
         let now = Instant::now();
         let mut state = self.state();
-        if state.last.is_some_and(|(code, at)| code == why.code() && now < at + WARNING_INTERVAL) {
-            tracing::debug!(code = why.code(), "{why}");
+        if state.last_warning.is_some_and(|(code, at)| code == refusal.code() && now < at + WARNING_INTERVAL)
+        {
+            tracing::debug!(code = refusal.code(), "{refusal}");
             return;
         }
-        *state = LogState { trouble: true, last: Some((why.code(), now)) };
-        match why {
-            Refusal::OwnCredentials { .. } => tracing::error!(code = why.code(), "{why}"),
-            _ => tracing::warn!(code = why.code(), "{why}"),
+        *state = LogState { failing: true, last_warning: Some((refusal.code(), now)) };
+        match refusal {
+            Refusal::OwnCredentials { .. } => tracing::error!(code = refusal.code(), "{refusal}"),
+            _ => tracing::warn!(code = refusal.code(), "{refusal}"),
         }
     }
 

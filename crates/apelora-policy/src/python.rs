@@ -9,44 +9,44 @@ use std::fmt::Write as _;
 use serde_json::{Number, Value};
 
 /// Formats a value like Python's `str`.
-pub(crate) fn of_value(value: &Value) -> Cow<'_, str> {
+pub(crate) fn to_str(value: &Value) -> Cow<'_, str> {
     match value {
         Value::Null => Cow::Borrowed("None"),
         Value::Bool(true) => Cow::Borrowed("True"),
         Value::Bool(false) => Cow::Borrowed("False"),
         Value::String(text) => Cow::Borrowed(text),
-        Value::Number(number) => Cow::Owned(of_number(number)),
-        Value::Array(_) | Value::Object(_) => Cow::Owned(quoted(value)),
+        Value::Number(number) => Cow::Owned(format_number(number)),
+        Value::Array(_) | Value::Object(_) => Cow::Owned(repr(value)),
     }
 }
 
 /// Formats a value like Python's `repr`.
 ///
 /// This form is used for values in a list or mapping, and for the conversion `%(key)r`.
-pub fn quoted(value: &Value) -> String {
+pub fn repr(value: &Value) -> String {
     match value {
-        Value::String(text) => quoted_text(text),
-        Value::Array(items) => format!("[{}]", items.iter().map(quoted).collect::<Vec<_>>().join(", ")),
+        Value::String(text) => repr_text(text),
+        Value::Array(items) => format!("[{}]", items.iter().map(repr).collect::<Vec<_>>().join(", ")),
         Value::Object(fields) => {
-            let pairs = fields.iter().map(|(key, item)| format!("{}: {}", quoted_text(key), quoted(item)));
+            let pairs = fields.iter().map(|(key, item)| format!("{}: {}", repr_text(key), repr(item)));
             format!("{{{}}}", pairs.collect::<Vec<_>>().join(", "))
         }
-        other => of_value(other).into_owned(),
+        other => to_str(other).into_owned(),
     }
 }
 
 /// Quotes and escapes a string as Python's `repr` does.
-pub fn quoted_text(text: &str) -> String {
+pub fn repr_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
-    let mark = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
-    out.push(mark);
+    let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
+    out.push(quote);
     for c in text.chars() {
         match c {
             '\\' => out.push_str("\\\\"),
             '\n' => out.push_str("\\n"),
             '\r' => out.push_str("\\r"),
             '\t' => out.push_str("\\t"),
-            c if c == mark => {
+            c if c == quote => {
                 out.push('\\');
                 out.push(c);
             }
@@ -57,7 +57,7 @@ pub fn quoted_text(text: &str) -> String {
             c => drop(write!(out, "\\U{:08x}", u32::from(c))),
         }
     }
-    out.push(mark);
+    out.push(quote);
     out
 }
 
@@ -74,19 +74,19 @@ fn is_printable(c: char) -> bool {
             | 0xf_0000..=0x10_ffff))
 }
 
-fn of_number(number: &Number) -> String {
-    let written = number.to_string();
-    if written.contains(['.', 'e', 'E']) {
-        return of_float(written.parse().unwrap_or(f64::NAN));
+fn format_number(number: &Number) -> String {
+    let source = number.to_string();
+    if source.contains(['.', 'e', 'E']) {
+        return format_float(source.parse().unwrap_or(f64::NAN));
     }
-    if written == "-0" { "0".to_owned() } else { written }
+    if source == "-0" { "0".to_owned() } else { source }
 }
 
 /// Formats a number like Python's `repr`.
 ///
 /// It uses the shortest digits that parse to the same number, and at least one decimal. It uses an exponent
 /// only for magnitudes below 1e-4 or of at least 1e16.
-pub(crate) fn of_float(number: f64) -> String {
+pub(crate) fn format_float(number: f64) -> String {
     if number.is_nan() {
         return "nan".to_owned();
     }
@@ -97,14 +97,14 @@ pub(crate) fn of_float(number: f64) -> String {
     if number == 0.0 || (1e-4..1e16).contains(&magnitude) {
         return format!("{number:?}");
     }
-    let short = format!("{number:e}");
-    match short.split_once('e') {
+    let scientific = format!("{number:e}");
+    match scientific.split_once('e') {
         Some((digits, exponent)) => {
             let (sign, power) =
                 exponent.strip_prefix('-').map_or(("+", exponent), |below_one| ("-", below_one));
             format!("{digits}e{sign}{power:0>2}")
         }
-        None => short,
+        None => scientific,
     }
 }
 
@@ -136,9 +136,9 @@ mod tests {
             (json!({"a": ["p1\n"], "b": {}}), "{'a': ['p1\\n'], 'b': {}}"),
             (json!(["\u{0}\u{7f}\u{a0}\u{200b}é"]), "['\\x00\\x7f\\xa0\\u200bé']"),
         ] {
-            assert_eq!(of_value(&value), text);
+            assert_eq!(to_str(&value), text);
         }
-        for (written, text) in [
+        for (source, text) in [
             ("1.0", "1.0"),
             ("1e3", "1000.0"),
             ("1e16", "1e+16"),
@@ -150,8 +150,8 @@ mod tests {
             ("1e999", "inf"),
             ("12345678901234567890123", "12345678901234567890123"),
         ] {
-            let value: Value = serde_json::from_str(written).unwrap();
-            assert_eq!(of_value(&value), text, "{written}");
+            let value: Value = serde_json::from_str(source).unwrap();
+            assert_eq!(to_str(&value), text, "{source}");
         }
     }
 

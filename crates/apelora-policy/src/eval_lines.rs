@@ -21,15 +21,15 @@ use std::io::{self, BufRead, Read as _, Write};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::built_in_rule::{BuiltInRule, DeprecatedRule, ScopeTypes};
 use crate::creds::{Creds, TokenScope};
 use crate::enforce::{DecidedBy, Undecidable};
-use crate::file::{Body, Source};
-use crate::registered::{Deprecated, Registered, ScopeTypes};
+use crate::policy_file::{RuleBody, Source};
 use crate::rules::{RuleSettings, Rules};
 use crate::target::PolicyTarget;
 
 /// Maximum length of a line in bytes.
-const LINE_MAX: u64 = 8 * 1024 * 1024;
+const MAX_LINE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The number of lines by result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -53,17 +53,20 @@ pub fn eval(mut input: impl BufRead, mut output: impl Write) -> io::Result<EvalS
     let mut line = Vec::new();
     loop {
         line.clear();
-        let length = input.by_ref().take(LINE_MAX + 1).read_until(b'\n', &mut line)?;
+        let length = input.by_ref().take(MAX_LINE_BYTES + 1).read_until(b'\n', &mut line)?;
         if length == 0 {
             break;
         }
-        let answer = if length as u64 > LINE_MAX && line.last() != Some(&b'\n') {
+        let answer = if length as u64 > MAX_LINE_BYTES && line.last() != Some(&b'\n') {
             input.skip_until(b'\n')?;
-            EvalAnswer::reject(format!("the line is longer than {} MiB; split it", LINE_MAX / (1024 * 1024)))
+            EvalAnswer::reject(format!(
+                "the line is longer than {} MiB; split it",
+                MAX_LINE_BYTES / (1024 * 1024)
+            ))
         } else if line.iter().all(u8::is_ascii_whitespace) {
             continue;
         } else {
-            judge_line(&line).unwrap_or_else(EvalAnswer::reject)
+            eval_line(&line).unwrap_or_else(EvalAnswer::reject)
         };
         match answer.result {
             EvalOutcome::Allow => summary.allowed += 1,
@@ -106,7 +109,7 @@ struct Line {
     rule: String,
     creds: Map<String, Value>,
     target: Map<String, Value>,
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     enforce_new_defaults: bool,
     policy_default_rule: Option<String>,
     #[serde(default)]
@@ -127,15 +130,15 @@ struct DeprecatedLine {
     check_str: String,
 }
 
-const fn yes() -> bool {
+const fn default_true() -> bool {
     true
 }
 
 /// Evaluates one input line. The error is the reason for the result `reject`.
-fn judge_line(line: &[u8]) -> Result<EvalAnswer, String> {
+fn eval_line(line: &[u8]) -> Result<EvalAnswer, String> {
     let line: Line =
         serde_json::from_slice(line).map_err(|error| format!("the line cannot be read: {error}"))?;
-    let rules = rules_of(&line)?;
+    let rules = compile_rules(&line)?;
     let creds = Creds::from_map(line.creds);
     let target = PolicyTarget::values(&line.target);
     let decision = if line.authorize {
@@ -143,17 +146,15 @@ fn judge_line(line: &[u8]) -> Result<EvalAnswer, String> {
     } else {
         rules.enforce(&line.rule, &creds, &target)
     };
-    let result = match decision.because.reason() {
-        DecidedBy::Undecided { why: Undecidable::Endless | Undecidable::Unreadable, .. } => {
-            EvalOutcome::Reject
-        }
+    let result = match decision.because.decided_by() {
+        DecidedBy::Undecided { reason: Undecidable::Cycle | Undecidable::Invalid, .. } => EvalOutcome::Reject,
         _ if decision.allowed => EvalOutcome::Allow,
         _ => EvalOutcome::Deny,
     };
     Ok(EvalAnswer { result, reason: decision.because.to_string() })
 }
 
-fn rules_of(line: &Line) -> Result<Rules, String> {
+fn compile_rules(line: &Line) -> Result<Rules, String> {
     let default_rule = line.policy_default_rule.clone().unwrap_or(RuleSettings::default().default_rule);
     let settings = RuleSettings { enforce_new_defaults: line.enforce_new_defaults, default_rule };
     let has_sources =
@@ -167,14 +168,16 @@ fn rules_of(line: &Line) -> Result<Rules, String> {
         let rules = rules
             .iter()
             .map(|(name, rule)| {
-                loaded(rule).map(|body| (name.clone(), body)).map_err(|why| format!("rule '{name}': {why}"))
+                rule_body(rule)
+                    .map(|body| (name.clone(), body))
+                    .map_err(|reason| format!("rule '{name}': {reason}"))
             })
             .collect::<Result<_, _>>()?;
-        Rules::bare(rules, &settings)
+        Rules::from_bodies(rules, &settings)
     } else if !has_sources {
         return Err("there are no rules; give 'rules', 'registered' or 'policy_file'".to_owned());
     } else {
-        let registered: Vec<_> = line.registered.iter().flatten().map(RegisteredLine::registered).collect();
+        let registered: Vec<_> = line.registered.iter().flatten().map(RegisteredLine::to_rule).collect();
         let main = line.policy_file.as_deref().map(|text| Source { name: "policy.yaml", text });
         let folder =
             line.policy_dir_files.iter().flatten().map(|(name, text)| Source { name, text }).collect();
@@ -184,11 +187,11 @@ fn rules_of(line: &Line) -> Result<Rules, String> {
 }
 
 /// Converts one value of the input's `rules` object to a rule body.
-fn loaded(rule: &Value) -> Result<Body, &'static str> {
+fn rule_body(rule: &Value) -> Result<RuleBody, &'static str> {
     match rule {
-        Value::String(text) => Ok(Body::Text(text.clone())),
+        Value::String(text) => Ok(RuleBody::Text(text.clone())),
         // Null is how an empty value in a file loads. It is accepted here, but not in Apelora's policy files.
-        Value::Null => Ok(Body::Text(String::new())),
+        Value::Null => Ok(RuleBody::Text(String::new())),
         Value::Array(items) => items
             .iter()
             .map(|item| match item {
@@ -199,16 +202,16 @@ fn loaded(rule: &Value) -> Result<Body, &'static str> {
                 _ => None,
             })
             .collect::<Option<_>>()
-            .map(Body::Lists)
+            .map(RuleBody::Lists)
             .ok_or("the list may contain only strings and lists of strings"),
         _ => Err("it is neither a text nor a list"),
     }
 }
 
 impl RegisteredLine {
-    fn registered(&self) -> Registered<'_> {
-        let has = |word| self.scope_types.as_ref().is_some_and(|words| words.contains(&word));
-        Registered {
+    fn to_rule(&self) -> BuiltInRule<'_> {
+        let has = |scope| self.scope_types.as_ref().is_some_and(|scopes| scopes.contains(&scope));
+        BuiltInRule {
             name: &self.name,
             check: &self.check_str,
             scopes: ScopeTypes {
@@ -219,7 +222,7 @@ impl RegisteredLine {
             deprecated: self
                 .deprecated
                 .as_ref()
-                .map(|older| Deprecated { name: &older.name, check: &older.check_str }),
+                .map(|deprecated| DeprecatedRule { name: &deprecated.name, check: &deprecated.check_str }),
             description: "",
             operations: &[],
         }

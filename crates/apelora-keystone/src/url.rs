@@ -11,58 +11,59 @@ use crate::ConfigError;
 /// The path is the configured one, with `/v3` added if it is missing. Version discovery is not used: it often
 /// returns a URL on a different network, and Apelora would send its password there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Location {
+pub(crate) struct KeystoneUrl {
     pub(crate) endpoint: Endpoint,
     /// The path of the API with `/v3`, without a trailing slash.
     pub(crate) base: String,
 }
 
-impl Location {
-    pub(crate) fn read(url: &str, allow_plain_http: bool) -> Result<Self, ConfigError> {
-        let uri: Uri = url.trim().parse().map_err(|_| unusable(url, "it is not a URL"))?;
-        let authority = uri.authority().ok_or_else(|| unusable(url, "it has no scheme and host"))?.as_str();
+impl KeystoneUrl {
+    pub(crate) fn parse(url: &str, allow_plain_http: bool) -> Result<Self, ConfigError> {
+        let uri: Uri = url.trim().parse().map_err(|_| invalid_url(url, "it is not a URL"))?;
+        let authority =
+            uri.authority().ok_or_else(|| invalid_url(url, "it has no scheme and host"))?.as_str();
         if authority.contains('@') {
-            return Err(unusable(url, "a user in it is not used"));
+            return Err(invalid_url(url, "a user in it is not used"));
         }
         if uri.query().is_some() || url.contains('#') {
-            return Err(unusable(url, "it has a query or a fragment"));
+            return Err(invalid_url(url, "it has a query or a fragment"));
         }
         let endpoint = match uri.scheme_str() {
             Some("https") => Endpoint::https(authority),
-            Some("http") if allow_plain_http || uri.host().is_some_and(is_this_host) => {
+            Some("http") if allow_plain_http || uri.host().is_some_and(is_loopback) => {
                 Endpoint::plain_http(authority)
             }
-            Some("http") => return Err(ConfigError::PlainHttp(shown(url))),
-            _ => return Err(unusable(url, "its scheme is neither https nor http")),
+            Some("http") => return Err(ConfigError::PlainHttp(redact(url))),
+            _ => return Err(invalid_url(url, "its scheme is neither https nor http")),
         }
-        .map_err(|why| unusable(url, &why.to_string()))?;
+        .map_err(|reason| invalid_url(url, &reason.to_string()))?;
 
         let path = uri.path().trim_end_matches('/');
         let base = match path.rsplit('/').next() {
             Some("v3") => path.to_owned(),
-            Some("v2.0") => return Err(unusable(url, "version 2.0 of the API is not supported")),
+            Some("v2.0") => return Err(invalid_url(url, "version 2.0 of the API is not supported")),
             _ => format!("{path}/v3"),
         };
         Ok(Self { endpoint, base })
     }
 }
 
-impl std::fmt::Display for Location {
+impl std::fmt::Display for KeystoneUrl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}{}", self.endpoint, self.base)
     }
 }
 
-fn is_this_host(host: &str) -> bool {
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    bare.eq_ignore_ascii_case("localhost") || bare.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+fn is_loopback(host: &str) -> bool {
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-fn unusable(url: &str, why: &str) -> ConfigError {
-    ConfigError::Url { url: shown(url), why: why.to_owned() }
+fn invalid_url(url: &str, reason: &str) -> ConfigError {
+    ConfigError::Url { url: redact(url), reason: reason.to_owned() }
 }
 
-fn shown(url: &str) -> String {
+fn redact(url: &str) -> String {
     if url.contains('@') { "https://…@…".to_owned() } else { url.chars().take(200).collect() }
 }
 
@@ -72,7 +73,7 @@ mod tests {
 
     #[test]
     fn the_version_is_added_when_it_is_missing() {
-        for (url, shown) in [
+        for (url, expected) in [
             ("https://keystone.example.org:5000/v3", "https://keystone.example.org:5000/v3"),
             ("https://keystone.example.org:5000/v3/", "https://keystone.example.org:5000/v3"),
             ("https://keystone.example.org:5000", "https://keystone.example.org:5000/v3"),
@@ -83,7 +84,7 @@ mod tests {
             ("http://localhost:5000/v3", "http://localhost:5000/v3"),
             ("http://[::1]:5000", "http://[::1]:5000/v3"),
         ] {
-            assert_eq!(Location::read(url, false).unwrap().to_string(), shown, "{url}");
+            assert_eq!(KeystoneUrl::parse(url, false).unwrap().to_string(), expected, "{url}");
         }
     }
 
@@ -102,24 +103,24 @@ mod tests {
             "https://keystone:port/v3",
             "https://under score/v3",
         ] {
-            let why = Location::read(url, true).unwrap_err().to_string();
-            assert!(why.contains("write https://host:5000/v3"), "{url}: {why}");
+            let reason = KeystoneUrl::parse(url, true).unwrap_err().to_string();
+            assert!(reason.contains("write https://host:5000/v3"), "{url}: {reason}");
         }
     }
 
     #[test]
     fn a_password_in_the_address_is_refused_and_not_repeated() {
         for url in ["https://apelora:hunter2@keystone/v3", "https://apelora:hunter2@key stone/v3"] {
-            let why = Location::read(url, true).unwrap_err();
-            assert!(!format!("{why} {why:?}").contains("hunter2"));
+            let reason = KeystoneUrl::parse(url, true).unwrap_err();
+            assert!(!format!("{reason} {reason:?}").contains("hunter2"));
         }
     }
 
     #[test]
     fn plain_http_to_another_host_needs_consent() {
         let url = "http://keystone.example.org:5000/v3";
-        assert_eq!(Location::read(url, false), Err(ConfigError::PlainHttp(url.to_owned())));
-        assert_eq!(Location::read(url, true).unwrap().to_string(), url);
-        assert!(Location::read("http://localhost.example.org/v3", false).is_err());
+        assert_eq!(KeystoneUrl::parse(url, false), Err(ConfigError::PlainHttp(url.to_owned())));
+        assert_eq!(KeystoneUrl::parse(url, true).unwrap().to_string(), url);
+        assert!(KeystoneUrl::parse("http://localhost.example.org/v3", false).is_err());
     }
 }
