@@ -4,7 +4,7 @@
 //! may be added, so readers ignore unknown ones. String enums that newer versions may extend are wrapped in
 //! [`OpenEnum`].
 
-// The derived code contains unnecessary qualifications.
+// The code that the derive macros generate contains unnecessary qualifications.
 #![allow(unused_qualifications)]
 
 mod audit;

@@ -39,7 +39,7 @@ const BLOCKING_PARSE_THRESHOLD: usize = 256 << 10;
 
 /// A client for one endpoint. All deadlines are absolute.
 ///
-/// It keeps one connection. Concurrent calls open more.
+/// The client keeps one connection open. Concurrent calls open more.
 pub struct Client(ConnectionPool);
 
 impl Client {
@@ -240,7 +240,7 @@ impl Client {
     /// Waits until an operation ends, with requests of at most 30 s each.
     ///
     /// # Errors
-    /// Returns [`Problem::StillRunning`] if the operation has not ended by the deadline `deadline`. After any other
+    /// Returns [`Problem::StillRunning`] if the operation has not ended by `deadline`. After any other
     /// error the result is unknown, as with [`OperationOutcome::Unknown`]. An error never implies that the
     /// operation failed: read the instance again to find out.
     pub async fn wait(
@@ -278,8 +278,8 @@ impl Client {
 
     /// Reads whether and how an operation ended, without waiting.
     ///
-    /// `code` is the error code from a preceding `/wait` request, if any. If the operation failed, `code`
-    /// replaces the operation's own, less specific code.
+    /// `code` is the error code from a preceding `/wait` request, if any. If the operation failed, the
+    /// outcome carries `code` instead of the operation's less specific status code.
     async fn poll_operation(
         &self,
         operation: &OperationId,
@@ -331,6 +331,7 @@ impl Client {
         RawInstance::convert_all(instances, with_backups).map_err(|error| self.error(request, error))
     }
 
+    /// Sends a request that starts a background operation (answer type `async`).
     async fn start_operation(
         &self,
         request: ApiRequest<'_>,
@@ -362,6 +363,7 @@ impl Client {
         Ok((answers.into_iter().map(|JsonObject(answer)| answer).collect(), connection))
     }
 
+    /// Sends a request whose answer contains the result itself (type `sync`).
     async fn get_sync<T: DeserializeOwned + Send + 'static>(
         &self,
         request: ApiRequest<'_>,

@@ -5,9 +5,9 @@ use serde::Deserialize;
 /// A device of an instance, defined on the instance itself or inherited from a profile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Device {
-    /// Its name in the instance.
+    /// The device's name in the instance.
     pub name: String,
-    /// Its type as reported by Incus: `disk`, `nic`, `gpu`, `usb`, `pci` …
+    /// The device's type as reported by Incus: `disk`, `nic`, `gpu`, `usb`, `pci` …
     pub kind: String,
     /// The storage pool, if the device is a disk backed by a storage volume.
     pub pool: Option<String>,

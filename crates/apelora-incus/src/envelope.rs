@@ -29,7 +29,8 @@ pub(crate) enum Content<T> {
     Async(OperationId),
 }
 
-/// Parses an answer. If `ignore_status` is set, the HTTP status is ignored.
+/// Parses an answer. If `ignore_status` is set, the HTTP status does not have to match the type of the
+/// answer.
 pub(crate) fn parse_answer<T: DeserializeOwned>(
     answer: &Answer,
     ignore_status: bool,

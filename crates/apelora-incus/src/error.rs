@@ -24,8 +24,8 @@ pub struct IncusError {
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
-    /// There is no complete answer: the client could not reach Incus or did not trust its certificate, or a
-    /// limit was exceeded.
+    /// No complete answer arrived. The connection or the TLS handshake failed, or a time or size limit was
+    /// exceeded.
     #[error("{0}")]
     Http(#[source] HttpError),
     /// The server answered with an error.
@@ -33,9 +33,9 @@ pub enum Problem {
     Refused {
         /// The category of the error.
         kind: Refusal,
-        /// Its `error_code`.
+        /// The `error_code` of the answer.
         code: u64,
-        /// Its `error`, without control characters, truncated to 2000 characters.
+        /// The `error` text of the answer, without control characters, truncated to 2000 characters.
         text: String,
     },
     /// The answer does not have the documented format.
@@ -225,7 +225,7 @@ fn http_remedy(error: &HttpError, is_unix_socket: bool) -> Option<&'static str> 
     }
 }
 
-/// Makes a peer's text safe to print.
+/// Makes a peer's text safe to print: truncates it and replaces control characters with spaces.
 pub(crate) fn sanitise(text: &str) -> String {
     text.chars().take(TEXT_LIMIT).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

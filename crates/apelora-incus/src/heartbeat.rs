@@ -9,7 +9,7 @@ use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 pub struct LastHeartbeat {
     /// When the Incus database leader stored the heartbeat, in seconds since 1970 (UTC).
     ///
-    /// It stays the same until the member is back.
+    /// The value does not change while the member is Offline.
     pub at: i64,
     /// The heartbeat's age, according to the clock of the answering member.
     ///
@@ -23,8 +23,9 @@ impl LastHeartbeat {
     /// Parses `No heartbeat for 39.782644253s (2026-11-29 23:50:49.416858846 +0000 UTC)`.
     ///
     /// Incus 6.0.4 writes this form. Newer versions write `No heartbeat for 40s (2026-11-29 23:50:49 +0000)`.
-    /// Other texts give `None`, and so do times before 1970: Go's zero time means that there was no
-    /// heartbeat.
+    ///
+    /// Returns `None` for any other text, and for a time before 1970. Incus reports such a time (the year 1)
+    /// if the member never sent a heartbeat.
     pub(crate) fn parse(message: &str) -> Option<Self> {
         let (ago, at) = message.trim().strip_prefix("No heartbeat for ")?.split_once('(')?;
         let at = parse_timestamp(at.strip_suffix(')')?).filter(|at| *at >= 0)?;

@@ -1,4 +1,4 @@
-//! Instances.
+//! Instances and their configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,25 +13,25 @@ use crate::{Device, ServerBinding};
 /// An instance, as one member reports it. Project and name identify it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Instance {
-    /// Its project.
+    /// The instance's project.
     pub project: String,
-    /// Its name.
+    /// The instance's name.
     pub name: String,
     /// The member that the Incus database assigns the instance to, even if that member is down.
     pub location: String,
-    /// Its status as reported by Incus: `Running`, `Stopped`, `Frozen`, `Error` …
+    /// The instance's status as reported by Incus: `Running`, `Stopped`, `Frozen`, `Error` …
     ///
     /// All instances of an unreachable member have the status `Error`.
     pub status: String,
-    /// Its type as reported by Incus: `container` or `virtual-machine`.
+    /// The instance's type as reported by Incus: `container` or `virtual-machine`.
     pub kind: String,
     /// The instance's configuration. The value is `None` if the member that hosts the instance is
     /// unreachable.
     ///
     /// In that case the caller has to rely on a configuration that it read earlier.
     pub config: Option<InstanceConfig>,
-    /// Whether it has backups. The value is `None` if the client did not ask for backups, or Incus did not
-    /// report them.
+    /// Whether the instance has backups. The value is `None` if the client did not ask for backups, or Incus
+    /// did not report them.
     ///
     /// Incus does not move instances with backups.
     pub has_backups: Option<bool>,
@@ -40,9 +40,9 @@ pub struct Instance {
 /// The configuration of an instance with profiles applied, reduced to what matters for a restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InstanceConfig {
-    /// Its CPU architecture.
+    /// The instance's CPU architecture.
     pub architecture: String,
-    /// Whether Incus deletes it when it stops.
+    /// Whether Incus deletes the instance when it stops.
     pub ephemeral: bool,
     /// Whether the instance starts with its server (`boot.autostart`).
     pub autostart: Autostart,
@@ -55,7 +55,7 @@ pub struct InstanceConfig {
     pub last_power: Option<String>,
     /// `limits.memory` as reported by Incus. See [`memory_bytes`](Self::memory_bytes).
     pub memory: Option<String>,
-    /// Its devices, ordered by name.
+    /// The instance's devices, ordered by name.
     pub devices: Vec<Device>,
 }
 
@@ -106,7 +106,7 @@ impl InstanceConfig {
         self.last_power.as_deref() == Some("RUNNING")
     }
 
-    /// The pool of its root disk. Returns `None` if there is no root disk or more than one.
+    /// The pool of the instance's root disk. Returns `None` if there is no root disk or more than one.
     #[must_use]
     pub fn root_pool(&self) -> Option<&str> {
         let mut roots = self.devices.iter().filter(|d| d.kind == "disk" && d.path.as_deref() == Some("/"));

@@ -8,24 +8,24 @@ use crate::strict_json::{JsonObject, nullable_list};
 /// A member in the member list.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Member {
-    /// Its name.
+    /// The member's name.
     #[serde(rename = "server_name")]
     pub name: String,
-    /// Its address in the cluster, `https://IP:8443`. See [`endpoint`](crate::endpoint).
+    /// The member's address in the cluster, `https://IP:8443`. See [`endpoint`](crate::endpoint).
     pub url: String,
-    /// Its status as reported by Incus: `Online`, `Offline`, `Evacuated`, `Blocked`, or an unknown one.
+    /// The member's status as reported by Incus: `Online`, `Offline`, `Evacuated`, `Blocked`, or an unknown one.
     pub status: String,
     /// Incus' reason for the status. For an Offline member it contains the [last
     /// heartbeat](Self::last_heartbeat).
     pub message: String,
-    /// Whether it has a role in the Incus database.
+    /// Whether the member has a role in the Incus database.
     pub database: bool,
-    /// Its roles.
+    /// The member's roles.
     #[serde(deserialize_with = "nullable_list")]
     pub roles: Vec<String>,
-    /// Its failure domain. The value is `default` if none is set.
+    /// The member's failure domain. The value is `default` if none is set.
     pub failure_domain: String,
-    /// Its CPU architecture.
+    /// The member's CPU architecture.
     pub architecture: String,
 }
 

@@ -7,7 +7,9 @@ use crate::error::{Problem, invalid_answer, sanitise};
 /// The prefix of all operation paths.
 const PREFIX: &str = "/1.0/operations/";
 
-/// The lowest status code of a finished operation (`tests/data/incus/README.md` section 1).
+/// The status code of a successful operation. Lower codes mean "not finished", higher ones "failed".
+///
+/// Source: `tests/data/incus/README.md` section 1.
 const SUCCESS: u16 = 200;
 
 /// An operation, identified by its path `/1.0/operations/UUID`.

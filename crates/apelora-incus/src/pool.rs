@@ -5,11 +5,11 @@ use serde::Deserialize;
 /// A storage pool.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Pool {
-    /// Its name.
+    /// The pool's name.
     pub name: String,
-    /// Its driver as reported by Incus.
+    /// The pool's driver as reported by Incus.
     pub driver: String,
-    /// Its status as reported by Incus. `Created` means usable.
+    /// The pool's status as reported by Incus. `Created` means usable.
     pub status: String,
 }
 
@@ -17,7 +17,7 @@ pub struct Pool {
 const SHARED_DRIVERS: [&str; 4] = ["ceph", "linstor", "lvmcluster", "truenas"];
 
 impl Pool {
-    /// Whether its volumes are available on every member. Returns false for an unknown driver.
+    /// Whether the pool's volumes are available on every member. Returns false for an unknown driver.
     #[must_use]
     pub fn is_shared(&self) -> bool {
         SHARED_DRIVERS.contains(&self.driver.as_str())

@@ -14,9 +14,9 @@ pub struct ServerInfo {
     /// The member name that the Incus daemon reports for itself. TLS does not verify this name, because all
     /// members share one certificate.
     pub name: String,
-    /// Its version.
+    /// The daemon's version.
     pub version: String,
-    /// Whether it belongs to a cluster.
+    /// Whether the daemon belongs to a cluster.
     pub clustered: bool,
     /// The CPU architectures that it supports.
     pub architectures: Vec<String>,

@@ -1,5 +1,4 @@
-//! Strict JSON deserialisation: rejects duplicate keys, and rejects non-string values where a string is
-//! expected.
+//! Strict JSON deserialisation: rejects duplicate keys, and arrays in place of objects.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,7 +31,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for JsonObject<T> {
 
 /// Reads a value that may be `null` but must not be missing.
 ///
-/// Use it with `#[serde(deserialize_with)]`, which does not treat a missing value as `null`.
+/// By default, serde reads a missing `Option` field as `None`. Naming this function in
+/// `#[serde(deserialize_with)]` turns that off.
 pub(crate) fn nullable<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {

@@ -88,6 +88,7 @@ fn path_matches(pattern: &str, path: &str) -> bool {
     matched[parts.len()]
 }
 
+/// Extends each match over a following `**`, which may match zero characters.
 fn skip_empty_wildcards(parts: &[PatternPart], matched: &mut [bool]) {
     for (i, part) in parts.iter().enumerate() {
         if matches!(part, PatternPart::Anything) && matched[i] {

@@ -170,7 +170,7 @@ fn parse_login(answer: &Answer) -> Result<Login, KeystoneError> {
     Ok(Login::Accepted { token, lifetime: lifetime.min(MAX_LIFETIME) })
 }
 
-/// Builds the error for an answer in which Keystone neither accepts nor rejects the token.
+/// Builds the error for an answer with an unexpected HTTP status.
 fn unexpected_status(answer: &Answer) -> KeystoneError {
     let status = answer.status;
     if matches!(status, 300..=399 | 404 | 405) {

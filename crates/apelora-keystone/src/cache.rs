@@ -74,7 +74,7 @@ impl TokenCache {
     fn cached(&mut self, key: CacheKey, now: OffsetDateTime) -> Option<ValidationOutcome> {
         let instant = Instant::now();
         let (digest, expired_tokens) = key;
-        // A lookup that accepts expired tokens can also use the cached result of one that did not.
+        // A token that passed strict validation is also valid for a lookup that accepts expired tokens.
         let strict = (digest, ExpiredTokens::Refused);
         for key in if expired_tokens == ExpiredTokens::Accepted { vec![strict, key] } else { vec![key] } {
             match self.valid.get(&key) {
@@ -103,8 +103,7 @@ impl TokenCache {
         self.valid.pop(&(digest, ExpiredTokens::Accepted));
     }
 
-    /// Completes a validation that began at `start`. Caches the result only if Keystone itself gave the
-    /// verdict.
+    /// Completes a validation that began at `start`. Caches valid and unknown tokens, but no other errors.
     pub(crate) fn complete(&mut self, key: CacheKey, outcome: &ValidationOutcome, start: Instant) {
         self.in_flight.remove(&key);
         match outcome {

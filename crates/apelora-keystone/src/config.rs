@@ -14,7 +14,7 @@ pub struct Config {
     pub trust: Trust,
     /// Whether `http://` is allowed for a remote Keystone. It is always allowed for the local host.
     pub allow_plain_http: bool,
-    /// The service's own account. It needs the role `service` in a project, or a reader role on the system.
+    /// The service's own account. It needs the role `service` in its project.
     pub credentials: Credentials,
     /// This service's type in Keystone's catalog. Access rules of application credentials refer to it.
     pub service_type: String,
@@ -47,8 +47,8 @@ pub struct ValidatorLimits {
     pub decision: Duration,
     /// Maximum time for a connection attempt.
     pub connect: Duration,
-    /// How long a valid token is cached. A cache entry never outlives the token's expiry. Zero disables the
-    /// cache.
+    /// How long a valid token is cached. The token's expiry is still checked on every request. Zero disables
+    /// the cache.
     ///
     /// A revoked token or a removed role may still work until the cache entry expires.
     pub cache: Duration,

@@ -21,7 +21,7 @@ struct LogState {
 }
 
 impl FailureLog {
-    /// Records that Keystone gave a verdict on a token. If Keystone was failing before, logs that it works
+    /// Records that Keystone accepted or rejected a token. If Keystone was failing before, logs that it works
     /// again.
     pub(crate) fn record_success(&self) {
         if std::mem::take(&mut self.state().failing) {

@@ -10,7 +10,7 @@ use crate::InvalidToken;
 /// Maximum length of a token in bytes. Fernet tokens are about 200 bytes long.
 pub const MAX_TOKEN_BYTES: usize = 8 * 1024;
 
-/// A token from a request. It cannot be printed, and its memory is overwritten when dropped.
+/// A token from a request. The debug format hides it, and its memory is overwritten when dropped.
 #[derive(Clone)]
 pub struct Token(HeaderValue);
 

@@ -144,7 +144,7 @@ impl Validator {
 
     /// Identifies the caller of a request.
     ///
-    /// `now` is the wall-clock time. The call returns before the deadline `deadline`, and within
+    /// `now` is the wall-clock time. The call returns before `deadline`, and within
     /// [`ValidatorLimits::decision`].
     ///
     /// # Errors
@@ -189,6 +189,7 @@ impl Validator {
         Ok(ServiceIdentity::from(&*identity))
     }
 
+    /// Returns the cached result for a token, or joins or starts its validation.
     async fn validate_cached(
         &self,
         token: &Token,
@@ -235,6 +236,7 @@ impl ValidatorState {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Sends a validation request. If the service's own token is refused, logs in again and retries once.
     async fn query_keystone(
         self: &Arc<Self>,
         token: &Token,
@@ -303,14 +305,15 @@ impl Validation {
             other => other.map(Arc::new),
         };
         self.inner.cache().complete(self.key, &outcome, self.start);
-        // There may be no receiver left.
+        // Unlike `send`, this stores the outcome even if no receiver is left. `drop` relies on that.
         self.sender.send_replace(Some(outcome));
     }
 }
 
 impl Drop for Validation {
     fn drop(&mut self) {
-        // The runtime stopped or the task panicked. Send an error, so that callers do not wait forever.
+        // The runtime stopped or the task panicked. Unregister the validation, so that the next request for
+        // this token starts a new one. Waiting callers see the channel close.
         if self.sender.borrow().is_none() {
             let cancelled = Err(Refusal::from(KeystoneError::Cancelled));
             self.inner.cache().complete(self.key, &cancelled, self.start);

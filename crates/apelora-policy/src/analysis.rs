@@ -1,4 +1,4 @@
-//! Checks the references between rules: cycles, cost, and invalid rules under a `not`.
+//! Analyses a compiled rule set: resolves references, and finds errors and likely mistakes.
 
 use std::collections::HashMap;
 
@@ -29,7 +29,7 @@ pub(crate) fn resolve(rules: &mut [Rule], by_name: &HashMap<String, usize>, fall
     }
 }
 
-/// Finds rules that can never be evaluated.
+/// Collects invalid checks, cycles, rules that exceed a limit, and errors under a `not`.
 pub(crate) fn collect_problems(rules: &[Rule], strictness: Strictness, problems: &mut Vec<PolicyProblem>) {
     if strictness == Strictness::Refuse {
         rules.iter().for_each(|rule| reject_invalid_checks(rule, problems));
@@ -67,6 +67,7 @@ struct Reference {
     negated: bool,
 }
 
+/// A rule's references, number of checks and depth, not counting the rules that it refers to.
 struct RuleSummary {
     edges: Vec<Reference>,
     checks: usize,

@@ -25,7 +25,7 @@ pub struct DeprecatedRule<'a> {
     /// The old name, often the same as the new one. If a policy file defines a rule with the old name, that
     /// definition also applies to the new rule.
     pub name: &'a str,
-    /// The older text. It still applies if `enforce_new_defaults` is off.
+    /// The deprecated rule text. It still applies if `enforce_new_defaults` is off.
     pub check: &'a str,
 }
 
@@ -41,7 +41,7 @@ pub struct ScopeTypes {
 impl ScopeTypes {
     /// Any token.
     pub const ANY: Self = Self { system: false, domain: false, project: false };
-    /// Tokens with system or project scope. All node rules accept these.
+    /// Tokens with system or project scope. Most built-in rules accept these.
     pub const SYSTEM_OR_PROJECT: Self = Self { system: true, domain: false, project: true };
 
     /// Whether the rule accepts a token whose scope is `token`.

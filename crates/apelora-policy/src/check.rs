@@ -191,7 +191,7 @@ impl CheckKind {
 
 /// Formats the rule in its normal form.
 ///
-/// Two texts that differ only in whitespace or parentheses have the same normal form.
+/// Whitespace and repeated parentheses do not affect the normal form.
 impl fmt::Display for CompiledExpr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (items, operator) = match self {

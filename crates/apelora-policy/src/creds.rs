@@ -123,7 +123,7 @@ pub(crate) enum Roles {
 impl Creds {
     /// Creates the credentials of a caller.
     ///
-    /// `elevated_service_project` is the project whose services count as system members, or `None` if
+    /// `elevated_service_project` is the project whose services count as operators, or `None` if
     /// `APELORA_SERVICE_ROLE_ELEVATED` is off.
     // RENAME from_identity
     pub fn of(identity: &Identity, elevated_service_project: Option<&str>) -> Self {

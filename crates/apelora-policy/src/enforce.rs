@@ -22,7 +22,7 @@ pub struct PolicyDecision<'r> {
     pub allowed: bool,
     /// The rule and the check that decided.
     ///
-    /// Creating it allocates nothing. The text is built when it is displayed.
+    /// The explanatory sentence is built only when this value is displayed.
     // RENAME reason
     pub because: DecisionReason<'r>,
 }
@@ -94,8 +94,9 @@ pub struct NotRegistered(pub String);
 impl Rules {
     /// Evaluates a rule. If `rule` is not defined, the default rule (if any) is evaluated instead.
     ///
-    /// A built-in rule takes well under 5 µs and allocates nothing. The function never panics, whatever the
-    /// credentials contain. If a check cannot be evaluated, the request is denied, even under a `not`.
+    /// Evaluating a built-in rule takes well under 5 µs and allocates nothing. The function never panics,
+    /// whatever the credentials contain. If a check cannot be evaluated, the request is denied, even under a
+    /// `not`.
     pub fn enforce<'r>(
         &'r self,
         rule: &'r str,
@@ -161,7 +162,7 @@ impl Rules {
 }
 
 impl<'r> DecisionReason<'r> {
-    /// The reason for the decision.
+    /// The part of the rule that determined the decision.
     pub const fn decided_by(&self) -> DecidedBy<'r> {
         self.decided_by
     }
@@ -246,6 +247,7 @@ impl<'r> Evaluator<'r, '_> {
         verdict
     }
 
+    /// Evaluates `items` in order, until one has the result `decisive` (false for `and`, true for `or`).
     fn eval_until(&mut self, items: &'r [CompiledExpr], decisive: bool) -> EvalResult<'r> {
         let mut last = CheckVerdict::constant(!decisive);
         for item in items {
@@ -323,7 +325,7 @@ impl<'r> Evaluator<'r, '_> {
     }
 }
 
-/// Follows a path into a credential. Any element of a list may match.
+/// Whether the value at `path` equals `expected`. In a list, one matching element is enough.
 ///
 /// A list within a list is compared as text.
 fn any_matches(value: &Value, path: &[String], expected: &str) -> Result<bool, Undecidable> {

@@ -17,7 +17,7 @@ impl PolicyError {
         Self { problems }
     }
 
-    /// Returns all problems, in file order. The list is never empty.
+    /// Returns all problems, in the order in which they were found. The list is never empty.
     pub fn problems(&self) -> &[PolicyProblem] {
         &self.problems
     }

@@ -190,7 +190,8 @@ fn compile_rules(line: &Line) -> Result<Rules, String> {
 fn rule_body(rule: &Value) -> Result<RuleBody, &'static str> {
     match rule {
         Value::String(text) => Ok(RuleBody::Text(text.clone())),
-        // Null is how an empty value in a file loads. It is accepted here, but not in Apelora's policy files.
+        // oslo.policy reads null as an empty rule, and so does this input. Policy files must not contain
+        // null.
         Value::Null => Ok(RuleBody::Text(String::new())),
         Value::Array(items) => items
             .iter()

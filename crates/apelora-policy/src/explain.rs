@@ -47,6 +47,7 @@ pub(crate) struct Trace {
 const MAX_STEPS: usize = 1_000;
 
 impl Trace {
+    /// Records the start of a check, and returns the index to pass to [`end`](Self::end).
     pub(crate) fn begin(&mut self, level: usize, text: &str) -> usize {
         let index = self.steps.len();
         if index < MAX_STEPS {

@@ -64,10 +64,10 @@ pub(crate) enum FormatError {
     /// The width or precision is `*` or above the limit.
     #[error("a width or precision is '*' or over {MAX_WIDTH}")]
     Width,
-    /// A conversion has no `(key)`. A format string that is just `%s` gives `WholeTarget` instead.
+    /// A placeholder has no `(key)`. For the one exception, see `WholeTarget`.
     #[error("'%' is not followed by a '(key)'")]
     MissingKey,
-    /// The text is only `%s` without a key.
+    /// The only placeholder is a `%s` or `%r` without a key.
     ///
     /// Python would format the whole target as one string. That is valid, but the check could never match.
     #[error("'%' is not followed by a '(key)'")]
@@ -265,7 +265,7 @@ fn find_closing_paren(inner: &str) -> Option<usize> {
     None
 }
 
-/// Parses leading digits as a number. Returns zero if there are none.
+/// Parses leading digits as a number. Returns the number (zero without digits) and the remaining text.
 fn parse_width(source: &str) -> Result<(usize, &str), FormatError> {
     let end = source.find(|c: char| !c.is_ascii_digit()).unwrap_or(source.len());
     let (digits, rest) = source.split_at(end);

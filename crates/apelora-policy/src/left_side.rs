@@ -53,7 +53,7 @@ struct PythonParser<'a> {
 
 /// Python's reserved words, except for `True`, `False` and `None`.
 ///
-/// A check cannot use them, because they need surrounding spaces and a check contains no spaces.
+/// The left-hand side of a check must not contain them.
 const KEYWORDS: [&str; 32] = [
     "and", "as", "assert", "async", "await", "break", "class", "continue", "def", "del", "elif", "else",
     "except", "finally", "for", "from", "global", "if", "import", "in", "is", "lambda", "nonlocal", "not",
@@ -88,6 +88,7 @@ impl<'a> PythonParser<'a> {
         }
     }
 
+    /// Parses comma-separated expressions up to `close`. Returns them and the number of commas.
     fn items(&mut self, close: &str) -> Result<(Vec<PythonExpr>, usize), &'static str> {
         let mut items = Vec::new();
         let mut commas = 0;
@@ -135,7 +136,7 @@ impl<'a> PythonParser<'a> {
         })
     }
 
-    /// Parses a name, literal or bracket, with its attributes, calls and subscripts.
+    /// Parses a name, a literal or a bracketed expression, with its attributes, calls and subscripts.
     fn operand(&mut self) -> Result<PythonExpr, &'static str> {
         let mut value = self.atom()?;
         loop {

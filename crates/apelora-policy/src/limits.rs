@@ -6,9 +6,9 @@ pub(crate) const MAX_FILE_BYTES: usize = 1024 * 1024;
 pub(crate) const MAX_RULE_BYTES: usize = 64 * 1024;
 /// Maximum number of names, rules and collections in a file.
 pub(crate) const MAX_VALUES: usize = 100_000;
-/// Maximum nesting depth of YAML collections in a file. List-form rules inside a YAML merge need four levels.
+/// Maximum nesting depth of YAML collections in a file.
 pub(crate) const MAX_NESTING: usize = 8;
-/// Maximum number of levels of a rule, including the rules that it refers to.
+/// Maximum nesting depth of a rule, including the rules that it refers to.
 pub(crate) const MAX_DEPTH: usize = 600;
 /// Maximum number of checks in a decision.
 pub(crate) const MAX_CHECKS: usize = 100_000;

@@ -7,9 +7,10 @@ use crate::python;
 pub(crate) enum Literal {
     Text(String),
     Bytes(Vec<u8>),
-    /// An integer, as its digits without a sign.
+    /// An integer, in decimal notation.
     Int(String),
     Float(f64),
+    /// `None`, `True`, `False` or `Ellipsis`.
     Constant(&'static str),
     List(Vec<Literal>),
     Tuple(Vec<Literal>),
@@ -17,6 +18,7 @@ pub(crate) enum Literal {
 }
 
 impl Literal {
+    /// Formats the literal like Python's `str`.
     pub(crate) fn into_string(self) -> String {
         match self {
             Self::Text(text) => text,
@@ -27,8 +29,8 @@ impl Literal {
     fn repr(self) -> String {
         match self {
             Self::Text(text) => python::repr_text(&text),
-            // Python writes control characters and non-ASCII bytes as \xNN. `repr_text` does so only up to
-            // U+00A0, so the rest is converted here.
+            // Python writes every non-ASCII byte as \xNN. `repr_text` escapes only unprintable characters, so
+            // the printable ones are escaped here.
             Self::Bytes(bytes) => {
                 let text: String = bytes.iter().map(|byte| char::from(*byte)).collect();
                 let out: String = python::repr_text(&text)

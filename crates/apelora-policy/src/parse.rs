@@ -111,8 +111,8 @@ enum Operator {
 struct Operand<'a> {
     expr: Expr<'a>,
     depth: usize,
-    /// Whether the expression is parenthesised. If so, a following `and` is not flattened into it.
-    parenthesised: bool,
+    /// Whether the expression is a closed unit: a check, a `not`, or a group in parentheses.
+    closed: bool,
 }
 
 /// A parser with two stacks instead of recursion.
@@ -137,7 +137,7 @@ impl<'a> Parser<'a> {
             RuleToken::Open => self.operators.push(Operator::Open),
             RuleToken::Not => self.operators.push(Operator::Not),
             RuleToken::Check(text) => {
-                self.operands.push(Operand { expr: Expr::Check(text), depth: 1, parenthesised: true });
+                self.operands.push(Operand { expr: Expr::Check(text), depth: 1, closed: true });
                 self.expects_operand = false;
             }
             RuleToken::And => self.push_operator(Operator::And)?,
@@ -148,7 +148,7 @@ impl<'a> Parser<'a> {
                     return Err(RuleSyntaxError::Unbalanced.into());
                 }
                 if let Some(operand) = self.operands.last_mut() {
-                    operand.parenthesised = true;
+                    operand.closed = true;
                 }
             }
         }
@@ -179,14 +179,14 @@ impl<'a> Parser<'a> {
             let Some(right) = self.operands.pop() else { return Err(RuleSyntaxError::MissingCheck.into()) };
             let operand = if operator == Operator::Not {
                 let depth = right.depth + 1;
-                Operand { expr: Expr::Not(Box::new(right.expr)), depth, parenthesised: true }
+                Operand { expr: Expr::Not(Box::new(right.expr)), depth, closed: true }
             } else {
                 let Some(left) = self.operands.pop() else {
                     return Err(RuleSyntaxError::MissingCheck.into());
                 };
-                // After an `or`, `(a and b) and c` is flattened despite the parentheses. The meaning is the
-                // same.
-                let flatten = !left.parenthesised
+                // In `x or (a and b) and c`, the last three checks form one list despite the parentheses.
+                // This affects only the normal form, not the meaning.
+                let flatten = !left.closed
                     || (operator == Operator::And && self.operators.last() == Some(&Operator::Or));
                 join(operator, left, right, flatten)
             };
@@ -209,7 +209,7 @@ fn join<'a>(operator: Operator, left: Operand<'a>, right: Operand<'a>, flatten: 
         (_, left_expr) => (left.depth.max(right.depth) + 1, vec![left_expr, right.expr]),
     };
     let expr = if operator == Operator::And { Expr::And(items) } else { Expr::Or(items) };
-    Operand { expr, depth, parenthesised: false }
+    Operand { expr, depth, closed: false }
 }
 
 #[cfg(test)]

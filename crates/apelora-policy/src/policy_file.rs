@@ -208,7 +208,8 @@ impl FileParser {
 
     /// Keeps only the last rule of each name.
     ///
-    /// Warns about each overridden rule, unless it came from a YAML merge, where overriding is normal.
+    /// Warns about each overridden rule. The first `merged_count` rules are exempt: they came from YAML
+    /// merges, where overriding is normal.
     fn keep_last(&mut self, merged_count: usize) {
         let mut last = std::collections::HashMap::new();
         for (index, rule) in self.parsed.rules.iter().enumerate() {

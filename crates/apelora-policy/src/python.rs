@@ -1,4 +1,4 @@
-//! Converts values to text for comparisons.
+//! Formats values as Python does, for the rule language and for Ironic's messages.
 //!
 //! The rule language compares strings. Other values are converted as by Python's `str`: null is `None`, true
 //! is `True`, a list is `['a', 1]`. Credentials and targets are JSON values here.

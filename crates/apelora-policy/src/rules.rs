@@ -44,7 +44,7 @@ pub enum RuleOrigin {
     },
     /// A policy file that overrides the rule under its deprecated name.
     DeprecatedName {
-        /// The older name.
+        /// The deprecated name.
         name: String,
         /// The file's name.
         file: Arc<str>,
@@ -153,8 +153,8 @@ impl Rules {
 
     /// Compiles rules that are given directly, without built-in rules or policy files.
     ///
-    /// Unlike in a policy file, an invalid rule is accepted here. Only the decisions that use it are
-    /// affected.
+    /// Unlike in a policy file, invalid checks and cycles are accepted here. They fail only the decisions
+    /// that reach them.
     pub(crate) fn from_bodies(
         rules: Vec<(String, RuleBody)>,
         settings: &RuleSettings,
@@ -193,8 +193,8 @@ impl Rules {
 
     /// The rule in its normal form.
     ///
-    /// Rules that differ only in whitespace, parentheses or letter case have the same normal form. The normal
-    /// form of an invalid rule is `!`.
+    /// Whitespace, repeated parentheses and the letter case of operators do not affect the normal form. A
+    /// rule with a syntax error has the normal form `!`.
     pub fn normal_form(&self, name: &str) -> Option<String> {
         self.find(name).map(|rule| rule.expr.to_string())
     }

@@ -89,7 +89,7 @@ async fn too_much_is_refused_and_not_taken() {
         for Outcome { transport, error, written, .. } in outcomes(script).await {
             match &error.problem {
                 Problem::Http(HttpError::TooLarge { part: actual, .. }) => {
-                    assert_eq!(*actual, part, "{transport}")
+                    assert_eq!(*actual, part, "{transport}");
                 }
                 _ => panic!("{transport}: {error}"),
             }

@@ -1,4 +1,4 @@
-//! Helper rules, which only other rules refer to.
+//! Helper rules, which do not belong to a particular API request.
 
 use super::rule;
 use crate::built_in_rule::{BuiltInRule, ScopeTypes};

@@ -61,8 +61,8 @@ impl BuiltInRule<'static> {
 const DEPRECATED_READER: &str = "rule:is_admin or rule:is_observer";
 const DEPRECATED_ADMIN: &str = "rule:is_admin";
 
-// Shared rule expressions, from the most to the least restrictive. Operators have a system-scoped token.
-// `service_role` matches the services of one trusted project, if that feature is enabled.
+// Shared rule expressions. Operators have a system-scoped token. `service_role` matches the services of one
+// trusted project, if `APELORA_SERVICE_ROLE_ELEVATED` is on.
 
 const SYSTEM_ADMIN: &str = "role:admin and system_scope:all";
 
