@@ -3,35 +3,36 @@
 use serde::Deserialize;
 
 use crate::LastHeartbeat;
-use crate::strict_json::{Object, list};
+use crate::strict_json::{JsonObject, nullable_list};
 
 /// A member in the member list.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Member {
-    /// Its name.
+    /// The member's name.
     #[serde(rename = "server_name")]
     pub name: String,
-    /// Its address in the cluster, `https://IP:8443`. See [`endpoint`](crate::endpoint).
+    /// The member's address in the cluster, `https://IP:8443`. See [`endpoint`](crate::endpoint).
     pub url: String,
-    /// Its status as reported by Incus: `Online`, `Offline`, `Evacuated`, `Blocked`, or an unknown one.
+    /// The member's status as reported by Incus: `Online`, `Offline`, `Evacuated`, `Blocked`, or an unknown one.
     pub status: String,
     /// Incus' reason for the status. For an Offline member it contains the [last
     /// heartbeat](Self::last_heartbeat).
     pub message: String,
-    /// Whether it has a role in the Incus database.
+    /// Whether the member has a role in the Incus database.
     pub database: bool,
-    /// Its roles.
-    #[serde(deserialize_with = "list")]
+    /// The member's roles.
+    #[serde(deserialize_with = "nullable_list")]
     pub roles: Vec<String>,
-    /// Its failure domain. The value is `default` if none is set.
+    /// The member's failure domain. The value is `default` if none is set.
     pub failure_domain: String,
-    /// Its CPU architecture.
+    /// The member's CPU architecture.
     pub architecture: String,
 }
 
 impl Member {
     /// Whether this member is the leader of Incus' cluster database, according to the member that answered.
     #[must_use]
+    // RENAME is_database_leader
     pub fn leads(&self) -> bool {
         self.roles.iter().any(|role| role == "database-leader")
     }
@@ -46,38 +47,22 @@ impl Member {
 }
 
 /// The memory and uptime of a member, reported by the member itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct MemberResources {
+    /// Uptime in seconds.
+    pub uptime: i64,
     /// Total memory in bytes.
+    #[serde(rename = "total_ram")]
     pub total_memory: u64,
     /// Unused memory in bytes.
+    #[serde(rename = "free_ram")]
     pub free_memory: u64,
     /// Memory used for buffers in bytes. The system frees it when needed.
+    #[serde(rename = "buffered_ram")]
     pub buffered_memory: u64,
-    /// Its uptime in seconds.
-    pub uptime: i64,
 }
 
 #[derive(Deserialize)]
-pub(crate) struct MemberState {
-    sysinfo: Object<SysInfo>,
-}
-
-#[derive(Deserialize)]
-struct SysInfo {
-    uptime: i64,
-    total_ram: u64,
-    free_ram: u64,
-    buffered_ram: u64,
-}
-
-impl From<MemberState> for MemberResources {
-    fn from(MemberState { sysinfo: Object(sysinfo) }: MemberState) -> Self {
-        Self {
-            total_memory: sysinfo.total_ram,
-            free_memory: sysinfo.free_ram,
-            buffered_memory: sysinfo.buffered_ram,
-            uptime: sysinfo.uptime,
-        }
-    }
+pub(crate) struct RawMemberState {
+    pub(crate) sysinfo: JsonObject<MemberResources>,
 }

@@ -5,22 +5,22 @@ use serde::Deserialize;
 /// A storage pool.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Pool {
-    /// Its name.
+    /// The pool's name.
     pub name: String,
-    /// Its driver as reported by Incus.
+    /// The pool's driver as reported by Incus.
     pub driver: String,
-    /// Its status as reported by Incus. `Created` means usable.
+    /// The pool's status as reported by Incus. `Created` means usable.
     pub status: String,
 }
 
 /// The drivers whose volumes are available on every member (`tests/data/incus/README.md` section 1).
-const SHARED: [&str; 4] = ["ceph", "linstor", "lvmcluster", "truenas"];
+const SHARED_DRIVERS: [&str; 4] = ["ceph", "linstor", "lvmcluster", "truenas"];
 
 impl Pool {
-    /// Whether its volumes are available on every member. Returns false for an unknown driver.
+    /// Whether the pool's volumes are available on every member. Returns false for an unknown driver.
     #[must_use]
     pub fn is_shared(&self) -> bool {
-        SHARED.contains(&self.driver.as_str())
+        SHARED_DRIVERS.contains(&self.driver.as_str())
     }
 }
 

@@ -7,10 +7,10 @@
 //! A few valid but pointless expressions are rejected too: calls with keyword arguments, keyword operators
 //! such as `in`, complex numbers and sets.
 
-use crate::literal::{Literal, escape};
+use crate::literal::{Literal, parse_escape};
 
 /// Maximum nesting of brackets.
-const DEPTH_MAX: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// The parsed left-hand side.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,15 +25,15 @@ pub(crate) enum LeftSide {
 ///
 /// # Errors
 /// Fails if `source` has a syntax error. The returned text describes the error.
-pub(crate) fn read(source: &str) -> Result<LeftSide, &'static str> {
-    let mut reader = PythonParser { rest: source, depth: 0 };
-    let value = reader.list("")?;
+pub(crate) fn parse(source: &str) -> Result<LeftSide, &'static str> {
+    let mut parser = PythonParser { rest: source, depth: 0 };
+    let value = parser.top_level()?;
     // Python ignores a comment at the end.
-    if !reader.rest.is_empty() && !reader.rest.starts_with('#') {
+    if !parser.rest.is_empty() && !parser.rest.starts_with('#') {
         return Err("it is not an expression");
     }
     Ok(match value {
-        PythonExpr::Literal(literal) => LeftSide::Literal(literal.text()),
+        PythonExpr::Literal(literal) => LeftSide::Literal(literal.into_string()),
         PythonExpr::Other => LeftSide::Path(source.split('.').map(str::to_owned).collect()),
     })
 }
@@ -53,7 +53,7 @@ struct PythonParser<'a> {
 
 /// Python's reserved words, except for `True`, `False` and `None`.
 ///
-/// A check cannot use them, because they need surrounding spaces and a check contains no spaces.
+/// The left-hand side of a check must not contain them.
 const KEYWORDS: [&str; 32] = [
     "and", "as", "assert", "async", "await", "break", "class", "continue", "def", "del", "elif", "else",
     "except", "finally", "for", "from", "global", "if", "import", "in", "is", "lambda", "nonlocal", "not",
@@ -66,28 +66,29 @@ const OPERATORS: [&str; 19] =
 
 impl<'a> PythonParser<'a> {
     fn eat(&mut self, text: &str) -> bool {
-        match self.rest.strip_prefix(text) {
-            Some(rest) => {
-                self.rest = rest;
-                true
-            }
-            None => false,
-        }
+        let Some(rest) = self.rest.strip_prefix(text) else { return false };
+        self.rest = rest;
+        true
     }
 
-    /// Parses expressions with commas between them. Stops before the closing bracket.
-    fn list(&mut self, close: &str) -> Result<PythonExpr, &'static str> {
-        let (items, commas) = self.items(close)?;
+    /// Consumes and returns the leading characters that satisfy `accept`.
+    fn eat_while(&mut self, accept: impl Fn(char) -> bool) -> &'a str {
+        let (prefix, rest) = self.rest.split_at(self.rest.find(|c| !accept(c)).unwrap_or(self.rest.len()));
+        self.rest = rest;
+        prefix
+    }
+
+    /// Parses the outermost expression. As in Python, commas make it a tuple even without parentheses.
+    fn top_level(&mut self) -> Result<PythonExpr, &'static str> {
+        let (items, commas) = self.items("")?;
         match (items.len(), commas) {
             (0, _) => Err("it is empty"),
             (1, 0) => items.into_iter().next().ok_or("it is empty"),
-            _ => {
-                Ok(literals(items)
-                    .map_or(PythonExpr::Other, |items| PythonExpr::Literal(Literal::Tuple(items))))
-            }
+            _ => Ok(collection(items, Literal::Tuple)),
         }
     }
 
+    /// Parses comma-separated expressions up to `close`. Returns them and the number of commas.
     fn items(&mut self, close: &str) -> Result<(Vec<PythonExpr>, usize), &'static str> {
         let mut items = Vec::new();
         let mut commas = 0;
@@ -108,43 +109,38 @@ impl<'a> PythonParser<'a> {
 
     /// Parses operands with operators between them.
     fn expression(&mut self) -> Result<PythonExpr, &'static str> {
-        let mut value = self.signed()?;
-        while let Some(operator) = OPERATORS.iter().find(|operator| self.rest.starts_with(**operator)) {
-            self.rest = &self.rest[operator.len()..];
-            self.signed()?;
+        let mut value = self.unary()?;
+        while OPERATORS.iter().any(|operator| self.eat(operator)) {
+            self.unary()?;
             value = PythonExpr::Other;
         }
         Ok(value)
     }
 
     /// Parses an operand with its unary signs. As in Python, `-1` is a literal but `--1` is not.
-    fn signed(&mut self) -> Result<PythonExpr, &'static str> {
-        let start = self.rest;
-        let signs = start.len() - start.trim_start_matches(['+', '-', '~']).len();
-        self.rest = &start[signs..];
-        let value = self.operand()?;
-        Ok(match (&start[..signs], value) {
+    fn unary(&mut self) -> Result<PythonExpr, &'static str> {
+        let signs = self.eat_while(|c| matches!(c, '+' | '-' | '~'));
+        Ok(match (signs, self.operand()?) {
             ("", value) => value,
-            ("+", PythonExpr::Literal(number @ (Literal::Whole(_) | Literal::Fraction(_)))) => {
+            ("+", PythonExpr::Literal(number @ (Literal::Int(_) | Literal::Float(_)))) => {
                 PythonExpr::Literal(number)
             }
-            ("-", PythonExpr::Literal(Literal::Whole(digits))) => {
+            ("-", PythonExpr::Literal(Literal::Int(digits))) => {
                 let zero = digits == "0";
-                PythonExpr::Literal(Literal::Whole(if zero { digits } else { format!("-{digits}") }))
+                PythonExpr::Literal(Literal::Int(if zero { digits } else { format!("-{digits}") }))
             }
-            ("-", PythonExpr::Literal(Literal::Fraction(number))) => {
-                PythonExpr::Literal(Literal::Fraction(-number))
+            ("-", PythonExpr::Literal(Literal::Float(number))) => {
+                PythonExpr::Literal(Literal::Float(-number))
             }
             _ => PythonExpr::Other,
         })
     }
 
-    /// Parses a name, literal or bracket, with its attributes, calls and subscripts.
+    /// Parses a name, a literal or a bracketed expression, with its attributes, calls and subscripts.
     fn operand(&mut self) -> Result<PythonExpr, &'static str> {
         let mut value = self.atom()?;
         loop {
-            if self.rest.starts_with('.') {
-                self.rest = &self.rest[1..];
+            if self.eat(".") {
                 match self.name() {
                     "" => return Err("a '.' is not followed by a name"),
                     name if is_keyword(name) || constant(name).is_some() => {
@@ -153,9 +149,9 @@ impl<'a> PythonParser<'a> {
                     _ => {}
                 }
             } else if self.eat("(") {
-                self.nested(")")?;
+                self.bracket_items(")")?;
             } else if self.eat("[") {
-                if self.nested("]")?.is_empty() {
+                if self.bracket_items("]")?.is_empty() {
                     return Err("a '[' is not followed by an index");
                 }
             } else {
@@ -165,13 +161,13 @@ impl<'a> PythonParser<'a> {
         }
     }
 
-    fn nested(&mut self, close: &str) -> Result<Vec<PythonExpr>, &'static str> {
+    fn bracket_items(&mut self, close: &str) -> Result<Vec<PythonExpr>, &'static str> {
         self.bracket(close).map(|(items, _)| items)
     }
 
     fn bracket(&mut self, close: &str) -> Result<(Vec<PythonExpr>, usize), &'static str> {
         self.depth += 1;
-        if self.depth > DEPTH_MAX {
+        if self.depth > MAX_DEPTH {
             return Err("its brackets nest too deeply");
         }
         let content = self.items(close)?;
@@ -185,15 +181,9 @@ impl<'a> PythonParser<'a> {
     fn atom(&mut self) -> Result<PythonExpr, &'static str> {
         let Some(first) = self.rest.chars().next() else { return Err("an operand is missing") };
         match first {
-            '\'' | '"' => self.texts(""),
-            '[' => {
-                self.rest = &self.rest[1..];
-                let items = self.nested("]")?;
-                Ok(literals(items)
-                    .map_or(PythonExpr::Other, |items| PythonExpr::Literal(Literal::List(items))))
-            }
-            '(' => {
-                self.rest = &self.rest[1..];
+            '\'' | '"' => self.string_literals(""),
+            '[' if self.eat("[") => Ok(collection(self.bracket_items("]")?, Literal::List)),
+            '(' if self.eat("(") => {
                 let (items, commas) = self.bracket(")")?;
                 if items.len() == 1 && commas == 0 {
                     return items.into_iter().next().ok_or("a bracket is empty");
@@ -201,73 +191,62 @@ impl<'a> PythonParser<'a> {
                 if items.is_empty() && commas > 0 {
                     return Err("a comma stands alone");
                 }
-                Ok(literals(items)
-                    .map_or(PythonExpr::Other, |items| PythonExpr::Literal(Literal::Tuple(items))))
+                Ok(collection(items, Literal::Tuple))
             }
-            '{' => {
-                if self.eat("{}") {
-                    return Ok(PythonExpr::Literal(Literal::Mapping));
-                }
-                Err("sets are not supported")
-            }
-            '.' if self.eat("...") => Ok(PythonExpr::Literal(Literal::Word("Ellipsis"))),
+            '{' if self.eat("{}") => Ok(PythonExpr::Literal(Literal::EmptyDict)),
+            '{' => Err("sets are not supported"),
+            '.' if self.eat("...") => Ok(PythonExpr::Literal(Literal::Constant("Ellipsis"))),
             '0'..='9' | '.' => self.number().map(PythonExpr::Literal),
             c if is_name_start(c) => {
                 let name = self.name();
                 if self.rest.starts_with(['\'', '"']) {
-                    return self.texts(name);
+                    return self.string_literals(name);
                 }
                 if is_keyword(name) {
                     return Err("it is a word that Python reserves");
                 }
-                Ok(constant(name).map_or(PythonExpr::Other, |word| PythonExpr::Literal(Literal::Word(word))))
+                Ok(constant(name)
+                    .map_or(PythonExpr::Other, |word| PythonExpr::Literal(Literal::Constant(word))))
             }
             _ => Err("it contains a character that has no meaning there"),
         }
     }
 
     fn name(&mut self) -> &'a str {
-        let start = self.rest;
-        let starts = start.chars().next().is_some_and(is_name_start);
-        let end = start.find(|c: char| !is_name(c)).unwrap_or(start.len());
-        let (name, rest) = if starts { start.split_at(end) } else { ("", start) };
-        self.rest = rest;
-        name
+        if self.rest.starts_with(is_name_start) { self.eat_while(is_name_char) } else { "" }
     }
 
     /// Parses and concatenates adjacent string literals. `first_prefix` is the prefix of the first, such as
     /// `r`.
-    fn texts(&mut self, first_prefix: &str) -> Result<PythonExpr, &'static str> {
+    fn string_literals(&mut self, first_prefix: &str) -> Result<PythonExpr, &'static str> {
         let mut prefix = first_prefix.to_ascii_lowercase();
         let mut text = String::new();
         let mut bytes = Vec::new();
-        let (mut parts, mut byte_parts, mut is_template) = (0, 0, false);
+        let (mut parts, mut byte_parts, mut is_f_string) = (0, 0, false);
         loop {
             let raw = prefix.contains('r');
             parts += 1;
             match prefix.as_str() {
-                "" | "u" | "r" => text.push_str(&self.quoted(raw, false)?),
+                "" | "u" | "r" => text.push_str(&self.string_literal(raw, false)?),
                 "b" | "br" | "rb" => {
                     byte_parts += 1;
-                    let part = self.quoted(raw, true)?;
+                    let part = self.string_literal(raw, true)?;
                     for c in part.chars() {
                         bytes.push(u8::try_from(u32::from(c)).map_err(|_| "bytes must be ASCII")?);
                     }
                 }
                 "f" | "fr" | "rf" => {
-                    is_template = true;
-                    if self.quoted(raw, false)?.contains(['{', '}']) {
+                    is_f_string = true;
+                    if self.string_literal(raw, false)?.contains(['{', '}']) {
                         return Err("text templates are not supported");
                     }
                 }
                 _ => return Err("a text has an unknown prefix"),
             }
-            let before = self.rest;
             let next_prefix = self.name().to_ascii_lowercase();
             if self.rest.starts_with(['\'', '"']) {
                 prefix = next_prefix;
             } else if next_prefix.is_empty() {
-                self.rest = before;
                 break;
             } else {
                 return Err("a text is followed by a name");
@@ -275,103 +254,94 @@ impl<'a> PythonParser<'a> {
         }
         match byte_parts {
             _ if byte_parts > 0 && byte_parts < parts => Err("bytes and text cannot be joined"),
-            0 if is_template => Ok(PythonExpr::Other),
+            0 if is_f_string => Ok(PythonExpr::Other),
             0 => Ok(PythonExpr::Literal(Literal::Text(text))),
             _ => Ok(PythonExpr::Literal(Literal::Bytes(bytes))),
         }
     }
 
     /// Parses a quoted string and resolves its escapes.
-    fn quoted(&mut self, raw: bool, bytes: bool) -> Result<String, &'static str> {
+    fn string_literal(&mut self, raw: bool, bytes: bool) -> Result<String, &'static str> {
         let mut chars = self.rest.chars();
-        let Some(mark) = chars.next() else { return Err("a text is not closed") };
+        let Some(quote) = chars.next() else { return Err("a text is not closed") };
         let mut out = String::new();
         loop {
             match chars.next() {
                 None => return Err("a text is not closed"),
-                Some(c) if c == mark => break,
+                Some(c) if c == quote => break,
                 Some('\\') if raw => {
                     out.push('\\');
                     out.push(chars.next().ok_or("a text is not closed")?);
                 }
-                Some('\\') => escape(&mut chars, &mut out, bytes)?,
+                Some('\\') => parse_escape(&mut chars, &mut out, bytes)?,
                 Some(c) if bytes && !c.is_ascii() => return Err("bytes must be ASCII"),
                 Some(c) => out.push(c),
             }
         }
         self.rest = chars.as_str();
-        if out.is_empty() && self.rest.starts_with(mark) {
+        if out.is_empty() && self.rest.starts_with(quote) {
             return Err("texts in triple quotes are not supported");
         }
         Ok(out)
     }
 
     fn number(&mut self) -> Result<Literal, &'static str> {
-        let start = self.rest;
-        let radix = match start.get(..2) {
+        let radix = match self.rest.get(..2) {
             Some("0x" | "0X") => 16,
             Some("0o" | "0O") => 8,
             Some("0b" | "0B") => 2,
             _ => 10,
         };
         if radix != 10 {
-            let end = start[2..].find(|c: char| !is_name(c)).map_or(start.len(), |at| at + 2);
-            let digits = start[2..end].strip_prefix('_').unwrap_or(&start[2..end]);
-            self.rest = &start[end..];
-            let value = u128::from_str_radix(&ungrouped(digits)?, radix);
-            return value.map(|value| Literal::Whole(value.to_string())).map_err(|_| "a number is malformed");
+            let digits = &self.eat_while(is_name_char)[2..];
+            let digits = digits.strip_prefix('_').unwrap_or(digits);
+            let value = u128::from_str_radix(&strip_underscores(digits)?, radix);
+            return value.map(|value| Literal::Int(value.to_string())).map_err(|_| "a number is malformed");
         }
-        let whole = self.digits();
-        let mut is_whole = true;
-        let mut written = ungrouped_or_empty(whole)?;
+        let mut is_int = true;
+        let mut text = strip_underscores_or_empty(self.digits())?;
         if self.eat(".") {
-            is_whole = false;
-            written.push('.');
-            let decimals = self.digits();
-            written.push_str(&ungrouped_or_empty(decimals)?);
+            is_int = false;
+            text.push('.');
+            text.push_str(&strip_underscores_or_empty(self.digits())?);
         }
         if self.rest.starts_with(['e', 'E']) {
-            is_whole = false;
+            is_int = false;
             self.rest = &self.rest[1..];
-            written.push('e');
+            text.push('e');
             if self.rest.starts_with(['+', '-']) {
-                written.push_str(&self.rest[..1]);
+                text.push_str(&self.rest[..1]);
                 self.rest = &self.rest[1..];
             }
-            let power = self.digits();
-            written.push_str(&ungrouped(power)?);
+            text.push_str(&strip_underscores(self.digits())?);
         }
-        if self.rest.chars().next().is_some_and(is_name) {
+        if self.rest.chars().next().is_some_and(is_name_char) {
             return Err("a number is followed by a letter");
         }
-        if !is_whole {
-            return written.parse().map(Literal::Fraction).map_err(|_| "a number is malformed");
+        if !is_int {
+            return text.parse().map(Literal::Float).map_err(|_| "a number is malformed");
         }
-        let significant = written.trim_start_matches('0');
-        match (significant, written.len()) {
-            ("", _) => Ok(Literal::Whole("0".to_owned())),
+        let significant = text.trim_start_matches('0');
+        match (significant, text.len()) {
+            ("", _) => Ok(Literal::Int("0".to_owned())),
             (_, length) if significant.len() < length => Err("a number begins with a zero"),
-            _ => Ok(Literal::Whole(written)),
+            _ => Ok(Literal::Int(text)),
         }
     }
 
     fn digits(&mut self) -> &'a str {
-        let start = self.rest;
-        let end = start.find(|c: char| !c.is_ascii_digit() && c != '_').unwrap_or(start.len());
-        let (digits, rest) = start.split_at(end);
-        self.rest = rest;
-        digits
+        self.eat_while(|c| c.is_ascii_digit() || c == '_')
     }
 }
 
-fn literals(items: Vec<PythonExpr>) -> Option<Vec<Literal>> {
-    items
-        .into_iter()
-        .map(|item| match item {
-            PythonExpr::Literal(literal) => Some(literal),
-            PythonExpr::Other => None,
-        })
-        .collect()
+/// Builds a list or tuple with `build`. The result is a literal only if all items are literals.
+fn collection(items: Vec<PythonExpr>, build: fn(Vec<Literal>) -> Literal) -> PythonExpr {
+    let mut literals = Vec::new();
+    for item in items {
+        let PythonExpr::Literal(literal) = item else { return PythonExpr::Other };
+        literals.push(literal);
+    }
+    PythonExpr::Literal(build(literals))
 }
 
 fn constant(name: &str) -> Option<&'static str> {
@@ -386,20 +356,20 @@ fn is_name_start(c: char) -> bool {
     c == '_' || c.is_alphabetic()
 }
 
-fn is_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c == '_' || c.is_alphanumeric()
 }
 
 /// Removes digit separators, as in `1_000`. Each underscore must be between two digits.
-fn ungrouped(digits: &str) -> Result<String, &'static str> {
+fn strip_underscores(digits: &str) -> Result<String, &'static str> {
     if digits.is_empty() || digits.starts_with('_') || digits.ends_with('_') || digits.contains("__") {
         return Err("a number is malformed");
     }
     Ok(digits.replace('_', ""))
 }
 
-fn ungrouped_or_empty(digits: &str) -> Result<String, &'static str> {
-    if digits.is_empty() { Ok(String::new()) } else { ungrouped(digits) }
+fn strip_underscores_or_empty(digits: &str) -> Result<String, &'static str> {
+    if digits.is_empty() { Ok(String::new()) } else { strip_underscores(digits) }
 }
 
 #[cfg(test)]
@@ -444,7 +414,7 @@ mod tests {
             ("1,2", "(1, 2)"),
             ("'x'#y", "x"),
         ] {
-            assert_eq!(read(source), Ok(LeftSide::Literal(text.to_owned())), "{source}");
+            assert_eq!(parse(source), Ok(LeftSide::Literal(text.to_owned())), "{source}");
         }
     }
 
@@ -473,7 +443,7 @@ mod tests {
             "nt",
         ] {
             let path = source.split('.').map(str::to_owned).collect();
-            assert_eq!(read(source), Ok(LeftSide::Path(path)), "{source}");
+            assert_eq!(parse(source), Ok(LeftSide::Path(path)), "{source}");
         }
     }
 
@@ -530,7 +500,7 @@ mod tests {
             "1e",
             &deep,
         ] {
-            assert!(read(source).is_err(), "{source}: {:?}", read(source));
+            assert!(parse(source).is_err(), "{source}: {:?}", parse(source));
         }
     }
 }
