@@ -79,23 +79,19 @@ pub enum BlockerReason {
 }
 
 impl Blocker {
-    pub(crate) fn policy(entry: &Entry) -> Self {
-        Self::of(entry, BlockerReason::Policy)
-    }
-
     pub(crate) fn floor(entry: &Entry, refusal: FloorRefusal) -> Self {
         let reason = match refusal {
             FloorRefusal::Outranked(rank) => BlockerReason::Outranked(rank),
             FloorRefusal::OtherProject => BlockerReason::OtherProject(entry.asserted_by_project.clone()),
         };
-        Self::of(entry, reason)
+        Self::new(entry, reason)
     }
 
     pub(crate) fn lock(entry: &Entry) -> Self {
-        Self::of(entry, BlockerReason::LockedBy(entry.asserted_by.clone(), entry.asserted_at))
+        Self::new(entry, BlockerReason::LockedBy(entry.asserted_by.clone(), entry.asserted_at))
     }
 
-    fn of(entry: &Entry, reason: BlockerReason) -> Self {
+    pub(crate) fn new(entry: &Entry, reason: BlockerReason) -> Self {
         Self { uuid: entry.uuid, entry_type: entry.entry_type.clone(), scope: entry.scope, reason }
     }
 }
@@ -174,13 +170,7 @@ impl fmt::Display for Denial {
                 "Cannot add a maintenance entry: your project is neither the owner nor the lessee of the node",
             ),
             Self::Blocked(blockers) => {
-                for (i, blocker) in blockers.iter().enumerate() {
-                    if i > 0 {
-                        f.write_str("; ")?;
-                    }
-                    blocker.fmt(f)?;
-                }
-                Ok(())
+                f.write_str(&blockers.iter().map(Blocker::to_string).collect::<Vec<_>>().join("; "))
             }
             Self::NoSuchEntry(uuid) => write!(f, "Maintenance entry {uuid} could not be found."),
         }

@@ -3,8 +3,8 @@
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use crate::Scope;
 use crate::registry::FAULT;
+use crate::{Scope, json};
 
 /// Maximum length of a typed entry's reason in bytes of UTF-8: the capacity of a MariaDB TEXT column.
 pub const REASON_MAX_BYTES: usize = 65_535;
@@ -61,14 +61,12 @@ impl Entry {
 
     /// The planned end of the work that a power lock protects (`extra.until`), in UTC.
     pub fn until(&self) -> Option<PrimitiveDateTime> {
-        crate::json::read_iso(&self.extra_text("until")?)
+        json::read_iso(&self.extra_text("until")?)
     }
 
     /// Whether the cluster member was evacuated for this maintenance (`extra.evacuated`).
     pub fn has_evacuated(&self) -> bool {
-        let extra =
-            self.extra.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
-        extra.is_some_and(|extra| extra["evacuated"] == true)
+        json::parse_object(self.extra.as_deref()).get("evacuated").is_some_and(|value| *value == true)
     }
 
     /// Returns the part of `extra` that a reader whose scope is `reader` may see.
@@ -80,7 +78,7 @@ impl Entry {
             return self.extra.clone();
         }
         let kind = serde_json::json!({ "fault": self.extra_text("fault") });
-        crate::json::to_string(&kind).ok()
+        json::to_string(&kind).ok()
     }
 
     /// Whether the asserting project is no longer the node's owner or lessee.
@@ -104,8 +102,6 @@ impl Entry {
 
     /// Returns the string at `key` in `extra`. Returns `None` if the value is missing or not a string.
     pub(crate) fn extra_text(&self, key: &str) -> Option<String> {
-        let map: serde_json::Map<String, serde_json::Value> =
-            serde_json::from_str(self.extra.as_deref()?).ok()?;
-        map.get(key)?.as_str().map(str::to_owned)
+        json::parse_object(self.extra.as_deref()).get(key)?.as_str().map(str::to_owned)
     }
 }

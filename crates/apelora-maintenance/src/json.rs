@@ -9,6 +9,7 @@ use std::io;
 
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
+use serde_json::{Map, Value};
 use time::format_description::well_known::Iso8601;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime, PrimitiveDateTime, UtcOffset};
@@ -19,7 +20,7 @@ use time::{Date, OffsetDateTime, PrimitiveDateTime, UtcOffset};
 /// Fails if a map has non-string keys or `Serialize` returns an error, as [`serde_json::to_string`] does.
 pub fn to_string<T: Serialize + ?Sized>(value: &T) -> Result<String, serde_json::Error> {
     let mut out = Vec::with_capacity(256);
-    value.serialize(&mut Serializer::with_formatter(&mut out, PlainAscii))?;
+    write(&mut out, value)?;
     // The formatter writes ASCII only.
     String::from_utf8(out).map_err(|e| serde::ser::Error::custom(e.to_string()))
 }
@@ -32,6 +33,12 @@ pub fn write<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), 
     value.serialize(&mut Serializer::with_formatter(out, PlainAscii))
 }
 
+/// Parses a JSON object. Returns an empty map if `text` is missing or is not an object.
+pub(crate) fn parse_object(text: Option<&str>) -> Map<String, Value> {
+    text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
+/// The formatter that imitates Python's `json.dumps`.
 struct PlainAscii;
 
 impl Formatter for PlainAscii {
@@ -117,7 +124,6 @@ pub fn read_iso(text: &str) -> Option<PrimitiveDateTime> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::Value;
     use time::macros::datetime;
 
     /// Parses `text` as JSON and serialises it again in Ironic's format.

@@ -1,13 +1,14 @@
 //! Computes the effect of a change to a node's entries. The store writes the result.
 
 use serde_json::{Map, Value};
+use uuid::Uuid;
 
 use crate::record::Recorder;
 use crate::registry::{self, FAULT, LEGACY};
 use crate::{
-    AuditAction, AuditEvent, Authority, Blocker, Denial, EXTRA_MAX_BYTES, Entry, FaultKind, HistoryEvent,
-    LEGACY_REASON_MAX_CHARS, LockedNode, MIGRATION, NOTE_MAX_BYTES, Operation, REASON_MAX_BYTES, Scope,
-    Stamp, TextProblem, json, synthesise,
+    AuditAction, AuditEvent, Authority, Blocker, BlockerReason, Denial, EXTRA_MAX_BYTES, Entry, FaultKind,
+    HistoryEvent, LEGACY_REASON_MAX_CHARS, LockedNode, MIGRATION, NOTE_MAX_BYTES, Operation,
+    REASON_MAX_BYTES, Scope, Stamp, TextProblem, json, synthesise,
 };
 
 /// Everything that an accepted change writes. Only [`plan`] creates one.
@@ -18,7 +19,7 @@ use crate::{
 pub struct Plan {
     insert: Vec<Entry>,
     amend: Vec<Amendment>,
-    delete: Vec<uuid::Uuid>,
+    delete: Vec<Uuid>,
     after: Vec<Entry>,
     reason: Option<String>,
     fault: Option<String>,
@@ -31,7 +32,7 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Amendment {
     /// The entry's id.
-    pub uuid: uuid::Uuid,
+    pub uuid: Uuid,
     /// The new reason.
     pub reason: Option<String>,
     /// The new value of `extra`.
@@ -64,7 +65,7 @@ impl Plan {
     }
 
     /// Rows to delete.
-    pub fn delete(&self) -> &[uuid::Uuid] {
+    pub fn delete(&self) -> &[Uuid] {
         &self.delete
     }
 
@@ -158,21 +159,24 @@ pub fn plan(
     may_release: &mut dyn FnMut(&Entry) -> bool,
     stamp: &Stamp,
 ) -> Result<Plan, Denial> {
-    let mut draft = Draft::reconciled(on, stamp);
+    let migration = Authority::service(MIGRATION);
+    let mut draft = Draft::new(on, &migration, stamp);
+    draft.reconcile();
+    draft.by = by;
     let outcome = match operation {
-        Operation::Set { reason } => draft.set(by, reason.as_deref().map(cut_legacy_reason))?,
-        Operation::SetFlag => draft.set_flag(by),
-        Operation::ReleaseAll => draft.release_all(by, may_release)?,
+        Operation::Set { reason } => draft.set(reason.as_deref().map(cut_legacy_reason))?,
+        Operation::SetFlag => draft.set_flag(),
+        Operation::ReleaseAll => draft.release_all(may_release)?,
         Operation::Add { entry_type, reason, extra } => {
-            draft.add(by, entry_type, reason.as_deref(), extra.as_deref())?
+            draft.add(entry_type, reason.as_deref(), extra.as_deref())?
         }
-        Operation::Release { entry, note } => draft.release(by, *entry, note.as_deref(), may_release)?,
+        Operation::Release { entry, note } => draft.release(*entry, note.as_deref(), may_release)?,
         Operation::AssertFault { kind, reason, extra } => {
-            draft.assert_fault(by, *kind, reason.as_deref(), extra)?
+            draft.assert_fault(*kind, reason.as_deref(), extra)?
         }
-        Operation::ReleaseFault { fence_record } => draft.release_fault(by, fence_record.as_deref()),
+        Operation::ReleaseFault { fence_record } => draft.release_fault(fence_record.as_deref()),
         Operation::Reconcile => Outcome::Unchanged,
-        Operation::DeleteNode => draft.delete_node(by, may_release)?,
+        Operation::DeleteNode => draft.delete_node(may_release)?,
     };
     Ok(draft.finish(outcome))
 }
@@ -180,6 +184,8 @@ pub fn plan(
 /// The state of the node while the plan is built.
 struct Draft<'a> {
     on: &'a LockedNode,
+    /// The author of the changes: [`MIGRATION`] during the reconciliation, then the caller.
+    by: &'a Authority,
     stamp: &'a Stamp,
     entries: Vec<Entry>,
     fault: Option<String>,
@@ -187,13 +193,9 @@ struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// Creates a draft from the locked node, and reconciles its flag and entries.
-    fn reconciled(on: &'a LockedNode, stamp: &'a Stamp) -> Self {
+    fn new(on: &'a LockedNode, by: &'a Authority, stamp: &'a Stamp) -> Self {
         let records = Recorder::new(&on.node, stamp);
-        let mut draft =
-            Self { on, stamp, entries: on.entries.clone(), fault: on.node.fault.clone(), records };
-        draft.reconcile();
-        draft
+        Self { on, by, stamp, entries: on.entries.clone(), fault: on.node.fault.clone(), records }
     }
 
     /// Reconciles flag and entries.
@@ -208,7 +210,6 @@ impl<'a> Draft<'a> {
     ///   legacy entry is created, or updated with that reason.
     fn reconcile(&mut self) {
         let node = &self.on.node;
-        let by = Authority::service(MIGRATION);
         let mut what = Vec::new();
         if !node.maintenance {
             // Clear the fault with the flag, as Ironic does. A leftover fault would let Ironic's power
@@ -222,12 +223,7 @@ impl<'a> Draft<'a> {
             .partition(|e| (flag_down && e.is_reserved()) || (fault_cleared && e.is(FAULT)));
         self.entries = kept;
         for entry in &ended {
-            self.records.history(
-                &by,
-                entry,
-                "Maintenance released by another service",
-                entry.reason.as_deref(),
-            );
+            self.records.history(self.by, entry, "Maintenance released by another service");
             what.push(format!("{} entry ended", entry.entry_type));
         }
         if flag_down {
@@ -241,39 +237,39 @@ impl<'a> Draft<'a> {
             let old_kind = self.entries.iter().find(|e| e.is(FAULT)).map(|e| e.extra_text("fault"));
             match self.fault.clone() {
                 Some(kind) if old_kind != Some(Some(kind.clone())) => {
-                    what.push(self.adopt_fault(&by, &kind, reason.filter(|_| is_new_reason)).to_owned());
+                    what.push(self.adopt_fault(&kind, reason.filter(|_| is_new_reason)).to_owned());
                 }
                 _ if is_new_reason || self.entries.is_empty() => {
-                    what.extend(self.adopt_boolean(&by, reason).map(str::to_owned));
+                    what.extend(self.adopt_boolean(reason).map(str::to_owned));
                 }
                 _ => {}
             }
         }
         if !what.is_empty() {
-            self.records.reconciled(&by, &what, &self.on.entries, &self.entries);
+            self.records.reconciled(self.by, &what, &self.on.entries, &self.entries);
         }
     }
 
     /// Creates or updates the fault entry for a fault that another service set. Returns a description of the
     /// change.
-    fn adopt_fault(&mut self, by: &Authority, kind: &str, reason: Option<String>) -> &'static str {
+    fn adopt_fault(&mut self, kind: &str, reason: Option<String>) -> &'static str {
         if let Some(entry) = self.entries.iter_mut().find(|e| e.is(FAULT)) {
-            entry.extra = Some(fault_extra(kind, &extra_map(entry)));
+            entry.extra = Some(fault_extra(kind, &json::parse_object(entry.extra.as_deref())));
             entry.reason = reason.or_else(|| entry.reason.take());
             let entry = entry.clone();
-            self.records.history(by, &entry, "Fault changed by another service", Some(kind));
+            self.records.history_with(self.by, &entry, "Fault changed by another service", Some(kind));
             return "fault kind copied from the node";
         }
         let extra = fault_extra(kind, &Map::new());
-        self.adopt(by, FAULT, reason, Some(extra));
+        self.adopt(FAULT, reason, Some(extra));
         "fault entry made for the fault"
     }
 
     /// Creates or updates the legacy entry after another service set the flag. Returns a description of the
     /// change, if any.
-    fn adopt_boolean(&mut self, by: &Authority, reason: Option<String>) -> Option<&'static str> {
+    fn adopt_boolean(&mut self, reason: Option<String>) -> Option<&'static str> {
         let Some(entry) = self.entries.iter_mut().find(|e| e.is(LEGACY)) else {
-            self.adopt(by, LEGACY, reason, None);
+            self.adopt(LEGACY, reason, None);
             return Some("legacy entry made for the flag");
         };
         if entry.reason == reason {
@@ -281,50 +277,44 @@ impl<'a> Draft<'a> {
         }
         entry.reason = reason;
         let entry = entry.clone();
-        self.records.history(
-            by,
-            &entry,
-            "Maintenance reason changed by another service",
-            entry.reason.as_deref(),
-        );
+        self.records.history(self.by, &entry, "Maintenance reason changed by another service");
         Some("reason copied to the legacy entry")
     }
 
     /// Creates an entry for a flag or fault that another service set.
     ///
     /// The entry gets a derived id, because `Stamp::entry` is reserved for the requested operation.
-    fn adopt(&mut self, by: &Authority, entry_type: &str, reason: Option<String>, extra: Option<String>) {
+    fn adopt(&mut self, entry_type: &str, reason: Option<String>, extra: Option<String>) {
         let uuid = self.records.next_id();
-        let entry = self.entry(uuid, entry_type, reason, Scope::System, by, extra);
-        self.records.history(by, &entry, "Maintenance asserted by another service", entry.reason.as_deref());
+        let entry = self.entry(uuid, entry_type, reason, Scope::System, extra);
+        self.records.history(self.by, &entry, "Maintenance asserted by another service");
         self.insert(entry);
     }
 
-    fn set(&mut self, by: &Authority, reason: Option<String>) -> Result<Outcome, Denial> {
+    fn set(&mut self, reason: Option<String>) -> Result<Outcome, Denial> {
         check_text("reason", reason.as_deref(), usize::MAX)?;
         match self.entries.iter_mut().find(|e| e.is(LEGACY)) {
-            None => Ok(self.assert(by, LEGACY, reason, by.scope.unwrap_or(Scope::Lessee), None)),
+            None => Ok(self.assert(LEGACY, reason, self.by.scope.unwrap_or(Scope::Lessee), None)),
             Some(entry) if entry.reason == reason => Ok(Outcome::Unchanged),
             Some(entry) => {
                 let before = entry.clone();
                 entry.reason = reason;
                 let after = entry.clone();
-                self.records.amended(by, &before, &after);
+                self.records.amended(self.by, &before, &after);
                 Ok(Outcome::Amended(after))
             }
         }
     }
 
-    fn set_flag(&mut self, by: &Authority) -> Outcome {
+    fn set_flag(&mut self) -> Outcome {
         if self.entries.iter().any(|e| e.is(LEGACY)) {
             return Outcome::Unchanged;
         }
-        self.assert(by, LEGACY, None, by.scope.unwrap_or(Scope::Lessee), None)
+        self.assert(LEGACY, None, self.by.scope.unwrap_or(Scope::Lessee), None)
     }
 
     fn add(
         &mut self,
-        by: &Authority,
         entry_type: &str,
         reason: Option<&str>,
         extra: Option<&str>,
@@ -332,7 +322,7 @@ impl<'a> Draft<'a> {
         match registry::find(entry_type) {
             None => return Err(Denial::UnknownType(entry_type.to_owned())),
             Some(t) if t.reserved => return Err(Denial::ReservedType(entry_type.to_owned())),
-            Some(t) if t.locks_power && by.scope != Some(Scope::System) => {
+            Some(t) if t.locks_power && self.by.scope != Some(Scope::System) => {
                 return Err(Denial::SystemOnly(entry_type.to_owned()));
             }
             Some(_) => {}
@@ -342,13 +332,13 @@ impl<'a> Draft<'a> {
         if registry::locks_power(entry_type) {
             check_until(extra)?;
         }
-        let scope = by.scope.ok_or(Denial::NoStanding)?;
+        let scope = self.by.scope.ok_or(Denial::NoStanding)?;
         let duplicate = self
             .entries
             .iter_mut()
-            .find(|e| e.is(entry_type) && e.scope == scope && e.asserted_by_project == by.project);
+            .find(|e| e.is(entry_type) && e.scope == scope && e.asserted_by_project == self.by.project);
         if let Some(existing) = duplicate {
-            if !existing.locks_power() || existing.asserted_by != by.user {
+            if !existing.locks_power() || existing.asserted_by != self.by.user {
                 return Err(Denial::Duplicate { existing: Box::new(existing.clone()) });
             }
             // Update the power lock in place, so that extending it never leaves the server unprotected.
@@ -358,17 +348,16 @@ impl<'a> Draft<'a> {
             check_text("extra", existing.extra.as_deref(), EXTRA_MAX_BYTES)?;
             let after = existing.clone();
             if before != after {
-                self.records.amended(by, &before, &after);
+                self.records.amended(self.by, &before, &after);
             }
             return Ok(Outcome::Amended(after));
         }
-        Ok(self.assert(by, entry_type, reason.map(str::to_owned), scope, extra.map(str::to_owned)))
+        Ok(self.assert(entry_type, reason.map(str::to_owned), scope, extra.map(str::to_owned)))
     }
 
     fn release(
         &mut self,
-        by: &Authority,
-        uuid: uuid::Uuid,
+        uuid: Uuid,
         note: Option<&str>,
         may_release: &mut dyn FnMut(&Entry) -> bool,
     ) -> Result<Outcome, Denial> {
@@ -376,40 +365,31 @@ impl<'a> Draft<'a> {
         let note = note.map(str::trim).filter(|note| note.chars().any(char::is_alphanumeric));
         check_text("note", note, NOTE_MAX_BYTES)?;
         let entry = self.entries.iter().find(|e| e.uuid == uuid).ok_or(Denial::NoSuchEntry(uuid))?;
-        if let Some(blocker) = blocker(by, entry, note, may_release) {
+        if let Some(blocker) = blocker(self.by, entry, note, may_release) {
             return Err(Denial::Blocked(vec![blocker]));
         }
-        Ok(self.end(by, note, |e| e.uuid == uuid))
+        Ok(self.end(note, |e| e.uuid == uuid))
     }
 
-    fn release_all(
-        &mut self,
-        by: &Authority,
-        may_release: &mut dyn FnMut(&Entry) -> bool,
-    ) -> Result<Outcome, Denial> {
-        self.check_typed(by, may_release)?;
+    fn release_all(&mut self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<Outcome, Denial> {
+        self.check_typed(may_release)?;
         // Ironic clears the fault together with the flag, even a fault without an entry.
         self.fault = None;
-        Ok(self.end(by, None, |_| true))
+        Ok(self.end(None, |_| true))
     }
 
-    fn delete_node(
-        &mut self,
-        by: &Authority,
-        may_release: &mut dyn FnMut(&Entry) -> bool,
-    ) -> Result<Outcome, Denial> {
-        self.check_typed(by, may_release)?;
+    fn delete_node(&mut self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<Outcome, Denial> {
+        self.check_typed(may_release)?;
         let ended = std::mem::take(&mut self.entries);
         self.fault = None;
         // The node's history is deleted with the node. The audit trail stays.
         self.records.history.clear();
-        self.records.node_deleted(by, &ended);
+        self.records.node_deleted(self.by, &ended);
         Ok(Outcome::Released(ended))
     }
 
     fn assert_fault(
         &mut self,
-        by: &Authority,
         kind: FaultKind,
         reason: Option<&str>,
         extra: &Map<String, Value>,
@@ -419,7 +399,7 @@ impl<'a> Draft<'a> {
         check_text("extra", Some(&extra), EXTRA_MAX_BYTES)?;
         self.fault = Some(kind.as_str().to_owned());
         let Some(entry) = self.entries.iter_mut().find(|e| e.is(FAULT)) else {
-            return Ok(self.assert(by, FAULT, reason.map(str::to_owned), Scope::System, Some(extra)));
+            return Ok(self.assert(FAULT, reason.map(str::to_owned), Scope::System, Some(extra)));
         };
         let before = entry.clone();
         entry.reason = reason.map(str::to_owned);
@@ -428,12 +408,12 @@ impl<'a> Draft<'a> {
         if before == after {
             return Ok(Outcome::Unchanged);
         }
-        self.records.amended(by, &before, &after);
+        self.records.amended(self.by, &before, &after);
         Ok(Outcome::Amended(after))
     }
 
-    fn release_fault(&mut self, by: &Authority, fence_record: Option<&str>) -> Outcome {
-        self.end(by, None, |e| {
+    fn release_fault(&mut self, fence_record: Option<&str>) -> Outcome {
+        self.end(None, |e| {
             e.is(FAULT)
                 && fence_record.is_none_or(|wanted| e.extra_text("fence_record").as_deref() == Some(wanted))
         })
@@ -444,13 +424,13 @@ impl<'a> Draft<'a> {
     ///
     /// A caller who clears the flag or deletes the node may not know that somebody is working on the server,
     /// so a power lock can only be released by its id. `legacy` and `fault` entries always pass this check.
-    fn check_typed(&self, by: &Authority, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<(), Denial> {
+    fn check_typed(&self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<(), Denial> {
         let blockers: Vec<_> = self
             .entries
             .iter()
             .filter(|e| !e.is_reserved())
             .filter_map(|e| {
-                blocker(by, e, None, may_release).or_else(|| e.locks_power().then(|| Blocker::lock(e)))
+                blocker(self.by, e, None, may_release).or_else(|| e.locks_power().then(|| Blocker::lock(e)))
             })
             .collect();
         if blockers.is_empty() { Ok(()) } else { Err(Denial::Blocked(blockers)) }
@@ -458,25 +438,23 @@ impl<'a> Draft<'a> {
 
     fn assert(
         &mut self,
-        by: &Authority,
         entry_type: &str,
         reason: Option<String>,
         scope: Scope,
         extra: Option<String>,
     ) -> Outcome {
-        let entry = self.entry(self.stamp.entry, entry_type, reason, scope, by, extra);
-        self.records.asserted(by, &entry);
+        let entry = self.entry(self.stamp.entry, entry_type, reason, scope, extra);
+        self.records.asserted(self.by, &entry);
         self.insert(entry.clone());
         Outcome::Asserted(entry)
     }
 
     fn entry(
         &self,
-        uuid: uuid::Uuid,
+        uuid: Uuid,
         entry_type: &str,
         reason: Option<String>,
         scope: Scope,
-        by: &Authority,
         extra: Option<String>,
     ) -> Entry {
         Entry {
@@ -484,8 +462,8 @@ impl<'a> Draft<'a> {
             entry_type: entry_type.to_owned(),
             reason,
             scope,
-            asserted_by: by.user.clone(),
-            asserted_by_project: by.project.clone(),
+            asserted_by: self.by.user.clone(),
+            asserted_by_project: self.by.project.clone(),
             asserted_at: self.stamp.at,
             extra,
         }
@@ -497,14 +475,14 @@ impl<'a> Draft<'a> {
         self.entries.insert(at, entry);
     }
 
-    fn end(&mut self, by: &Authority, note: Option<&str>, ends: impl Fn(&Entry) -> bool) -> Outcome {
+    fn end(&mut self, note: Option<&str>, ends: impl Fn(&Entry) -> bool) -> Outcome {
         let (ended, kept): (Vec<_>, Vec<_>) = self.entries.drain(..).partition(ends);
         self.entries = kept;
         for entry in &ended {
             if entry.is(FAULT) {
                 self.fault = None;
             }
-            self.records.released(by, entry, note);
+            self.records.released(self.by, entry, note);
         }
         if ended.is_empty() { Outcome::Unchanged } else { Outcome::Released(ended) }
     }
@@ -546,7 +524,7 @@ fn blocker(
     may_release: &mut dyn FnMut(&Entry) -> bool,
 ) -> Option<Blocker> {
     if !may_release(entry) {
-        return Some(Blocker::policy(entry));
+        return Some(Blocker::new(entry, BlockerReason::Policy));
     }
     if let Err(refusal) = by.floor(entry) {
         return Some(Blocker::floor(entry, refusal));
@@ -570,9 +548,7 @@ fn check_text(field: &'static str, text: Option<&str>, max_bytes: usize) -> Resu
 /// Rejects an `extra.until` that is not a valid timestamp. Otherwise the entry could never be reported as
 /// overdue.
 fn check_until(extra: Option<&str>) -> Result<(), Denial> {
-    let extra: Map<String, Value> =
-        extra.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    match extra.get("until") {
+    match json::parse_object(extra).get("until") {
         None | Some(Value::Null) => Ok(()),
         Some(Value::String(text)) if json::read_iso(text).is_some() => Ok(()),
         Some(_) => Err(Denial::BadText { field: "extra.until", problem: TextProblem::NoTime }),
@@ -593,12 +569,8 @@ fn fault_extra(kind: &str, rest: &Map<String, Value>) -> String {
 /// Merges the JSON object `with` into an entry's `extra`. A null value removes the key.
 fn merged(entry: &Entry, with: Option<&str>) -> Option<String> {
     let Some(with) = with else { return entry.extra.clone() };
-    let mut extra = extra_map(entry);
-    extra.extend(serde_json::from_str::<Map<String, Value>>(with).unwrap_or_default());
+    let mut extra = json::parse_object(entry.extra.as_deref());
+    extra.extend(json::parse_object(Some(with)));
     extra.retain(|_, value| !value.is_null());
     json::to_string(&extra).ok()
-}
-
-fn extra_map(entry: &Entry) -> Map<String, Value> {
-    entry.extra.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }

@@ -114,13 +114,13 @@ impl<'a> Recorder<'a> {
     }
 
     pub(crate) fn asserted(&mut self, by: &Authority, entry: &Entry) {
-        self.history(by, entry, "Maintenance asserted", entry.reason.as_deref());
+        self.history(by, entry, "Maintenance asserted");
         let summary = format!("{} asserted on node {}", describe(entry), self.node_label());
         self.audit(by, AuditAction::Asserted, summary, json!({"entry": entry_value(entry)}));
     }
 
     pub(crate) fn amended(&mut self, by: &Authority, before: &Entry, after: &Entry) {
-        self.history(by, after, "Maintenance reason changed", after.reason.as_deref());
+        self.history(by, after, "Maintenance reason changed");
         let summary = format!("{} amended on node {}", describe(after), self.node_label());
         let evidence = json!({"entry": entry_value(after), "before": entry_value(before)});
         self.audit(by, AuditAction::Amended, summary, evidence);
@@ -135,7 +135,7 @@ impl<'a> Recorder<'a> {
             summary.push_str(&format!(" with the note \"{note}\""));
             evidence["note"] = note.into();
         }
-        self.history(by, entry, &what, entry.reason.as_deref());
+        self.history(by, entry, &what);
         self.audit(by, AuditAction::Released, summary, evidence);
     }
 
@@ -168,7 +168,13 @@ impl<'a> Recorder<'a> {
         self.audit(by, AuditAction::NodeDeleted, summary, evidence);
     }
 
-    pub(crate) fn history(&mut self, by: &Authority, entry: &Entry, what: &str, reason: Option<&str>) {
+    /// Adds a history row that ends with the entry's reason.
+    pub(crate) fn history(&mut self, by: &Authority, entry: &Entry, what: &str) {
+        self.history_with(by, entry, what, entry.reason.as_deref());
+    }
+
+    /// Adds a history row that ends with the given `reason`.
+    pub(crate) fn history_with(&mut self, by: &Authority, entry: &Entry, what: &str, reason: Option<&str>) {
         let Entry { uuid, entry_type, scope, .. } = entry;
         let mut event = format!("{what}: {entry_type} (scope {scope}, entry {uuid})");
         if let Some(reason) = reason {

@@ -92,6 +92,11 @@ pub fn locks_power(name: &str) -> bool {
     find(name).is_some_and(|t| t.locks_power)
 }
 
+/// The names of the types whose entries prevent power-offs.
+pub fn power_locking_names() -> Vec<String> {
+    TYPES.iter().filter(|t| t.locks_power).map(|t| t.name.to_owned()).collect()
+}
+
 /// The types that clients can assert through `POST …/maintenance`.
 pub fn assertable() -> impl Iterator<Item = &'static EntryType> {
     TYPES.iter().filter(|t| !t.reserved)
