@@ -5,9 +5,8 @@ use sea_query::{Expr, ExprTrait, Query};
 use time::PrimitiveDateTime;
 
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql, clock, open, open_for_upgrade};
-use crate::schema::{self, MAINTENANCE_INDEX, failed};
-use crate::table::RowReader;
-use crate::{Cell, CellKind, ConnectError, Engine, Store, StoreConfig};
+use crate::schema::{self, MAINTENANCE_INDEX};
+use crate::{CellKind, ConnectError, Engine, Store, StoreConfig};
 
 /// The privileges that Apelora needs on Ironic's database.
 const RIGHTS: [&str; 9] =
@@ -49,9 +48,7 @@ impl Store {
             return Err(no_ironic(&database));
         }
         let pools = open(config).await?;
-        let found = inspect(&pools, &database).await;
-        pools.close().await;
-        found
+        pools.close_after(inspect(&pools, &database)).await
     }
 
     /// Records that the Ironic at `url` manages the nodes. Apelora then refuses to create nodes.
@@ -76,16 +73,14 @@ impl Store {
         let installed = async {
             let mut conn = pools.writer(None).await?;
             for statement in guard(conn.engine()) {
-                conn.run_text(statement).await?;
+                conn.run(statement).await?;
             }
             Ok::<_, DbError>(())
         };
-        let installed = installed.await;
-        pools.close().await;
-        match installed {
+        match pools.close_after(installed).await {
             Ok(()) => Ok(Ok(())),
             Err(error) if error.class == ErrorClass::Forbidden => Ok(Err(error.cause().to_string())),
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -103,22 +98,20 @@ impl Store {
         let database = config.url.to_string();
         let pools = open_for_upgrade(config).await?;
         let removed = async {
-            let mut conn = pools.writer(None).await.map_err(failed)?;
-            if schema::revision(&mut conn).await.map_err(failed)?.is_none() {
+            let mut conn = pools.writer(None).await?;
+            if schema::revision(&mut conn).await?.is_none() {
                 return Err(no_ironic(&database));
             }
-            let tables = schema::tables(&mut conn).await.map_err(failed)?;
-            if let Some(worker) = leader(&mut conn, &tables).await.map_err(failed)? {
+            let tables = schema::tables(&mut conn).await?;
+            if let Some(worker) = leader(&mut conn, &tables).await? {
                 return Err(ConnectError::Schema(format!(
                     "the worker on {worker} still uses the database {database}. Stop all workers and servers of Apelora, \
                      wait a minute, and run this again"
                 )));
             }
-            remove(conn, tables).await.map_err(failed)
+            remove(conn, tables).await.map_err(ConnectError::from)
         };
-        let removed = removed.await;
-        pools.close().await;
-        removed
+        pools.close_after(removed).await
     }
 }
 
@@ -130,60 +123,41 @@ fn no_ironic(database: &str) -> ConnectError {
 }
 
 async fn inspect(pools: &Pools, database: &str) -> Result<IronicDatabase, ConnectError> {
-    let mut conn = pools.reader(None).await.map_err(failed)?;
+    let mut conn = pools.reader(None).await?;
     schema::check_server(&mut conn, database).await?;
-    let revision = schema::revision(&mut conn).await.map_err(failed)?.ok_or_else(|| no_ironic(database))?;
-    schema::check_columns(&mut conn, database).await.map_err(failed)??;
-    let rest = async {
-        let tables = schema::tables(&mut conn).await?;
-        let has = |name: &str| tables.iter().any(|table| table == name);
-        let is_adopted = schema::status(&mut conn).await?.found >= schema::REPAIRS_SINCE;
-        Ok::<_, DbError>(IronicDatabase {
-            is_known_revision: schema::is_known(&revision),
-            revision,
-            nodes: number(&mut conn, "SELECT count(*) FROM nodes").await?,
-            in_maintenance: number(&mut conn, "SELECT count(*) FROM nodes WHERE maintenance = TRUE").await?,
-            missing_drivers: if has("conductor_hardware_interfaces") {
-                missing_drivers(&mut conn).await?
-            } else {
-                Vec::new()
-            },
-            stores_all_characters: stores_all_characters(&mut conn).await?,
-            missing_rights: missing_rights(&mut conn).await?,
-            now: clock::read(&mut conn, 0).await?.utc(),
-            has_guard: has_guard(&mut conn).await?,
-            ironic_url: if is_adopted { schema::ironic_url(&mut conn).await? } else { None },
-        })
-    };
-    rest.await.map_err(failed)
+    let revision = schema::revision(&mut conn).await?.ok_or_else(|| no_ironic(database))?;
+    schema::check_columns(&mut conn, database).await?;
+    let tables = schema::tables(&mut conn).await?;
+    let has = |name: &str| tables.iter().any(|table| table == name);
+    let is_adopted = schema::status(&mut conn).await?.found >= schema::REPAIRS_SINCE;
+    Ok(IronicDatabase {
+        is_known_revision: schema::is_known(&revision),
+        revision,
+        nodes: number(&mut conn, "SELECT count(*) FROM nodes").await?,
+        in_maintenance: number(&mut conn, "SELECT count(*) FROM nodes WHERE maintenance = TRUE").await?,
+        missing_drivers: if has("conductor_hardware_interfaces") {
+            missing_drivers(&mut conn).await?
+        } else {
+            Vec::new()
+        },
+        stores_all_characters: stores_all_characters(&mut conn).await?,
+        missing_rights: missing_rights(&mut conn).await?,
+        now: clock::read(&mut conn, 0).await?.utc(),
+        has_guard: has_guard(&mut conn).await?,
+        ironic_url: if is_adopted { schema::ironic_url(&mut conn).await? } else { None },
+    })
 }
 
 async fn number(conn: &mut Conn, query: &str) -> Result<u64, DbError> {
-    let row = conn.fetch(Sql::plain(query), &[CellKind::Int]).await?.into_iter().next().unwrap_or_default();
-    Ok(u64::try_from(RowReader::new("nodes", row).int()?).unwrap_or(0))
-}
-
-async fn texts(conn: &mut Conn, query: &str) -> Result<Vec<String>, DbError> {
-    let rows = conn.fetch(Sql::plain(query), &[CellKind::Text]).await?;
-    Ok(rows
-        .into_iter()
-        .filter_map(|mut row| match row.pop() {
-            Some(Cell::Text(text)) => Some(text),
-            _ => None,
-        })
-        .collect())
+    let count = conn.fetch_ints("nodes", Sql::plain(query)).await?.pop().unwrap_or(0);
+    Ok(u64::try_from(count).unwrap_or(0))
 }
 
 async fn missing_drivers(conn: &mut Conn) -> Result<Vec<(String, u64)>, DbError> {
     let query = "SELECT coalesce(driver, ''), count(*) FROM nodes WHERE NOT EXISTS (SELECT 1 FROM \
                  conductor_hardware_interfaces h WHERE h.hardware_type = nodes.driver) GROUP BY driver ORDER BY driver";
-    let rows = conn.fetch(Sql::plain(query), &[CellKind::Text, CellKind::Int]).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new("nodes", row);
-            Ok((row.text()?, u64::try_from(row.int()?).unwrap_or(0)))
-        })
-        .collect()
+    let rows = conn.fetch_rows("nodes", Sql::plain(query), &[CellKind::Text, CellKind::Int]).await?;
+    rows.map(|mut row| Ok((row.text()?, u64::try_from(row.int()?).unwrap_or(0)))).collect()
 }
 
 async fn stores_all_characters(conn: &mut Conn) -> Result<bool, DbError> {
@@ -192,7 +166,7 @@ async fn stores_all_characters(conn: &mut Conn) -> Result<bool, DbError> {
     }
     let query = "SELECT character_set_name FROM information_schema.columns WHERE table_schema = database() \
                  AND table_name = 'nodes' AND column_name = 'maintenance_reason'";
-    Ok(texts(conn, query).await?.iter().all(|charset| charset == "utf8mb4"))
+    Ok(conn.fetch_texts(Sql::plain(query)).await?.iter().all(|charset| charset == "utf8mb4"))
 }
 
 /// Returns the account's privileges on the database, except those granted through a role.
@@ -203,7 +177,7 @@ async fn rights(conn: &mut Conn) -> Result<Vec<String>, DbError> {
          SELECT privilege_type FROM information_schema.schema_privileges WHERE grantee = {account} \
          AND database() LIKE table_schema"
     );
-    let mut rights = texts(conn, &query).await?;
+    let mut rights = conn.fetch_texts(Sql::plain(query)).await?;
     rights.retain(|right| right != "USAGE");
     Ok(rights)
 }
@@ -235,7 +209,7 @@ async fn has_guard(conn: &mut Conn) -> Result<bool, DbError> {
         ),
         Engine::Postgres => return Ok(false),
     };
-    Ok(!texts(conn, &query).await?.is_empty())
+    Ok(!conn.fetch_texts(Sql::plain(query)).await?.is_empty())
 }
 
 /// Returns idempotent statements that create the triggers of the flag guard.
@@ -295,7 +269,7 @@ async fn leader(conn: &mut Conn, tables: &[String]) -> Result<Option<String>, Db
     let now = clock::read(conn, 0).await?.0;
     let query =
         format!("SELECT host FROM apelora_leader_lease WHERE holder IS NOT NULL AND expires_at > {now}");
-    Ok(texts(conn, &query).await?.pop())
+    Ok(conn.fetch_texts(Sql::plain(query)).await?.pop())
 }
 
 async fn remove_triggers(conn: &mut Conn) -> Result<(), DbError> {
@@ -303,11 +277,11 @@ async fn remove_triggers(conn: &mut Conn) -> Result<(), DbError> {
         Engine::Postgres => {}
         Engine::Sqlite => {
             for trigger in [GUARD, GUARD_SET, "apelora_node_deleted"] {
-                conn.run_text(format!("DROP TRIGGER IF EXISTS {trigger}")).await?;
+                conn.run(format!("DROP TRIGGER IF EXISTS {trigger}")).await?;
             }
         }
         Engine::MariaDb => {
-            let Err(error) = conn.run_text(format!("DROP TRIGGER IF EXISTS {GUARD}")).await else {
+            let Err(error) = conn.run(format!("DROP TRIGGER IF EXISTS {GUARD}")).await else {
                 return Ok(());
             };
             // With binary logging, most accounts may not drop a trigger, even a missing one. Ignore that
@@ -340,13 +314,13 @@ async fn remove(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbError> {
         emptied = conn.execute(Sql::plain(empty)).await?;
     }
     let on_table = if engine == Engine::MariaDb { " ON nodes" } else { "" };
-    conn.run_text(format!("DROP INDEX IF EXISTS {MAINTENANCE_INDEX}{on_table}")).await?;
+    conn.run(format!("DROP INDEX IF EXISTS {MAINTENANCE_INDEX}{on_table}")).await?;
     // Drop the migration table first: after an interruption, `apelora adopt` then recreates what is missing.
     let mut own: Vec<_> =
         tables.iter().filter(|t| *t == "node_maintenance" || t.starts_with("apelora_")).collect();
     own.sort_by_key(|table| *table != "apelora_migration");
     for table in own {
-        conn.run_text(format!("DROP TABLE IF EXISTS {table}")).await?;
+        conn.run(format!("DROP TABLE IF EXISTS {table}")).await?;
     }
     if engine == Engine::Sqlite {
         conn.commit().await?;

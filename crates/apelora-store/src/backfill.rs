@@ -6,12 +6,12 @@ use time::PrimitiveDateTime;
 use uuid::Uuid;
 
 use crate::engine::{Conn, DbError, ErrorClass};
-use crate::node_write::write_plan;
+use crate::node_write::apply_plan;
 use crate::repair::RepairCounts;
 use crate::retry::{Abort, RetryableWrite};
 use crate::table::microversion_pin::{self, Pin};
-use crate::table::{RowReader, change_feed, entry, node};
-use crate::{CellKind, Contradictions, NodePatch, NodeRow, NodeSample};
+use crate::table::{change_feed, entry, node};
+use crate::{CellKind, Contradictions, NodeRow, NodeSample};
 
 /// Maximum number of example nodes listed for each kind of mismatch between flag and entries.
 const SAMPLE_SIZE: u64 = 5;
@@ -129,9 +129,8 @@ async fn sample(conn: &mut Conn, nodes: Cond) -> Result<NodeSample, DbError> {
         .order_by("id", Order::Asc)
         .limit(SAMPLE_SIZE)
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Text, CellKind::Text]).await?;
-    let first = rows.into_iter().map(|row| {
-        let mut row = RowReader::new("nodes", row);
+    let rows = conn.fetch_rows("nodes", &select, &[CellKind::Text, CellKind::Text]).await?;
+    let first = rows.map(|mut row| {
         let (name, uuid) = (row.opt_text(), row.opt_text());
         name.or(uuid).unwrap_or_default()
     });
@@ -145,8 +144,7 @@ pub(crate) async fn count_candidates(conn: &mut Conn) -> Result<u64, DbError> {
 
 async fn count(conn: &mut Conn, nodes: Cond) -> Result<u64, DbError> {
     let select = Query::select().expr(Expr::col("id").count()).from("nodes").cond_where(nodes).take();
-    let rows = conn.fetch(&select, &[CellKind::Int]).await?;
-    let count = rows.into_iter().next().map_or(Ok(0), |row| RowReader::new("nodes", row).int())?;
+    let count = conn.fetch_ints("nodes", &select).await?.pop().unwrap_or(0);
     Ok(u64::try_from(count).unwrap_or(0))
 }
 
@@ -160,8 +158,7 @@ pub(crate) async fn next(conn: &mut Conn, after: i64, batch: u32) -> Result<Vec<
         .order_by("id", Order::Asc)
         .limit(u64::from(batch))
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Int]).await?;
-    rows.into_iter().map(|row| RowReader::new("nodes", row).int()).collect()
+    conn.fetch_ints("nodes", &select).await
 }
 
 /// A batch of nodes to reconcile, each with the stamp (ids and time) of its change.
@@ -226,9 +223,7 @@ impl RetryableWrite for Batch<'_> {
             if let Some(repeats) = self.repeats {
                 plan = repeats.limit(plan, stamp.at);
             }
-            write_plan(tx, id, &plan, stamp).await?;
-            node::update(tx, &mut row, &NodePatch::new(), Some(&plan), stamp.at).await?;
-            change_feed::insert(tx, stamp.change, change_feed::NODE, &on.node.uuid, stamp.at).await?;
+            apply_plan(tx, &mut row, &plan, stamp).await?;
         }
         if let Some((_, stamp)) = self.nodes.first()
             && report.reconciled + report.refreshed > 0

@@ -2,7 +2,6 @@
 
 use apelora_maintenance::{Entry, LockedNode, Plan};
 
-use crate::table::entry::ActiveEntries;
 use crate::{NodePatch, NodeRow};
 
 /// A locked node: its row and its active entries.
@@ -43,11 +42,4 @@ pub struct ChangedNode {
     pub is_new: bool,
     /// The active entries after the change, oldest first; empty if the node was deleted.
     pub entries: Vec<Entry>,
-}
-
-impl LockedRow {
-    pub(crate) fn new(row: NodeRow, entries: ActiveEntries) -> Self {
-        let node = entries.on(&row);
-        Self { row, node }
-    }
 }

@@ -36,6 +36,13 @@ impl Cell {
         text.map_or(Self::Null, |t| Self::Text(t.into()))
     }
 
+    pub(crate) fn into_text(self) -> Option<String> {
+        match self {
+            Self::Text(text) | Self::Json(text) => Some(text),
+            _ => None,
+        }
+    }
+
     fn fits(&self, kind: CellKind) -> bool {
         matches!(
             (self, kind),

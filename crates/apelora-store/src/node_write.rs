@@ -10,28 +10,13 @@ use crate::retry::{Abort, RetryableWrite, WriteError};
 use crate::schema::AdoptedTables;
 use crate::table::{audit, change_feed, entry, history, node};
 use crate::{
-    ChangeError, ChangedNode, Conflict, LockedRow, NodeChange, NodeColumn, NodeKey, NodePatch, NodeRow,
-    Unstorable,
+    ChangeError, ChangedNode, LockedRow, NodeChange, NodeColumn, NodeKey, NodePatch, NodeRow, Unstorable,
 };
 
-/// Why a node change is refused.
-#[derive(Debug)]
-pub(crate) enum NodeRefusal<E> {
-    NotFound,
-    Reserved(String),
-    Conflict(Conflict),
-    Unstorable(Unstorable),
-    Decided(E),
-}
-
-impl<E> From<WriteError<NodeRefusal<E>>> for ChangeError<E> {
-    fn from(error: WriteError<NodeRefusal<E>>) -> Self {
+impl<E> From<WriteError<ChangeError<E>>> for ChangeError<E> {
+    fn from(error: WriteError<ChangeError<E>>) -> Self {
         match error {
-            WriteError::Refused(NodeRefusal::NotFound) => Self::NotFound,
-            WriteError::Refused(NodeRefusal::Reserved(by)) => Self::Reserved { by },
-            WriteError::Refused(NodeRefusal::Conflict(conflict)) => Self::Conflict(conflict),
-            WriteError::Refused(NodeRefusal::Unstorable(unstorable)) => Self::Unstorable(unstorable),
-            WriteError::Refused(NodeRefusal::Decided(refusal)) => Self::Refused(refusal),
+            WriteError::Refused(error) => error,
             WriteError::Charset => Self::Unstorable(Unstorable::Charset),
             WriteError::Unavailable(cause) => Self::Unavailable(cause),
             WriteError::Failed(cause) => Self::Failed(cause),
@@ -55,7 +40,7 @@ where
 {
     type Locked = Option<LockedRow>;
     type Output = ChangedNode;
-    type Refusal = NodeRefusal<E>;
+    type Refusal = ChangeError<E>;
 
     fn change(&self) -> Uuid {
         self.stamp.change
@@ -64,7 +49,7 @@ where
     async fn lock(&mut self, tx: &mut Conn) -> Result<Self::Locked, DbError> {
         let Some(row) = node::lock(tx, self.key).await? else { return Ok(None) };
         let entries = entry::of_node(tx, node::id(&row)).await?;
-        Ok(Some(LockedRow::new(row, entries)))
+        Ok(Some(LockedRow { node: entries.on(&row), row }))
     }
 
     async fn write(
@@ -72,65 +57,59 @@ where
         tx: &mut Conn,
         locked: Self::Locked,
     ) -> Result<Self::Output, Abort<Self::Refusal>> {
-        let Some(locked) = locked else { return Err(Abort::Refused(NodeRefusal::NotFound)) };
+        let Some(locked) = locked else { return Err(Abort::Refused(ChangeError::NotFound)) };
         if let Some(by) = locked.row.text(NodeColumn::Reservation) {
-            return Err(Abort::Refused(NodeRefusal::Reserved(by.to_owned())));
+            return Err(Abort::Refused(ChangeError::Reserved { by: by.to_owned() }));
         }
         let NodeChange { fields, plan, remove_node } =
-            (self.decide)(&locked).map_err(|e| Abort::Refused(NodeRefusal::Decided(e)))?;
-        fields.check().map_err(|e| Abort::Refused(NodeRefusal::Unstorable(e)))?;
-        apply(tx, self.stamp, self.adopted, locked, &fields, plan.as_ref(), remove_node).await
+            (self.decide)(&locked).map_err(|e| Abort::Refused(ChangeError::Refused(e)))?;
+        fields.check().map_err(|e| Abort::Refused(ChangeError::Unstorable(e)))?;
+
+        let (stamp, fields, plan) = (self.stamp, &fields, plan.as_ref());
+        let LockedRow { mut row, node: before } = locked;
+        if fields.is_empty() && plan.is_none() && !remove_node {
+            return Ok(ChangedNode { row, entry: None, is_new: false, entries: before.entries });
+        }
+        if remove_node && plan.is_none() {
+            let message = "a node cannot be removed without the plan that ends its entries";
+            return Err(DbError::new(ErrorClass::Other, message).into());
+        }
+        let id = node::id(&row);
+        if let Some(plan) = plan {
+            write_plan(tx, id, plan, stamp).await?;
+        }
+        if remove_node {
+            remove(tx, id, self.adopted).await?;
+        } else {
+            // A plan always updates the row, even with equal values: a Galera cluster detects conflicts only between
+            // written rows.
+            node::update(tx, &mut row, fields, plan, stamp.at).await.map_err(|error| taken(error, fields))?;
+        }
+        change_feed::insert(tx, stamp.change, change_feed::NODE, &before.node.uuid, stamp.at).await?;
+        let entries = match plan {
+            _ if remove_node => Vec::new(),
+            Some(plan) => plan.entries().to_vec(),
+            None => before.entries,
+        };
+        Ok(changed(row, plan, entries))
     }
 }
 
-/// Writes the change that the caller decided on.
-async fn apply<E>(
+/// Writes a plan for a locked node whose other columns stay unchanged, and adds it to the change feed.
+pub(crate) async fn apply_plan(
     tx: &mut Conn,
+    row: &mut NodeRow,
+    plan: &Plan,
     stamp: &Stamp,
-    adopted: &AdoptedTables,
-    locked: LockedRow,
-    fields: &NodePatch,
-    plan: Option<&Plan>,
-    remove_node: bool,
-) -> Result<ChangedNode, Abort<NodeRefusal<E>>> {
-    let LockedRow { mut row, node: before } = locked;
-    if fields.is_empty() && plan.is_none() && !remove_node {
-        return Ok(ChangedNode { row, entry: None, is_new: false, entries: before.entries });
-    }
-    if remove_node && plan.is_none() {
-        return Err(DbError::new(
-            ErrorClass::Other,
-            "a node cannot be removed without the plan that ends its entries",
-        )
-        .into());
-    }
-    let id = node::id(&row);
-    if let Some(plan) = plan {
-        write_plan(tx, id, plan, stamp).await?;
-    }
-    if remove_node {
-        remove(tx, id, adopted).await?;
-    } else {
-        // A plan always updates the row, even with equal values: a Galera cluster detects conflicts only between
-        // written rows.
-        node::update(tx, &mut row, fields, plan, stamp.at).await.map_err(|error| taken(error, fields))?;
-    }
-    change_feed::insert(tx, stamp.change, change_feed::NODE, &before.node.uuid, stamp.at).await?;
-    let entries = match plan {
-        _ if remove_node => Vec::new(),
-        Some(plan) => plan.entries().to_vec(),
-        None => before.entries,
-    };
-    Ok(changed(row, plan, entries))
+) -> Result<(), Abort<Infallible>> {
+    write_plan(tx, node::id(row), plan, stamp).await?;
+    node::update(tx, row, &NodePatch::new(), Some(plan), stamp.at).await?;
+    let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
+    Ok(change_feed::insert(tx, stamp.change, change_feed::NODE, uuid, stamp.at).await?)
 }
 
 /// Writes a plan's changes to entries, history and audit trail.
-pub(crate) async fn write_plan<E>(
-    tx: &mut Conn,
-    node_id: i64,
-    plan: &Plan,
-    stamp: &Stamp,
-) -> Result<(), Abort<E>> {
+async fn write_plan<E>(tx: &mut Conn, node_id: i64, plan: &Plan, stamp: &Stamp) -> Result<(), Abort<E>> {
     entry::apply(tx, node_id, plan, stamp.at).await.map_err(|error| {
         if entry::is_duplicate(&error) { Abort::Stale(error) } else { Abort::Database(error) }
     })?;
@@ -166,9 +145,9 @@ fn changed(row: NodeRow, plan: Option<&Plan>, entries: Vec<Entry>) -> ChangedNod
     ChangedNode { row, entry, is_new, entries }
 }
 
-fn taken<E>(error: DbError, fields: &NodePatch) -> Abort<NodeRefusal<E>> {
+fn taken<E>(error: DbError, fields: &NodePatch) -> Abort<ChangeError<E>> {
     match node::conflict(&error, fields) {
-        Some(conflict) => Abort::Duplicate(NodeRefusal::Conflict(conflict)),
+        Some(conflict) => Abort::Duplicate(ChangeError::Conflict(conflict)),
         None => Abort::Database(error),
     }
 }
@@ -185,7 +164,7 @@ impl RetryableWrite for CreateNode<'_> {
     const LOCKS: bool = false;
     type Locked = ();
     type Output = ChangedNode;
-    type Refusal = NodeRefusal<Infallible>;
+    type Refusal = ChangeError<Infallible>;
 
     fn change(&self) -> Uuid {
         self.stamp.change

@@ -7,9 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use apelora_maintenance::{LEGACY_REASON_MAX_CHARS, Plan, registry};
 use time::{Duration, PrimitiveDateTime};
 
+use crate::Engine;
 use crate::engine::{Conn, DbError, Sql};
-use crate::table::RowReader;
-use crate::{CellKind, Engine};
 
 /// Maximum number of nodes that are repaired in one transaction.
 pub(crate) const BATCH: usize = 100;
@@ -63,8 +62,7 @@ fn contradictions(engine: Engine, after: i64) -> Sql {
 /// Returns the row numbers of the next batch of nodes whose flag, reason or fault does not match their
 /// entries.
 pub(crate) async fn next(conn: &mut Conn, after: i64) -> Result<Vec<i64>, DbError> {
-    let rows = conn.fetch(contradictions(conn.engine(), after), &[CellKind::Int]).await?;
-    rows.into_iter().map(|row| RowReader::new("nodes", row).int()).collect()
+    conn.fetch_ints("nodes", contradictions(conn.engine(), after)).await
 }
 
 /// Returns the query plan of [`next`].

@@ -1,12 +1,20 @@
-//! Deletes old rows of history, audit trail and change feed.
+//! Deletes old rows of history, audit trail, change feed and instance restarts.
+//!
+//! Fence records, their evidence and proofs are never deleted.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use time::PrimitiveDateTime;
 
-use crate::engine::{Conn, DbError};
+use crate::engine::{Conn, DbError, clock};
+use crate::leader::recovery;
 use crate::retry::{Abort, RetryableWrite};
 use crate::table::{audit, change_feed, delete_oldest, history};
+use crate::{Store, StoreError};
+
+/// Maximum number of rows deleted in one transaction. History uses [`Retention::batch`] instead.
+const BATCH_SIZE: u64 = 1_000;
 
 /// How much history of each node is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,14 +27,90 @@ pub struct Retention {
     pub batch: u32,
 }
 
-/// Deletes the oldest history records of one node.
-pub(crate) struct DeleteHistory {
-    pub(crate) node_id: i64,
-    pub(crate) before: PrimitiveDateTime,
-    pub(crate) limit: i64,
+impl Store {
+    /// Deletes history records beyond the retention limit, in batches of `retention.batch`. Returns the
+    /// number deleted.
+    ///
+    /// # Errors
+    /// Fails only on a database error. Rows deleted before the error stay deleted.
+    pub async fn clean_history(
+        &self,
+        retention: &Retention,
+        now: PrimitiveDateTime,
+    ) -> Result<u64, StoreError> {
+        let Retention { max_entries, min_days, batch } = *retention;
+        if max_entries == 0 || batch == 0 {
+            return Ok(0);
+        }
+        let before = now.saturating_sub(time::Duration::days(i64::from(min_days)));
+        let above_limit = history::above_limit(&mut self.reader().await?, max_entries).await?;
+        let mut deleted = 0;
+        for (node_id, mut surplus) in above_limit {
+            while surplus > 0 {
+                let limit = surplus.min(i64::from(batch));
+                let count = self.transact(&mut DeleteBatch::History { node_id, before, limit }).await?;
+                deleted += count;
+                if count == 0 {
+                    break;
+                }
+                surplus -= i64::try_from(count).unwrap_or(surplus);
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Deletes old rows of the change feed and returns their number.
+    ///
+    /// `before` should be at least 10 minutes ago, because the store uses the feed to find the outcome of a
+    /// COMMIT whose response was lost.
+    pub async fn prune_changes(&self, before: PrimitiveDateTime) -> Result<u64, StoreError> {
+        self.delete_all(DeleteBatch::Log { table: change_feed::TABLE, before }).await
+    }
+
+    /// Deletes old rows of the audit trail and returns their number.
+    ///
+    /// # Errors
+    /// Fails only on a database error. Rows deleted before the error stay deleted.
+    pub async fn prune_audit(&self, before: PrimitiveDateTime) -> Result<u64, StoreError> {
+        self.delete_all(DeleteBatch::Log { table: audit::TABLE, before }).await
+    }
+
+    /// Deletes the rows of old instance restarts. Returns the number deleted.
+    ///
+    /// A row is deleted if the restart ended more than `kept` ago. Its member must also have been proven off
+    /// in a later incarnation. This needs no leader lease, because leaders change only restarts of the latest
+    /// incarnation.
+    ///
+    /// # Errors
+    /// Fails only on a database error. Rows deleted before the error stay deleted.
+    pub async fn prune_recoveries(&self, kept: Duration) -> Result<u64, StoreError> {
+        self.delete_all(DeleteBatch::Recoveries { kept, offset: self.clock_offset() }).await
+    }
+
+    /// Repeats `batch` until no matching row is left. Returns the number of deleted rows.
+    async fn delete_all(&self, mut batch: DeleteBatch) -> Result<u64, StoreError> {
+        let mut deleted = 0;
+        loop {
+            let count = self.transact(&mut batch).await?;
+            deleted += count;
+            if count < BATCH_SIZE {
+                return Ok(deleted);
+            }
+        }
+    }
 }
 
-impl RetryableWrite for DeleteHistory {
+/// A transaction that deletes one batch of old rows.
+enum DeleteBatch {
+    /// The oldest history records of one node.
+    History { node_id: i64, before: PrimitiveDateTime, limit: i64 },
+    /// The oldest rows of the audit trail or the change feed.
+    Log { table: &'static str, before: PrimitiveDateTime },
+    /// Obsolete instance restarts. Their age is measured on the database's clock.
+    Recoveries { kept: Duration, offset: i64 },
+}
+
+impl RetryableWrite for DeleteBatch {
     type Locked = ();
     type Output = u64;
     type Refusal = Infallible;
@@ -36,44 +120,16 @@ impl RetryableWrite for DeleteHistory {
     }
 
     async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<u64, Abort<Infallible>> {
-        let limit = u64::try_from(self.limit).unwrap_or(0);
-        let records = history::oldest(tx, self.node_id, self.before, limit).await?;
-        Ok(history::delete(tx, &records).await?)
-    }
-}
-
-/// The append-only tables whose old rows are deleted by age.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum LogTable {
-    Changes,
-    Audit,
-}
-
-/// Deletes the oldest rows of an append-only table.
-pub(crate) struct DeleteOldRows {
-    pub(crate) table: LogTable,
-    pub(crate) before: PrimitiveDateTime,
-}
-
-impl DeleteOldRows {
-    /// Maximum number of rows deleted in one transaction.
-    pub(crate) const LIMIT: u64 = 1_000;
-}
-
-impl RetryableWrite for DeleteOldRows {
-    type Locked = ();
-    type Output = u64;
-    type Refusal = Infallible;
-
-    async fn lock(&mut self, _tx: &mut Conn) -> Result<(), DbError> {
-        Ok(())
-    }
-
-    async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<u64, Abort<Infallible>> {
-        let table = match self.table {
-            LogTable::Changes => change_feed::TABLE,
-            LogTable::Audit => audit::TABLE,
-        };
-        Ok(delete_oldest(tx, table, self.before, Self::LIMIT).await?)
+        Ok(match *self {
+            Self::History { node_id, before, limit } => {
+                let records = history::oldest(tx, node_id, before, u64::try_from(limit).unwrap_or(0)).await?;
+                history::delete(tx, &records).await?
+            }
+            Self::Log { table, before } => delete_oldest(tx, table, before, BATCH_SIZE).await?,
+            Self::Recoveries { kept, offset } => {
+                let before = clock::read(tx, offset).await?.before(kept);
+                recovery::delete_obsolete(tx, before, BATCH_SIZE).await?
+            }
+        })
     }
 }

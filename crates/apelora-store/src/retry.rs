@@ -161,11 +161,6 @@ impl RetryCounters {
         };
         increment(counter);
     }
-
-    /// Counts an unanswered commit.
-    pub(crate) fn count_unanswered(&self) {
-        increment(&self.unanswered);
-    }
 }
 
 fn increment(counter: &AtomicU64) {
@@ -289,7 +284,7 @@ async fn attempt<W: RetryableWrite>(
         Ok(()) => Ok(output),
         Err(error) if error.refuses_commit() => Err(error.into()),
         Err(error) => {
-            counters.count_unanswered();
+            increment(&counters.unanswered);
             let until = match unanswered {
                 Some(commit) if !commit.failed => commit.until,
                 _ => Instant::now() + limits.commit_budget,

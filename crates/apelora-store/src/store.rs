@@ -5,23 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use apelora_maintenance::{LockedNode, Plan, Stamp};
-use time::PrimitiveDateTime;
+use apelora_maintenance::{AuditAction, Authority, LockedNode, Plan, Stamp};
 
 use crate::backfill::UpdatePin;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, Pools, Sql, open, open_for_upgrade};
 use crate::node_write::{ChangeNode, CreateNode};
 use crate::repair::{self, RepairCounts};
-use crate::retention::{DeleteHistory, DeleteOldRows, LogTable};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
-use crate::schema::{self, AdoptedTables, failed};
+use crate::schema::{self, AdoptedTables};
 use crate::table::{audit, change_feed, entry, history, node};
 use crate::{
     AuditQuery, AuditRecord, BackfillProgress, BackfillReport, Cell, CellKind, ChangeError, ChangedNode,
     ConnectError, Contradictions, Engine, EntryCount, EntryQuery, HistoryQuery, HistoryRecord, LockedRow,
-    NodeChange, NodeColumn, NodeKey, NodePatch, NodeQuery, NodeRow, PlacedEntry, Retention, SchemaStatus,
-    StoreConfig, StoreError, StoreHealth, Unstorable, backfill,
+    NodeChange, NodeColumn, NodeKey, NodePatch, NodeQuery, NodeRow, PlacedEntry, SchemaStatus, StoreConfig,
+    StoreError, StoreHealth, Unstorable, backfill,
 };
 
 /// Added to the client-side statement timeout, so that the server's timeout fires first.
@@ -68,16 +66,13 @@ impl Store {
             total: config.acquire_timeout + config.statement_timeout,
             commit_budget: config.commit_budget,
         };
-        let mut conn = pools.reader(Some(limits.statement)).await.map_err(failed)?;
-        let status = schema::status(&mut conn).await.map_err(failed)?;
+        let mut conn = pools.reader(Some(limits.statement)).await?;
+        let status = schema::status(&mut conn).await?;
         status.check(&database)?;
-        schema::check_columns(&mut conn, &database).await.map_err(failed)??;
-        let prepared = async {
-            let adopted = schema::adopted_tables(&mut conn).await?;
-            let ironic_url = schema::ironic_url(&mut conn).await?;
-            Ok((adopted, ironic_url, version(&mut conn).await?))
-        };
-        let (adopted, ironic_url, version) = prepared.await.map_err(failed)?;
+        schema::check_columns(&mut conn, &database).await?;
+        let adopted = schema::adopted_tables(&mut conn).await?;
+        let ironic_url = schema::ironic_url(&mut conn).await?;
+        let version = version(&mut conn).await?;
         drop(conn);
         let last_known = pools.last_known(config.statement_timeout);
         let store = |pools, last_known| Self {
@@ -129,10 +124,8 @@ impl Store {
         let pools = open_for_upgrade(config).await?;
         let made = schema::upgrade(&pools, version, &config.url.to_string()).await;
         let status = async { schema::status(&mut pools.reader(None).await?).await };
-        let status = status.await.map_err(failed);
-        pools.close().await;
-        made?;
-        status
+        let status = pools.close_after(status).await.map_err(ConnectError::from);
+        made.and(status)
     }
 
     /// Reads the schema version without changing anything.
@@ -144,12 +137,9 @@ impl Store {
             return Ok(SchemaStatus::empty());
         }
         let pools = open(config).await?;
-        let status = async {
-            schema::status(&mut pools.reader(Some(config.statement_timeout + CLIENT_EXTRA)).await?).await
-        };
-        let status = status.await.map_err(failed);
-        pools.close().await;
-        status
+        let limit = Some(config.statement_timeout + CLIENT_EXTRA);
+        let status = async { schema::status(&mut pools.reader(limit).await?).await };
+        pools.close_after(status).await.map_err(ConnectError::from)
     }
 
     /// Finds the nodes whose maintenance flag contradicts their entries. The schema must be usable.
@@ -160,9 +150,7 @@ impl Store {
         let pools = open(config).await?;
         let limit = Some(config.statement_timeout + CLIENT_EXTRA);
         let found = async { backfill::contradictions(&mut pools.reader(limit).await?).await };
-        let found = found.await.map_err(failed);
-        pools.close().await;
-        found
+        pools.close_after(found).await.map_err(ConnectError::from)
     }
 
     /// Whether Ironic created this database, and so may still use it.
@@ -270,8 +258,7 @@ impl Store {
     /// Reads a node and its active entries, without a lock. Both come from one snapshot. The entries are in the order
     /// `(asserted_at, id)`.
     pub async fn entries(&self, key: &NodeKey) -> Result<Option<LockedNode>, StoreError> {
-        let mut conn = self.reader().await?;
-        conn.begin_snapshot().await?;
+        let mut conn = self.snapshot().await?;
         let node = match node::read(&mut conn, key, NodeColumn::ALL).await? {
             None => None,
             Some(row) => Some(entry::of_node(&mut conn, node::id(&row)).await?.on(&row)),
@@ -426,88 +413,20 @@ impl Store {
         requests: u64,
         why: &str,
     ) -> Result<(), StoreError> {
+        let actor = Authority { scope: None, user: user.to_owned(), project: String::new() };
         let row = audit::NewAuditRow {
-            uuid: stamp.change,
-            at: stamp.at,
-            user: user.to_owned(),
-            project: String::new(),
-            scope: "",
-            epoch: None,
-            action: "maintenance.released",
             outcome: "refused",
-            reason_code: None,
-            node_uuid: None,
-            node_name: None,
-            member: None,
-            hardware_uuid: None,
             summary: format!("{requests} requests of {user} were refused, the last one because: {why}"),
             evidence: format!("{{\"requests\": {requests}}}"),
+            ..audit::NewAuditRow::new(stamp.change, stamp.at, &actor, AuditAction::Released.as_str())
         };
         let mut conn = self.inner.pools.writer(Some(self.inner.limits.statement)).await?;
         Ok(audit::insert_rows(&mut conn, vec![row]).await?)
     }
 
-    /// Deletes history records beyond the retention limit, in batches of `retention.batch`. Returns the
-    /// number deleted.
-    ///
-    /// # Errors
-    /// Fails only on a database error. Rows deleted before the error stay deleted.
-    pub async fn clean_history(
-        &self,
-        retention: &Retention,
-        now: PrimitiveDateTime,
-    ) -> Result<u64, StoreError> {
-        let Retention { max_entries, min_days, batch } = *retention;
-        if max_entries == 0 || batch == 0 {
-            return Ok(0);
-        }
-        let before = now.saturating_sub(time::Duration::days(i64::from(min_days)));
-        let above_limit = history::above_limit(&mut self.reader().await?, max_entries).await?;
-        let mut deleted = 0;
-        for (node_id, mut surplus) in above_limit {
-            while surplus > 0 {
-                let limit = surplus.min(i64::from(batch));
-                let count = self.transact(&mut DeleteHistory { node_id, before, limit }).await?;
-                deleted += count;
-                if count == 0 {
-                    break;
-                }
-                surplus -= i64::try_from(count).unwrap_or(surplus);
-            }
-        }
-        Ok(deleted)
-    }
-
     /// Returns the sequence number of the newest row in the change feed. The number grows with every change.
     pub async fn newest_change(&self) -> Result<Option<i64>, StoreError> {
         Ok(change_feed::newest(&mut self.reader().await?).await?)
-    }
-
-    /// Deletes old rows of the change feed and returns their number.
-    ///
-    /// `before` should be at least 10 minutes ago, because the store uses the feed to find the outcome of a
-    /// COMMIT whose response was lost.
-    pub async fn prune_changes(&self, before: PrimitiveDateTime) -> Result<u64, StoreError> {
-        self.delete_before(LogTable::Changes, before).await
-    }
-
-    /// Deletes old rows of the audit trail and returns their number.
-    ///
-    /// # Errors
-    /// Fails only on a database error. Rows deleted before the error stay deleted.
-    pub async fn prune_audit(&self, before: PrimitiveDateTime) -> Result<u64, StoreError> {
-        self.delete_before(LogTable::Audit, before).await
-    }
-
-    async fn delete_before(&self, table: LogTable, before: PrimitiveDateTime) -> Result<u64, StoreError> {
-        let mut deleted = 0;
-        loop {
-            let count = self.transact(&mut DeleteOldRows { table, before }).await?;
-            deleted += count;
-            if count < DeleteOldRows::LIMIT {
-                return Ok(deleted);
-            }
-        }
     }
 
     /// Shifts the database's clock for this store and its clones, for tests of fencing.
@@ -532,6 +451,13 @@ impl Store {
         self.inner.pools.reader(Some(self.inner.limits.statement)).await
     }
 
+    /// Begins a read transaction on a snapshot. The caller ends it with [`Conn::rollback`].
+    pub(crate) async fn snapshot(&self) -> Result<Conn, DbError> {
+        let mut conn = self.reader().await?;
+        conn.begin_snapshot().await?;
+        Ok(conn)
+    }
+
     pub(crate) async fn transact<W: RetryableWrite>(
         &self,
         write: &mut W,
@@ -551,9 +477,5 @@ async fn version(conn: &mut Conn) -> Result<String, DbError> {
         Engine::Postgres => "SELECT current_setting('server_version')",
         Engine::MariaDb => "SELECT VERSION()",
     };
-    let rows = conn.fetch(Sql::plain(ask), &[CellKind::Text]).await?;
-    Ok(match rows.into_iter().next().and_then(|row| row.into_iter().next()) {
-        Some(Cell::Text(version)) => version,
-        _ => String::new(),
-    })
+    Ok(conn.fetch_texts(Sql::plain(ask)).await?.pop().unwrap_or_default())
 }

@@ -29,7 +29,7 @@ impl DbTime {
 
     /// Converts from the time type of `apelora_fencing::memory_store`.
     pub(crate) fn from_duration(at: Duration) -> Self {
-        Self(i64::try_from(at.as_micros()).unwrap_or(i64::MAX))
+        Self(micros(at))
     }
 
     /// Adds a duration.

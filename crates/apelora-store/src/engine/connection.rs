@@ -79,12 +79,8 @@ impl Conn {
     }
 
     /// Runs an unprepared statement that has no parameters, such as `BEGIN`, `SET` or a schema change.
-    pub(crate) async fn run(&mut self, text: &'static str) -> Result<(), DbError> {
-        self.run_text(text.to_owned()).await
-    }
-
-    /// Like [`Self::run`], for SQL that is built at run time.
-    pub(crate) async fn run_text(&mut self, text: String) -> Result<(), DbError> {
+    pub(crate) async fn run(&mut self, text: impl Into<String>) -> Result<(), DbError> {
+        let text = text.into();
         let before = self.mark_busy();
         let answer = with_timeout(self.limit, async {
             with_driver!(&mut self.driver_conn, conn => {

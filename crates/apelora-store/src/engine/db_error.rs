@@ -4,7 +4,7 @@ use sqlx::mysql::MySqlDatabaseError;
 use sqlx::postgres::PgDatabaseError;
 use sqlx::sqlite::SqliteError;
 
-use crate::{DatabaseMessage, StoreError};
+use crate::{ConnectError, DatabaseMessage, StoreError};
 
 /// The class of a database error.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,6 +100,22 @@ impl From<DbError> for StoreError {
             | ErrorClass::Timeout
             | ErrorClass::Connection
             | ErrorClass::Unavailable => Self::Unavailable(error.into_cause()),
+        }
+    }
+}
+
+/// Converts an error from opening, upgrading or removing the schema, adding advice on how to fix it.
+impl From<DbError> for ConnectError {
+    fn from(error: DbError) -> Self {
+        match error.class {
+            ErrorClass::LockWait => Self::Schema(
+                "another transaction used a table for too long, perhaps a backup; run this again".to_owned(),
+            ),
+            ErrorClass::Forbidden => Self::Schema(format!(
+                "the database account lacks a right: {}. Give it that right, or use an account that has it",
+                error.cause()
+            )),
+            _ => Self::Failed(error.into_cause()),
         }
     }
 }

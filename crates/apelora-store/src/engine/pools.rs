@@ -10,7 +10,7 @@ use std::time::Duration;
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx::pool::PoolOptions;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
+use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Database, Executor, MySqlPool, PgPool, SqlitePool};
 
 use super::connection::DriverConn;
@@ -127,11 +127,11 @@ impl Pools {
         match self {
             Self::Sqlite { .. } => self.clone(),
             Self::Postgres(pool) => {
-                let options = single_connection::<sqlx::Postgres>(limit, session.postgres());
+                let options = with_session::<sqlx::Postgres>(persistent_pool(1, limit), session.postgres());
                 Self::Postgres(options.connect_lazy_with((*pool.connect_options()).clone()))
             }
             Self::MariaDb(pool) => {
-                let options = single_connection::<sqlx::MySql>(limit, session.mariadb());
+                let options = with_session::<sqlx::MySql>(persistent_pool(1, limit), session.mariadb());
                 Self::MariaDb(options.connect_lazy_with((*pool.connect_options()).clone()))
             }
         }
@@ -160,6 +160,13 @@ impl Pools {
             Self::MariaDb(pool) => (pool.size(), pool.num_idle()),
         };
         (open, u32::try_from(idle).unwrap_or(u32::MAX))
+    }
+
+    /// Awaits `work`, then closes all connections, even if `work` failed.
+    pub(crate) async fn close_after<T>(&self, work: impl Future<Output = T>) -> T {
+        let output = work.await;
+        self.close().await;
+        output
     }
 
     /// Closes all connections.
@@ -207,18 +214,14 @@ async fn pools(config: &StoreConfig, statement: Duration) -> Result<Pools, Conne
                 .application_name("apelora")
                 .disable_statement_logging();
             let session = SessionTimeouts::new(statement).postgres();
-            check_connection::<sqlx::Postgres>(config, &options, session.clone()).await?;
-            let pool = connection_pool::<sqlx::Postgres>(config, session);
-            Ok(Pools::Postgres(pool.connect_lazy_with(options)))
+            Ok(Pools::Postgres(open_server::<sqlx::Postgres>(config, options, session).await?))
         }
         Engine::MariaDb => {
             let options = MySqlConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid mysql:// URL".to_owned()))?
                 .disable_statement_logging();
             let session = SessionTimeouts::new(statement).mariadb();
-            check_connection::<sqlx::MySql>(config, &options, session.clone()).await?;
-            let pool = connection_pool::<sqlx::MySql>(config, session);
-            Ok(Pools::MariaDb(pool.connect_lazy_with(options)))
+            Ok(Pools::MariaDb(open_server::<sqlx::MySql>(config, options, session).await?))
         }
     }
 }
@@ -280,44 +283,31 @@ where
     })
 }
 
-fn connection_pool<DB>(config: &StoreConfig, session: String) -> PoolOptions<DB>
-where
-    DB: Database,
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
-    let options =
-        PoolOptions::new().max_connections(config.connections).acquire_timeout(config.acquire_timeout);
-    with_session(options, session)
-}
-
-fn single_connection<DB>(limit: Duration, session: String) -> PoolOptions<DB>
-where
-    DB: Database,
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
-    let options = PoolOptions::new()
-        .max_connections(1)
-        .acquire_timeout(limit)
+/// Returns the options of a pool that keeps its connections open and does not test them before use.
+fn persistent_pool<DB: Database>(connections: u32, acquire_timeout: Duration) -> PoolOptions<DB> {
+    PoolOptions::new()
+        .max_connections(connections)
+        .acquire_timeout(acquire_timeout)
         .test_before_acquire(false)
         .idle_timeout(None)
-        .max_lifetime(None);
-    with_session(options, session)
+        .max_lifetime(None)
 }
 
-/// Makes a test connection without a pool. If it fails, this gives the real error, whereas a pool would only
-/// report a timeout.
-async fn check_connection<DB>(
+/// Creates the pool for a database server, after a test connection outside the pool.
+///
+/// A failed test connection gives the real error, whereas a pool would only report a timeout.
+async fn open_server<DB>(
     config: &StoreConfig,
-    options: &<DB::Connection as Connection>::Options,
+    options: <DB::Connection as Connection>::Options,
     session: String,
-) -> Result<(), ConnectError>
+) -> Result<sqlx::Pool<DB>, ConnectError>
 where
     DB: Database,
     for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
 {
     let attempt = async {
         let mut conn = options.connect().await?;
-        conn.execute(sqlx::raw_sql(AssertSqlSafe(session))).await?;
+        conn.execute(sqlx::raw_sql(AssertSqlSafe(session.clone()))).await?;
         conn.close().await
     };
     let hint = || {
@@ -326,11 +316,12 @@ where
             config.url.engine()
         )
     };
-    match tokio::time::timeout(config.acquire_timeout, attempt).await {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(error)) => Err(unreachable(config, hint(), error)),
-        Err(_) => Err(unreachable(config, hint(), format!("no answer within {:?}", config.acquire_timeout))),
-    }
+    tokio::time::timeout(config.acquire_timeout, attempt)
+        .await
+        .map_err(|_| unreachable(config, hint(), format!("no answer within {:?}", config.acquire_timeout)))?
+        .map_err(|error| unreachable(config, hint(), error))?;
+    let pool = PoolOptions::new().max_connections(config.connections).acquire_timeout(config.acquire_timeout);
+    Ok(with_session(pool, session).connect_lazy_with(options))
 }
 
 fn unreachable(
@@ -348,13 +339,6 @@ async fn sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
         .filename(&path)
         .busy_timeout(Duration::from_secs(LOCK_WAIT_SECS))
         .disable_statement_logging();
-    let without_expiry = |options: SqlitePoolOptions| {
-        options
-            .acquire_timeout(config.acquire_timeout)
-            .test_before_acquire(false)
-            .idle_timeout(None)
-            .max_lifetime(None)
-    };
     let writing = file
         .clone()
         .journal_mode(SqliteJournalMode::Wal)
@@ -375,18 +359,11 @@ async fn sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
                 tries += 1;
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            Err(error) => {
-                return Err(ConnectError::Unreachable {
-                    database: config.url.to_string(),
-                    hint: hint(),
-                    cause: error.into_cause(),
-                });
-            }
+            Err(error) => return Err(unreachable(config, hint(), error.into_cause())),
         }
     }
-    let writer = without_expiry(SqlitePoolOptions::new()).max_connections(1).connect_lazy_with(writing);
-    let readers = without_expiry(SqlitePoolOptions::new())
-        .max_connections(SQLITE_READERS)
+    let writer = persistent_pool(1, config.acquire_timeout).connect_lazy_with(writing);
+    let readers = persistent_pool(SQLITE_READERS, config.acquire_timeout)
         .connect_lazy_with(file.pragma("query_only", "1").row_buffer_size(SQLITE_ROWS_AHEAD));
     let file = SqliteFile::at(path).map_err(|error| unreachable(config, hint(), error))?;
     Ok(Pools::Sqlite { writer, readers, file })

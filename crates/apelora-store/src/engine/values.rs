@@ -89,17 +89,16 @@ macro_rules! cells {
         let mut cells = Vec::with_capacity($kinds.len());
         for (i, kind) in $kinds.iter().enumerate() {
             let text = |i| $row.try_get_unchecked::<Option<String>, _>(i);
-            let cell = match kind {
-                CellKind::Int => $int(i).map(|v| v.map_or(Cell::Null, Cell::Int)).map_err(DbError::from),
-                CellKind::Text => text(i).map(|v| v.map_or(Cell::Null, Cell::Text)).map_err(DbError::from),
-                CellKind::Json => text(i).map(|v| v.map_or(Cell::Null, Cell::Json)).map_err(DbError::from),
-                CellKind::Bool => $row
-                    .try_get_unchecked::<Option<bool>, _>(i)
-                    .map(|v| v.map_or(Cell::Null, Cell::Bool))
-                    .map_err(DbError::from),
-                CellKind::Time => $time(i).map(|v| v.map_or(Cell::Null, Cell::Time)).map_err(DbError::from),
+            let decode = || -> Result<Option<Cell>, DbError> {
+                Ok(match kind {
+                    CellKind::Int => $int(i)?.map(Cell::Int),
+                    CellKind::Text => text(i)?.map(Cell::Text),
+                    CellKind::Json => text(i)?.map(Cell::Json),
+                    CellKind::Bool => $row.try_get_unchecked::<Option<bool>, _>(i)?.map(Cell::Bool),
+                    CellKind::Time => $time(i)?.map(Cell::Time),
+                })
             };
-            cells.push(cell.map_err(|error| {
+            cells.push(decode().map(Option::unwrap_or_default).map_err(|error| {
                 let uuid = $row.try_get_unchecked::<Option<String>, _>("uuid").ok().flatten();
                 unreadable($row.column(i).name(), uuid, &error)
             })?);

@@ -8,6 +8,7 @@ use apelora_fencing::record::ProofKind;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, FinalRecord, GuardValues, ProofSource, RecordOutcome,
 };
+use apelora_maintenance::Authority;
 use apelora_maintenance::json::iso;
 use serde_json::{Value, json};
 use time::PrimitiveDateTime;
@@ -44,7 +45,7 @@ pub(super) struct AuditDetails {
     /// The node's uuid and name.
     pub(super) node: (Option<String>, Option<String>),
     /// The outcome to store if the [`AuditRow`] does not specify one.
-    pub(super) outcome: Option<&'static str>,
+    pub(super) outcome: Option<RecordOutcome>,
 }
 
 impl AuditDetails {
@@ -68,27 +69,18 @@ impl LeaderIdentity {
         event: &AuditRow,
         details: AuditDetails,
     ) -> NewAuditRow {
-        self.row_for_action(
-            uuid,
-            at,
-            event.action.as_str(),
-            &event.member,
-            event.outcome,
-            event.reason,
-            details,
-        )
+        let details = AuditDetails { outcome: event.outcome.or(details.outcome), ..details };
+        let row = self.row_for_action(uuid, at, event.action.as_str(), &event.member, details);
+        NewAuditRow { reason_code: event.reason.map(ReasonCode::as_str), ..row }
     }
 
     /// Creates the row for an action that `apelora_fencing` does not define.
-    #[expect(clippy::too_many_arguments, reason = "the columns of a table")]
     pub(super) fn row_for_action(
         &self,
         uuid: Uuid,
         at: PrimitiveDateTime,
         action: &'static str,
         member: &MemberName,
-        outcome: Option<RecordOutcome>,
-        reason: Option<ReasonCode>,
         details: AuditDetails,
     ) -> NewAuditRow {
         let mut evidence = details.evidence;
@@ -98,21 +90,15 @@ impl LeaderIdentity {
             evidence.insert("host".to_owned(), self.host.as_str().into());
         }
         NewAuditRow {
-            uuid,
-            at,
-            user: WORKER.to_owned(),
-            project: String::new(),
-            scope: "system",
             epoch: Some(to_i64(self.epoch.0)),
-            action,
-            outcome: outcome.map(RecordOutcome::as_str).or(details.outcome).unwrap_or("success"),
-            reason_code: reason.map(ReasonCode::as_str),
+            outcome: details.outcome.unwrap_or(RecordOutcome::Success).as_str(),
             node_uuid: details.node.0,
             node_name: details.node.1,
             member: Some(member.as_str().to_owned()),
             hardware_uuid: details.hardware_uuid,
             summary: details.summary,
             evidence: evidence.to_string(),
+            ..NewAuditRow::new(uuid, at, &Authority::service(WORKER), action)
         }
     }
 }

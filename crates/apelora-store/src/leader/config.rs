@@ -18,7 +18,6 @@ pub struct LeaderConfig {
 impl LeaderConfig {
     /// Creates settings in which all registered power-locking entry types apply.
     pub fn new(limits: Limits, host: impl Into<String>) -> Self {
-        let locking = registry::TYPES.iter().filter(|t| t.locks_power).map(|t| t.name.to_owned()).collect();
-        Self { limits, host: host.into(), power_locking_types: locking }
+        Self { limits, host: host.into(), power_locking_types: registry::power_locking_names() }
     }
 }

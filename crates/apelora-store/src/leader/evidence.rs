@@ -13,7 +13,7 @@ use super::transaction::LeaderTx;
 use crate::CellKind;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::{CHUNK, RowReader};
+use crate::table::CHUNK;
 
 const TABLE: &str = "apelora_fence_evidence";
 
@@ -150,9 +150,7 @@ pub(super) async fn count_rows(tx: &mut LeaderTx<'_>, record: RecordId) -> Resul
         .from(TABLE)
         .and_where(Expr::col("record_id").eq(record.0.to_string()))
         .take();
-    let conn = tx.conn();
-    let rows = conn.fetch(&select, &[CellKind::Int]).await?;
-    let count = rows.into_iter().next().map_or(Ok(0), |row| RowReader::new(TABLE, row).count())?;
+    let count = tx.conn().fetch_ints(TABLE, &select).await?.pop().unwrap_or(0);
     Ok(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
@@ -164,19 +162,17 @@ pub(super) async fn of_record(conn: &mut Conn, record: RecordId) -> Result<Vec<E
         .and_where(Expr::col("record_id").eq(record.0.to_string()))
         .order_by("number", Order::Asc)
         .take();
-    let rows = conn.fetch(&select, &COLUMNS.map(|(_, kind)| kind)).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok(EvidenceRow {
-                at: DbTime(row.int()?).utc(),
-                offset: Duration::from_millis(row.count()?),
-                kind: row.text()?,
-                outcome: row.text()?,
-                detail: row.text()?,
-            })
+    let rows = conn.fetch_rows(TABLE, &select, &COLUMNS.map(|(_, kind)| kind)).await?;
+    rows.map(|mut row| {
+        Ok(EvidenceRow {
+            at: DbTime(row.int()?).utc(),
+            offset: Duration::from_millis(row.count()?),
+            kind: row.text()?,
+            outcome: row.text()?,
+            detail: row.text()?,
         })
-        .collect()
+    })
+    .collect()
 }
 
 #[cfg(test)]

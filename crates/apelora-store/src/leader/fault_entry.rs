@@ -18,10 +18,10 @@ use super::member::{self, FaultProgress, FaultState, MemberWithProof};
 use super::member_node;
 use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
-use crate::node_write::write_plan;
+use crate::node_write::apply_plan;
 use crate::retry::Abort;
-use crate::table::{change_feed, entry, node};
-use crate::{NodeColumn, NodeKey, NodePatch, NodeRow};
+use crate::table::{entry, node};
+use crate::{NodeColumn, NodeKey, NodeRow};
 
 /// The reason text of the `fault` entry. Tenants can read it, so it says nothing about the cluster. Details
 /// for operators are in `extra`, which tenants cannot read.
@@ -163,16 +163,10 @@ impl PlannedFaultEntry {
     pub(super) async fn store(self, tx: &mut FencingTx<'_>, member: &MemberName) -> Result<(), DbError> {
         if let Some(mut update) = self.change {
             let NodeUpdate { row, plan, stamp } = &mut *update;
-            let conn = tx.conn();
-            write_plan::<std::convert::Infallible>(conn, node::id(row), plan, stamp).await.map_err(
-                |abort| match abort {
-                    Abort::Stale(error) | Abort::Database(error) => error,
-                    Abort::Refused(never) | Abort::Duplicate(never) => match never {},
-                },
-            )?;
-            node::update(conn, row, &NodePatch::new(), Some(plan), stamp.at).await?;
-            let uuid = row.text(NodeColumn::Uuid).unwrap_or_default().to_owned();
-            change_feed::insert(conn, stamp.change, change_feed::NODE, &uuid, stamp.at).await?;
+            apply_plan(tx.conn(), row, plan, stamp).await.map_err(|abort| match abort {
+                Abort::Stale(error) | Abort::Database(error) => error,
+                Abort::Refused(never) | Abort::Duplicate(never) => match never {},
+            })?;
         }
         member::set_fault_progress(tx, member, &self.progress).await
     }

@@ -10,7 +10,7 @@ use apelora_fencing::record::RecordStatus;
 use apelora_fencing::write::Intent;
 use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement, SimpleExpr};
 
-use super::transaction::{LeaderTx, LockLevel, to_i64, update};
+use super::transaction::{LeaderTx, LockLevel, insert_row, to_i64, update};
 use super::{FenceRecord, RecordQuery};
 use crate::CellKind;
 use crate::engine::clock::micros;
@@ -81,7 +81,7 @@ impl StoredRecord {
         RecordRow {
             id: *id,
             member: member.clone(),
-            uuid: self.uuid(),
+            uuid: self.row.hardware_uuid.as_deref().and_then(|text| text.parse().ok()),
             incarnation: *incarnation,
             status: *status,
             map: self.map,
@@ -89,11 +89,6 @@ impl StoredRecord {
             holder,
             send_at: self.times.send.map(DbTime::as_duration),
         }
-    }
-
-    /// The hardware UUID in the BMC map.
-    pub(super) fn uuid(&self) -> Option<SystemUuid> {
-        self.row.hardware_uuid.as_deref().and_then(|text| text.parse().ok())
     }
 }
 
@@ -137,10 +132,7 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
     let second = row.opt_text().as_deref().map(MemberName::from);
     let (last_online, last_power_off) = (row.opt_int().map(DbTime), row.opt_int().map(DbTime));
     let made_by = (Epoch(row.count()?), HolderId(row.uuid()?));
-    let adopted_by = match (row.opt_count(), row.opt_uuid()?) {
-        (Some(epoch), Some(holder)) => Some((Epoch(epoch), HolderId(holder))),
-        _ => None,
-    };
+    let adopted_by = row.opt_count().map(Epoch).zip(row.opt_uuid()?.map(HolderId));
     let intent = DbTime(row.int()?);
     let mut time = || row.opt_int().map(DbTime);
     let (adopted, permit, send, first_off, last) = (time(), time(), time(), time(), time());
@@ -182,14 +174,11 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
 }
 
 fn select() -> SelectStatement {
-    let mut select = Query::select();
-    select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
-    select
+    Query::select().columns(COLUMNS.map(|(name, _)| name)).from(TABLE).take()
 }
 
 async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<StoredRecord>, DbError> {
-    let rows = conn.fetch(select, &COLUMNS.map(|(_, kind)| kind)).await?;
-    rows.into_iter().map(|row| parse_record(RowReader::new(TABLE, row))).collect()
+    conn.fetch_rows(TABLE, select, &COLUMNS.map(|(_, kind)| kind)).await?.map(parse_record).collect()
 }
 
 /// Reads a record.
@@ -215,10 +204,9 @@ pub(super) async fn last_sent(
     member: &MemberName,
     uuid: Option<SystemUuid>,
 ) -> Result<Option<StoredRecord>, DbError> {
-    let mut same = Cond::any().add(Expr::col("member").eq(member.as_str()));
-    if let Some(uuid) = uuid {
-        same = same.add(Expr::col("hardware_uuid").eq(uuid.to_string()));
-    }
+    let same = Cond::any()
+        .add(Expr::col("member").eq(member.as_str()))
+        .add_option(uuid.map(|uuid| Expr::col("hardware_uuid").eq(uuid.to_string())));
     let select = select()
         .and_where(Expr::col("send_at").is_not_null())
         .cond_where(same)
@@ -240,13 +228,8 @@ pub(super) async fn list(conn: &mut Conn, query: &RecordQuery) -> Result<Vec<Sto
 
 /// Locks a record by updating its row, then reads the record.
 pub(super) async fn lock(tx: &mut LeaderTx<'_>, id: RecordId) -> Result<Option<StoredRecord>, DbError> {
-    let update = Query::update()
-        .table(TABLE)
-        .value("touched", Expr::col("touched").add(1))
-        .and_where(Expr::col("id").eq(id.0.to_string()))
-        .take();
     let conn = tx.lock(LockLevel::Record);
-    conn.execute(&update).await?;
+    update(conn, TABLE, has_id(id), [("touched", Expr::col("touched").add(1))]).await?;
     read(conn, id).await
 }
 
@@ -265,7 +248,7 @@ pub(super) async fn insert(
     let Intent { record, member, incarnation, uuid, provider, target, map, numbers, witnesses } = intent;
     let millis = |d: Duration| micros(d) / 1_000;
     let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-    let cells: [(&str, SimpleExpr); 22] = [
+    let cells = [
         ("id", record.0.to_string().into()),
         ("member", member.as_str().into()),
         ("hardware_uuid", uuid.map(|uuid| uuid.to_string()).into()),
@@ -288,11 +271,9 @@ pub(super) async fn insert(
         ("off_readings", 0_i64.into()),
         ("other_readings", 0_i64.into()),
         ("open_slot", 1_i64.into()),
+        ("touched", 1_i64.into()),
     ];
-    let mut insert = Query::insert();
-    insert.into_table(TABLE).columns(cells.iter().map(|(name, _)| *name).chain(["touched"]));
-    insert.values(cells.into_iter().map(|(_, value)| value).chain([1_i64.into()]))?;
-    tx.conn().execute(&insert).await.map(drop)
+    tx.conn().execute(&insert_row(TABLE, cells)?).await.map(drop)
 }
 
 /// Marks a locked fence record as permitted. From now on a power-off may be sent.

@@ -7,7 +7,7 @@ use apelora_fencing::name::{ClusterId, MemberName, RecordId};
 use apelora_fencing::proof::PermitRequest;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, Committed, Contradiction, FinalRecord,
-    Intent, NewProof, Observation, Withdrawal, Write,
+    Intent, NewProof, Observation, RecordOutcome, Withdrawal, Write,
 };
 use serde_json::json;
 
@@ -73,7 +73,7 @@ async fn store_observations(mut steps: WriteSteps<'_, '_>, seen: &[Observation])
     let power_locks = &steps.config.power_locking_types;
     member_node::set_held(steps.tx.conn(), &mut steps.members, power_locks).await?;
     let answer = steps.decide(None).await?;
-    steps.finish(answer, |steps, event| steps.ended_proof_details(event, None)).await
+    steps.finish_with(answer, |steps, event| steps.ended_proof_details(event, None)).await
 }
 
 /// Stores a write that only changes members or their latest proofs, and is not audited.
@@ -83,13 +83,13 @@ async fn change_members(
 ) -> StoreResult {
     steps.lock_members(members).await?;
     let answer = steps.decide(None).await?;
-    steps.finish(answer, |_, event| AuditDetails::new(event, json!({}))).await
+    steps.finish(answer).await
 }
 
 async fn store_cluster(mut steps: WriteSteps<'_, '_>, id: &ClusterId) -> StoreResult {
     let answer = steps.decide(None).await?;
     lease::set_cluster(steps.tx, id).await?;
-    steps.finish(answer, |_, event| AuditDetails::new(event, json!({}))).await
+    steps.finish(answer).await
 }
 
 async fn audit_refusals(mut steps: WriteSteps<'_, '_>, refusals: &[AuditedRefusal]) -> StoreResult {
@@ -97,7 +97,7 @@ async fn audit_refusals(mut steps: WriteSteps<'_, '_>, refusals: &[AuditedRefusa
     // There is one event for each refusal.
     let mut refusals = refusals.iter();
     let mut details = || refusals.next().map(audit_rows::refusal_details).unwrap_or_default();
-    steps.finish(answer, |_, _| details()).await
+    steps.finish_with(answer, |_, _| details()).await
 }
 
 /// Opens the fence record of a power-off.
@@ -119,7 +119,7 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
     let now = steps.tx.now();
     let cluster = [NewEvidence::of_intent(intent)];
     evidence::insert(steps.tx, intent.record, intent.provider.as_str(), now, 0, &cluster).await?;
-    steps.finish(answer, |_, event| AuditDetails::new(event, json!({}))).await
+    steps.finish(answer).await
 }
 
 /// Stores the permit in a fence record. The leader may send the power-off once this transaction has
@@ -129,7 +129,7 @@ async fn permit_power_off(mut steps: WriteSteps<'_, '_>, request: &PermitRequest
     steps.lock_power_locks(&record.row.member).await?;
     let answer = steps.decide(None).await?;
     fence_record::permit(steps.tx, request.record()).await?;
-    steps.finish(answer, |_, event| AuditDetails::new(event, json!({}))).await
+    steps.finish(answer).await
 }
 
 /// Takes over an open record of an earlier leader.
@@ -139,7 +139,7 @@ async fn adopt_record(mut steps: WriteSteps<'_, '_>, id: RecordId) -> StoreResul
     if matches!(answer, Committed::Record(Some(_))) {
         fence_record::adopt(steps.tx, id, steps.identity.author()).await?;
     }
-    steps.finish(answer, |_, event| AuditDetails::new(event, json!({}))).await
+    steps.finish(answer).await
 }
 
 /// Closes a record, with its evidence and its proof.
@@ -170,7 +170,7 @@ async fn close_record(mut steps: WriteSteps<'_, '_>, last: &FinalRecord) -> Stor
         AuditAction::Fenced => steps.new_proof_details(event, &basis),
         _ => audit_rows::final_details(&record, last, event, now, &instances),
     };
-    steps.finish(answer, details).await
+    steps.finish_with(answer, details).await
 }
 
 /// Reads the status of a record after an unanswered commit.
@@ -185,7 +185,7 @@ async fn store_proof(mut steps: WriteSteps<'_, '_>, new: &NewProof) -> StoreResu
     steps.lock_members([&new.member]).await?;
     let basis = ProofBasis::of_ground(new);
     let answer = steps.decide(Some(&basis)).await?;
-    steps.finish(answer, |steps, event| steps.new_proof_details(event, &basis)).await
+    steps.finish_with(answer, |steps, event| steps.new_proof_details(event, &basis)).await
 }
 
 async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) -> StoreResult {
@@ -199,7 +199,7 @@ async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) 
         AuditAction::ProofWithdrawn => steps.ended_proof_details(event, Some(&withdrawal.by)),
         _ => AuditDetails::new(event, json!({})),
     };
-    steps.finish(answer, details).await
+    steps.finish_with(answer, details).await
 }
 
 /// Stores results of the regular BMC checks. A BMC that contradicts the cluster becomes distrusted.
@@ -212,10 +212,10 @@ async fn store_checks(mut steps: WriteSteps<'_, '_>, checks: &[Check]) -> StoreR
     }
     let details = |_: &WriteSteps<'_, '_>, event: &AuditRow| {
         let check = checks.iter().rfind(|check| check.member == event.member);
-        let found = check.map(|check| status_tables::found_str(check.found));
-        let failed = event.action == AuditAction::BmcChecked && found != Some("good");
-        let details = AuditDetails::new(event, json!({ "found": found }));
-        AuditDetails { outcome: failed.then_some("failed"), ..details }
+        let found = check.map(|check| check.found);
+        let failed = event.action == AuditAction::BmcChecked && found != Some(CheckFinding::Good);
+        let details = AuditDetails::new(event, json!({ "found": found.map(status_tables::found_str) }));
+        AuditDetails { outcome: failed.then_some(RecordOutcome::Failed), ..details }
     };
-    steps.finish(answer, details).await
+    steps.finish_with(answer, details).await
 }

@@ -14,7 +14,6 @@ use crate::CellKind;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, DbTime};
 use crate::schema::LEASE_NAME;
-use crate::table::RowReader;
 
 /// Takes the leader lease if it has expired. Returns the new epoch.
 ///
@@ -68,8 +67,7 @@ pub(super) async fn repair(conn: &mut Conn, ttl: Duration, offset: i64) -> Resul
 pub(super) async fn cluster(conn: &mut Conn) -> Result<Option<ClusterId>, DbError> {
     let select =
         Query::select().column("cluster").from(LEASE).and_where(Expr::col("name").eq(LEASE_NAME)).take();
-    let rows = conn.fetch(&select, &[CellKind::Text]).await?;
-    Ok(rows.into_iter().next().and_then(|row| RowReader::new(LEASE, row).opt_text()).map(ClusterId))
+    Ok(conn.fetch_texts(&select).await?.pop().map(ClusterId))
 }
 
 /// Assigns the database to a cluster.
@@ -126,9 +124,8 @@ pub(super) async fn read(conn: &mut Conn, offset: i64) -> Result<LeaseState, DbE
         .and_where(Expr::col("name").eq(LEASE_NAME))
         .take();
     let kinds = [CellKind::Int, CellKind::Text, CellKind::Text, CellKind::Int, CellKind::Int];
-    let rows = conn.fetch(&select, &kinds).await?;
-    let row = rows.into_iter().next().ok_or_else(|| DbError::corrupt(format!("{LEASE} has no row")))?;
-    let mut row = RowReader::new(LEASE, row);
+    let mut rows = conn.fetch_rows(LEASE, &select, &kinds).await?;
+    let mut row = rows.next().ok_or_else(|| DbError::corrupt(format!("{LEASE} has no row")))?;
     let now = DbTime(row.int()?);
     let holder = row.opt_text();
     let host = row.text()?;

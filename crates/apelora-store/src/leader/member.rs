@@ -12,10 +12,10 @@ use sea_query::{Expr, ExprTrait, Query, SelectStatement, SimpleExpr};
 use serde_json::{Value, json};
 
 use super::proof::{self, StoredProofRow};
-use super::transaction::{self, FencingTx, LeaderTx, LockLevel, to_i64};
+use super::transaction::{self, FencingTx, LeaderTx, LockLevel, insert_row, to_i64};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::{CHUNK, RowReader};
+use crate::table::CHUNK;
 
 const TABLE: &str = "apelora_member";
 
@@ -35,6 +35,9 @@ const COLUMNS: [(&str, CellKind); 14] = [
     ("fault_ref", CellKind::Text),
     ("fault_state", CellKind::Text),
 ];
+
+/// Members by name.
+pub(super) type MemberMap = BTreeMap<MemberName, MemberWithProof>;
 
 /// A member's row with its latest proof.
 #[derive(Debug, Clone, Default)]
@@ -85,48 +88,38 @@ impl FaultState {
 }
 
 fn select() -> SelectStatement {
-    let mut select = Query::select();
-    select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
-    select
+    Query::select().columns(COLUMNS.map(|(name, _)| name)).from(TABLE).take()
 }
 
-async fn fetch(
-    conn: &mut Conn,
-    select: &SelectStatement,
-) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
-    let rows = conn.fetch(select, &COLUMNS.map(|(_, kind)| kind)).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            let name = MemberName::from(row.text()?.as_str());
-            let model = StoredMember {
-                incarnation: Incarnation(row.count()?),
-                online: row.bool(),
-                last_online_at: row.opt_int().map(|at| DbTime(at).as_duration()),
-                leases: row.opt_text().map_or(Ok(Vec::new()), |text| parse_leases(&text))?,
-                distrusted: row.bool(),
-                hardware: row.opt_text().as_deref().map(parse_hardware).transpose()?,
-                heartbeat: row.opt_int().map(HeartbeatTime),
-                boot: parse_boot(row.opt_text().as_deref(), row.opt_int())?,
-                node: row.opt_uuid()?,
-                ..StoredMember::default()
-            };
-            let fault = FaultProgress {
-                incarnation: row.opt_count().map(Incarnation),
-                reference: row.opt_text(),
-                state: row
-                    .opt_text()
-                    .and_then(|word| FaultState::ALL.into_iter().find(|state| state.as_str() == word)),
-            };
-            Ok((name, MemberWithProof { model, proof: None, fault }))
-        })
-        .collect()
+async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, DbError> {
+    let rows = conn.fetch_rows(TABLE, select, &COLUMNS.map(|(_, kind)| kind)).await?;
+    rows.map(|mut row| {
+        let name = MemberName::from(row.text()?.as_str());
+        let model = StoredMember {
+            incarnation: Incarnation(row.count()?),
+            online: row.bool(),
+            last_online_at: row.opt_int().map(|at| DbTime(at).as_duration()),
+            leases: row.opt_text().map_or(Ok(Vec::new()), |text| parse_leases(&text))?,
+            distrusted: row.bool(),
+            hardware: row.opt_text().as_deref().map(parse_hardware).transpose()?,
+            heartbeat: row.opt_int().map(HeartbeatTime),
+            boot: parse_boot(row.opt_text().as_deref(), row.opt_int())?,
+            node: row.opt_uuid()?,
+            ..StoredMember::default()
+        };
+        let fault = FaultProgress {
+            incarnation: row.opt_count().map(Incarnation),
+            reference: row.opt_text(),
+            state: row
+                .opt_text()
+                .and_then(|word| FaultState::ALL.into_iter().find(|state| state.as_str() == word)),
+        };
+        Ok((name, MemberWithProof { model, proof: None, fault }))
+    })
+    .collect()
 }
 
-fn attach_proofs(
-    members: &mut BTreeMap<MemberName, MemberWithProof>,
-    proofs: Vec<StoredProofRow>,
-) -> Result<(), DbError> {
+fn attach_proofs(members: &mut MemberMap, proofs: Vec<StoredProofRow>) -> Result<(), DbError> {
     for proof in proofs {
         if let Some(member) = members.get_mut(&proof.member) {
             member.model.proof = Some(memory_store::StoredProof {
@@ -143,22 +136,19 @@ fn attach_proofs(
 }
 
 /// Reads all members without their proofs.
-pub(super) async fn read_rows(conn: &mut Conn) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
+pub(super) async fn read_rows(conn: &mut Conn) -> Result<MemberMap, DbError> {
     fetch(conn, &select()).await
 }
 
 /// Reads all members.
-pub(super) async fn read_all(conn: &mut Conn) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
+pub(super) async fn read_all(conn: &mut Conn) -> Result<MemberMap, DbError> {
     let mut members = read_rows(conn).await?;
     attach_proofs(&mut members, proof::latest(conn, None).await?)?;
     Ok(members)
 }
 
 /// Locks members by updating their rows, then reads them. Unknown members are omitted.
-pub(super) async fn lock(
-    tx: &mut FencingTx<'_>,
-    names: &BTreeSet<MemberName>,
-) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
+pub(super) async fn lock(tx: &mut FencingTx<'_>, names: &BTreeSet<MemberName>) -> Result<MemberMap, DbError> {
     let names: Vec<&MemberName> = names.iter().collect();
     let mut members = BTreeMap::new();
     for names in names.chunks(CHUNK) {
@@ -212,12 +202,9 @@ pub(super) async fn insert(
     name: &MemberName,
     member: &StoredMember,
 ) -> Result<(), DbError> {
-    let (columns, values): (Vec<_>, Vec<_>) = values(member).into_iter().unzip();
-    let mut insert = Query::insert();
-    insert.into_table(TABLE).columns(["member"].into_iter().chain(columns).chain(["touched"]));
-    insert.values([name.as_str().into()].into_iter().chain(values).chain([1_i64.into()]))?;
-    let conn = tx.lock(LockLevel::Member);
-    conn.execute(&insert).await.map(drop)
+    let cells = [has_name(name)].into_iter().chain(values(member)).chain([("touched", 1_i64.into())]);
+    let insert = insert_row(TABLE, cells)?;
+    tx.lock(LockLevel::Member).execute(&insert).await.map(drop)
 }
 
 /// Increments every member's incarnation and clears `online`. Returns the number of members.

@@ -9,7 +9,7 @@ use apelora_fencing::memory_store::StoredMember;
 use apelora_fencing::name::MemberName;
 use apelora_maintenance::{Entry, Scope};
 
-use super::member::{self, MemberWithProof};
+use super::member::{self, MemberMap, MemberWithProof};
 use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
 use crate::table::{CHUNK, entry, node};
@@ -144,7 +144,7 @@ pub(super) async fn is_power_locked(
 /// Sets `held` on each member that has a power lock, that is, a `system` entry whose type is in `types`.
 pub(super) async fn set_held(
     conn: &mut Conn,
-    members: &mut BTreeMap<MemberName, MemberWithProof>,
+    members: &mut MemberMap,
     types: &[String],
 ) -> Result<(), DbError> {
     let rows = nodes(conn, members.values().map(|member| &member.model)).await?;
@@ -176,8 +176,7 @@ pub struct MemberNode {
 impl Store {
     /// Reads each member's node. Skips members that have neither a node uuid nor a hardware UUID.
     pub async fn member_nodes(&self) -> Result<BTreeMap<MemberName, MemberNode>, StoreError> {
-        let mut conn = self.reader().await?;
-        conn.begin_snapshot().await?;
+        let mut conn = self.snapshot().await?;
         let read = async {
             let mut members = member::read_rows(&mut conn).await?;
             members.retain(|_, member| key(&member.model).is_some());
@@ -185,9 +184,9 @@ impl Store {
             let nodes = with_entries(&mut conn, &rows).await?;
             Ok(members.into_iter().map(|(name, member)| (name, member_node(&member.model, &nodes))).collect())
         };
-        let members: Result<BTreeMap<MemberName, MemberNode>, DbError> = read.await;
+        let result = read.await;
         conn.rollback().await;
-        Ok(members?)
+        result
     }
 
     /// Returns those members whose nodes are out of service. A member without a node is in service.

@@ -14,7 +14,6 @@ use super::PastState;
 use super::transaction::LeaderTx;
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::RowReader;
 
 const TABLE: &str = "apelora_member_state";
 /// How long a state's row is kept after the member has left that state.
@@ -84,20 +83,14 @@ pub(super) async fn record_changes(
 async fn current(conn: &mut Conn) -> Result<BTreeMap<String, String>, DbError> {
     let mut select = Query::select();
     select.columns(["member", "state"]).from(TABLE).and_where(Expr::col("ended_at").is_null());
-    let rows = conn.fetch(&select, &[CellKind::Text, CellKind::Text]).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok((row.text()?, row.text()?))
-        })
-        .collect()
+    let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Text, CellKind::Text]).await?;
+    rows.map(|mut row| Ok((row.text()?, row.text()?))).collect()
 }
 
 async fn delete_old(conn: &mut Conn, now: DbTime) -> Result<(), DbError> {
     let mut newest = Query::select();
     newest.column("seq").from(TABLE).order_by("seq", Order::Desc).limit(1);
-    let newest = conn.fetch(&newest, &[CellKind::Int]).await?.into_iter().next();
-    let newest = newest.and_then(|row| RowReader::new(TABLE, row).opt_int()).unwrap_or_default();
+    let newest = conn.fetch_ints(TABLE, &newest).await?.pop().unwrap_or_default();
     let is_old = Expr::col("ended_at")
         .lt(now.before(KEPT).0)
         .or(Expr::col("ended_at").is_not_null().and(Expr::col("seq").lte(newest - ROWS_MAX)));
@@ -120,20 +113,16 @@ pub(super) async fn list(
         .from(TABLE)
         .and_where(ended_at().is_null().or(ended_at().gt(now.before(within).0)))
         .order_by("seq", Order::Asc);
-    if let Some(member) = member {
-        select.and_where(Expr::col("member").eq(member.as_str()));
-    }
+    select.and_where_option(member.map(|member| Expr::col("member").eq(member.as_str())));
     let kinds = [CellKind::Text, CellKind::Text, CellKind::Int, CellKind::Int];
-    let rows = conn.fetch(&select, &kinds).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok(PastState {
-                member: MemberName::from(row.text()?.as_str()),
-                state: MemberState::from_word(&row.text()?),
-                began: now.since(DbTime(row.int()?)),
-                ended: row.opt_int().map(|at| now.since(DbTime(at))),
-            })
+    let rows = conn.fetch_rows(TABLE, &select, &kinds).await?;
+    rows.map(|mut row| {
+        Ok(PastState {
+            member: MemberName::from(row.text()?.as_str()),
+            state: MemberState::from_word(&row.text()?),
+            began: now.since(DbTime(row.int()?)),
+            ended: row.opt_int().map(|at| now.since(DbTime(at))),
         })
-        .collect()
+    })
+    .collect()
 }

@@ -25,8 +25,7 @@ mod operator;
 mod proof;
 mod publish;
 mod queries;
-mod recovery;
-mod recovery_cleanup;
+pub(crate) mod recovery;
 mod retry;
 mod row_types;
 mod status_tables;
@@ -37,6 +36,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_fencing::Limits;
 use apelora_fencing::name::{Epoch, HolderId, MemberName};
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::RecoveryRow;
@@ -163,10 +163,7 @@ impl LeaderHandle {
             Ok(Err(error)) if error.refuses_commit() => return Err(CommitError::Unavailable),
             Ok(Err(_)) | Err(_) => return Err(CommitError::Unknown),
         }
-        self.deadline.fetch_max(
-            nanos(before + limits.lease_ttl.saturating_sub(limits.lease_margin)),
-            Ordering::AcqRel,
-        );
+        self.deadline.fetch_max(deadline_nanos(before, limits), Ordering::AcqRel);
         Ok(self.deadline())
     }
 
@@ -271,8 +268,10 @@ impl LeaderHandle {
     }
 }
 
-fn nanos(at: BootTime) -> u64 {
-    u64::try_from(at.since_boot().as_nanos()).unwrap_or(u64::MAX)
+/// Returns the leader's deadline in nanoseconds since boot, for a lease that was requested at `started_at`.
+fn deadline_nanos(started_at: BootTime, limits: &Limits) -> u64 {
+    let deadline = started_at + limits.lease_ttl.saturating_sub(limits.lease_margin);
+    u64::try_from(deadline.since_boot().as_nanos()).unwrap_or(u64::MAX)
 }
 
 impl Store {
@@ -318,14 +317,13 @@ impl Store {
         if let Err(error) = conn.commit().await {
             return if error.is_conflict() { Ok(None) } else { Err(error.into()) };
         }
-        let deadline = before + limits.lease_ttl.saturating_sub(limits.lease_margin);
         Ok(Some(LeaderHandle {
             store: self.clone(),
             identity: audit_rows::LeaderIdentity { epoch, holder, host: config.host.clone() },
             renewal_pool: self.pools().renewal_pool(limits.lease_statement),
             config: config.clone(),
             clock,
-            deadline: AtomicU64::new(nanos(deadline)),
+            deadline: AtomicU64::new(deadline_nanos(before, limits)),
             deposed: AtomicBool::new(false),
             change_count: AtomicU64::new(0),
             unanswered: Mutex::new(Vec::new()),

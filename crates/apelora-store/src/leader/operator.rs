@@ -8,7 +8,7 @@
 //! Each of these transactions first locks the member's row, so the transaction runs entirely before or after
 //! the leader's transactions on that member.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use apelora_fencing::Limits;
 use apelora_fencing::memory_store::MemoryStore;
@@ -22,13 +22,14 @@ use uuid::Uuid;
 
 use super::audit_rows::fenced_summary;
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
-use super::member::{self, MemberWithProof};
+use super::member::{self, MemberMap, MemberWithProof};
 use super::proof::{self, NewProof};
 use super::transaction::FencingTx;
 use super::{Warning, lease, status_tables};
 use crate::engine::{Conn, DbError, DbTime, ErrorClass, clock};
 use crate::retry::{Abort, RetryableWrite, WriteError};
-use crate::table::{audit, change_feed};
+use crate::table::audit::{self, NewAuditRow};
+use crate::table::change_feed;
 use crate::{DatabaseMessage, Store, StoreError};
 
 /// An operator's confirmation that a member is off.
@@ -165,32 +166,10 @@ impl Store {
     }
 }
 
-/// Creates an audit row for an operator's action.
-fn audit_row(
-    uuid: Uuid,
-    stamp: &Stamp,
-    by: &Authority,
-    action: &'static str,
-    member: &MemberName,
-    (summary, evidence): (String, serde_json::Value),
-) -> audit::NewAuditRow {
-    audit::NewAuditRow {
-        uuid,
-        at: stamp.at,
-        user: by.user.clone(),
-        project: by.project.clone(),
-        scope: by.scope.map_or("", |scope| scope.as_str()),
-        epoch: None,
-        action,
-        outcome: "success",
-        reason_code: None,
-        node_uuid: None,
-        node_name: None,
-        member: Some(member.as_str().to_owned()),
-        hardware_uuid: None,
-        summary,
-        evidence: evidence.to_string(),
-    }
+/// Creates the audit row of an operator's action on a member, without summary and evidence.
+fn audit_row(stamp: &Stamp, by: &Authority, action: &'static str, member: &MemberName) -> NewAuditRow {
+    let row = NewAuditRow::new(row_id(stamp, action), stamp.at, by, action);
+    NewAuditRow { member: Some(member.as_str().to_owned()), ..row }
 }
 
 /// Derives the id of a new row from the change id.
@@ -202,7 +181,7 @@ fn row_id(stamp: &Stamp, name: &str) -> Uuid {
 /// row.
 pub(super) struct LockedMember {
     now: DbTime,
-    members: BTreeMap<MemberName, MemberWithProof>,
+    members: MemberMap,
 }
 
 async fn lock_member(
@@ -308,9 +287,13 @@ impl RetryableWrite for ConfirmOff<'_> {
             let mut evidence = evidence.clone();
             evidence["proof"] = proof_id.to_string().into();
             evidence["kind"] = ProofKind::Person.as_str().into();
-            let action = event.action.as_str();
-            let row = audit_row(row_id(stamp, action), stamp, by, action, name, (summary, evidence));
-            audit::NewAuditRow { node_uuid: node_uuid.clone(), node_name: node_name.clone(), ..row }
+            NewAuditRow {
+                node_uuid: node_uuid.clone(),
+                node_name: node_name.clone(),
+                summary,
+                evidence: evidence.to_string(),
+                ..audit_row(stamp, by, event.action.as_str(), name)
+            }
         });
         audit::insert_rows(tx.conn(), rows.collect()).await?;
         if let Some(entry) = entry {
@@ -393,8 +376,8 @@ impl RetryableWrite for ClearBlock<'_> {
                 format!("{} says that {name} hangs and does not boot: it may be switched off.", by.user)
             }
         };
-        let text = (summary, json!({ "reason": reason }));
-        let row = audit_row(row_id(stamp, flag.action()), stamp, by, flag.action(), name, text);
+        let evidence = json!({ "reason": reason }).to_string();
+        let row = NewAuditRow { summary, evidence, ..audit_row(stamp, by, flag.action(), name) };
         audit::insert_rows(tx.conn(), vec![row]).await?;
         change_feed::insert(tx.conn(), stamp.change, change_feed::MEMBER, name.as_str(), stamp.at).await?;
         Ok(true)

@@ -6,11 +6,10 @@ use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
-use super::transaction::{FencingTx, LeaderTx, to_i64, update};
+use super::transaction::{FencingTx, LeaderTx, insert_row, to_i64, update};
 use super::{ProofDetails, ProofQuery, VoidReason};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::RowReader;
 
 pub(super) const TABLE: &str = "apelora_proof";
 
@@ -111,30 +110,26 @@ fn parse_void_reason(word: &str) -> Result<VoidReason, DbError> {
 }
 
 fn select() -> SelectStatement {
-    let mut select = Query::select();
-    select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
-    select
+    Query::select().columns(COLUMNS.map(|(name, _)| name)).from(TABLE).take()
 }
 
 async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<StoredProofRow>, DbError> {
-    let rows = conn.fetch(select, &COLUMNS.map(|(_, kind)| kind)).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok(StoredProofRow {
-                seq: row.int()?,
-                id: row.uuid()?,
-                member: row.text()?.as_str().into(),
-                incarnation: Incarnation(row.count()?),
-                kind: parse_kind(&row.text()?)?,
-                record: row.opt_uuid()?.map(RecordId),
-                evidence: row.text()?,
-                at: DbTime(row.int()?),
-                recovery_started: row.bool(),
-                voided: row.opt_text().map(|word| parse_void_reason(&word)).transpose()?,
-            })
+    let rows = conn.fetch_rows(TABLE, select, &COLUMNS.map(|(_, kind)| kind)).await?;
+    rows.map(|mut row| {
+        Ok(StoredProofRow {
+            seq: row.int()?,
+            id: row.uuid()?,
+            member: row.text()?.as_str().into(),
+            incarnation: Incarnation(row.count()?),
+            kind: parse_kind(&row.text()?)?,
+            record: row.opt_uuid()?.map(RecordId),
+            evidence: row.text()?,
+            at: DbTime(row.int()?),
+            recovery_started: row.bool(),
+            voided: row.opt_text().map(|word| parse_void_reason(&word)).transpose()?,
         })
-        .collect()
+    })
+    .collect()
 }
 
 /// Reads the latest proofs of the members in `names`, or of all members if `names` is `None`.
@@ -172,35 +167,23 @@ pub(super) async fn store(
         let replaced = before.incarnation == new.incarnation;
         retire(tx, before, replaced.then_some("replaced")).await?;
     }
-    let mut insert = Query::insert();
-    insert.into_table(TABLE).columns([
-        "id",
-        "member",
-        "incarnation",
-        "kind",
-        "record_id",
-        "evidence",
-        "at",
-        "recovery_started",
-        "latest",
-    ]);
-    insert.values([
-        new.id.to_string().into(),
-        new.member.as_str().into(),
-        to_i64(new.incarnation.0).into(),
-        new.kind.as_str().into(),
-        new.record.map(|r| r.0.to_string()).into(),
-        new.evidence.to_string().into(),
-        tx.now().0.into(),
-        new.recovery_started.into(),
-        1_i64.into(),
-    ])?;
-    tx.conn().execute(&insert).await.map(drop)
+    let cells = [
+        ("id", new.id.to_string().into()),
+        ("member", new.member.as_str().into()),
+        ("incarnation", to_i64(new.incarnation.0).into()),
+        ("kind", new.kind.as_str().into()),
+        ("record_id", new.record.map(|r| r.0.to_string()).into()),
+        ("evidence", new.evidence.to_string().into()),
+        ("at", tx.now().0.into()),
+        ("recovery_started", new.recovery_started.into()),
+        ("latest", 1_i64.into()),
+    ];
+    tx.conn().execute(&insert_row(TABLE, cells)?).await.map(drop)
 }
 
 /// Withdraws the latest proof of a locked member.
 pub(super) async fn withdraw(tx: &mut LeaderTx<'_>, proof: &StoredProofRow) -> Result<(), DbError> {
-    retire(tx.fencing_tx(), proof, Some("withdrawn")).await
+    retire(tx, proof, Some("withdrawn")).await
 }
 
 async fn retire(

@@ -46,11 +46,10 @@ impl LeaderWrite for RetryFaultEntry<'_> {
 
     async fn run(&self, tx: &mut LeaderTx<'_>, ids: &mut IdGenerator) -> Result<Self::Output, LeaderAbort> {
         let names = BTreeSet::from([self.member.clone()]);
-        let members = member::lock(tx.fencing_tx(), &names).await?;
+        let members = member::lock(tx, &names).await?;
         let Some(before) = members.get(self.member) else { return Ok(None) };
         let Some(task) = FaultEntryTask::pending(before) else { return Ok(None) };
         let stamp = ids.stamp(tx.now(), self.host);
-        let tx = tx.fencing_tx();
         let mut planned = PlannedFaultEntry::plan(tx, self.member, before, &task, stamp).await?;
         let warning = planned.warning.take();
         if planned.progress != before.fault {

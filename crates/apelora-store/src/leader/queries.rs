@@ -1,6 +1,5 @@
 //! Reads fencing data for the worker, the API and commands. Multi-statement reads use one snapshot.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::memory_store::MemoryStore;
@@ -9,7 +8,7 @@ use apelora_fencing::record::Persisted;
 use apelora_maintenance::registry;
 
 use super::fence_record::StoredRecord;
-use super::member::MemberWithProof;
+use super::member::MemberMap;
 use super::{
     EvidenceRow, FenceRecord, LeaderConfig, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery,
     RecordQuery, StatusRow, StoredInstance, StoredRecovery, evidence, fence_record, lease, member,
@@ -21,8 +20,7 @@ use crate::{Store, StoreError};
 impl Store {
     /// Reads everything that the worker needs for a pass, in one snapshot. Ages are on the database's clock.
     pub async fn persisted(&self, config: &LeaderConfig) -> Result<Persisted, StoreError> {
-        let mut conn = self.reader().await?;
-        conn.begin_snapshot().await?;
+        let mut conn = self.snapshot().await?;
         let read = async {
             let now = clock::read(&mut conn, self.clock_offset()).await?;
             let mut model = MemoryStore::new(&config.limits);
@@ -37,9 +35,9 @@ impl Store {
             model.cluster = lease::cluster(&mut conn).await?;
             Ok(model.read(now.as_duration()))
         };
-        let persisted: Result<Persisted, DbError> = read.await;
+        let result = read.await;
         conn.rollback().await;
-        Ok(persisted?)
+        result
     }
 
     /// Reads the leader lease.
@@ -54,13 +52,10 @@ impl Store {
 
     /// Reads all stored members, sorted by name.
     pub async fn stored_members(&self) -> Result<Vec<MemberDetails>, StoreError> {
-        let types: Vec<String> =
-            registry::TYPES.iter().filter(|t| t.locks_power).map(|t| t.name.to_owned()).collect();
-        let mut conn = self.reader().await?;
-        conn.begin_snapshot().await?;
+        let mut conn = self.snapshot().await?;
         let read = async {
             let now = clock::read(&mut conn, self.clock_offset()).await?;
-            let members = read_members(&mut conn, &types).await?;
+            let members = read_members(&mut conn, &registry::power_locking_names()).await?;
             let mut checks = status_tables::checks(&mut conn, now).await?;
             let stored = members.into_iter().map(|(name, m)| MemberDetails {
                 row: m.model.row(now.as_duration()),
@@ -70,9 +65,9 @@ impl Store {
             });
             Ok(stored.collect())
         };
-        let members: Result<Vec<MemberDetails>, DbError> = read.await;
+        let result = read.await;
         conn.rollback().await;
-        Ok(members?)
+        result
     }
 
     /// Reads the recent states of one member or of all, oldest first. `within` is how far to look back.
@@ -105,15 +100,14 @@ impl Store {
         &self,
         id: RecordId,
     ) -> Result<Option<(FenceRecord, Vec<EvidenceRow>)>, StoreError> {
-        let mut conn = self.reader().await?;
-        conn.begin_snapshot().await?;
+        let mut conn = self.snapshot().await?;
         let read = async {
             let Some(record) = fence_record::read(&mut conn, id).await? else { return Ok(None) };
             Ok(Some((record.row, evidence::of_record(&mut conn, id).await?)))
         };
-        let record: Result<Option<_>, DbError> = read.await;
+        let result = read.await;
         conn.rollback().await;
-        Ok(record?)
+        result
     }
 
     /// Reads the restarts of instances, of one member or of all, oldest first.
@@ -132,10 +126,7 @@ impl Store {
 }
 
 /// Reads all members, treating entries of the given types as power locks.
-async fn read_members(
-    conn: &mut Conn,
-    power_locking_types: &[String],
-) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
+async fn read_members(conn: &mut Conn, power_locking_types: &[String]) -> Result<MemberMap, DbError> {
     let mut members = member::read_all(conn).await?;
     member_node::set_held(conn, &mut members, power_locking_types).await?;
     Ok(members)

@@ -12,11 +12,11 @@ use uuid::Uuid;
 
 use super::audit_rows::{AuditDetails, LeaderIdentity};
 use super::retry::{IdGenerator, LeaderWrite};
-use super::transaction::{LeaderAbort, LeaderTx, to_i64};
+use super::transaction::{LeaderAbort, LeaderTx, insert_row, to_i64};
 use super::{StoredInstance, StoredRecovery, proof};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::{CHUNK, RowReader, audit, change_feed};
+use crate::table::{CHUNK, audit, change_feed};
 
 const RECOVERY: &str = "apelora_recovery";
 const INVENTORY: &str = "apelora_inventory";
@@ -45,9 +45,7 @@ fn recovery_id(row: &RecoveryRow) -> String {
 }
 
 fn select() -> SelectStatement {
-    let mut select = Query::select();
-    select.columns(COLUMNS.map(|(name, _)| name)).from(RECOVERY);
-    select
+    Query::select().columns(COLUMNS.map(|(name, _)| name)).from(RECOVERY).take()
 }
 
 async fn fetch(
@@ -55,25 +53,23 @@ async fn fetch(
     select: &SelectStatement,
     now: DbTime,
 ) -> Result<Vec<StoredRecovery>, DbError> {
-    let rows = conn.fetch(select, &COLUMNS.map(|(_, kind)| kind)).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(RECOVERY, row);
-            let recovery = RecoveryRow {
-                member: row.text()?.as_str().into(),
-                incarnation: Incarnation(row.count()?),
-                project: row.text()?,
-                instance: row.text()?,
-                target: row.opt_text().as_deref().map(MemberName::from),
-                start: row.bool(),
-                step: parse_step(&row.text()?)?,
-                attempts: u32::try_from(row.count()?).unwrap_or(u32::MAX),
-                detail: row.text()?,
-            };
-            let (created, updated) = (DbTime(row.int()?), DbTime(row.int()?));
-            Ok(StoredRecovery { row: recovery, created_at: created.utc(), age: now.since(updated) })
-        })
-        .collect()
+    let rows = conn.fetch_rows(RECOVERY, select, &COLUMNS.map(|(_, kind)| kind)).await?;
+    rows.map(|mut row| {
+        let recovery = RecoveryRow {
+            member: row.text()?.as_str().into(),
+            incarnation: Incarnation(row.count()?),
+            project: row.text()?,
+            instance: row.text()?,
+            target: row.opt_text().as_deref().map(MemberName::from),
+            start: row.bool(),
+            step: parse_step(&row.text()?)?,
+            attempts: u32::try_from(row.count()?).unwrap_or(u32::MAX),
+            detail: row.text()?,
+        };
+        let (created, updated) = (DbTime(row.int()?), DbTime(row.int()?));
+        Ok(StoredRecovery { row: recovery, created_at: created.utc(), age: now.since(updated) })
+    })
+    .collect()
 }
 
 fn parse_step(word: &str) -> Result<RestartStep, DbError> {
@@ -106,9 +102,7 @@ impl LeaderWrite for StoreRecovery<'_> {
         let before = store(tx, row).await?;
         let at = tx.now().second();
         if row.step.is_end() && !before.is_some_and(RestartStep::is_end) {
-            let (outcome, details) = end_details(row);
-            let outcome = Some(outcome);
-            let row = identity.row_for_action(ids.next(), at, RECOVERED, &row.member, outcome, None, details);
+            let row = identity.row_for_action(ids.next(), at, RECOVERED, &row.member, end_details(row));
             audit::insert_rows(tx.conn(), vec![row]).await?;
         }
         let member = row.member.as_str();
@@ -117,7 +111,7 @@ impl LeaderWrite for StoreRecovery<'_> {
 }
 
 /// Outcome and audit details of a finished restart.
-fn end_details(row: &RecoveryRow) -> (RecordOutcome, AuditDetails) {
+fn end_details(row: &RecoveryRow) -> AuditDetails {
     let RecoveryRow { member, project, instance, target, .. } = row;
     let to = target.as_ref().map_or("nowhere", |target| target.as_str());
     let (outcome, result) = match row.step {
@@ -128,7 +122,8 @@ fn end_details(row: &RecoveryRow) -> (RecordOutcome, AuditDetails) {
         }
         _ => (RecordOutcome::Failed, format!("was not restarted: {}", row.detail)),
     };
-    let details = AuditDetails {
+    AuditDetails {
+        outcome: Some(outcome),
         summary: format!("{instance} of project {project}, which ran on {member}, {result}."),
         evidence: json!({
             "incarnation": row.incarnation.0,
@@ -141,8 +136,7 @@ fn end_details(row: &RecoveryRow) -> (RecordOutcome, AuditDetails) {
             "detail": row.detail,
         }),
         ..AuditDetails::default()
-    };
-    (outcome, details)
+    }
 }
 
 /// Stores the state of a restart and returns its previous step.
@@ -195,7 +189,7 @@ fn is_obsolete(before: DbTime) -> Cond {
 }
 
 /// Deletes up to `limit` obsolete restart rows, oldest first. Returns the number deleted.
-pub(super) async fn delete_obsolete(conn: &mut Conn, before: DbTime, limit: u64) -> Result<u64, DbError> {
+pub(crate) async fn delete_obsolete(conn: &mut Conn, before: DbTime, limit: u64) -> Result<u64, DbError> {
     let mut select = Query::select();
     select
         .column("seq")
@@ -203,9 +197,7 @@ pub(super) async fn delete_obsolete(conn: &mut Conn, before: DbTime, limit: u64)
         .cond_where(is_obsolete(before))
         .order_by("seq", Order::Asc)
         .limit(limit);
-    let rows = conn.fetch(&select, &[CellKind::Int]).await?;
-    let seqs =
-        rows.into_iter().map(|row| RowReader::new(RECOVERY, row).int()).collect::<Result<Vec<_>, _>>()?;
+    let seqs = conn.fetch_ints(RECOVERY, &select).await?;
     let mut deleted = 0;
     for seqs in seqs.chunks(CHUNK) {
         let mut delete = Query::delete();
@@ -270,14 +262,13 @@ impl LeaderWrite for StoreInventory<'_> {
     async fn run(&self, tx: &mut LeaderTx<'_>, _ids: &mut IdGenerator) -> Result<(), LeaderAbort> {
         let instances: Vec<Value> = self.instances.iter().map(instance_json).collect();
         let instances = Value::from(instances).to_string();
-        let mut insert = Query::insert();
-        insert
-            .into_table(INVENTORY)
-            .columns(["member", "instances", "at"])
-            .on_conflict(OnConflict::column("member").update_columns(["instances", "at"]).to_owned());
-        insert
-            .values([self.member.as_str().into(), instances.into(), tx.now().0.into()])
-            .map_err(DbError::from)?;
+        let cells = [
+            ("member", self.member.as_str().into()),
+            ("instances", instances.into()),
+            ("at", tx.now().0.into()),
+        ];
+        let mut insert = insert_row(INVENTORY, cells)?;
+        insert.on_conflict(OnConflict::column("member").update_columns(["instances", "at"]).to_owned());
         tx.conn().execute(&insert).await?;
         Ok(())
     }
@@ -293,10 +284,9 @@ pub(super) async fn inventory(
     let mut select = Query::select();
     select.columns(["member", "instances", "at"]).from(INVENTORY).order_by("at", Order::Asc);
     select.and_where_option(member.map(|member| Expr::col("member").eq(member.as_str())));
-    let rows = conn.fetch(&select, &[CellKind::Text, CellKind::Json, CellKind::Int]).await?;
+    let rows = conn.fetch_rows(INVENTORY, &select, &[CellKind::Text, CellKind::Json, CellKind::Int]).await?;
     let mut instances = BTreeMap::new();
-    for row in rows {
-        let mut row = RowReader::new(INVENTORY, row);
+    for mut row in rows {
         let member = MemberName::from(row.text()?.as_str());
         let corrupt = |what: &str| DbError::corrupt(format!("{INVENTORY}: instances of {member}: {what}"));
         let list: Vec<Value> =

@@ -147,7 +147,9 @@ impl LeaderHandle {
             }
             Err(WriteError::Unknown(error)) => {
                 tracing::warn!(%error, epoch, "a commit of the leader was unanswered");
-                self.remember(UnansweredWrite { change, audit: write.audit });
+                if !write.audit.is_empty() {
+                    self.unanswered().push(UnansweredWrite { change, audit: write.audit });
+                }
                 Err(CommitError::Unknown)
             }
             Err(WriteError::Unavailable(error)) => {
@@ -182,12 +184,6 @@ impl LeaderHandle {
             }
         }
         audit
-    }
-
-    fn remember(&self, write: UnansweredWrite) {
-        if !write.audit.is_empty() {
-            self.unanswered().push(write);
-        }
     }
 
     fn unanswered(&self) -> std::sync::MutexGuard<'_, Vec<UnansweredWrite>> {

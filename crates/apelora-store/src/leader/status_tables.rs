@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use apelora_fencing::name::{Epoch, HolderId, MemberName};
 use apelora_fencing::write::{Check, CheckFinding};
 use sea_query::{Expr, ExprTrait, OnConflict, Query};
-use uuid::Uuid;
 
-use super::transaction::{LeaderTx, to_i64, update};
+use super::transaction::{LeaderTx, insert_row, to_i64, update};
 use super::{StatusRow, StoredCheck};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::RowReader;
 
 const STATUS: &str = "apelora_leader_status";
 const CHECK: &str = "apelora_bmc_check";
@@ -35,8 +33,8 @@ pub(super) async fn set_status(
 /// Reads when the status document was published; `None` if there is none yet.
 pub(super) async fn published_at(conn: &mut Conn) -> Result<Option<DbTime>, DbError> {
     let select = Query::select().column("at").from(STATUS).and_where(Expr::col("epoch").gt(0)).take();
-    let rows = conn.fetch(&select, &[CellKind::Int]).await?;
-    Ok(rows.into_iter().next().and_then(|row| RowReader::new(STATUS, row).opt_int()).map(DbTime))
+    let mut rows = conn.fetch_rows(STATUS, &select, &[CellKind::Int]).await?;
+    Ok(rows.next().and_then(|mut row| row.opt_int()).map(DbTime))
 }
 
 /// Reads the status document; `None` if there is none yet.
@@ -50,12 +48,9 @@ pub(super) async fn status(conn: &mut Conn, offset: i64) -> Result<Option<Status
         .and_where(Expr::col("epoch").gt(0))
         .take();
     let kinds = [CellKind::Int, CellKind::Text, CellKind::Int, CellKind::Int, CellKind::Text];
-    let Some(row) = conn.fetch(&select, &kinds).await?.into_iter().next() else {
-        return Ok(None);
-    };
-    let mut row = RowReader::new(STATUS, row);
+    let Some(mut row) = conn.fetch_rows(STATUS, &select, &kinds).await?.next() else { return Ok(None) };
     let now = DbTime(row.int()?);
-    let holder: Uuid = row.uuid()?;
+    let holder = row.uuid()?;
     let epoch = Epoch(row.count()?);
     let age = now.since(DbTime(row.int()?));
     Ok(Some(StatusRow { age, holder: HolderId(holder), epoch, text: row.text()? }))
@@ -76,17 +71,15 @@ pub(super) async fn set_check(tx: &mut LeaderTx<'_>, check: &Check) -> Result<()
         CheckFinding::Bad(reason) => Some(reason.as_str()),
         CheckFinding::Good | CheckFinding::Contradiction => None,
     };
-    let mut insert = Query::insert();
+    let cells = [
+        ("member", check.member.as_str().into()),
+        ("found", found_str(check.found).into()),
+        ("reason_code", reason.map(str::to_owned).into()),
+        ("at", tx.now().0.into()),
+    ];
+    let mut insert = insert_row(CHECK, cells)?;
     insert
-        .into_table(CHECK)
-        .columns(["member", "found", "reason_code", "at"])
         .on_conflict(OnConflict::column("member").update_columns(["found", "reason_code", "at"]).to_owned());
-    insert.values([
-        check.member.as_str().into(),
-        found_str(check.found).into(),
-        reason.map(str::to_owned).into(),
-        tx.now().0.into(),
-    ])?;
     tx.conn().execute(&insert).await.map(drop)
 }
 
@@ -97,22 +90,20 @@ pub(super) async fn checks(
 ) -> Result<BTreeMap<MemberName, StoredCheck>, DbError> {
     let select = Query::select().columns(["member", "found", "reason_code", "at"]).from(CHECK).take();
     let kinds = [CellKind::Text, CellKind::Text, CellKind::Text, CellKind::Int];
-    let rows = conn.fetch(&select, &kinds).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(CHECK, row);
-            let member = MemberName::from(row.text()?.as_str());
-            let (found, reason) = (row.text()?, row.opt_text());
-            Ok((member, StoredCheck { found, reason, age: now.since(DbTime(row.int()?)) }))
-        })
-        .collect()
+    let rows = conn.fetch_rows(CHECK, &select, &kinds).await?;
+    rows.map(|mut row| {
+        let member = MemberName::from(row.text()?.as_str());
+        let (found, reason) = (row.text()?, row.opt_text());
+        Ok((member, StoredCheck { found, reason, age: now.since(DbTime(row.int()?)) }))
+    })
+    .collect()
 }
 
 /// Reads when the database was last restored or lost commits.
 pub(super) async fn history_gap(conn: &mut Conn) -> Result<Option<DbTime>, DbError> {
     let select = Query::select().column("at").from(HISTORY_GAP).and_where(Expr::col("id").eq(1)).take();
-    let rows = conn.fetch(&select, &[CellKind::Int]).await?;
-    Ok(rows.into_iter().next().and_then(|row| RowReader::new(HISTORY_GAP, row).opt_int()).map(DbTime))
+    let mut rows = conn.fetch_rows(HISTORY_GAP, &select, &[CellKind::Int]).await?;
+    Ok(rows.next().and_then(|mut row| row.opt_int()).map(DbTime))
 }
 
 /// Records that the database has just been restored or lost commits.

@@ -4,15 +4,16 @@
 //!
 //! Functions that only the leader may call take a [`LeaderTx`]. It can only be created after [`lock_lease`].
 
+use std::ops::{Deref, DerefMut};
+
 use apelora_fencing::name::{Epoch, HolderId};
 use apelora_fencing::write::CommitError;
-use sea_query::{Expr, ExprTrait, Query, SimpleExpr};
+use sea_query::{Expr, ExprTrait, InsertStatement, Query, SimpleExpr};
 
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
 use crate::retry::Abort;
 use crate::schema::LEASE_NAME;
-use crate::table::RowReader;
 
 pub(super) const LEASE: &str = "apelora_leader_lease";
 
@@ -77,29 +78,23 @@ impl<'a> LeaderTx<'a> {
         Self { tx: FencingTx::without_lease(conn, lease.now), expires_at: lease.expires_at }
     }
 
-    /// Returns this transaction as a [`FencingTx`], for functions that need no leader lease.
-    pub(super) fn fencing_tx(&mut self) -> &mut FencingTx<'a> {
-        &mut self.tx
-    }
-
-    /// Returns the connection, for locking rows of the kind given by `level`.
-    pub(super) fn lock(&mut self, level: LockLevel) -> &mut Conn {
-        self.tx.lock(level)
-    }
-
-    /// The database's time, read after the lease was locked.
-    pub(super) fn now(&self) -> DbTime {
-        self.tx.now
-    }
-
     /// The lease's expiry time, as read after the lease was locked.
     pub(super) fn expires_at(&self) -> DbTime {
         self.expires_at
     }
+}
 
-    /// Returns the connection for reads, and for writes to locked or new rows.
-    pub(super) fn conn(&mut self) -> &mut Conn {
-        self.tx.conn
+impl<'a> Deref for LeaderTx<'a> {
+    type Target = FencingTx<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.tx
+    }
+}
+
+impl DerefMut for LeaderTx<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.tx
     }
 }
 
@@ -139,11 +134,19 @@ pub(super) async fn lock_lease(
         .from(LEASE)
         .and_where(Expr::col("name").eq(LEASE_NAME))
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Int, CellKind::Int]).await?;
-    let row = rows.into_iter().next().ok_or_else(|| DbError::corrupt(format!("{LEASE} has no row")))?;
-    let mut row = RowReader::new(LEASE, row);
+    let mut rows = conn.fetch_rows(LEASE, &select, &[CellKind::Int, CellKind::Int]).await?;
+    let mut row = rows.next().ok_or_else(|| DbError::corrupt(format!("{LEASE} has no row")))?;
     let lease = LockedLease { now: DbTime(row.int()?), expires_at: DbTime(row.int()?) };
     Ok((lease.expires_at > lease.now).then_some(lease))
+}
+
+/// Builds the INSERT of one row from pairs of column and value.
+pub(super) fn insert_row(
+    table: &'static str,
+    cells: impl IntoIterator<Item = (&'static str, SimpleExpr)>,
+) -> Result<InsertStatement, DbError> {
+    let (columns, values): (Vec<_>, Vec<_>) = cells.into_iter().unzip();
+    Ok(Query::insert().into_table(table).columns(columns).values(values)?.to_owned())
 }
 
 /// Updates the rows whose key column has the given value.

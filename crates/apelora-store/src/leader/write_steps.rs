@@ -16,7 +16,7 @@ use super::audit_rows::{self, AuditDetails, LeaderIdentity};
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
 use super::fence_record::{self, StoredRecord};
 use super::fencing_write::{FencingWrite, StoredWrite};
-use super::member::{self, FaultProgress, FaultState, MemberWithProof};
+use super::member::{self, FaultProgress, FaultState, MemberMap, MemberWithProof};
 use super::proof::{self, StoredProofRow};
 use super::retry::IdGenerator;
 use super::transaction::{LeaderAbort, LeaderTx};
@@ -32,7 +32,7 @@ pub(super) struct WriteSteps<'a, 'b> {
     pub(super) identity: &'a LeaderIdentity,
     pub(super) config: &'a LeaderConfig,
     /// The locked members, as they were before the write.
-    pub(super) members: BTreeMap<MemberName, MemberWithProof>,
+    pub(super) members: MemberMap,
     /// The locked fence record, as it was before the write.
     pub(super) record: Option<StoredRecord>,
     /// An in-memory store, loaded with the rows that the write affects.
@@ -112,8 +112,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         &mut self,
         names: impl IntoIterator<Item = &MemberName>,
     ) -> Result<(), DbError> {
-        let names: BTreeSet<MemberName> = names.into_iter().cloned().collect();
-        self.members = member::lock(self.tx.fencing_tx(), &names).await?;
+        self.members = member::lock(self.tx, &names.into_iter().cloned().collect()).await?;
         Ok(())
     }
 
@@ -131,7 +130,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     pub(super) async fn lock_power_locks(&mut self, member: &MemberName) -> Result<(), DbError> {
         if let Some(MemberWithProof { model, .. }) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;
-            model.held = member_node::is_power_locked(self.tx.fencing_tx(), model, types).await?;
+            model.held = member_node::is_power_locked(self.tx, model, types).await?;
         }
         Ok(())
     }
@@ -157,7 +156,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         let columns = |member: &StoredMember| StoredMember { held: false, proof: None, ..member.clone() };
         for (name, new) in &self.model.members {
             match self.members.get(name) {
-                None => member::insert(self.tx.fencing_tx(), name, new).await?,
+                None => member::insert(self.tx, name, new).await?,
                 Some(old) if columns(&old.model) != columns(new) => {
                     member::update(self.tx, name, new).await?;
                 }
@@ -178,7 +177,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                     proof::withdraw(self.tx, old_proof).await?;
                     if fault.state == Some(FaultState::Due) {
                         let progress = FaultProgress { state: None, ..fault.clone() };
-                        member::set_fault_progress(self.tx.fencing_tx(), name, &progress).await?;
+                        member::set_fault_progress(self.tx, name, &progress).await?;
                     }
                 }
                 (Some(old_proof), Some(new_proof))
@@ -203,7 +202,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                         evidence: basis.map_or(&Value::Null, |basis| &basis.evidence),
                         recovery_started: new_proof.recovery_started,
                     };
-                    proof::store(self.tx.fencing_tx(), &row, old_proof.as_ref()).await?;
+                    proof::store(self.tx, &row, old_proof.as_ref()).await?;
                     if fault.incarnation != Some(new_proof.incarnation) {
                         let task = FaultEntryTask::Assert {
                             reference: record.map_or(id, |record| record.0).to_string(),
@@ -223,7 +222,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                     }
                     (Some(FaultState::Due), _) => {
                         let progress = FaultProgress { reference: None, state: None, ..fault.clone() };
-                        member::set_fault_progress(self.tx.fencing_tx(), name, &progress).await?;
+                        member::set_fault_progress(self.tx, name, &progress).await?;
                     }
                     _ => {}
                 }
@@ -235,7 +234,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     /// Stores the changes of `fault` entries, the audit rows and the change feed.
     ///
     /// `details` is called once for each audit event, in order.
-    pub(super) async fn finish(
+    pub(super) async fn finish_with(
         self,
         answer: Committed,
         mut details: impl FnMut(&Self, &AuditRow) -> AuditDetails + Send,
@@ -245,8 +244,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         for (name, task) in &self.tasks {
             let stamp = self.ids.stamp(self.tx.now(), &self.config.host);
             let before = self.members.get(name).cloned().unwrap_or_default();
-            let tx = self.tx.fencing_tx();
-            entries.insert(name, PlannedFaultEntry::plan(tx, name, &before, task, stamp).await?);
+            entries.insert(name, PlannedFaultEntry::plan(self.tx, name, &before, task, stamp).await?);
         }
         let warnings = entries.values_mut().filter_map(|entry| entry.warning.take()).collect();
         let at = self.tx.now().second();
@@ -268,9 +266,14 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
             change_feed::insert(self.tx.conn(), id, change_feed::MEMBER, member.as_str(), at).await?;
         }
         for (member, entry) in entries {
-            entry.store(self.tx.fencing_tx(), member).await?;
+            entry.store(self.tx, member).await?;
         }
         Ok(StoredWrite { answer, audit: self.events, warnings })
+    }
+
+    /// Like [`Self::finish_with`], but each audit row gets its default summary and no specific evidence.
+    pub(super) async fn finish(self, answer: Committed) -> Result<StoredWrite, LeaderAbort> {
+        self.finish_with(answer, |_, event| AuditDetails::new(event, json!({}))).await
     }
 
     /// The latest proof of the event's member before this write.

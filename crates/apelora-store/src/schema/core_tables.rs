@@ -25,13 +25,11 @@ pub(super) fn nodes() -> TableDef {
         name: "nodes",
         key: Some(RowNumber { name: "id", wide: false, never_reused: false }),
         columns: columns.collect(),
-        primary_key: None,
         unique: &[
             ("uniq_nodes0uuid", &["uuid"]),
             ("uniq_nodes0instance_uuid", &["instance_uuid"]),
             ("uniq_nodes0name", &["name"]),
         ],
-        foreign_key: None,
         indexes: &[
             ("lessee_idx", &["lessee"]),
             ("driver_idx", &["driver"]),
@@ -43,6 +41,7 @@ pub(super) fn nodes() -> TableDef {
             ("parent_node_idx", &["parent_node"]),
             ("provision_state_idx", &["provision_state"]),
         ],
+        ..TableDef::default()
     }
 }
 
@@ -67,7 +66,6 @@ pub(super) fn node_history() -> TableDef {
             ColumnDef::nullable("created_at", DateTime),
             ColumnDef::nullable("updated_at", DateTime),
         ],
-        primary_key: None,
         unique: &[("uniq_history0uuid", &["uuid"])],
         foreign_key: Some(ForeignKey { column: "node_id", cascade: false }),
         indexes: &[
@@ -75,6 +73,7 @@ pub(super) fn node_history() -> TableDef {
             ("history_node_id_idx", &["node_id"]),
             ("history_uuid_idx", &["uuid"]),
         ],
+        ..TableDef::default()
     }
 }
 
@@ -98,7 +97,6 @@ pub(super) fn node_maintenance() -> TableDef {
             ColumnDef::nullable("created_at", DateTime),
             ColumnDef::nullable("updated_at", DateTime),
         ],
-        primary_key: None,
         unique: &[
             ("uniq_node_maintenance0uuid", &["uuid"]),
             (
@@ -108,6 +106,7 @@ pub(super) fn node_maintenance() -> TableDef {
         ],
         foreign_key: Some(ForeignKey { column: "node_id", cascade: true }),
         indexes: &[("node_maintenance_node_id_idx", &["node_id"])],
+        ..TableDef::default()
     }
 }
 
@@ -117,16 +116,15 @@ pub(super) fn node_maintenance() -> TableDef {
 pub(super) fn history_author() -> TableDef {
     TableDef {
         name: "apelora_history_author",
-        key: None,
         columns: vec![
             ColumnDef::new("history_uuid", Varchar(36)),
             ColumnDef::new("node_id", Int),
             ColumnDef::new("visible_from", Varchar(64)),
         ],
         primary_key: Some("history_uuid"),
-        unique: &[],
         foreign_key: Some(ForeignKey { column: "node_id", cascade: true }),
         indexes: &[("apelora_history_author_node_id_idx", &["node_id"])],
+        ..TableDef::default()
     }
 }
 
@@ -152,15 +150,14 @@ pub(super) fn audit() -> TableDef {
             ColumnDef::new("summary", Text),
             ColumnDef::new("evidence", LongText),
         ],
-        primary_key: None,
         unique: &[("uniq_apelora_audit0uuid", &["uuid"])],
-        foreign_key: None,
         indexes: &[
             ("apelora_audit_node_uuid_idx", &["node_uuid"]),
             ("apelora_audit_action_idx", &["action"]),
             ("apelora_audit_member_idx", &["member"]),
             ("apelora_audit_at_idx", &["at"]),
         ],
+        ..TableDef::default()
     }
 }
 
@@ -200,10 +197,9 @@ pub(super) fn change() -> TableDef {
             ColumnDef::new("subject", Varchar(255)),
             ColumnDef::new("at", DateTime),
         ],
-        primary_key: None,
         unique: &[("uniq_apelora_change0change_id", &["change_id"])],
-        foreign_key: None,
         indexes: &[("apelora_change_at_idx", &["at"])],
+        ..TableDef::default()
     }
 }
 
@@ -211,7 +207,6 @@ pub(super) fn change() -> TableDef {
 pub(super) fn pin() -> TableDef {
     TableDef {
         name: "apelora_pin",
-        key: None,
         columns: vec![
             ColumnDef::new("id", Int),
             ColumnDef::new("pinned", Bool),
@@ -219,9 +214,7 @@ pub(super) fn pin() -> TableDef {
             ColumnDef::new("backfills_done", BigInt),
         ],
         primary_key: Some("id"),
-        unique: &[],
-        foreign_key: None,
-        indexes: &[],
+        ..TableDef::default()
     }
 }
 
@@ -229,7 +222,6 @@ pub(super) fn pin() -> TableDef {
 pub(super) fn migration() -> TableDef {
     TableDef {
         name: "apelora_migration",
-        key: None,
         columns: vec![
             ColumnDef::new("version", Int),
             ColumnDef::new("name", Varchar(255)),
@@ -238,9 +230,7 @@ pub(super) fn migration() -> TableDef {
             ColumnDef::new("applied_at", DateTime),
         ],
         primary_key: Some("version"),
-        unique: &[],
-        foreign_key: None,
-        indexes: &[],
+        ..TableDef::default()
     }
 }
 
@@ -251,16 +241,13 @@ pub(super) fn migration() -> TableDef {
 pub(super) fn migration_lock() -> TableDef {
     TableDef {
         name: "apelora_migration_lock",
-        key: None,
         columns: vec![
             ColumnDef::new("id", Int),
             ColumnDef::new("holder", Varchar(36)),
             ColumnDef::new("expires_at", DateTime),
         ],
         primary_key: Some("id"),
-        unique: &[],
-        foreign_key: None,
-        indexes: &[],
+        ..TableDef::default()
     }
 }
 

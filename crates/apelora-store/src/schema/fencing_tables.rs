@@ -4,7 +4,7 @@
 //!
 //! Source: tests/data/fencing/README.md section 7 and lease.md section 1.
 
-use super::table_sql::{ColumnDef, RowNumber, TableDef, add_column};
+use super::table_sql::{ColumnDef, RowNumber, TableDef, add_column, create_tables};
 use crate::Engine;
 use crate::node_column::SqlType::{BigInt, Bool, Int, LongText, Text, Varchar};
 
@@ -16,7 +16,7 @@ const SEQ: Option<RowNumber> = Some(RowNumber { name: "seq", wide: true, never_r
 
 /// Defines a table without foreign keys.
 fn table(name: &'static str, columns: Vec<ColumnDef>) -> TableDef {
-    TableDef { name, key: None, columns, primary_key: None, unique: &[], foreign_key: None, indexes: &[] }
+    TableDef { name, columns, ..TableDef::default() }
 }
 
 /// Creates the tables of migration 4 and their fixed rows.
@@ -33,7 +33,7 @@ pub(super) fn create(engine: Engine) -> Vec<String> {
         inventory(),
         history_gap(),
     ];
-    let mut statements: Vec<String> = tables.iter().flat_map(|t| t.create_statements(engine)).collect();
+    let mut statements = create_tables(engine, &tables);
     // This row is never deleted. If the epoch restarted at 1, an old leader could write again.
     statements.push(insert_if_empty(
         "apelora_leader_lease",

@@ -4,7 +4,7 @@ use sea_query::{Expr, ExprTrait, Query};
 
 use super::core_tables;
 use crate::engine::{Conn, DbError, Sql};
-use crate::{Cell, CellKind, ConnectError, Engine};
+use crate::{ConnectError, Engine};
 
 /// The revision of Ironic's schema that this program was tested with.
 const KNOWN_REVISION: &str = "9fb44677ef15";
@@ -52,21 +52,18 @@ pub(crate) async fn revision(conn: &mut Conn) -> Result<Option<String>, DbError>
         return Ok(None);
     }
     let select = Query::select().column("version_num").from("alembic_version").limit(1).take();
-    Ok(names(conn, &select).await?.pop())
+    Ok(conn.fetch_texts(&select).await?.pop())
 }
 
 /// Reads the URL of the Ironic that manages the nodes; `None` if Apelora manages them itself.
 pub(crate) async fn ironic_url(conn: &mut Conn) -> Result<Option<String>, DbError> {
-    Ok(names(conn, &Query::select().column("ironic_url").from("apelora_pin").take()).await?.pop())
+    Ok(conn.fetch_texts(&Query::select().column("ironic_url").from("apelora_pin").take()).await?.pop())
 }
 
 /// Refuses the database if its tables lack a column that this program uses.
 ///
 /// A later schema of Ironic usually only adds columns. So an unknown revision only causes a warning.
-pub(crate) async fn check_columns(
-    conn: &mut Conn,
-    database: &str,
-) -> Result<Result<(), ConnectError>, DbError> {
+pub(crate) async fn check_columns(conn: &mut Conn, database: &str) -> Result<(), ConnectError> {
     let revision = revision(conn).await?;
     for table in [core_tables::nodes(), core_tables::node_history()] {
         if !has_table(conn, table.name).await? {
@@ -80,12 +77,12 @@ pub(crate) async fn check_columns(
                 Some(revision) => format!("It belongs to an Ironic at schema revision {revision}"),
                 None => "It is not one that this program knows".to_owned(),
             };
-            return Ok(Err(ConnectError::Schema(format!(
+            return Err(ConnectError::Schema(format!(
                 "the table {} of the database {database} lacks the columns {}. {owner}. Use a version of Apelora that \
                  knows this schema, or another database; Ironic's schema {KNOWN_REVISION} fits",
                 table.name,
                 missing.join(", "),
-            ))));
+            )));
         }
     }
     if let Some(revision) = revision.filter(|revision| !is_known(revision)) {
@@ -94,7 +91,7 @@ pub(crate) async fn check_columns(
             "Apelora was not tested with this revision of Ironic's schema, but all columns that it uses exist; starting"
         );
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
 pub(super) async fn has_table(conn: &mut Conn, name: &str) -> Result<bool, DbError> {
@@ -116,7 +113,7 @@ pub(crate) async fn tables(conn: &mut Conn) -> Result<Vec<String>, DbError> {
             select.and_where(Expr::cust("table_schema = database()"));
         }
     }
-    names(conn, &select).await
+    conn.fetch_texts(&select).await
 }
 
 async fn columns(conn: &mut Conn, table: &str) -> Result<Vec<String>, DbError> {
@@ -124,7 +121,7 @@ async fn columns(conn: &mut Conn, table: &str) -> Result<Vec<String>, DbError> {
     match conn.engine() {
         Engine::Sqlite => {
             let sql = Sql::plain(format!("SELECT name FROM pragma_table_info('{table}')"));
-            return Ok(texts(conn.fetch(sql, &[CellKind::Text]).await?));
+            return conn.fetch_texts(sql).await;
         }
         Engine::Postgres => {
             select.expr(Expr::cust("column_name::text"));
@@ -135,18 +132,5 @@ async fn columns(conn: &mut Conn, table: &str) -> Result<Vec<String>, DbError> {
         }
     }
     select.from(("information_schema", "columns")).and_where(Expr::col("table_name").eq(table));
-    names(conn, &select).await
-}
-
-async fn names(conn: &mut Conn, select: &sea_query::SelectStatement) -> Result<Vec<String>, DbError> {
-    Ok(texts(conn.fetch(select, &[CellKind::Text]).await?))
-}
-
-fn texts(rows: Vec<Vec<Cell>>) -> Vec<String> {
-    rows.into_iter()
-        .filter_map(|row| match row.into_iter().next() {
-            Some(Cell::Text(name)) => Some(name),
-            _ => None,
-        })
-        .collect()
+    conn.fetch_texts(&select).await
 }

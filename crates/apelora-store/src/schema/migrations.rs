@@ -2,6 +2,7 @@
 
 use sea_query::{Expr, ExprTrait, Query};
 
+use super::table_sql::create_tables;
 use super::{core_tables, fencing_tables, ironic_database};
 use crate::engine::{Conn, DbError, Sql};
 use crate::{Cell, CellKind, ConnectError, Engine, SchemaStatus};
@@ -21,12 +22,7 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         version: 1,
         name: "nodes and their history",
         additive: true,
-        statements: |engine| {
-            [core_tables::nodes(), core_tables::node_history()]
-                .iter()
-                .flat_map(|t| t.create_statements(engine))
-                .collect()
-        },
+        statements: |engine| create_tables(engine, &[core_tables::nodes(), core_tables::node_history()]),
     },
     Migration {
         version: 2,
@@ -39,15 +35,13 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         name: "audit, history authors, changes and the pin",
         additive: true,
         statements: |engine| {
-            let mut statements: Vec<String> = [
+            let tables = [
                 core_tables::history_author(),
                 core_tables::audit(),
                 core_tables::change(),
                 core_tables::pin(),
-            ]
-            .iter()
-            .flat_map(|t| t.create_statements(engine))
-            .collect();
+            ];
+            let mut statements = create_tables(engine, &tables);
             let pinned = if engine == Engine::Postgres { "FALSE" } else { "0" };
             statements.push(format!(
                 "INSERT INTO apelora_pin (id, pinned, backfills_wanted, backfills_done) \
@@ -118,7 +112,7 @@ pub(super) async fn current(conn: &mut Conn) -> Result<Option<(u32, bool)>, DbEr
 pub(crate) async fn status(conn: &mut Conn) -> Result<SchemaStatus, DbError> {
     let (found, additive) = current(conn).await?.unwrap_or((0, true));
     let usable = found == LATEST || (found == LATEST + 1 && additive);
-    let backfill_due = if usable { backfill_due(conn).await? } else { false };
+    let backfill_due = usable && backfill_due(conn).await?;
     let adopted = ironic_database::revision(conn).await?.is_some();
     Ok(SchemaStatus { found, wanted: LATEST, usable, adopted, backfill_due })
 }
@@ -127,8 +121,7 @@ async fn backfill_due(conn: &mut Conn) -> Result<bool, DbError> {
     let mut due = Query::select();
     due.expr(Expr::col("id").count()).from("apelora_pin");
     due.and_where(Expr::col("backfills_done").lt(Expr::col("backfills_wanted")));
-    let rows = conn.fetch(&due, &[CellKind::Int]).await?;
-    Ok(rows.first().is_some_and(|row| row.first() == Some(&Cell::Int(1))))
+    Ok(conn.fetch_ints("apelora_pin", &due).await? == [1])
 }
 
 impl SchemaStatus {

@@ -10,7 +10,7 @@ mod upgrade;
 pub(crate) use core_tables::MAINTENANCE_INDEX;
 pub(crate) use fencing_tables::LEASE_NAME;
 pub(crate) use migrations::{REPAIRS_SINCE, status};
-pub(crate) use upgrade::{check_server, failed, upgrade};
+pub(crate) use upgrade::{check_server, upgrade};
 
 pub(crate) use ironic_database::{
     AdoptedTables, adopted_tables, check_columns, ironic_url, is_known, revision, tables,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::migrations::{self, MIGRATIONS, Migration};
+use super::table_sql::create_tables;
 use super::{core_tables, ironic_database};
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql};
 use crate::{ConnectError, Engine, random};
@@ -19,29 +20,29 @@ const DUPLICATE_COLUMN: &str = "duplicate column name";
 /// the schema is up to date.
 pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -> Result<(), ConnectError> {
     let up_to = up_to.unwrap_or(migrations::LATEST);
-    let mut conn = pools.writer(None).await.map_err(failed)?;
+    let mut conn = pools.writer(None).await?;
     if conn.engine() == Engine::Sqlite {
         return upgrade_sqlite(conn, up_to, database).await;
     }
     check_server(&mut conn, database).await?;
-    if is_at_version(&mut conn, up_to).await.map_err(failed)? {
+    if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
-    ironic_database::check_columns(&mut conn, database).await.map_err(failed)??;
-    create_migration_tables(&mut conn).await.map_err(failed)?;
+    ironic_database::check_columns(&mut conn, database).await?;
+    create_migration_tables(&mut conn).await?;
     let holder = random::holder_id();
     for _ in 0..LOCK_ATTEMPTS {
-        if is_at_version(&mut conn, up_to).await.map_err(failed)? {
+        if is_at_version(&mut conn, up_to).await? {
             return Ok(());
         }
-        if take_lock(&mut conn, &holder).await.map_err(failed)? {
+        if take_lock(&mut conn, &holder).await? {
             let result = upgrade_server(pools, &mut conn, &holder, up_to).await;
             // If this fails, the lock expires by itself.
             let _ = conn.execute(release_lock(&holder)).await;
             match result {
                 Ok(true) => return Ok(()),
                 Ok(false) => tracing::warn!("another process took over the upgrade; checking its result"),
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(error.into()),
             }
         }
         tokio::time::sleep(LOCK_POLL_INTERVAL).await;
@@ -54,23 +55,19 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
 
 /// Upgrades an SQLite file in one transaction, which also locks out other processes.
 async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<(), ConnectError> {
-    if is_at_version(&mut conn, up_to).await.map_err(failed)? {
+    if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
-    conn.begin().await.map_err(failed)?;
-    ironic_database::check_columns(&mut conn, database).await.map_err(failed)??;
-    let result = async {
-        for statement in core_tables::migration().create_statements(Engine::Sqlite) {
-            conn.run_text(statement).await?;
-        }
-        let found = migrations::current(&mut conn).await?.map_or(0, |(version, _)| version);
-        for migration in pending(found, up_to) {
-            apply(&mut conn, migration).await?;
-        }
-        Ok(())
-    };
-    result.await.map_err(failed)?;
-    conn.commit().await.map_err(failed)
+    conn.begin().await?;
+    ironic_database::check_columns(&mut conn, database).await?;
+    for statement in core_tables::migration().create_statements(Engine::Sqlite) {
+        conn.run(statement).await?;
+    }
+    let found = migrations::current(&mut conn).await?.map_or(0, |(version, _)| version);
+    for migration in pending(found, up_to) {
+        apply(&mut conn, migration).await?;
+    }
+    conn.commit().await.map_err(ConnectError::from)
 }
 
 /// Applies migrations under the upgrade lock. Returns `false` if another process took the lock over.
@@ -95,7 +92,7 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
                     if conn.execute(renew_lock(engine, holder)).await? == 0 {
                         return Ok(false);
                     }
-                    conn.run_text(statement).await?;
+                    conn.run(statement).await?;
                 }
                 conn.execute(migrations::record(engine, migration)).await?;
             }
@@ -107,7 +104,7 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
 
 async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
     for statement in (migration.statements)(conn.engine()) {
-        match conn.run_text(statement).await {
+        match conn.run(statement).await {
             // SQLite has no `ADD COLUMN IF NOT EXISTS`.
             Err(error) if conn.engine() == Engine::Sqlite && error.to_string().contains(DUPLICATE_COLUMN) => {
             }
@@ -130,10 +127,7 @@ async fn is_at_version(conn: &mut Conn, up_to: u32) -> Result<bool, DbError> {
 /// Two processes may collide here, on PostgreSQL even with IF NOT EXISTS. The next attempt then finds the tables.
 async fn create_migration_tables(conn: &mut Conn) -> Result<(), DbError> {
     let engine = conn.engine();
-    let mut statements: Vec<String> = [core_tables::migration(), core_tables::migration_lock()]
-        .iter()
-        .flat_map(|t| t.create_statements(engine))
-        .collect();
+    let mut statements = create_tables(engine, &[core_tables::migration(), core_tables::migration_lock()]);
     statements.push(format!(
         "INSERT INTO apelora_migration_lock (id, holder, expires_at) SELECT 1, '', {} \
          WHERE NOT EXISTS (SELECT 1 FROM apelora_migration_lock WHERE id = 1)",
@@ -141,7 +135,7 @@ async fn create_migration_tables(conn: &mut Conn) -> Result<(), DbError> {
     ));
     for statement in statements {
         let mut attempts = 0;
-        while let Err(error) = conn.run_text(statement.clone()).await {
+        while let Err(error) = conn.run(statement.clone()).await {
             attempts += 1;
             if attempts == 5 || error.class == ErrorClass::Connection {
                 return Err(error);
@@ -191,26 +185,8 @@ pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), 
         }
         Engine::Sqlite => return Ok(()),
     };
-    let rows = conn.fetch(Sql::plain(sql), &[crate::CellKind::Text]).await.map_err(failed)?;
-    let is_good = rows
-        .first()
-        .and_then(|row| row.first())
-        .is_some_and(|cell| matches!(cell, crate::Cell::Text(text) if text.contains(good)));
+    let is_good = conn.fetch_texts(Sql::plain(sql)).await?.first().is_some_and(|text| text.contains(good));
     if is_good { Ok(()) } else { Err(ConnectError::Schema(format!("the database {database} {problem}"))) }
-}
-
-/// Converts an error from opening, upgrading or removing the schema, adding advice on how to fix it.
-pub(crate) fn failed(error: DbError) -> ConnectError {
-    match error.class {
-        ErrorClass::LockWait => ConnectError::Schema(
-            "another transaction used a table for too long, perhaps a backup; run this again".to_owned(),
-        ),
-        ErrorClass::Forbidden => ConnectError::Schema(format!(
-            "the database account lacks a right: {}. Give it that right, or use an account that has it",
-            error.cause()
-        )),
-        _ => ConnectError::Failed(error.into_cause()),
-    }
 }
 
 #[cfg(test)]
@@ -223,7 +199,7 @@ mod tests {
             (ErrorClass::LockWait, "run this again"),
             (ErrorClass::Forbidden, "CREATE denied. Give it that right"),
         ] {
-            let error = failed(DbError::new(class, "CREATE denied")).to_string();
+            let error = ConnectError::from(DbError::new(class, "CREATE denied")).to_string();
             assert!(error.contains(words), "{error}");
         }
     }

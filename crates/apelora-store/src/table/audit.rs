@@ -1,12 +1,12 @@
 //! The audit trail, table `apelora_audit`. Rows are never updated, and are deleted only when their retention
 //! period ends.
 
-use apelora_maintenance::{AuditEvent, json};
+use apelora_maintenance::{AuditEvent, Authority, Scope, json};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use super::{CHUNK, RowReader};
+use super::CHUNK;
 use crate::engine::{Conn, DbError, ErrorClass, after_marker};
 use crate::{AuditQuery, AuditRecord, CellKind, Engine};
 
@@ -51,25 +51,38 @@ pub(crate) struct NewAuditRow {
     pub(crate) evidence: String,
 }
 
+impl NewAuditRow {
+    /// Creates the row of a successful action. It names no node or member; summary and evidence are empty.
+    pub(crate) fn new(uuid: Uuid, at: PrimitiveDateTime, actor: &Authority, action: &'static str) -> Self {
+        Self {
+            uuid,
+            at,
+            user: actor.user.clone(),
+            project: actor.project.clone(),
+            scope: actor.scope.map_or("", Scope::as_str),
+            epoch: None,
+            action,
+            outcome: "success",
+            reason_code: None,
+            node_uuid: None,
+            node_name: None,
+            member: None,
+            hardware_uuid: None,
+            summary: String::new(),
+            evidence: String::new(),
+        }
+    }
+}
+
 /// Inserts audit rows for changes of maintenance entries.
 pub(crate) async fn insert(conn: &mut Conn, events: &[AuditEvent]) -> Result<(), DbError> {
     let row = |e: &AuditEvent| {
         Ok(NewAuditRow {
-            uuid: e.uuid,
-            at: e.at,
-            user: e.actor.user.clone(),
-            project: e.actor.project.clone(),
-            scope: e.actor.scope.map_or("", |scope| scope.as_str()),
-            epoch: None,
-            action: e.action.as_str(),
-            outcome: "success",
-            reason_code: None,
             node_uuid: Some(e.node_uuid.clone()),
             node_name: e.node_name.clone(),
-            member: None,
-            hardware_uuid: None,
             summary: e.summary.clone(),
             evidence: json::to_string(&e.evidence).map_err(|e| DbError::new(ErrorClass::Other, e))?,
+            ..NewAuditRow::new(e.uuid, e.at, &e.actor, e.action.as_str())
         })
     };
     let rows = events.iter().map(row).collect::<Result<Vec<_>, DbError>>()?;
@@ -108,30 +121,18 @@ pub(crate) async fn insert_rows(conn: &mut Conn, rows: Vec<NewAuditRow>) -> Resu
 
 /// Builds the query for a page of the trail.
 fn page_of(engine: Engine, query: &AuditQuery) -> SelectStatement {
-    let AuditQuery {
-        node_uuid,
-        node_name,
-        member,
-        action,
-        outcome,
-        user,
-        from,
-        until,
-        direction,
-        after,
-        limit,
-    } = query;
+    let AuditQuery { from, until, direction, after, limit, .. } = query;
     let mut select = Query::select();
     select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
     // Each column has an index that ends with the row number. The first filter selects the index, so the most
     // selective columns come first. Nearly all rows have the outcome `success`, so that column is last.
     let mut filters = [
-        ("node_uuid", node_uuid),
-        ("node_name", node_name),
-        ("member", member),
-        ("user", user),
-        ("action", action),
-        ("outcome", outcome),
+        ("node_uuid", &query.node_uuid),
+        ("node_name", &query.node_name),
+        ("member", &query.member),
+        ("user", &query.user),
+        ("action", &query.action),
+        ("outcome", &query.outcome),
     ]
     .into_iter()
     .filter_map(|(column, wanted)| Some((column, wanted.as_deref()?)));
@@ -157,28 +158,26 @@ pub(crate) async fn explain(conn: &mut Conn, query: &AuditQuery) -> Result<Strin
 /// Reads a page of the trail.
 pub(crate) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<AuditRecord>, DbError> {
     let select = page_of(conn.engine(), query);
-    let rows = conn.fetch(&select, &COLUMNS.map(|(_, kind)| kind)).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok(AuditRecord {
-                seq: row.int()?,
-                uuid: row.text()?,
-                at: row.time()?,
-                user: row.text()?,
-                project: row.text()?,
-                scope: row.text()?,
-                epoch: row.opt_int(),
-                action: row.text()?,
-                outcome: row.text()?,
-                reason_code: row.opt_text(),
-                node_uuid: row.opt_text(),
-                node_name: row.opt_text(),
-                member: row.opt_text(),
-                hardware_uuid: row.opt_text(),
-                summary: row.text()?,
-                evidence: row.text()?,
-            })
+    let rows = conn.fetch_rows(TABLE, &select, &COLUMNS.map(|(_, kind)| kind)).await?;
+    rows.map(|mut row| {
+        Ok(AuditRecord {
+            seq: row.int()?,
+            uuid: row.text()?,
+            at: row.time()?,
+            user: row.text()?,
+            project: row.text()?,
+            scope: row.text()?,
+            epoch: row.opt_int(),
+            action: row.text()?,
+            outcome: row.text()?,
+            reason_code: row.opt_text(),
+            node_uuid: row.opt_text(),
+            node_name: row.opt_text(),
+            member: row.opt_text(),
+            hardware_uuid: row.opt_text(),
+            summary: row.text()?,
+            evidence: row.text()?,
         })
-        .collect()
+    })
+    .collect()
 }

@@ -5,7 +5,6 @@ use sea_query::{Expr, ExprTrait, Order, Query};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use super::RowReader;
 use crate::CellKind;
 use crate::engine::{Conn, DbError};
 
@@ -47,6 +46,5 @@ pub(crate) async fn exists(conn: &mut Conn, change: Uuid) -> Result<bool, DbErro
 /// Returns the number of the newest row. `None` if the feed is empty.
 pub(crate) async fn newest(conn: &mut Conn) -> Result<Option<i64>, DbError> {
     let select = Query::select().column("seq").from(TABLE).order_by("seq", Order::Desc).limit(1).take();
-    let newest = conn.fetch(&select, &[CellKind::Int]).await?.into_iter().next();
-    newest.map(|row| RowReader::new(TABLE, row).int()).transpose()
+    Ok(conn.fetch_ints(TABLE, &select).await?.pop())
 }

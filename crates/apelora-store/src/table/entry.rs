@@ -75,8 +75,7 @@ pub(crate) async fn of_nodes(conn: &mut Conn, ids: &[i64]) -> Result<HashMap<i64
         .order_by("asserted_at", Order::Asc)
         .order_by("id", Order::Asc);
     let mut nodes: HashMap<i64, ActiveEntries> = HashMap::new();
-    for row in conn.fetch(&select, &kinds).await? {
-        let mut row = RowReader::new(TABLE, row);
+    for mut row in conn.fetch_rows(TABLE, &select, &kinds).await? {
         let active = nodes.entry(row.int()?).or_default();
         active.flag_cleared |= row.bool();
         active.entries.push(entry(row)?);
@@ -95,8 +94,7 @@ pub(crate) async fn node_of_fault(conn: &mut Conn, names: &str) -> Result<Option
         .take();
     let select =
         Query::select().column("uuid").from(NODES).and_where(Expr::col("id").in_subquery(fault)).take();
-    let row = conn.fetch(&select, &[CellKind::Text]).await?.into_iter().next();
-    row.map(|row| RowReader::new(NODES, row).text()).transpose()
+    conn.fetch_rows(NODES, &select, &[CellKind::Text]).await?.next().map(|mut row| row.text()).transpose()
 }
 
 /// Reads a page of the entries of all nodes. Returns `None` if the marker names no active entry.
@@ -129,9 +127,8 @@ pub(crate) async fn of_all_nodes(
     }
     let mut kinds = NODE_COLUMNS.map(|_| CellKind::Text).to_vec();
     kinds.extend(COLUMNS.map(|(_, kind)| kind));
-    let rows = conn.fetch(&select, &kinds).await?;
-    let placed = rows.into_iter().map(|row| {
-        let mut row = RowReader::new(TABLE, row);
+    let rows = conn.fetch_rows(TABLE, &select, &kinds).await?;
+    let placed = rows.map(|mut row| {
         let node = EntryNode {
             uuid: row.text()?,
             name: row.opt_text(),
@@ -150,10 +147,8 @@ async fn position(conn: &mut Conn, uuid: &str) -> Result<Option<(PrimitiveDateTi
         .from(TABLE)
         .and_where(Expr::col("uuid").eq(uuid))
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Time, CellKind::Int]).await?;
-    let Some(row) = rows.into_iter().next() else { return Ok(None) };
-    let mut row = RowReader::new(TABLE, row);
-    Ok(Some((row.time()?, row.int()?)))
+    let mut rows = conn.fetch_rows(TABLE, &select, &[CellKind::Time, CellKind::Int]).await?;
+    rows.next().map(|mut row| Ok((row.time()?, row.int()?))).transpose()
 }
 
 /// Counts the active entries by type and scope.
@@ -166,12 +161,8 @@ pub(crate) async fn counts(conn: &mut Conn) -> Result<Vec<EntryCount>, DbError> 
         .order_by("type", Order::Asc)
         .order_by("scope", Order::Asc)
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Text, CellKind::Text, CellKind::Int]).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok(EntryCount { entry_type: row.text()?, scope: row.text()?, count: row.int()? })
-        })
+    let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Text, CellKind::Text, CellKind::Int]).await?;
+    rows.map(|mut row| Ok(EntryCount { entry_type: row.text()?, scope: row.text()?, count: row.int()? }))
         .collect()
 }
 

@@ -6,8 +6,8 @@ use apelora_maintenance::{HistoryEvent, Scope};
 use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use time::PrimitiveDateTime;
 
+use super::CHUNK;
 use super::paging::{Position, SortKey, page};
-use super::{CHUNK, RowReader};
 use crate::engine::{Conn, DbError};
 use crate::{Cell, CellKind, HistoryColumn, HistoryQuery, HistoryRecord};
 
@@ -87,11 +87,9 @@ fn select(node_id: i64) -> SelectStatement {
 }
 
 async fn records(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<HistoryRecord>, DbError> {
-    let rows = conn.fetch(select, &COLUMNS.map(|(_, kind)| kind)).await?;
+    let rows = conn.fetch_rows(TABLE, select, &COLUMNS.map(|(_, kind)| kind)).await?;
     let mut records = rows
-        .into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
+        .map(|mut row| {
             Ok(HistoryRecord {
                 uuid: row.text()?,
                 created_at: row.opt_time(),
@@ -128,8 +126,7 @@ async fn authors(conn: &mut Conn, records: &[HistoryRecord]) -> Result<HashMap<S
             .from(AUTHORS)
             .and_where(Expr::col("history_uuid").is_in(records.iter().map(|r| r.uuid.clone())))
             .take();
-        for row in conn.fetch(&select, &[CellKind::Text, CellKind::Text]).await? {
-            let mut row = RowReader::new(AUTHORS, row);
+        for mut row in conn.fetch_rows(AUTHORS, &select, &[CellKind::Text, CellKind::Text]).await? {
             authors.insert(row.text()?, row.scope()?);
         }
     }
@@ -191,13 +188,8 @@ pub(crate) async fn above_limit(conn: &mut Conn, max: u32) -> Result<Vec<(i64, i
         .group_by_col("node_id")
         .and_having(Expr::col("id").count().gt(max))
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Int, CellKind::Int]).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok((row.int()?, row.int()? - max))
-        })
-        .collect()
+    let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Int, CellKind::Int]).await?;
+    rows.map(|mut row| Ok((row.int()?, row.int()? - max))).collect()
 }
 
 /// Finds up to `limit` of a node's oldest history records that were created earlier than `before`.
@@ -216,13 +208,8 @@ pub(crate) async fn oldest(
         .order_by("id", Order::Asc)
         .limit(limit)
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Int, CellKind::Text]).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok((row.int()?, row.text()?))
-        })
-        .collect()
+    let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Int, CellKind::Text]).await?;
+    rows.map(|mut row| Ok((row.int()?, row.text()?))).collect()
 }
 
 /// Deletes history records and their author rows.

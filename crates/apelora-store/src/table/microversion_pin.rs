@@ -8,7 +8,6 @@
 
 use sea_query::{Expr, ExprTrait, LockType, Query};
 
-use super::RowReader;
 use crate::CellKind;
 use crate::engine::{Conn, DbError};
 
@@ -37,9 +36,8 @@ pub(crate) async fn lock(conn: &mut Conn) -> Result<Pin, DbError> {
         .and_where(Expr::col("id").eq(1))
         .lock(LockType::Update)
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Bool, CellKind::Int, CellKind::Int]).await?;
-    let row = rows.into_iter().next().ok_or_else(|| DbError::corrupt(format!("{TABLE} has no row")))?;
-    let mut row = RowReader::new(TABLE, row);
+    let mut rows = conn.fetch_rows(TABLE, &select, &[CellKind::Bool, CellKind::Int, CellKind::Int]).await?;
+    let mut row = rows.next().ok_or_else(|| DbError::corrupt(format!("{TABLE} has no row")))?;
     Ok(Pin { pinned: row.bool(), wanted: row.int()?, done: row.int()? })
 }
 

@@ -15,7 +15,7 @@ use sea_query::{Expr, ExprTrait, Order, Query};
 use time::PrimitiveDateTime;
 
 use crate::engine::{Conn, DbError, IntoSql};
-use crate::{Cell, CellKind, Engine};
+use crate::{CellKind, Engine};
 
 /// Maximum number of rows in an INSERT and of values in an IN. SQLite allows 32,766 values in a statement.
 pub(crate) const CHUNK: usize = 500;
@@ -32,10 +32,7 @@ pub(crate) async fn explain(conn: &mut Conn, select: impl IntoSql) -> Result<Str
     };
     sql.text = format!("{word} {}", sql.text);
     let rows = conn.fetch(sql, kinds).await?;
-    let lines = rows.into_iter().filter_map(|mut row| match row.pop() {
-        Some(Cell::Text(line)) => Some(line),
-        _ => None,
-    });
+    let lines = rows.into_iter().filter_map(|mut row| row.pop()?.into_text());
     Ok(lines.collect::<Vec<_>>().join("\n"))
 }
 
@@ -54,9 +51,7 @@ pub(crate) async fn delete_oldest(
         .order_by("at", Order::Asc)
         .limit(limit)
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Int]).await?;
-    let seqs: Vec<i64> =
-        rows.into_iter().map(|row| RowReader::new(table, row).int()).collect::<Result<_, _>>()?;
+    let seqs = conn.fetch_ints(table, &select).await?;
     let mut deleted = 0;
     for seqs in seqs.chunks(CHUNK) {
         let delete =

@@ -19,9 +19,7 @@ fn col(column: NodeColumn) -> Expr {
 }
 
 fn select(columns: &[NodeColumn]) -> SelectStatement {
-    let mut select = Query::select();
-    select.columns(columns.iter().map(|c| c.name())).from("nodes");
-    select
+    Query::select().columns(columns.iter().map(|c| c.name())).from("nodes").take()
 }
 
 fn is(key: &NodeKey) -> SimpleExpr {
@@ -113,10 +111,7 @@ async fn position(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Option<Po
     let Some(uuid) = &query.marker else { return Ok(Some(None)) };
     let sort = query.sort.0;
     let row = read(conn, &NodeKey::Uuid(uuid.clone()), &[NodeColumn::Id, sort]).await?;
-    Ok(row.map(|row| {
-        let id = row.int(NodeColumn::Id).unwrap_or_default();
-        Some(Position { id, key: row.get(sort).clone() })
-    }))
+    Ok(row.map(|row| Some(Position { id: id(&row), key: row.get(sort).clone() })))
 }
 
 /// Reads a page of nodes; `None` if the marker names no node.
@@ -149,10 +144,7 @@ fn condition(engine: Engine, filter: &NodeFilter) -> Cond {
         NodeFilter::IsNotNull(column) => Cond::all().add(col(*column).is_not_null()),
         NodeFilter::OneOf(column, cells) => {
             let kind = column.kind();
-            let mut any = Cond::any();
-            if cells.is_empty() {
-                any = any.add(nothing());
-            }
+            let mut any = Cond::any().add_option(cells.is_empty().then(nothing));
             let (null, values): (Vec<_>, Vec<_>) = cells.iter().partition(|cell| cell.is_null());
             if !null.is_empty() {
                 any = any.add(col(*column).is_null());
@@ -250,9 +242,6 @@ pub(crate) fn conflict(error: &DbError, fields: &NodePatch) -> Option<Conflict> 
     ]
     .into_iter()
     .find(|(_, names)| names.contains(&words.as_str()))?;
-    let value = match fields.get(column) {
-        Some(Cell::Text(text)) => text.clone(),
-        _ => String::new(),
-    };
+    let value = fields.get(column).cloned().and_then(Cell::into_text).unwrap_or_default();
     Some(Conflict { column, value })
 }

@@ -4,8 +4,37 @@ use apelora_maintenance::Scope;
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use crate::Cell;
-use crate::engine::DbError;
+use crate::engine::{Conn, DbError, IntoSql};
+use crate::{Cell, CellKind};
+
+impl Conn {
+    /// Runs a query and returns a reader for each row. `table` is the name to use in error messages.
+    pub(crate) async fn fetch_rows(
+        &mut self,
+        table: &'static str,
+        select: impl IntoSql,
+        kinds: &[CellKind],
+    ) -> Result<std::vec::IntoIter<RowReader>, DbError> {
+        let rows = self.fetch(select, kinds).await?;
+        let readers = rows.into_iter().map(|row| RowReader { table, cells: row.into_iter() });
+        Ok(readers.collect::<Vec<_>>().into_iter())
+    }
+
+    /// Runs a query with one integer column. Fails if a value is null.
+    pub(crate) async fn fetch_ints(
+        &mut self,
+        table: &'static str,
+        select: impl IntoSql,
+    ) -> Result<Vec<i64>, DbError> {
+        self.fetch_rows(table, select, &[CellKind::Int]).await?.map(|mut row| row.int()).collect()
+    }
+
+    /// Runs a query with one text column. Skips null values.
+    pub(crate) async fn fetch_texts(&mut self, select: impl IntoSql) -> Result<Vec<String>, DbError> {
+        let rows = self.fetch(select, &[CellKind::Text]).await?;
+        Ok(rows.into_iter().flatten().filter_map(Cell::into_text).collect())
+    }
+}
 
 /// Returns the cells of one row from left to right. Call its methods in the order of the selected columns.
 pub(crate) struct RowReader {
@@ -14,19 +43,12 @@ pub(crate) struct RowReader {
 }
 
 impl RowReader {
-    pub(crate) fn new(table: &'static str, row: Vec<Cell>) -> Self {
-        Self { table, cells: row.into_iter() }
-    }
-
     fn next(&mut self) -> Cell {
         self.cells.next().unwrap_or_default()
     }
 
     pub(crate) fn opt_text(&mut self) -> Option<String> {
-        match self.next() {
-            Cell::Text(text) | Cell::Json(text) => Some(text),
-            _ => None,
-        }
+        self.next().into_text()
     }
 
     pub(crate) fn text(&mut self) -> Result<String, DbError> {
