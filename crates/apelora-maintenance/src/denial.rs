@@ -29,6 +29,7 @@ pub enum Denial {
         existing: Box<Entry>,
     },
     /// The caller is neither an operator nor in the owner's or lessee's project (403).
+    // RENAME NoAuthority
     NoStanding,
     /// The caller may not release the listed entries (403). The list is never empty and has the same order as
     /// the node's entries.
@@ -45,6 +46,7 @@ pub enum TextProblem {
     /// The value contains U+0000, which some databases cannot store.
     Nul,
     /// The value is not a valid timestamp.
+    // RENAME InvalidTime
     NoTime,
 }
 

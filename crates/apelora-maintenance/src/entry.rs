@@ -60,6 +60,7 @@ impl Entry {
     }
 
     /// The planned end of the work that a power lock protects (`extra.until`), in UTC.
+    // RENAME planned_end
     pub fn until(&self) -> Option<PrimitiveDateTime> {
         json::read_iso(&self.extra_text("until")?)
     }
@@ -74,7 +75,7 @@ impl Entry {
     /// Everybody sees the kind of a fault. The rest of a fault's `extra` names cluster members and fence
     /// records, so only operators see it.
     pub fn extra_for(&self, reader: Option<Scope>) -> Option<String> {
-        if !self.is(FAULT) || reader == Some(Scope::System) {
+        if !self.has_type(FAULT) || reader == Some(Scope::System) {
             return self.extra.clone();
         }
         let kind = serde_json::json!({ "fault": self.extra_text("fault") });
@@ -90,7 +91,7 @@ impl Entry {
     }
 
     /// Whether the entry's type is `entry_type`.
-    pub(crate) fn is(&self, entry_type: &str) -> bool {
+    pub(crate) fn has_type(&self, entry_type: &str) -> bool {
         self.entry_type == entry_type
     }
 

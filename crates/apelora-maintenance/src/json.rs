@@ -30,7 +30,7 @@ pub fn to_string<T: Serialize + ?Sized>(value: &T) -> Result<String, serde_json:
 /// # Errors
 /// Fails in the same cases as [`to_string`].
 pub fn write<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), serde_json::Error> {
-    value.serialize(&mut Serializer::with_formatter(out, PlainAscii))
+    value.serialize(&mut Serializer::with_formatter(out, PythonFormatter))
 }
 
 /// Parses a JSON object. Returns an empty map if `text` is missing or is not an object.
@@ -39,9 +39,9 @@ pub(crate) fn parse_object(text: Option<&str>) -> Map<String, Value> {
 }
 
 /// The formatter that imitates Python's `json.dumps`.
-struct PlainAscii;
+struct PythonFormatter;
 
-impl Formatter for PlainAscii {
+impl Formatter for PythonFormatter {
     fn begin_array_value<W: io::Write + ?Sized>(&mut self, w: &mut W, first: bool) -> io::Result<()> {
         if first { Ok(()) } else { w.write_all(b", ") }
     }
@@ -94,6 +94,7 @@ impl Formatter for PlainAscii {
 }
 
 /// Formats a UTC time like the Bare Metal API. Microseconds are omitted if they are zero.
+// RENAME format_iso
 pub fn iso(at: PrimitiveDateTime) -> String {
     let text = if at.microsecond() == 0 {
         at.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]+00:00"))
@@ -109,16 +110,17 @@ pub fn iso(at: PrimitiveDateTime) -> String {
 /// that day.
 ///
 /// Returns `None` for invalid texts and for years outside 1 to 9999, which databases cannot store.
+// RENAME parse_iso
 pub fn read_iso(text: &str) -> Option<PrimitiveDateTime> {
     let text = text.trim();
-    let read = match OffsetDateTime::parse(text, &Iso8601::DEFAULT) {
+    let parsed = match OffsetDateTime::parse(text, &Iso8601::DEFAULT) {
         // Late on 9999-12-31, a negative offset gives a UTC time in the year 10000, which is out of range.
         Ok(at) => at.checked_to_offset(UtcOffset::UTC).map(|at| PrimitiveDateTime::new(at.date(), at.time())),
         Err(_) => PrimitiveDateTime::parse(text, &Iso8601::DEFAULT)
             .or_else(|_| Date::parse(text, &Iso8601::DEFAULT).map(Date::midnight))
             .ok(),
     };
-    read.filter(|at| (1..=9999).contains(&at.year()))
+    parsed.filter(|at| (1..=9999).contains(&at.year()))
 }
 
 #[cfg(test)]
@@ -127,18 +129,18 @@ mod tests {
     use time::macros::datetime;
 
     /// Parses `text` as JSON and serialises it again in Ironic's format.
-    fn again(text: &str) -> String {
+    fn reformat(text: &str) -> String {
         to_string(&serde_json::from_str::<Value>(text).unwrap()).unwrap()
     }
 
     #[test]
     fn separators_order_and_escapes() {
         assert_eq!(
-            again(r#"{"b":1,"a":[true,null,{}],"c":[]}"#),
+            reformat(r#"{"b":1,"a":[true,null,{}],"c":[]}"#),
             r#"{"b": 1, "a": [true, null, {}], "c": []}"#
         );
         assert_eq!(
-            again("\"\u{fc}\u{2603}\u{1f600}\u{7f}\\u0001\\n\\t\\\"\\\\/\""),
+            reformat("\"\u{fc}\u{2603}\u{1f600}\u{7f}\\u0001\\n\\t\\\"\\\\/\""),
             r#""\u00fc\u2603\ud83d\ude00\u007f\u0001\n\t\"\\/""#
         );
     }
@@ -146,8 +148,8 @@ mod tests {
     #[test]
     fn numbers_survive() {
         let big = "123456789012345678901234567890";
-        assert_eq!(again(big), big);
-        for (given, written) in [
+        assert_eq!(reformat(big), big);
+        for (input, expected) in [
             ("1.0", "1.0"),
             ("1.10", "1.1"),
             ("1e2", "100.0"),
@@ -160,7 +162,7 @@ mod tests {
             ("-0.0", "-0.0"),
             ("5e-324", "5e-324"),
         ] {
-            assert_eq!(again(given), written, "{given}");
+            assert_eq!(reformat(input), expected, "{input}");
         }
     }
 

@@ -9,6 +9,7 @@
 //!
 //! Source of the rules: `docs/maintenance.md`.
 
+mod audit_history;
 mod authority;
 mod denial;
 mod entry;
@@ -17,10 +18,10 @@ mod node;
 mod operation;
 mod plan;
 mod reason;
-mod record;
 pub mod registry;
 mod scope;
 
+pub use audit_history::{AuditAction, AuditEvent, HistoryEvent};
 pub use authority::{Authority, FloorRefusal};
 pub use denial::{Blocker, BlockerReason, Denial, TextProblem};
 pub use entry::{EXTRA_MAX_BYTES, Entry, LEGACY_REASON_MAX_CHARS, NOTE_MAX_BYTES, REASON_MAX_BYTES};
@@ -28,7 +29,6 @@ pub use node::{LockedNode, NodeFacts, Stamp};
 pub use operation::{FaultKind, Operation};
 pub use plan::{Amendment, Outcome, Plan, plan};
 pub use reason::synthesise;
-pub use record::{AuditAction, AuditEvent, HistoryEvent};
 pub use scope::{Scope, UnknownScope};
 
 /// The user name in `asserted_by` for entries that Apelora creates itself, such as faults. No http_basic user

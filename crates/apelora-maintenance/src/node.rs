@@ -63,7 +63,7 @@ impl Stamp {
     }
 
     /// Derives the `n`-th additional UUID from the change's id. The result is the same on every retry.
-    pub(crate) fn derived(&self, n: usize) -> Uuid {
+    pub(crate) fn derive_id(&self, n: usize) -> Uuid {
         Uuid::new_v5(&self.change, &n.to_be_bytes())
     }
 }

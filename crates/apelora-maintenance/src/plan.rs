@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
-use crate::record::Recorder;
+use crate::audit_history::Recorder;
 use crate::registry::{self, FAULT, LEGACY};
 use crate::{
     AuditAction, AuditEvent, Authority, Blocker, BlockerReason, Denial, EXTRA_MAX_BYTES, Entry, FaultKind,
@@ -20,7 +20,7 @@ pub struct Plan {
     insert: Vec<Entry>,
     amend: Vec<Amendment>,
     delete: Vec<Uuid>,
-    after: Vec<Entry>,
+    entries: Vec<Entry>,
     reason: Option<String>,
     fault: Option<String>,
     history: Vec<HistoryEvent>,
@@ -55,23 +55,26 @@ pub enum Outcome {
 
 impl Plan {
     /// The entries to insert. The store must apply the deletions first.
+    // RENAME insertions
     pub fn insert(&self) -> &[Entry] {
         &self.insert
     }
 
     /// Rows to update.
+    // RENAME amendments
     pub fn amend(&self) -> &[Amendment] {
         &self.amend
     }
 
     /// Rows to delete.
+    // RENAME deletions
     pub fn delete(&self) -> &[Uuid] {
         &self.delete
     }
 
     /// The new value of `nodes.maintenance`: whether an entry exists.
     pub fn flag(&self) -> bool {
-        !self.after.is_empty()
+        !self.entries.is_empty()
     }
 
     /// The new value of `nodes.maintenance_reason`.
@@ -96,7 +99,7 @@ impl Plan {
 
     /// The active entries after the change, in order.
     pub fn entries(&self) -> &[Entry] {
-        &self.after
+        &self.entries
     }
 
     /// The result of the operation.
@@ -105,6 +108,7 @@ impl Plan {
     }
 
     /// What the reconciliation repaired, in one sentence. Returns `None` if flag and entries agreed.
+    // RENAME repair_summary
     pub fn repair(&self) -> Option<&str> {
         self.audit.iter().find(|event| event.action == AuditAction::Reconciled).map(|e| e.summary.as_str())
     }
@@ -120,7 +124,7 @@ impl Plan {
 
     /// Notes in the plan's audit row how many earlier reconciliations (`repairs`) were not audited.
     #[must_use]
-    pub fn after_unrecorded(mut self, repairs: u32) -> Self {
+    pub fn with_unrecorded_count(mut self, repairs: u32) -> Self {
         let event = self.audit.iter_mut().find(|event| event.action == AuditAction::Reconciled);
         if let Some(event) = event.filter(|_| repairs > 0) {
             event.summary.push_str(&format!("; {repairs} earlier repairs like this one were not recorded"));
@@ -130,11 +134,12 @@ impl Plan {
     }
 
     /// Whether the plan changes the entries, the flag, the reason or the fault.
-    pub fn changes(&self, on: &LockedNode) -> bool {
-        self.flag() != on.node.maintenance
-            || self.reason != on.node.maintenance_reason
-            || self.fault != on.node.fault
-            || self.after != on.entries
+    // RENAME modifies
+    pub fn changes(&self, locked: &LockedNode) -> bool {
+        self.flag() != locked.node.maintenance
+            || self.reason != locked.node.maintenance_reason
+            || self.fault != locked.node.fault
+            || self.entries != locked.entries
     }
 }
 
@@ -154,17 +159,17 @@ impl Plan {
 /// Returns a [`Denial`] if the change is not allowed. The caller must then write nothing.
 pub fn plan(
     operation: &Operation,
-    on: &LockedNode,
-    by: &Authority,
+    locked: &LockedNode,
+    actor: &Authority,
     may_release: &mut dyn FnMut(&Entry) -> bool,
     stamp: &Stamp,
 ) -> Result<Plan, Denial> {
     let migration = Authority::service(MIGRATION);
-    let mut draft = Draft::new(on, &migration, stamp);
+    let mut draft = Draft::new(locked, &migration, stamp);
     draft.reconcile();
-    draft.by = by;
+    draft.actor = actor;
     let outcome = match operation {
-        Operation::Set { reason } => draft.set(reason.as_deref().map(cut_legacy_reason))?,
+        Operation::Set { reason } => draft.set(reason.as_deref().map(truncate_legacy_reason))?,
         Operation::SetFlag => draft.set_flag(),
         Operation::ReleaseAll => draft.release_all(may_release)?,
         Operation::Add { entry_type, reason, extra } => {
@@ -183,19 +188,26 @@ pub fn plan(
 
 /// The state of the node while the plan is built.
 struct Draft<'a> {
-    on: &'a LockedNode,
+    locked: &'a LockedNode,
     /// The author of the changes: [`MIGRATION`] during the reconciliation, then the caller.
-    by: &'a Authority,
+    actor: &'a Authority,
     stamp: &'a Stamp,
     entries: Vec<Entry>,
     fault: Option<String>,
-    records: Recorder<'a>,
+    recorder: Recorder<'a>,
 }
 
 impl<'a> Draft<'a> {
-    fn new(on: &'a LockedNode, by: &'a Authority, stamp: &'a Stamp) -> Self {
-        let records = Recorder::new(&on.node, stamp);
-        Self { on, by, stamp, entries: on.entries.clone(), fault: on.node.fault.clone(), records }
+    fn new(locked: &'a LockedNode, actor: &'a Authority, stamp: &'a Stamp) -> Self {
+        let recorder = Recorder::new(&locked.node, stamp);
+        Self {
+            locked,
+            actor,
+            stamp,
+            entries: locked.entries.clone(),
+            fault: locked.node.fault.clone(),
+            recorder,
+        }
     }
 
     /// Reconciles flag and entries.
@@ -209,55 +221,55 @@ impl<'a> Draft<'a> {
     /// * The flag is set without an entry, or the reason differs from the one computed from the entries: the
     ///   legacy entry is created, or updated with that reason.
     fn reconcile(&mut self) {
-        let node = &self.on.node;
-        let mut what = Vec::new();
+        let node = &self.locked.node;
+        let mut repairs = Vec::new();
         if !node.maintenance {
             // Clear the fault with the flag, as Ironic does. A leftover fault would let Ironic's power
             // failure recovery clear the flag again later.
             self.fault = None;
         }
-        let (flag_down, fault_cleared) = (!node.maintenance, self.fault.is_none());
-        let (ended, kept): (Vec<_>, Vec<_>) = self
+        let (flag_cleared, fault_cleared) = (!node.maintenance, self.fault.is_none());
+        let (released, remaining): (Vec<_>, Vec<_>) = self
             .entries
             .drain(..)
-            .partition(|e| (flag_down && e.is_reserved()) || (fault_cleared && e.is(FAULT)));
-        self.entries = kept;
-        for entry in &ended {
-            self.records.history(self.by, entry, "Maintenance released by another service");
-            what.push(format!("{} entry ended", entry.entry_type));
+            .partition(|e| (flag_cleared && e.is_reserved()) || (fault_cleared && e.has_type(FAULT)));
+        self.entries = remaining;
+        for entry in &released {
+            self.recorder.history(self.actor, entry, "Maintenance released by another service");
+            repairs.push(format!("{} entry ended", entry.entry_type));
         }
-        if flag_down {
+        if flag_cleared {
             if !self.entries.is_empty() {
                 let types: Vec<_> = self.entries.iter().map(|e| e.entry_type.as_str()).collect();
-                what.push(format!("flag set again for {}", types.join(", ")));
+                repairs.push(format!("flag set again for {}", types.join(", ")));
             }
         } else {
-            let reason = node.maintenance_reason.as_deref().map(cut_legacy_reason);
-            let is_new_reason = node.maintenance_reason != synthesise(&self.on.entries);
-            let old_kind = self.entries.iter().find(|e| e.is(FAULT)).map(|e| e.extra_text("fault"));
+            let reason = node.maintenance_reason.as_deref().map(truncate_legacy_reason);
+            let is_new_reason = node.maintenance_reason != synthesise(&self.locked.entries);
+            let old_kind = self.entries.iter().find(|e| e.has_type(FAULT)).map(|e| e.extra_text("fault"));
             match self.fault.clone() {
                 Some(kind) if old_kind != Some(Some(kind.clone())) => {
-                    what.push(self.adopt_fault(&kind, reason.filter(|_| is_new_reason)).to_owned());
+                    repairs.push(self.adopt_fault(&kind, reason.filter(|_| is_new_reason)).to_owned());
                 }
                 _ if is_new_reason || self.entries.is_empty() => {
-                    what.extend(self.adopt_boolean(reason).map(str::to_owned));
+                    repairs.extend(self.adopt_flag(reason).map(str::to_owned));
                 }
                 _ => {}
             }
         }
-        if !what.is_empty() {
-            self.records.reconciled(self.by, &what, &self.on.entries, &self.entries);
+        if !repairs.is_empty() {
+            self.recorder.reconciled(self.actor, &repairs, &self.locked.entries, &self.entries);
         }
     }
 
     /// Creates or updates the fault entry for a fault that another service set. Returns a description of the
     /// change.
     fn adopt_fault(&mut self, kind: &str, reason: Option<String>) -> &'static str {
-        if let Some(entry) = self.entries.iter_mut().find(|e| e.is(FAULT)) {
+        if let Some(entry) = self.entries.iter_mut().find(|e| e.has_type(FAULT)) {
             entry.extra = Some(fault_extra(kind, &json::parse_object(entry.extra.as_deref())));
             entry.reason = reason.or_else(|| entry.reason.take());
             let entry = entry.clone();
-            self.records.history_with(self.by, &entry, "Fault changed by another service", Some(kind));
+            self.recorder.history_with(self.actor, &entry, "Fault changed by another service", Some(kind));
             return "fault kind copied from the node";
         }
         let extra = fault_extra(kind, &Map::new());
@@ -267,8 +279,8 @@ impl<'a> Draft<'a> {
 
     /// Creates or updates the legacy entry after another service set the flag. Returns a description of the
     /// change, if any.
-    fn adopt_boolean(&mut self, reason: Option<String>) -> Option<&'static str> {
-        let Some(entry) = self.entries.iter_mut().find(|e| e.is(LEGACY)) else {
+    fn adopt_flag(&mut self, reason: Option<String>) -> Option<&'static str> {
+        let Some(entry) = self.entries.iter_mut().find(|e| e.has_type(LEGACY)) else {
             self.adopt(LEGACY, reason, None);
             return Some("legacy entry made for the flag");
         };
@@ -277,7 +289,7 @@ impl<'a> Draft<'a> {
         }
         entry.reason = reason;
         let entry = entry.clone();
-        self.records.history(self.by, &entry, "Maintenance reason changed by another service");
+        self.recorder.history(self.actor, &entry, "Maintenance reason changed by another service");
         Some("reason copied to the legacy entry")
     }
 
@@ -285,32 +297,32 @@ impl<'a> Draft<'a> {
     ///
     /// The entry gets a derived id, because `Stamp::entry` is reserved for the requested operation.
     fn adopt(&mut self, entry_type: &str, reason: Option<String>, extra: Option<String>) {
-        let uuid = self.records.next_id();
-        let entry = self.entry(uuid, entry_type, reason, Scope::System, extra);
-        self.records.history(self.by, &entry, "Maintenance asserted by another service");
+        let uuid = self.recorder.next_id();
+        let entry = self.new_entry(uuid, entry_type, reason, Scope::System, extra);
+        self.recorder.history(self.actor, &entry, "Maintenance asserted by another service");
         self.insert(entry);
     }
 
     fn set(&mut self, reason: Option<String>) -> Result<Outcome, Denial> {
         check_text("reason", reason.as_deref(), usize::MAX)?;
-        match self.entries.iter_mut().find(|e| e.is(LEGACY)) {
-            None => Ok(self.assert(LEGACY, reason, self.by.scope.unwrap_or(Scope::Lessee), None)),
+        match self.entries.iter_mut().find(|e| e.has_type(LEGACY)) {
+            None => Ok(self.assert(LEGACY, reason, self.actor.scope.unwrap_or(Scope::Lessee), None)),
             Some(entry) if entry.reason == reason => Ok(Outcome::Unchanged),
             Some(entry) => {
                 let before = entry.clone();
                 entry.reason = reason;
                 let after = entry.clone();
-                self.records.amended(self.by, &before, &after);
+                self.recorder.amended(self.actor, &before, &after);
                 Ok(Outcome::Amended(after))
             }
         }
     }
 
     fn set_flag(&mut self) -> Outcome {
-        if self.entries.iter().any(|e| e.is(LEGACY)) {
+        if self.entries.iter().any(|e| e.has_type(LEGACY)) {
             return Outcome::Unchanged;
         }
-        self.assert(LEGACY, None, self.by.scope.unwrap_or(Scope::Lessee), None)
+        self.assert(LEGACY, None, self.actor.scope.unwrap_or(Scope::Lessee), None)
     }
 
     fn add(
@@ -322,7 +334,7 @@ impl<'a> Draft<'a> {
         match registry::find(entry_type) {
             None => return Err(Denial::UnknownType(entry_type.to_owned())),
             Some(t) if t.reserved => return Err(Denial::ReservedType(entry_type.to_owned())),
-            Some(t) if t.locks_power && self.by.scope != Some(Scope::System) => {
+            Some(t) if t.locks_power && self.actor.scope != Some(Scope::System) => {
                 return Err(Denial::SystemOnly(entry_type.to_owned()));
             }
             Some(_) => {}
@@ -332,23 +344,22 @@ impl<'a> Draft<'a> {
         if registry::locks_power(entry_type) {
             check_until(extra)?;
         }
-        let scope = self.by.scope.ok_or(Denial::NoStanding)?;
-        let duplicate = self
-            .entries
-            .iter_mut()
-            .find(|e| e.is(entry_type) && e.scope == scope && e.asserted_by_project == self.by.project);
+        let scope = self.actor.scope.ok_or(Denial::NoStanding)?;
+        let duplicate = self.entries.iter_mut().find(|e| {
+            e.has_type(entry_type) && e.scope == scope && e.asserted_by_project == self.actor.project
+        });
         if let Some(existing) = duplicate {
-            if !existing.locks_power() || existing.asserted_by != self.by.user {
+            if !existing.locks_power() || existing.asserted_by != self.actor.user {
                 return Err(Denial::Duplicate { existing: Box::new(existing.clone()) });
             }
             // Update the power lock in place, so that extending it never leaves the server unprotected.
             let before = existing.clone();
             existing.reason = reason.map(str::to_owned).or_else(|| before.reason.clone());
-            existing.extra = merged(&before, extra);
+            existing.extra = merge_extra(&before, extra);
             check_text("extra", existing.extra.as_deref(), EXTRA_MAX_BYTES)?;
             let after = existing.clone();
             if before != after {
-                self.records.amended(self.by, &before, &after);
+                self.recorder.amended(self.actor, &before, &after);
             }
             return Ok(Outcome::Amended(after));
         }
@@ -365,27 +376,27 @@ impl<'a> Draft<'a> {
         let note = note.map(str::trim).filter(|note| note.chars().any(char::is_alphanumeric));
         check_text("note", note, NOTE_MAX_BYTES)?;
         let entry = self.entries.iter().find(|e| e.uuid == uuid).ok_or(Denial::NoSuchEntry(uuid))?;
-        if let Some(blocker) = blocker(self.by, entry, note, may_release) {
+        if let Some(blocker) = find_blocker(self.actor, entry, note, may_release) {
             return Err(Denial::Blocked(vec![blocker]));
         }
-        Ok(self.end(note, |e| e.uuid == uuid))
+        Ok(self.release_matching(note, |e| e.uuid == uuid))
     }
 
     fn release_all(&mut self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<Outcome, Denial> {
-        self.check_typed(may_release)?;
+        self.check_release_all(may_release)?;
         // Ironic clears the fault together with the flag, even a fault without an entry.
         self.fault = None;
-        Ok(self.end(None, |_| true))
+        Ok(self.release_matching(None, |_| true))
     }
 
     fn delete_node(&mut self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<Outcome, Denial> {
-        self.check_typed(may_release)?;
-        let ended = std::mem::take(&mut self.entries);
+        self.check_release_all(may_release)?;
+        let released = std::mem::take(&mut self.entries);
         self.fault = None;
         // The node's history is deleted with the node. The audit trail stays.
-        self.records.history.clear();
-        self.records.node_deleted(self.by, &ended);
-        Ok(Outcome::Released(ended))
+        self.recorder.history.clear();
+        self.recorder.node_deleted(self.actor, &released);
+        Ok(Outcome::Released(released))
     }
 
     fn assert_fault(
@@ -398,7 +409,7 @@ impl<'a> Draft<'a> {
         check_text("reason", reason, REASON_MAX_BYTES)?;
         check_text("extra", Some(&extra), EXTRA_MAX_BYTES)?;
         self.fault = Some(kind.as_str().to_owned());
-        let Some(entry) = self.entries.iter_mut().find(|e| e.is(FAULT)) else {
+        let Some(entry) = self.entries.iter_mut().find(|e| e.has_type(FAULT)) else {
             return Ok(self.assert(FAULT, reason.map(str::to_owned), Scope::System, Some(extra)));
         };
         let before = entry.clone();
@@ -408,14 +419,15 @@ impl<'a> Draft<'a> {
         if before == after {
             return Ok(Outcome::Unchanged);
         }
-        self.records.amended(self.by, &before, &after);
+        self.recorder.amended(self.actor, &before, &after);
         Ok(Outcome::Amended(after))
     }
 
     fn release_fault(&mut self, fence_record: Option<&str>) -> Outcome {
-        self.end(None, |e| {
-            e.is(FAULT)
-                && fence_record.is_none_or(|wanted| e.extra_text("fence_record").as_deref() == Some(wanted))
+        self.release_matching(None, |e| {
+            e.has_type(FAULT)
+                && fence_record
+                    .is_none_or(|expected| e.extra_text("fence_record").as_deref() == Some(expected))
         })
     }
 
@@ -424,13 +436,14 @@ impl<'a> Draft<'a> {
     ///
     /// A caller who clears the flag or deletes the node may not know that somebody is working on the server,
     /// so a power lock can only be released by its id. `legacy` and `fault` entries always pass this check.
-    fn check_typed(&self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<(), Denial> {
+    fn check_release_all(&self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<(), Denial> {
         let blockers: Vec<_> = self
             .entries
             .iter()
             .filter(|e| !e.is_reserved())
             .filter_map(|e| {
-                blocker(self.by, e, None, may_release).or_else(|| e.locks_power().then(|| Blocker::lock(e)))
+                find_blocker(self.actor, e, None, may_release)
+                    .or_else(|| e.locks_power().then(|| Blocker::lock(e)))
             })
             .collect();
         if blockers.is_empty() { Ok(()) } else { Err(Denial::Blocked(blockers)) }
@@ -443,13 +456,13 @@ impl<'a> Draft<'a> {
         scope: Scope,
         extra: Option<String>,
     ) -> Outcome {
-        let entry = self.entry(self.stamp.entry, entry_type, reason, scope, extra);
-        self.records.asserted(self.by, &entry);
+        let entry = self.new_entry(self.stamp.entry, entry_type, reason, scope, extra);
+        self.recorder.asserted(self.actor, &entry);
         self.insert(entry.clone());
         Outcome::Asserted(entry)
     }
 
-    fn entry(
+    fn new_entry(
         &self,
         uuid: Uuid,
         entry_type: &str,
@@ -462,8 +475,8 @@ impl<'a> Draft<'a> {
             entry_type: entry_type.to_owned(),
             reason,
             scope,
-            asserted_by: self.by.user.clone(),
-            asserted_by_project: self.by.project.clone(),
+            asserted_by: self.actor.user.clone(),
+            asserted_by_project: self.actor.project.clone(),
             asserted_at: self.stamp.at,
             extra,
         }
@@ -471,31 +484,31 @@ impl<'a> Draft<'a> {
 
     /// Inserts a new entry, keeping the list sorted by time and row id.
     fn insert(&mut self, entry: Entry) {
-        let at = self.entries.partition_point(|e| e.asserted_at <= entry.asserted_at);
-        self.entries.insert(at, entry);
+        let index = self.entries.partition_point(|e| e.asserted_at <= entry.asserted_at);
+        self.entries.insert(index, entry);
     }
 
-    fn end(&mut self, note: Option<&str>, ends: impl Fn(&Entry) -> bool) -> Outcome {
-        let (ended, kept): (Vec<_>, Vec<_>) = self.entries.drain(..).partition(ends);
-        self.entries = kept;
-        for entry in &ended {
-            if entry.is(FAULT) {
+    fn release_matching(&mut self, note: Option<&str>, predicate: impl Fn(&Entry) -> bool) -> Outcome {
+        let (released, remaining): (Vec<_>, Vec<_>) = self.entries.drain(..).partition(predicate);
+        self.entries = remaining;
+        for entry in &released {
+            if entry.has_type(FAULT) {
                 self.fault = None;
             }
-            self.records.released(self.by, entry, note);
+            self.recorder.released(self.actor, entry, note);
         }
-        if ended.is_empty() { Outcome::Unchanged } else { Outcome::Released(ended) }
+        if released.is_empty() { Outcome::Unchanged } else { Outcome::Released(released) }
     }
 
     fn finish(self, outcome: Outcome) -> Plan {
-        let before = &self.on.entries;
-        let old = |e: &Entry| before.iter().find(|b| b.uuid == e.uuid);
+        let before = &self.locked.entries;
+        let find_previous = |e: &Entry| before.iter().find(|b| b.uuid == e.uuid);
         Plan {
-            insert: self.entries.iter().filter(|e| old(e).is_none()).cloned().collect(),
+            insert: self.entries.iter().filter(|e| find_previous(e).is_none()).cloned().collect(),
             amend: self
                 .entries
                 .iter()
-                .filter(|e| old(e).is_some_and(|b| b != *e))
+                .filter(|e| find_previous(e).is_some_and(|b| b != *e))
                 .map(|e| Amendment { uuid: e.uuid, reason: e.reason.clone(), extra: e.extra.clone() })
                 .collect(),
             delete: before
@@ -504,10 +517,10 @@ impl<'a> Draft<'a> {
                 .map(|b| b.uuid)
                 .collect(),
             reason: synthesise(&self.entries),
-            after: self.entries,
+            entries: self.entries,
             fault: self.fault,
-            history: self.records.history,
-            audit: self.records.audit,
+            history: self.recorder.history,
+            audit: self.recorder.audit,
             outcome,
         }
     }
@@ -517,8 +530,8 @@ impl<'a> Draft<'a> {
 ///
 /// Checks the policy, then the minimum authority. Releasing another user's power lock also requires a note,
 /// because that user may be working on the server.
-fn blocker(
-    by: &Authority,
+fn find_blocker(
+    actor: &Authority,
     entry: &Entry,
     note: Option<&str>,
     may_release: &mut dyn FnMut(&Entry) -> bool,
@@ -526,10 +539,10 @@ fn blocker(
     if !may_release(entry) {
         return Some(Blocker::new(entry, BlockerReason::Policy));
     }
-    if let Err(refusal) = by.floor(entry) {
+    if let Err(refusal) = actor.floor(entry) {
         return Some(Blocker::floor(entry, refusal));
     }
-    let needs_note = entry.locks_power() && entry.asserted_by != by.user;
+    let needs_note = entry.locks_power() && entry.asserted_by != actor.user;
     (needs_note && note.is_none()).then(|| Blocker::lock(entry))
 }
 
@@ -555,22 +568,22 @@ fn check_until(extra: Option<&str>) -> Result<(), Denial> {
     }
 }
 
-fn cut_legacy_reason(reason: &str) -> String {
+fn truncate_legacy_reason(reason: &str) -> String {
     reason.chars().take(LEGACY_REASON_MAX_CHARS).collect()
 }
 
-fn fault_extra(kind: &str, rest: &Map<String, Value>) -> String {
+fn fault_extra(kind: &str, other_keys: &Map<String, Value>) -> String {
     let mut extra = Map::new();
     extra.insert("fault".to_owned(), Value::from(kind));
-    extra.extend(rest.iter().filter(|(k, _)| *k != "fault").map(|(k, v)| (k.clone(), v.clone())));
+    extra.extend(other_keys.iter().filter(|(k, _)| *k != "fault").map(|(k, v)| (k.clone(), v.clone())));
     json::to_string(&extra).unwrap_or_else(|_| "{}".to_owned())
 }
 
-/// Merges the JSON object `with` into an entry's `extra`. A null value removes the key.
-fn merged(entry: &Entry, with: Option<&str>) -> Option<String> {
-    let Some(with) = with else { return entry.extra.clone() };
+/// Merges the JSON object `patch` into an entry's `extra`. A null value removes the key.
+fn merge_extra(entry: &Entry, patch: Option<&str>) -> Option<String> {
+    let Some(patch) = patch else { return entry.extra.clone() };
     let mut extra = json::parse_object(entry.extra.as_deref());
-    extra.extend(json::parse_object(Some(with)));
+    extra.extend(json::parse_object(Some(patch)));
     extra.retain(|_, value| !value.is_null());
     json::to_string(&extra).ok()
 }

@@ -9,7 +9,7 @@ use crate::schema::{self, MAINTENANCE_INDEX};
 use crate::{CellKind, ConnectError, Engine, Store, StoreConfig};
 
 /// The privileges that Apelora needs on Ironic's database.
-const RIGHTS: [&str; 9] =
+const REQUIRED_PRIVILEGES: [&str; 9] =
     ["SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "INDEX", "REFERENCES", "DROP"];
 
 /// What `apelora adopt` found when it inspected Ironic's database.
@@ -45,13 +45,14 @@ impl Store {
     pub async fn inspect_ironic(config: &StoreConfig) -> Result<IronicDatabase, ConnectError> {
         let database = config.url.to_string();
         if config.url.file().is_some_and(|file| !file.exists()) {
-            return Err(no_ironic(&database));
+            return Err(not_ironic_error(&database));
         }
         let pools = open(config).await?;
         pools.close_after(inspect(&pools, &database)).await
     }
 
     /// Records that the Ironic at `url` manages the nodes. Apelora then refuses to create nodes.
+    // RENAME set_ironic_url
     pub async fn note_ironic(&self, url: &str) -> Result<(), crate::StoreError> {
         let update = Query::update()
             .table("apelora_pin")
@@ -70,14 +71,14 @@ impl Store {
     /// Returns the outer `Err` if the installation fails for any other reason.
     pub async fn install_guard(config: &StoreConfig) -> Result<Result<(), String>, ConnectError> {
         let pools = open_for_upgrade(config).await?;
-        let installed = async {
+        let install = async {
             let mut conn = pools.writer(None).await?;
-            for statement in guard(conn.engine()) {
+            for statement in guard_statements(conn.engine()) {
                 conn.run(statement).await?;
             }
             Ok::<_, DbError>(())
         };
-        match pools.close_after(installed).await {
+        match pools.close_after(install).await {
             Ok(()) => Ok(Ok(())),
             Err(error) if error.class == ErrorClass::Forbidden => Ok(Err(error.cause().to_string())),
             Err(error) => Err(error.into()),
@@ -97,25 +98,25 @@ impl Store {
     pub async fn remove_from_ironic(config: &StoreConfig) -> Result<u64, ConnectError> {
         let database = config.url.to_string();
         let pools = open_for_upgrade(config).await?;
-        let removed = async {
+        let removal = async {
             let mut conn = pools.writer(None).await?;
             if schema::revision(&mut conn).await?.is_none() {
-                return Err(no_ironic(&database));
+                return Err(not_ironic_error(&database));
             }
             let tables = schema::tables(&mut conn).await?;
-            if let Some(worker) = leader(&mut conn, &tables).await? {
+            if let Some(worker) = leader_host(&mut conn, &tables).await? {
                 return Err(ConnectError::Schema(format!(
                     "the worker on {worker} still uses the database {database}. Stop all workers and servers of Apelora, \
                      wait a minute, and run this again"
                 )));
             }
-            remove(conn, tables).await.map_err(ConnectError::from)
+            drop_own_schema(conn, tables).await.map_err(ConnectError::from)
         };
-        pools.close_after(removed).await
+        pools.close_after(removal).await
     }
 }
 
-fn no_ironic(database: &str) -> ConnectError {
+fn not_ironic_error(database: &str) -> ConnectError {
     ConnectError::Schema(format!(
         "the database {database} is not Ironic's: it has no table alembic_version with a revision. Give the URL \
          under [database]connection in ironic.conf, with mysql:// instead of mysql+pymysql://"
@@ -125,17 +126,17 @@ fn no_ironic(database: &str) -> ConnectError {
 async fn inspect(pools: &Pools, database: &str) -> Result<IronicDatabase, ConnectError> {
     let mut conn = pools.reader(None).await?;
     schema::check_server(&mut conn, database).await?;
-    let revision = schema::revision(&mut conn).await?.ok_or_else(|| no_ironic(database))?;
+    let revision = schema::revision(&mut conn).await?.ok_or_else(|| not_ironic_error(database))?;
     schema::check_columns(&mut conn, database).await?;
     let tables = schema::tables(&mut conn).await?;
-    let has = |name: &str| tables.iter().any(|table| table == name);
+    let has_table = |name: &str| tables.iter().any(|table| table == name);
     let is_adopted = schema::status(&mut conn).await?.found >= schema::REPAIRS_SINCE;
     Ok(IronicDatabase {
-        is_known_revision: schema::is_known(&revision),
+        is_known_revision: schema::is_known_revision(&revision),
         revision,
-        nodes: number(&mut conn, "SELECT count(*) FROM nodes").await?,
-        in_maintenance: number(&mut conn, "SELECT count(*) FROM nodes WHERE maintenance = TRUE").await?,
-        missing_drivers: if has("conductor_hardware_interfaces") {
+        nodes: fetch_count(&mut conn, "SELECT count(*) FROM nodes").await?,
+        in_maintenance: fetch_count(&mut conn, "SELECT count(*) FROM nodes WHERE maintenance = TRUE").await?,
+        missing_drivers: if has_table("conductor_hardware_interfaces") {
             missing_drivers(&mut conn).await?
         } else {
             Vec::new()
@@ -148,7 +149,7 @@ async fn inspect(pools: &Pools, database: &str) -> Result<IronicDatabase, Connec
     })
 }
 
-async fn number(conn: &mut Conn, query: &str) -> Result<u64, DbError> {
+async fn fetch_count(conn: &mut Conn, query: &str) -> Result<u64, DbError> {
     let count = conn.fetch_ints("nodes", Sql::plain(query)).await?.pop().unwrap_or(0);
     Ok(u64::try_from(count).unwrap_or(0))
 }
@@ -170,42 +171,46 @@ async fn stores_all_characters(conn: &mut Conn) -> Result<bool, DbError> {
 }
 
 /// Returns the account's privileges on the database, except those granted through a role.
-async fn rights(conn: &mut Conn) -> Result<Vec<String>, DbError> {
+async fn privileges(conn: &mut Conn) -> Result<Vec<String>, DbError> {
     let account = "concat('''', replace(current_user(), '@', '''@'''), '''')";
     let query = format!(
         "SELECT privilege_type FROM information_schema.user_privileges WHERE grantee = {account} UNION \
          SELECT privilege_type FROM information_schema.schema_privileges WHERE grantee = {account} \
          AND database() LIKE table_schema"
     );
-    let mut rights = conn.fetch_texts(Sql::plain(query)).await?;
-    rights.retain(|right| right != "USAGE");
-    Ok(rights)
+    let mut privileges = conn.fetch_texts(Sql::plain(query)).await?;
+    privileges.retain(|privilege| privilege != "USAGE");
+    Ok(privileges)
 }
 
 async fn missing_rights(conn: &mut Conn) -> Result<Vec<String>, DbError> {
     if conn.engine() != Engine::MariaDb {
         return Ok(Vec::new());
     }
-    let granted = rights(conn).await?;
+    let granted = privileges(conn).await?;
     if granted.is_empty() {
         return Ok(Vec::new());
     }
-    Ok(RIGHTS.iter().filter(|right| !granted.iter().any(|g| g == *right)).map(ToString::to_string).collect())
+    Ok(REQUIRED_PRIVILEGES
+        .iter()
+        .filter(|privilege| !granted.iter().any(|g| g == *privilege))
+        .map(ToString::to_string)
+        .collect())
 }
 
 /// The name of the trigger that keeps the maintenance flag set.
-const GUARD: &str = "apelora_flag_guard";
+const GUARD_TRIGGER: &str = "apelora_flag_guard";
 /// The name of the flag guard's second trigger, which only SQLite needs.
-const GUARD_SET: &str = "apelora_flag_guard_set";
+const GUARD_SET_TRIGGER: &str = "apelora_flag_guard_set";
 
 async fn has_guard(conn: &mut Conn) -> Result<bool, DbError> {
     let query = match conn.engine() {
         Engine::Sqlite => {
-            format!("SELECT name FROM sqlite_master WHERE type = 'trigger' AND name = '{GUARD}'")
+            format!("SELECT name FROM sqlite_master WHERE type = 'trigger' AND name = '{GUARD_TRIGGER}'")
         }
         Engine::MariaDb => format!(
             "SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = database() \
-             AND trigger_name = '{GUARD}'"
+             AND trigger_name = '{GUARD_TRIGGER}'"
         ),
         Engine::Postgres => return Ok(false),
     };
@@ -220,8 +225,8 @@ async fn has_guard(conn: &mut Conn) -> Result<bool, DbError> {
 ///
 /// The triggers run in Ironic's transactions. So they contain nothing that can fail, and nothing that an old
 /// SQLite library cannot read. PostgreSQL gets no triggers, because Ironic does not run on it.
-fn guard(engine: Engine) -> Vec<String> {
-    let is_held = |node: &str| {
+fn guard_statements(engine: Engine) -> Vec<String> {
+    let has_typed_entry = |node: &str| {
         format!(
             "EXISTS (SELECT 1 FROM node_maintenance WHERE node_id = {node} AND type NOT IN ('{}', '{}'))",
             registry::LEGACY,
@@ -231,7 +236,7 @@ fn guard(engine: Engine) -> Vec<String> {
     match engine {
         Engine::Postgres => Vec::new(),
         Engine::MariaDb => vec![format!(
-            "CREATE OR REPLACE TRIGGER {GUARD} BEFORE UPDATE ON nodes FOR EACH ROW BEGIN \
+            "CREATE OR REPLACE TRIGGER {GUARD_TRIGGER} BEFORE UPDATE ON nodes FOR EACH ROW BEGIN \
              IF OLD.maintenance AND NOT coalesce(NEW.maintenance, 0) THEN \
              IF {} THEN \
              SET NEW.maintenance = 1, NEW.maintenance_reason = OLD.maintenance_reason; \
@@ -240,20 +245,20 @@ fn guard(engine: Engine) -> Vec<String> {
              ELSEIF NEW.maintenance AND NOT (NEW.maintenance_reason <=> OLD.maintenance_reason) THEN \
              UPDATE node_maintenance SET flag_cleared = NULL WHERE node_id = NEW.id AND flag_cleared = 1; \
              END IF; END",
-            is_held("NEW.id")
+            has_typed_entry("NEW.id")
         )],
         Engine::Sqlite => vec![
-            format!("DROP TRIGGER IF EXISTS {GUARD}"),
-            format!("DROP TRIGGER IF EXISTS {GUARD_SET}"),
+            format!("DROP TRIGGER IF EXISTS {GUARD_TRIGGER}"),
+            format!("DROP TRIGGER IF EXISTS {GUARD_SET_TRIGGER}"),
             format!(
-                "CREATE TRIGGER {GUARD} AFTER UPDATE OF maintenance ON nodes \
+                "CREATE TRIGGER {GUARD_TRIGGER} AFTER UPDATE OF maintenance ON nodes \
                  WHEN OLD.maintenance AND NOT coalesce(NEW.maintenance, 0) AND {} BEGIN \
                  UPDATE nodes SET maintenance = 1, maintenance_reason = OLD.maintenance_reason WHERE id = NEW.id; \
                  UPDATE node_maintenance SET flag_cleared = 1 WHERE node_id = NEW.id; END",
-                is_held("NEW.id")
+                has_typed_entry("NEW.id")
             ),
             format!(
-                "CREATE TRIGGER {GUARD_SET} AFTER UPDATE OF maintenance_reason ON nodes \
+                "CREATE TRIGGER {GUARD_SET_TRIGGER} AFTER UPDATE OF maintenance_reason ON nodes \
                  WHEN NEW.maintenance AND NEW.maintenance_reason IS NOT OLD.maintenance_reason BEGIN \
                  UPDATE node_maintenance SET flag_cleared = NULL WHERE node_id = NEW.id AND flag_cleared = 1; END"
             ),
@@ -262,7 +267,7 @@ fn guard(engine: Engine) -> Vec<String> {
 }
 
 /// Returns the host name of the worker that holds the leader lease.
-async fn leader(conn: &mut Conn, tables: &[String]) -> Result<Option<String>, DbError> {
+async fn leader_host(conn: &mut Conn, tables: &[String]) -> Result<Option<String>, DbError> {
     if !tables.iter().any(|table| table == "apelora_leader_lease") {
         return Ok(None);
     }
@@ -276,18 +281,18 @@ async fn remove_triggers(conn: &mut Conn) -> Result<(), DbError> {
     match conn.engine() {
         Engine::Postgres => {}
         Engine::Sqlite => {
-            for trigger in [GUARD, GUARD_SET, "apelora_node_deleted"] {
+            for trigger in [GUARD_TRIGGER, GUARD_SET_TRIGGER, "apelora_node_deleted"] {
                 conn.run(format!("DROP TRIGGER IF EXISTS {trigger}")).await?;
             }
         }
         Engine::MariaDb => {
-            let Err(error) = conn.run(format!("DROP TRIGGER IF EXISTS {GUARD}")).await else {
+            let Err(error) = conn.run(format!("DROP TRIGGER IF EXISTS {GUARD_TRIGGER}")).await else {
                 return Ok(());
             };
             // With binary logging, most accounts may not drop a trigger, even a missing one. Ignore that
             // error if the trigger is known to be missing. Listing triggers takes the TRIGGER privilege.
-            let sees_triggers = rights(conn).await?.iter().any(|right| right == "TRIGGER");
-            if error.class != ErrorClass::Forbidden || !sees_triggers || has_guard(conn).await? {
+            let can_list_triggers = privileges(conn).await?.iter().any(|privilege| privilege == "TRIGGER");
+            if error.class != ErrorClass::Forbidden || !can_list_triggers || has_guard(conn).await? {
                 return Err(error);
             }
         }
@@ -296,34 +301,34 @@ async fn remove_triggers(conn: &mut Conn) -> Result<(), DbError> {
 }
 
 /// Drops Apelora's triggers, index and tables. Returns the number of nodes whose `fault` column was cleared.
-async fn remove(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbError> {
+async fn drop_own_schema(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbError> {
     let engine = conn.engine();
     if engine == Engine::Sqlite {
         conn.begin().await?;
     }
-    let has = |name: &str| tables.iter().any(|table| table == name);
+    let has_table = |name: &str| tables.iter().any(|table| table == name);
     // Drop the triggers first. Without the tables that they use, every update of a node would fail.
     remove_triggers(&mut conn).await?;
-    let mut emptied = 0;
-    if has("node_maintenance") {
+    let mut cleared = 0;
+    if has_table("node_maintenance") {
         let (legacy, fault) = (registry::LEGACY, registry::FAULT);
-        let empty = format!(
+        let clear_faults = format!(
             "UPDATE nodes SET fault = NULL WHERE fault IS NOT NULL AND id IN \
              (SELECT node_id FROM node_maintenance WHERE type NOT IN ('{legacy}', '{fault}'))"
         );
-        emptied = conn.execute(Sql::plain(empty)).await?;
+        cleared = conn.execute(Sql::plain(clear_faults)).await?;
     }
     let on_table = if engine == Engine::MariaDb { " ON nodes" } else { "" };
     conn.run(format!("DROP INDEX IF EXISTS {MAINTENANCE_INDEX}{on_table}")).await?;
     // Drop the migration table first: after an interruption, `apelora adopt` then recreates what is missing.
-    let mut own: Vec<_> =
+    let mut own_tables: Vec<_> =
         tables.iter().filter(|t| *t == "node_maintenance" || t.starts_with("apelora_")).collect();
-    own.sort_by_key(|table| *table != "apelora_migration");
-    for table in own {
+    own_tables.sort_by_key(|table| *table != "apelora_migration");
+    for table in own_tables {
         conn.run(format!("DROP TABLE IF EXISTS {table}")).await?;
     }
     if engine == Engine::Sqlite {
         conn.commit().await?;
     }
-    Ok(emptied)
+    Ok(cleared)
 }

@@ -56,9 +56,9 @@ pub(crate) enum UpdatePin {
     Start { pinned: bool },
     /// Only reads the row.
     Read,
-    /// A backfill finished. `wanted` is the value that the counter of backfill requests had when the backfill
+    /// A backfill finished. `requested` is the value that the counter of backfill requests had when the backfill
     /// began.
-    Backfilled { wanted: i64 },
+    Backfilled { requested: i64 },
 }
 
 impl RetryableWrite for UpdatePin {
@@ -74,11 +74,11 @@ impl RetryableWrite for UpdatePin {
         let mut pin = before;
         match self {
             Self::Start { pinned } => {
-                pin.wanted += i64::from(before.pinned && !*pinned);
+                pin.requested += i64::from(before.pinned && !*pinned);
                 pin.pinned = *pinned;
             }
             Self::Read => {}
-            Self::Backfilled { wanted } => pin.done = std::cmp::max(pin.done, *wanted),
+            Self::Backfilled { requested } => pin.completed = std::cmp::max(pin.completed, *requested),
         }
         if pin != before {
             microversion_pin::write(tx, pin).await?;
@@ -114,18 +114,18 @@ fn flag_is_cleared() -> Cond {
 
 /// Finds the nodes whose flag contradicts their entries.
 pub(crate) async fn contradictions(conn: &mut Conn) -> Result<Contradictions, DbError> {
-    let is_up = Expr::col("maintenance").eq(true);
+    let flag_is_set = Expr::col("maintenance").eq(true);
     Ok(Contradictions {
         entries_without_flag: sample(conn, Cond::all().add(flag_is_cleared()).add(has_entry())).await?,
-        flag_without_entries: sample(conn, Cond::all().add(is_up).add(has_entry().not())).await?,
+        flag_without_entries: sample(conn, Cond::all().add(flag_is_set).add(has_entry().not())).await?,
     })
 }
 
-async fn sample(conn: &mut Conn, nodes: Cond) -> Result<NodeSample, DbError> {
+async fn sample(conn: &mut Conn, filter: Cond) -> Result<NodeSample, DbError> {
     let select = Query::select()
         .columns(["name", "uuid"])
         .from("nodes")
-        .cond_where(nodes.clone())
+        .cond_where(filter.clone())
         .order_by("id", Order::Asc)
         .limit(SAMPLE_SIZE)
         .take();
@@ -134,7 +134,7 @@ async fn sample(conn: &mut Conn, nodes: Cond) -> Result<NodeSample, DbError> {
         let (name, uuid) = (row.opt_text(), row.opt_text());
         name.or(uuid).unwrap_or_default()
     });
-    Ok(NodeSample { first: first.collect(), count: count(conn, nodes).await? })
+    Ok(NodeSample { first: first.collect(), count: count(conn, filter).await? })
 }
 
 /// Counts the nodes that a backfill has to check.
@@ -142,14 +142,14 @@ pub(crate) async fn count_candidates(conn: &mut Conn) -> Result<u64, DbError> {
     count(conn, candidates()).await
 }
 
-async fn count(conn: &mut Conn, nodes: Cond) -> Result<u64, DbError> {
-    let select = Query::select().expr(Expr::col("id").count()).from("nodes").cond_where(nodes).take();
+async fn count(conn: &mut Conn, filter: Cond) -> Result<u64, DbError> {
+    let select = Query::select().expr(Expr::col("id").count()).from("nodes").cond_where(filter).take();
     let count = conn.fetch_ints("nodes", &select).await?.pop().unwrap_or(0);
     Ok(u64::try_from(count).unwrap_or(0))
 }
 
 /// Returns the row numbers of the next nodes to check.
-pub(crate) async fn next(conn: &mut Conn, after: i64, batch: u32) -> Result<Vec<i64>, DbError> {
+pub(crate) async fn next_batch(conn: &mut Conn, after: i64, batch: u32) -> Result<Vec<i64>, DbError> {
     let select = Query::select()
         .column("id")
         .from("nodes")
@@ -162,13 +162,13 @@ pub(crate) async fn next(conn: &mut Conn, after: i64, batch: u32) -> Result<Vec<
 }
 
 /// A batch of nodes to reconcile, each with the stamp (ids and time) of its change.
-pub(crate) struct Batch<'a> {
+pub(crate) struct ReconcileBatch<'a> {
     pub(crate) nodes: Vec<(i64, Stamp)>,
     /// Counts of recent repairs, used to limit the history and audit rows written for repeated repairs.
     ///
     /// `None` in a backfill. With `Some`, the batch also skips locked nodes and leaves them to the next
     /// repair run.
-    pub(crate) repeats: Option<&'a RepairCounts>,
+    pub(crate) repair_counts: Option<&'a RepairCounts>,
 }
 
 /// The changes of a batch.
@@ -179,24 +179,24 @@ pub(crate) struct BatchResult {
     pub(crate) repairs: Vec<(String, PrimitiveDateTime)>,
 }
 
-impl RetryableWrite for Batch<'_> {
+impl RetryableWrite for ReconcileBatch<'_> {
     type Locked = Vec<(NodeRow, LockedNode)>;
     type Output = BatchResult;
     type Refusal = std::convert::Infallible;
 
     /// The id of the batch; each node's change has its own id.
-    fn change(&self) -> Uuid {
+    fn change_id(&self) -> Uuid {
         self.nodes.first().map_or(Uuid::nil(), |(_, stamp)| Uuid::new_v5(&stamp.change, b"backfill"))
     }
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<Self::Locked, DbError> {
         let ids: Vec<i64> = self.nodes.iter().map(|(id, _)| *id).collect();
-        let rows = node::lock_all(tx, &ids, self.repeats.is_some()).await?;
-        let mut entries = entry::of_nodes(tx, &ids).await?;
+        let rows = node::lock_all(tx, &ids, self.repair_counts.is_some()).await?;
+        let mut entries = entry::read_for_nodes(tx, &ids).await?;
         Ok(rows
             .into_iter()
             .map(|row| {
-                let locked = entries.remove(&node::id(&row)).unwrap_or_default().on(&row);
+                let locked = entries.remove(&node::id(&row)).unwrap_or_default().into_locked_node(&row);
                 (row, locked)
             })
             .collect())
@@ -207,44 +207,45 @@ impl RetryableWrite for Batch<'_> {
         tx: &mut Conn,
         locked: Self::Locked,
     ) -> Result<Self::Output, Abort<Self::Refusal>> {
-        let by = Authority::service(MIGRATION);
+        let actor = Authority::service(MIGRATION);
         let mut report = BackfillReport { examined: locked.len() as u64, ..BackfillReport::default() };
         let mut repairs = Vec::new();
-        for (mut row, on) in locked {
+        for (mut row, before) in locked {
             let id = node::id(&row);
             let Some((_, stamp)) = self.nodes.iter().find(|(node, _)| *node == id) else { continue };
-            let mut plan = plan(&Operation::Reconcile, &on, &by, &mut |_| true, stamp)
+            let mut plan = plan(&Operation::Reconcile, &before, &actor, &mut |_| true, stamp)
                 .map_err(|denial| DbError::new(ErrorClass::Other, denial))?;
-            if !plan.changes(&on) {
+            if !plan.changes(&before) {
                 continue;
             }
-            count_changes(&mut report, &plan, &on);
+            count_changes(&mut report, &plan, &before);
             repairs.extend(plan.repair().map(|repair| (repair.to_owned(), stamp.at)));
-            if let Some(repeats) = self.repeats {
-                plan = repeats.limit(plan, stamp.at);
+            if let Some(repair_counts) = self.repair_counts {
+                plan = repair_counts.throttle_records(plan, stamp.at);
             }
             apply_plan(tx, &mut row, &plan, stamp).await?;
         }
         if let Some((_, stamp)) = self.nodes.first()
             && report.reconciled + report.refreshed > 0
         {
-            change_feed::insert(tx, self.change(), change_feed::BACKFILL, "", stamp.at).await?;
+            change_feed::insert(tx, self.change_id(), change_feed::BACKFILL, "", stamp.at).await?;
         }
         Ok(BatchResult { report, repairs })
     }
 }
 
-fn count_changes(report: &mut BackfillReport, plan: &Plan, on: &LockedNode) {
-    let ended = |name: &str| {
-        on.entries.iter().filter(|e| e.entry_type == name && plan.delete().contains(&e.uuid)).count() as u64
+fn count_changes(report: &mut BackfillReport, plan: &Plan, before: &LockedNode) {
+    let count_released = |name: &str| {
+        before.entries.iter().filter(|e| e.entry_type == name && plan.delete().contains(&e.uuid)).count()
+            as u64
     };
-    let made = |name: &str| plan.insert().iter().filter(|e| e.entry_type == name).count() as u64;
-    report.legacy_made += made(registry::LEGACY);
-    report.fault_made += made(registry::FAULT);
-    report.legacy_ended += ended(registry::LEGACY);
-    report.fault_ended += ended(registry::FAULT);
+    let count_created = |name: &str| plan.insert().iter().filter(|e| e.entry_type == name).count() as u64;
+    report.legacy_made += count_created(registry::LEGACY);
+    report.fault_made += count_created(registry::FAULT);
+    report.legacy_ended += count_released(registry::LEGACY);
+    report.fault_ended += count_released(registry::FAULT);
     report.amended += plan.amend().len() as u64;
-    report.flags_raised += u64::from(plan.flag() && !on.node.maintenance);
+    report.flags_raised += u64::from(plan.flag() && !before.node.maintenance);
     if plan.repair().is_some() {
         report.reconciled += 1;
     } else {

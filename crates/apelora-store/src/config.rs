@@ -34,7 +34,7 @@ impl fmt::Display for Engine {
 pub struct DatabaseUrl {
     engine: Engine,
     url: SecretString,
-    shown: String,
+    redacted: String,
 }
 
 impl DatabaseUrl {
@@ -48,22 +48,24 @@ impl DatabaseUrl {
     pub fn parse(url: &str) -> Result<Self, ConnectError> {
         let (scheme, rest) = url
             .split_once("://")
-            .ok_or_else(|| bad("it has no scheme; use sqlite://PATH, postgresql:// or mysql://"))?;
+            .ok_or_else(|| invalid_url("it has no scheme; use sqlite://PATH, postgresql:// or mysql://"))?;
         let engine = match scheme {
             "sqlite" => Engine::Sqlite,
             "postgresql" | "postgres" => Engine::Postgres,
             "mysql" | "mariadb" => Engine::MariaDb,
             other => {
-                return Err(bad(&format!("scheme '{other}' is not one of sqlite, postgresql and mysql")));
+                return Err(invalid_url(&format!(
+                    "scheme '{other}' is not one of sqlite, postgresql and mysql"
+                )));
             }
         };
         if rest.is_empty() {
-            return Err(bad("nothing follows the scheme"));
+            return Err(invalid_url("nothing follows the scheme"));
         }
         if engine == Engine::Sqlite && (rest.contains('?') || rest == ":memory:") {
-            return Err(bad("sqlite:// must be followed by a file path only"));
+            return Err(invalid_url("sqlite:// must be followed by a file path only"));
         }
-        let shown = match engine {
+        let redacted = match engine {
             Engine::Sqlite => format!("sqlite://{rest}"),
             _ => {
                 let rest = rest.split(['?', '#']).next().unwrap_or_default();
@@ -79,7 +81,7 @@ impl DatabaseUrl {
             Engine::Postgres => format!("postgresql://{rest}"),
             Engine::MariaDb => format!("mysql://{rest}"),
         };
-        Ok(Self { engine, url: url.into(), shown })
+        Ok(Self { engine, url: url.into(), redacted })
     }
 
     /// The engine that the scheme selects.
@@ -105,17 +107,17 @@ impl DatabaseUrl {
 
 impl fmt::Display for DatabaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown)
+        f.write_str(&self.redacted)
     }
 }
 
 impl fmt::Debug for DatabaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "DatabaseUrl({})", self.shown)
+        write!(f, "DatabaseUrl({})", self.redacted)
     }
 }
 
-fn bad(problem: &str) -> ConnectError {
+fn invalid_url(problem: &str) -> ConnectError {
     ConnectError::Url(problem.to_owned())
 }
 

@@ -23,8 +23,8 @@ pub(crate) fn current() -> Option<Instant> {
     DEADLINE.try_with(|deadline| *deadline).ok()
 }
 
-/// Returns `limit`, or the time until the deadline if that is shorter.
-pub(crate) fn shorten(limit: Option<Duration>) -> Option<Duration> {
-    let left = current().map(|deadline| deadline.saturating_duration_since(Instant::now()));
-    limit.into_iter().chain(left).min()
+/// Returns `timeout`, or the time until the deadline if that is shorter.
+pub(crate) fn cap_timeout(timeout: Option<Duration>) -> Option<Duration> {
+    let remaining = current().map(|deadline| deadline.saturating_duration_since(Instant::now()));
+    timeout.into_iter().chain(remaining).min()
 }

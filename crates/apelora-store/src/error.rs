@@ -51,6 +51,7 @@ pub enum ChangeError<E> {
     #[error("The node is locked by host {by}")]
     Reserved {
         /// The service that holds the reservation.
+        // RENAME host
         by: String,
     },
     /// The callback that plans the change refused it.

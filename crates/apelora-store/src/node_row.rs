@@ -99,7 +99,7 @@ pub enum NodeKey {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     columns: Vec<NodeColumn>,
-    place: [u8; NodeColumn::ALL.len()],
+    indexes: [u8; NodeColumn::ALL.len()],
 }
 
 const ABSENT: u8 = u8::MAX;
@@ -108,7 +108,7 @@ impl Layout {
     /// Creates a layout; repeated columns count once.
     pub(crate) fn new(columns: &[NodeColumn]) -> Arc<Self> {
         let mut layout =
-            Self { columns: Vec::with_capacity(columns.len()), place: [ABSENT; NodeColumn::ALL.len()] };
+            Self { columns: Vec::with_capacity(columns.len()), indexes: [ABSENT; NodeColumn::ALL.len()] };
         for column in columns {
             layout.add(*column);
         }
@@ -120,11 +120,11 @@ impl Layout {
     }
 
     fn add(&mut self, column: NodeColumn) {
-        if let Some(place) = self.place.get_mut(column as usize)
-            && *place == ABSENT
+        if let Some(index) = self.indexes.get_mut(column as usize)
+            && *index == ABSENT
         {
-            // `place` is a `u8`: there are fewer than 255 columns.
-            *place = u8::try_from(self.columns.len()).unwrap_or(ABSENT);
+            // An index is a `u8`: there are fewer than 255 columns.
+            *index = u8::try_from(self.columns.len()).unwrap_or(ABSENT);
             self.columns.push(column);
         }
     }
@@ -143,7 +143,7 @@ impl NodeRow {
         let mut row =
             Self { layout: Layout::new(NodeColumn::ALL), cells: vec![Cell::Null; NodeColumn::ALL.len()] };
         for (column, cell) in cells {
-            row.put(column, cell);
+            row.set(column, cell);
         }
         row
     }
@@ -160,8 +160,8 @@ impl NodeRow {
 
     /// Returns the value of a column; null if it was not selected.
     pub fn get(&self, column: NodeColumn) -> &Cell {
-        let place = self.layout.place.get(column as usize).copied().unwrap_or(ABSENT);
-        self.cells.get(usize::from(place)).unwrap_or(&Cell::Null)
+        let index = self.layout.indexes.get(column as usize).copied().unwrap_or(ABSENT);
+        self.cells.get(usize::from(index)).unwrap_or(&Cell::Null)
     }
 
     /// Returns a text value.
@@ -221,16 +221,16 @@ impl NodeRow {
         }
     }
 
-    pub(crate) fn put(&mut self, column: NodeColumn, cell: Cell) {
-        let place = self.layout.place.get(column as usize).copied().unwrap_or(ABSENT);
-        if let Some(slot) = self.cells.get_mut(usize::from(place)) {
+    pub(crate) fn set(&mut self, column: NodeColumn, cell: Cell) {
+        let index = self.layout.indexes.get(column as usize).copied().unwrap_or(ABSENT);
+        if let Some(slot) = self.cells.get_mut(usize::from(index)) {
             *slot = cell;
         }
     }
 }
 
 /// Columns that a patch cannot set, because the store derives their values itself.
-const OWN: [NodeColumn; 7] = [
+const DERIVED_COLUMNS: [NodeColumn; 7] = [
     NodeColumn::Id,
     NodeColumn::Maintenance,
     NodeColumn::MaintenanceReason,
@@ -297,7 +297,7 @@ impl NodePatch {
     pub fn check(&self) -> Result<(), Unstorable> {
         for (column, cell) in &self.cells {
             let column = *column;
-            if OWN.contains(&column) {
+            if DERIVED_COLUMNS.contains(&column) {
                 return Err(Unstorable::NotSettable { column });
             }
             if !cell.fits(column.kind()) {

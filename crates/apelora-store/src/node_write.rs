@@ -42,14 +42,14 @@ where
     type Output = ChangedNode;
     type Refusal = ChangeError<E>;
 
-    fn change(&self) -> Uuid {
+    fn change_id(&self) -> Uuid {
         self.stamp.change
     }
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<Self::Locked, DbError> {
         let Some(row) = node::lock(tx, self.key).await? else { return Ok(None) };
-        let entries = entry::of_node(tx, node::id(&row)).await?;
-        Ok(Some(LockedRow { node: entries.on(&row), row }))
+        let entries = entry::read_for_node(tx, node::id(&row)).await?;
+        Ok(Some(LockedRow { node: entries.into_locked_node(&row), row }))
     }
 
     async fn write(
@@ -79,11 +79,13 @@ where
             write_plan(tx, id, plan, stamp).await?;
         }
         if remove_node {
-            remove(tx, id, self.adopted).await?;
+            delete_node(tx, id, self.adopted).await?;
         } else {
             // A plan always updates the row, even with equal values: a Galera cluster detects conflicts only between
             // written rows.
-            node::update(tx, &mut row, fields, plan, stamp.at).await.map_err(|error| taken(error, fields))?;
+            node::update(tx, &mut row, fields, plan, stamp.at)
+                .await
+                .map_err(|error| abort_on_conflict(error, fields))?;
         }
         change_feed::insert(tx, stamp.change, change_feed::NODE, &before.node.uuid, stamp.at).await?;
         let entries = match plan {
@@ -91,7 +93,7 @@ where
             Some(plan) => plan.entries().to_vec(),
             None => before.entries,
         };
-        Ok(changed(row, plan, entries))
+        Ok(changed_node(row, plan, entries))
     }
 }
 
@@ -122,7 +124,7 @@ async fn write_plan<E>(tx: &mut Conn, node_id: i64, plan: &Plan, stamp: &Stamp) 
 ///
 /// Entries are deleted explicitly, because a service that shares an SQLite file may have created that file
 /// without foreign keys.
-async fn remove(tx: &mut Conn, id: i64, adopted: &AdoptedTables) -> Result<(), DbError> {
+async fn delete_node(tx: &mut Conn, id: i64, adopted: &AdoptedTables) -> Result<(), DbError> {
     for table in ["apelora_history_author", "node_history", "node_maintenance"] {
         node::delete_where(tx, table, "node_id", id).await?;
     }
@@ -136,7 +138,7 @@ async fn remove(tx: &mut Conn, id: i64, adopted: &AdoptedTables) -> Result<(), D
     Ok(())
 }
 
-fn changed(row: NodeRow, plan: Option<&Plan>, entries: Vec<Entry>) -> ChangedNode {
+fn changed_node(row: NodeRow, plan: Option<&Plan>, entries: Vec<Entry>) -> ChangedNode {
     let (entry, is_new) = match plan.map(Plan::outcome) {
         Some(Outcome::Asserted(entry)) => (Some(entry.clone()), true),
         Some(Outcome::Amended(entry)) => (Some(entry.clone()), false),
@@ -145,7 +147,7 @@ fn changed(row: NodeRow, plan: Option<&Plan>, entries: Vec<Entry>) -> ChangedNod
     ChangedNode { row, entry, is_new, entries }
 }
 
-fn taken<E>(error: DbError, fields: &NodePatch) -> Abort<ChangeError<E>> {
+fn abort_on_conflict<E>(error: DbError, fields: &NodePatch) -> Abort<ChangeError<E>> {
     match node::conflict(&error, fields) {
         Some(conflict) => Abort::Duplicate(ChangeError::Conflict(conflict)),
         None => Abort::Database(error),
@@ -153,20 +155,20 @@ fn taken<E>(error: DbError, fields: &NodePatch) -> Abort<ChangeError<E>> {
 }
 
 /// Creates a node.
-pub(crate) struct CreateNode<'a> {
+pub(crate) struct InsertNode<'a> {
     pub(crate) stamp: &'a Stamp,
     pub(crate) key: NodeKey,
     pub(crate) fields: NodePatch,
     pub(crate) plan: Option<Plan>,
 }
 
-impl RetryableWrite for CreateNode<'_> {
-    const LOCKS: bool = false;
+impl RetryableWrite for InsertNode<'_> {
+    const TAKES_LOCK: bool = false;
     type Locked = ();
     type Output = ChangedNode;
     type Refusal = ChangeError<Infallible>;
 
-    fn change(&self) -> Uuid {
+    fn change_id(&self) -> Uuid {
         self.stamp.change
     }
 
@@ -179,7 +181,7 @@ impl RetryableWrite for CreateNode<'_> {
     async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<Self::Output, Abort<Self::Refusal>> {
         let Self { stamp, key, fields, plan } = self;
         let plan = plan.as_ref();
-        node::insert(tx, fields, plan, stamp.at).await.map_err(|error| taken(error, fields))?;
+        node::insert(tx, fields, plan, stamp.at).await.map_err(|error| abort_on_conflict(error, fields))?;
         let row = node::read(tx, key, NodeColumn::ALL).await?;
         let row =
             row.ok_or_else(|| DbError::new(ErrorClass::Other, "a node that was just made is not there"))?;
@@ -189,6 +191,6 @@ impl RetryableWrite for CreateNode<'_> {
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         change_feed::insert(tx, stamp.change, change_feed::NODE, uuid, stamp.at).await?;
         let entries = plan.map(|plan| plan.entries().to_vec()).unwrap_or_default();
-        Ok(changed(row, plan, entries))
+        Ok(changed_node(row, plan, entries))
     }
 }

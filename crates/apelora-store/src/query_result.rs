@@ -86,6 +86,7 @@ pub struct EntryNode {
 
 /// An active entry with its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME EntryWithNode
 pub struct PlacedEntry {
     /// The node.
     pub node: EntryNode,

@@ -11,7 +11,7 @@ use crate::Engine;
 use crate::engine::{Conn, DbError, Sql};
 
 /// Maximum number of nodes that are repaired in one transaction.
-pub(crate) const BATCH: usize = 100;
+pub(crate) const BATCH_SIZE: usize = 100;
 
 /// Builds the query for the next batch of nodes whose flag, reason or fault does not match their entries.
 ///
@@ -20,7 +20,7 @@ pub(crate) const BATCH: usize = 100;
 /// It finds the nodes that reconciling would change. The first half of the query scans the few active entries
 /// and looks up their nodes by key. The second half uses the index on `nodes.maintenance`. Long reasons are
 /// compared by prefix, because the node's column is truncated to a byte limit.
-fn contradictions(engine: Engine, after: i64) -> Sql {
+fn select_contradictions(engine: Engine, after: i64) -> Sql {
     let reasons = match engine {
         Engine::Sqlite => "group_concat(type || coalesce(': ' || reason, ''), '; ' ORDER BY asserted_at, id)",
         Engine::Postgres => "string_agg(type || coalesce(': ' || reason, ''), '; ' ORDER BY asserted_at, id)",
@@ -33,8 +33,7 @@ fn contradictions(engine: Engine, after: i64) -> Sql {
         Engine::MariaDb => format!("CONVERT({text} USING utf8mb4) COLLATE utf8mb4_nopad_bin"),
         Engine::Sqlite | Engine::Postgres => text.to_owned(),
     };
-    let beginning =
-        |text: &str| format!("substr(coalesce({}, ''), 1, {LEGACY_REASON_MAX_CHARS})", exact(text));
+    let prefix = |text: &str| format!("substr(coalesce({}, ''), 1, {LEGACY_REASON_MAX_CHARS})", exact(text));
     let (legacy, fault) = (registry::LEGACY, registry::FAULT);
     Sql::plain(format!(
         "SELECT n.id FROM (\
@@ -50,24 +49,24 @@ fn contradictions(engine: Engine, after: i64) -> Sql {
          UNION ALL \
          SELECT n.id FROM nodes n WHERE n.maintenance = TRUE AND n.id > {after} \
          AND NOT EXISTS (SELECT 1 FROM node_maintenance m WHERE m.node_id = n.id) \
-         ORDER BY id LIMIT {BATCH}",
+         ORDER BY id LIMIT {BATCH_SIZE}",
         entry_fault = exact("e.fault"),
         node_fault = exact("n.fault"),
-        reason = beginning("n.maintenance_reason"),
-        only = beginning("e.first_reason"),
-        all = beginning("e.reasons"),
+        reason = prefix("n.maintenance_reason"),
+        only = prefix("e.first_reason"),
+        all = prefix("e.reasons"),
     ))
 }
 
 /// Returns the row numbers of the next batch of nodes whose flag, reason or fault does not match their
 /// entries.
-pub(crate) async fn next(conn: &mut Conn, after: i64) -> Result<Vec<i64>, DbError> {
-    conn.fetch_ints("nodes", contradictions(conn.engine(), after)).await
+pub(crate) async fn next_batch(conn: &mut Conn, after: i64) -> Result<Vec<i64>, DbError> {
+    conn.fetch_ints("nodes", select_contradictions(conn.engine(), after)).await
 }
 
-/// Returns the query plan of [`next`].
+/// Returns the query plan of [`next_batch`].
 pub(crate) async fn explain(conn: &mut Conn) -> Result<String, DbError> {
-    let query = contradictions(conn.engine(), 0);
+    let query = select_contradictions(conn.engine(), 0);
     crate::table::explain(conn, query).await
 }
 
@@ -85,51 +84,55 @@ pub(crate) struct RepairCounts(Mutex<HashMap<String, RepairCount>>);
 struct RepairCount {
     since: PrimitiveDateTime,
     /// The number of repairs in the current period.
-    made: u32,
+    count: u32,
     /// The number of repairs in the previous period that got no history or audit row.
     unrecorded_before: u32,
 }
 
 impl RepairCounts {
     /// Returns what the counts for `repair` would be if it happened once more, at the time `at`.
-    fn after(repeats: &HashMap<String, RepairCount>, repair: &str, at: PrimitiveDateTime) -> RepairCount {
-        match repeats.get(repair) {
-            Some(repeat) if at < repeat.since + PERIOD => {
-                RepairCount { made: repeat.made.saturating_add(1), ..*repeat }
+    fn incremented(
+        repair_counts: &HashMap<String, RepairCount>,
+        repair: &str,
+        at: PrimitiveDateTime,
+    ) -> RepairCount {
+        match repair_counts.get(repair) {
+            Some(tally) if at < tally.since + PERIOD => {
+                RepairCount { count: tally.count.saturating_add(1), ..*tally }
             }
             before => {
-                let unrecorded_before = before.map_or(0, |repeat| repeat.made.saturating_sub(MAX_RECORDED));
-                RepairCount { since: at, made: 1, unrecorded_before }
+                let unrecorded_before = before.map_or(0, |tally| tally.count.saturating_sub(MAX_RECORDED));
+                RepairCount { since: at, count: 1, unrecorded_before }
             }
         }
     }
 
     /// Removes the history and audit rows from a plan if the same repair was recorded too often.
-    pub(crate) fn limit(&self, plan: Plan, at: PrimitiveDateTime) -> Plan {
+    pub(crate) fn throttle_records(&self, plan: Plan, at: PrimitiveDateTime) -> Plan {
         let Some(repair) = plan.repair() else { return plan };
-        let repeats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match Self::after(&repeats, repair, at) {
-            RepairCount { made: 1, unrecorded_before, .. } => plan.after_unrecorded(unrecorded_before),
-            RepairCount { made: ..=MAX_RECORDED, .. } => plan,
+        let repair_counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match Self::incremented(&repair_counts, repair, at) {
+            RepairCount { count: 1, unrecorded_before, .. } => plan.with_unrecorded_count(unrecorded_before),
+            RepairCount { count: ..=MAX_RECORDED, .. } => plan,
             _ => plan.without_records(),
         }
     }
 
     /// Counts a committed repair and logs it.
     pub(crate) fn count(&self, repair: String, at: PrimitiveDateTime) {
-        let mut repeats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let repeat = Self::after(&repeats, &repair, at);
-        match repeat.made {
+        let mut repair_counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let tally = Self::incremented(&repair_counts, &repair, at);
+        match tally.count {
             ..=MAX_RECORDED => tracing::info!("{repair}"),
-            made if made == MAX_RECORDED + 1 => tracing::warn!(
+            count if count == MAX_RECORDED + 1 => tracing::warn!(
                 "{repair}. Another service keeps undoing this repair: it was made {MAX_RECORDED} times since {}. It is \
                  still made each time, but not recorded in history and audit trail until a day after that time",
-                repeat.since
+                tally.since
             ),
             _ => {}
         }
-        repeats.retain(|_, repeat| at < repeat.since + PERIOD * 2);
-        repeats.insert(repair, repeat);
+        repair_counts.retain(|_, tally| at < tally.since + PERIOD * 2);
+        repair_counts.insert(repair, tally);
     }
 }
 
@@ -141,24 +144,24 @@ mod tests {
 
     #[test]
     fn equal_repairs_are_recorded_ten_times_a_day_and_counted() {
-        let repeats = RepairCounts::default();
+        let repair_counts = RepairCounts::default();
         let mut at = datetime!(2026-11-30 04:00:00);
         let recorded = |at| {
-            let repeat = RepairCounts::after(&repeats.0.lock().unwrap(), "a", at);
-            (repeat.made <= MAX_RECORDED).then_some(repeat.unrecorded_before)
+            let tally = RepairCounts::incremented(&repair_counts.0.lock().unwrap(), "a", at);
+            (tally.count <= MAX_RECORDED).then_some(tally.unrecorded_before)
         };
         for _ in 0..10 {
             assert_eq!(recorded(at), Some(0));
-            repeats.count("a".to_owned(), at);
+            repair_counts.count("a".to_owned(), at);
             at += Duration::SECOND;
         }
         for _ in 0..90 {
             assert_eq!(recorded(at), None);
-            repeats.count("a".to_owned(), at);
+            repair_counts.count("a".to_owned(), at);
             at += Duration::SECOND;
         }
         assert_eq!(recorded(at + PERIOD), Some(90), "the next day tells what has no row");
-        repeats.count("b".to_owned(), at + PERIOD * 2);
-        assert_eq!(repeats.0.lock().unwrap().len(), 1, "what has ended is forgotten");
+        repair_counts.count("b".to_owned(), at + PERIOD * 2);
+        assert_eq!(repair_counts.0.lock().unwrap().len(), 1, "what has ended is forgotten");
     }
 }

@@ -33,6 +33,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails only on a database error. Rows deleted before the error stay deleted.
+    // RENAME prune_history
     pub async fn clean_history(
         &self,
         retention: &Retention,
@@ -77,14 +78,14 @@ impl Store {
 
     /// Deletes the rows of old instance restarts. Returns the number deleted.
     ///
-    /// A row is deleted if the restart ended more than `kept` ago. Its member must also have been proven off
+    /// A row is deleted if the restart ended more than `max_age` ago. Its member must also have been proven off
     /// in a later incarnation. This needs no leader lease, because leaders change only restarts of the latest
     /// incarnation.
     ///
     /// # Errors
     /// Fails only on a database error. Rows deleted before the error stay deleted.
-    pub async fn prune_recoveries(&self, kept: Duration) -> Result<u64, StoreError> {
-        self.delete_all(DeleteBatch::Recoveries { kept, offset: self.clock_offset() }).await
+    pub async fn prune_recoveries(&self, max_age: Duration) -> Result<u64, StoreError> {
+        self.delete_all(DeleteBatch::Recoveries { max_age, clock_offset: self.clock_offset() }).await
     }
 
     /// Repeats `batch` until no matching row is left. Returns the number of deleted rows.
@@ -107,7 +108,7 @@ enum DeleteBatch {
     /// The oldest rows of the audit trail or the change feed.
     Log { table: &'static str, before: PrimitiveDateTime },
     /// Obsolete instance restarts. Their age is measured on the database's clock.
-    Recoveries { kept: Duration, offset: i64 },
+    Recoveries { max_age: Duration, clock_offset: i64 },
 }
 
 impl RetryableWrite for DeleteBatch {
@@ -126,8 +127,8 @@ impl RetryableWrite for DeleteBatch {
                 history::delete(tx, &records).await?
             }
             Self::Log { table, before } => delete_oldest(tx, table, before, BATCH_SIZE).await?,
-            Self::Recoveries { kept, offset } => {
-                let before = clock::read(tx, offset).await?.before(kept);
+            Self::Recoveries { max_age, clock_offset } => {
+                let before = clock::read(tx, clock_offset).await?.before(max_age);
                 recovery::delete_obsolete(tx, before, BATCH_SIZE).await?
             }
         })

@@ -13,7 +13,7 @@
 //! A client's request has a deadline ([`crate::with_deadline`]). An attempt must reach its COMMIT one second
 //! before the deadline, so that the outcome is rarely unknown to the client.
 //!
-//! The leader's transactions ([`RetryableWrite::HAS_LEASE`]) differ in two ways, because the leader lease
+//! The leader's transactions ([`RetryableWrite::UNDER_LEASE`]) differ in two ways, because the leader lease
 //! leaves little time:
 //!
 //! * [`RetryLimits::total`] also cuts off a running attempt, but never its COMMIT.
@@ -37,9 +37,9 @@ const COMMIT_TIME: Duration = Duration::from_secs(1);
 /// A write transaction that is safe to retry.
 pub(crate) trait RetryableWrite: Send {
     /// Whether [`Self::lock`] takes a lock, and thus blocks until any previous attempt has ended.
-    const LOCKS: bool = true;
+    const TAKES_LOCK: bool = true;
     /// Whether the transaction runs under the leader's lease, which leaves little time.
-    const HAS_LEASE: bool = false;
+    const UNDER_LEASE: bool = false;
     /// The rows that are read under the lock.
     type Locked: Send;
     /// The result of the transaction.
@@ -49,13 +49,13 @@ pub(crate) trait RetryableWrite: Send {
 
     /// The change id that the transaction writes into `apelora_change`. Idempotent transactions need not
     /// override this.
-    fn change(&self) -> Uuid {
+    fn change_id(&self) -> Uuid {
         Uuid::nil()
     }
 
     /// Takes the lock that serializes transactions on the same rows.
     ///
-    /// Once it is granted, a previous attempt of this transaction has ended. If there is nothing to lock, `LOCKS` is false.
+    /// Once it is granted, a previous attempt of this transaction has ended. If there is nothing to lock, `TAKES_LOCK` is false.
     fn lock(&mut self, tx: &mut Conn) -> impl Future<Output = Result<Self::Locked, DbError>> + Send;
 
     /// Runs the body of the transaction: decides what to change, based on the locked rows, and writes it.
@@ -172,7 +172,7 @@ struct UnansweredCommit<T> {
     /// The output of the transaction, valid if the commit succeeded.
     output: T,
     /// When to give up determining the outcome.
-    until: Instant,
+    give_up_at: Instant,
     /// Whether the commit is known to have failed.
     failed: bool,
     /// Number of unanswered commits so far.
@@ -188,9 +188,9 @@ pub(crate) async fn transact<W: RetryableWrite>(
     counters: &RetryCounters,
     write: &mut W,
 ) -> Result<W::Output, WriteError<W::Refusal>> {
-    let answer_by = deadline::current();
-    let prepare_by = answer_by.and_then(|by| by.checked_sub(COMMIT_TIME));
-    let deadline = prepare_by.into_iter().fold(Instant::now() + limits.total, Instant::min);
+    let request_deadline = deadline::current();
+    let prepare_deadline = request_deadline.and_then(|at| at.checked_sub(COMMIT_TIME));
+    let deadline = prepare_deadline.into_iter().fold(Instant::now() + limits.total, Instant::min);
     let mut unanswered: Option<UnansweredCommit<W::Output>> = None;
     let (mut retries, mut lookups) = (0, 0);
     loop {
@@ -213,9 +213,9 @@ pub(crate) async fn transact<W: RetryableWrite>(
         };
         let now = Instant::now();
         match &unanswered {
-            Some(_) if W::HAS_LEASE => return Err(WriteError::Unknown(error.into_cause())),
-            Some(UnansweredCommit { until, failed: false, .. }) => {
-                if now >= *until || answer_by.is_some_and(|by| now >= by) {
+            Some(_) if W::UNDER_LEASE => return Err(WriteError::Unknown(error.into_cause())),
+            Some(UnansweredCommit { give_up_at, failed: false, .. }) => {
+                if now >= *give_up_at || request_deadline.is_some_and(|at| now >= at) {
                     increment(&counters.unknown);
                     tracing::error!(%error, "a commit was unanswered and its result could not be determined");
                     return Err(WriteError::Unknown(error.into_cause()));
@@ -244,7 +244,7 @@ async fn find_committed<W: RetryableWrite>(
     }
     let mut tx = pools.writer(Some(limits.statement)).await?;
     tx.begin().await?;
-    let is_committed = change_feed::exists(&mut tx, write.change()).await?;
+    let is_committed = change_feed::exists(&mut tx, write.change_id()).await?;
     tx.rollback().await;
     Ok(if is_committed { unanswered.take().map(|commit| commit.output) } else { None })
 }
@@ -267,12 +267,12 @@ async fn attempt<W: RetryableWrite>(
     unanswered: &mut Option<UnansweredCommit<W::Output>>,
 ) -> Result<W::Output, Abort<W::Refusal>> {
     // The deadline for new attempts does not limit the check whether an earlier commit succeeded.
-    let is_limited = W::HAS_LEASE || (deadline::current().is_some() && unanswered.is_none());
+    let is_limited = W::UNDER_LEASE || (deadline::current().is_some() && unanswered.is_none());
     let prepared = prepare(pools, limits, write, unanswered);
     let prepared = if is_limited {
         // A cancelled transaction closes its connection, and nothing is stored.
-        let late = |_| DbError::new(ErrorClass::Timeout, "the transaction took too long");
-        timeout_at(deadline, prepared).await.map_err(late)??
+        let timeout_error = |_| DbError::new(ErrorClass::Timeout, "the transaction took too long");
+        timeout_at(deadline, prepared).await.map_err(timeout_error)??
     } else {
         prepared.await?
     };
@@ -282,16 +282,16 @@ async fn attempt<W: RetryableWrite>(
     };
     match tx.commit().await {
         Ok(()) => Ok(output),
-        Err(error) if error.refuses_commit() => Err(error.into()),
+        Err(error) if error.proves_rollback() => Err(error.into()),
         Err(error) => {
             increment(&counters.unanswered);
-            let until = match unanswered {
-                Some(commit) if !commit.failed => commit.until,
+            let give_up_at = match unanswered {
+                Some(commit) if !commit.failed => commit.give_up_at,
                 _ => Instant::now() + limits.commit_budget,
             };
             let commits = unanswered.as_ref().map_or(0, |commit| commit.commits) + 1;
             let text = error.to_string();
-            *unanswered = Some(UnansweredCommit { output, until, failed: false, commits, error: text });
+            *unanswered = Some(UnansweredCommit { output, give_up_at, failed: false, commits, error: text });
             Err(error.into())
         }
     }
@@ -322,7 +322,7 @@ async fn prepare<W: RetryableWrite>(
         }
     };
     if let Some(commit) = unanswered {
-        if change_feed::exists(&mut tx, write.change()).await? {
+        if change_feed::exists(&mut tx, write.change_id()).await? {
             tx.rollback().await;
             // `unanswered` always holds the latest commit, so this is its output.
             if let Some(commit) = unanswered.take() {
@@ -330,7 +330,7 @@ async fn prepare<W: RetryableWrite>(
             }
             return Err(DbError::new(ErrorClass::Other, "an unanswered commit without an output").into());
         }
-        commit.failed = W::LOCKS;
+        commit.failed = W::TAKES_LOCK;
         // Without this limit, a disk that refuses every commit would cause endless retries.
         if commit.failed && commit.commits >= MAX_ATTEMPTS {
             tx.rollback().await;

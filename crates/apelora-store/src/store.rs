@@ -10,7 +10,7 @@ use apelora_maintenance::{AuditAction, Authority, LockedNode, Plan, Stamp};
 use crate::backfill::UpdatePin;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, Pools, Sql, open, open_for_upgrade};
-use crate::node_write::{ChangeNode, CreateNode};
+use crate::node_write::{ChangeNode, InsertNode};
 use crate::repair::{self, RepairCounts};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
 use crate::schema::{self, AdoptedTables};
@@ -23,20 +23,20 @@ use crate::{
 };
 
 /// Added to the client-side statement timeout, so that the server's timeout fires first.
-const CLIENT_EXTRA: Duration = Duration::from_secs(2);
+const CLIENT_TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 
 /// An open database. Clones are cheap and share the connections.
 #[derive(Debug, Clone)]
 pub struct Store {
-    inner: Arc<Inner>,
+    inner: Arc<StoreInner>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct StoreInner {
     pools: Pools,
     limits: RetryLimits,
     counters: RetryCounters,
-    repeats: RepairCounts,
+    repair_counts: RepairCounts,
     /// Number of cleared maintenance flags that [`Store::repair`] has restored.
     flags_raised: AtomicU64,
     /// Whether Ironic created the `nodes` table.
@@ -62,7 +62,7 @@ impl Store {
             schema::upgrade(&pools, None, &database).await?;
         }
         let limits = RetryLimits {
-            statement: config.statement_timeout + CLIENT_EXTRA,
+            statement: config.statement_timeout + CLIENT_TIMEOUT_MARGIN,
             total: config.acquire_timeout + config.statement_timeout,
             commit_budget: config.commit_budget,
         };
@@ -72,15 +72,15 @@ impl Store {
         schema::check_columns(&mut conn, &database).await?;
         let adopted = schema::adopted_tables(&mut conn).await?;
         let ironic_url = schema::ironic_url(&mut conn).await?;
-        let version = version(&mut conn).await?;
+        let version = server_version(&mut conn).await?;
         drop(conn);
         let last_known = pools.last_known(config.statement_timeout);
         let store = |pools, last_known| Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(StoreInner {
                 pools,
                 limits,
                 counters: RetryCounters::default(),
-                repeats: RepairCounts::default(),
+                repair_counts: RepairCounts::default(),
                 flags_raised: AtomicU64::new(0),
                 is_adopted: status.adopted,
                 ironic_url: ironic_url.clone(),
@@ -99,10 +99,10 @@ impl Store {
     /// A node without quorum refuses normal reads and all writes. The other nodes may have newer data.
     pub async fn last_known(&self) -> Result<Option<Self>, StoreError> {
         let Some(store) = &self.inner.last_known else { return Ok(None) };
-        let ask = Sql::plain("SHOW GLOBAL STATUS LIKE 'wsrep_cluster_status'");
-        let rows = store.reader().await?.fetch(ask, &[CellKind::Text, CellKind::Text]).await?;
-        let has_majority = rows.iter().flatten().all(|cell| *cell != Cell::from("non-Primary"));
-        Ok((!has_majority).then(|| store.clone()))
+        let sql = Sql::plain("SHOW GLOBAL STATUS LIKE 'wsrep_cluster_status'");
+        let rows = store.reader().await?.fetch(sql, &[CellKind::Text, CellKind::Text]).await?;
+        let has_quorum = rows.iter().flatten().all(|cell| *cell != Cell::from("non-Primary"));
+        Ok((!has_quorum).then(|| store.clone()))
     }
 
     /// Upgrades the schema. Does nothing if it is up to date.
@@ -122,10 +122,10 @@ impl Store {
         version: Option<u32>,
     ) -> Result<SchemaStatus, ConnectError> {
         let pools = open_for_upgrade(config).await?;
-        let made = schema::upgrade(&pools, version, &config.url.to_string()).await;
+        let result = schema::upgrade(&pools, version, &config.url.to_string()).await;
         let status = async { schema::status(&mut pools.reader(None).await?).await };
         let status = pools.close_after(status).await.map_err(ConnectError::from);
-        made.and(status)
+        result.and(status)
     }
 
     /// Reads the schema version without changing anything.
@@ -137,7 +137,7 @@ impl Store {
             return Ok(SchemaStatus::empty());
         }
         let pools = open(config).await?;
-        let limit = Some(config.statement_timeout + CLIENT_EXTRA);
+        let limit = Some(config.statement_timeout + CLIENT_TIMEOUT_MARGIN);
         let status = async { schema::status(&mut pools.reader(limit).await?).await };
         pools.close_after(status).await.map_err(ConnectError::from)
     }
@@ -148,9 +148,9 @@ impl Store {
     /// Fails for the same reasons as [`Self::connect`].
     pub async fn contradictions(config: &StoreConfig) -> Result<Contradictions, ConnectError> {
         let pools = open(config).await?;
-        let limit = Some(config.statement_timeout + CLIENT_EXTRA);
-        let found = async { backfill::contradictions(&mut pools.reader(limit).await?).await };
-        pools.close_after(found).await.map_err(ConnectError::from)
+        let limit = Some(config.statement_timeout + CLIENT_TIMEOUT_MARGIN);
+        let contradictions = async { backfill::contradictions(&mut pools.reader(limit).await?).await };
+        pools.close_after(contradictions).await.map_err(ConnectError::from)
     }
 
     /// Whether Ironic created this database, and so may still use it.
@@ -182,7 +182,7 @@ impl Store {
 
     /// Returns connection and retry counts. Never fails and never waits for the database.
     pub fn health(&self) -> StoreHealth {
-        let Inner { pools, counters, flags_raised, version, .. } = &*self.inner;
+        let StoreInner { pools, counters, flags_raised, version, .. } = &*self.inner;
         let (connections, idle) = pools.usage();
         StoreHealth {
             engine: format!("{} {version}", pools.engine()),
@@ -233,7 +233,7 @@ impl Store {
             return Err(ChangeError::Unstorable(Unstorable::Missing { column: NodeColumn::Uuid }));
         };
         let key = NodeKey::Uuid(uuid.clone());
-        let mut write = CreateNode { stamp, key, fields, plan };
+        let mut write = InsertNode { stamp, key, fields, plan };
         self.transact(&mut write).await.map_err(Into::into)
     }
 
@@ -261,7 +261,7 @@ impl Store {
         let mut conn = self.snapshot().await?;
         let node = match node::read(&mut conn, key, NodeColumn::ALL).await? {
             None => None,
-            Some(row) => Some(entry::of_node(&mut conn, node::id(&row)).await?.on(&row)),
+            Some(row) => Some(entry::read_for_node(&mut conn, node::id(&row)).await?.into_locked_node(&row)),
         };
         conn.rollback().await;
         Ok(node)
@@ -273,7 +273,7 @@ impl Store {
     /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
     /// error.
     pub async fn entries_of_all_nodes(&self, query: &EntryQuery) -> Result<Vec<PlacedEntry>, StoreError> {
-        let page = entry::of_all_nodes(&mut self.reader().await?, query).await?;
+        let page = entry::list(&mut self.reader().await?, query).await?;
         page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
     }
 
@@ -288,7 +288,7 @@ impl Store {
         query: &HistoryQuery,
     ) -> Result<Vec<HistoryRecord>, StoreError> {
         let mut conn = self.reader().await?;
-        let Some(id) = node_id(&mut conn, node_uuid).await? else { return Ok(Vec::new()) };
+        let Some(id) = find_node_id(&mut conn, node_uuid).await? else { return Ok(Vec::new()) };
         let page = history::list(&mut conn, id, query).await?;
         page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
     }
@@ -300,7 +300,7 @@ impl Store {
         uuid: &str,
     ) -> Result<Option<HistoryRecord>, StoreError> {
         let mut conn = self.reader().await?;
-        let Some(id) = node_id(&mut conn, node_uuid).await? else { return Ok(None) };
+        let Some(id) = find_node_id(&mut conn, node_uuid).await? else { return Ok(None) };
         Ok(history::read(&mut conn, id, uuid).await?)
     }
 
@@ -324,6 +324,7 @@ impl Store {
     /// backfill is due.
     ///
     /// A backfill is due on a new database, and on the first start after the pin was removed.
+    // RENAME record_pin
     pub async fn note_pin(&self, pinned: bool) -> Result<bool, StoreError> {
         let pin = self.transact(&mut UpdatePin::Start { pinned }).await?;
         Ok(!pinned && pin.is_due())
@@ -342,21 +343,23 @@ impl Store {
         next_stamp: &mut (dyn FnMut() -> Stamp + Send),
         progress: &mut (dyn FnMut(BackfillProgress) + Send),
     ) -> Result<BackfillReport, StoreError> {
-        let wanted = self.transact(&mut UpdatePin::Read).await?.wanted;
+        let requested = self.transact(&mut UpdatePin::Read).await?.requested;
         let total = backfill::count_candidates(&mut self.reader().await?).await?;
         let mut report = BackfillReport::default();
         let mut after = 0;
         progress(BackfillProgress { done: 0, total });
         loop {
-            let ids = backfill::next(&mut self.reader().await?, after, batch.max(1)).await?;
+            let ids = backfill::next_batch(&mut self.reader().await?, after, batch.max(1)).await?;
             let Some(last) = ids.last() else { break };
             after = *last;
             let nodes = ids.into_iter().map(|id| (id, next_stamp())).collect();
-            report.add(&self.transact(&mut backfill::Batch { nodes, repeats: None }).await?.report);
+            report.add(
+                &self.transact(&mut backfill::ReconcileBatch { nodes, repair_counts: None }).await?.report,
+            );
             let done = report.examined;
             progress(BackfillProgress { done, total: total.max(done) });
         }
-        self.transact(&mut UpdatePin::Backfilled { wanted }).await?;
+        self.transact(&mut UpdatePin::Backfilled { requested }).await?;
         Ok(report)
     }
 
@@ -372,21 +375,23 @@ impl Store {
         &self,
         next_stamp: &mut (dyn FnMut() -> Stamp + Send),
     ) -> Result<BackfillReport, StoreError> {
-        let Inner { repeats, flags_raised, .. } = &*self.inner;
+        let StoreInner { repair_counts, flags_raised, .. } = &*self.inner;
         let mut report = BackfillReport::default();
         let mut after = 0;
         loop {
-            let ids = repair::next(&mut self.reader().await?, after).await?;
+            let ids = repair::next_batch(&mut self.reader().await?, after).await?;
             let Some(last) = ids.last() else { break };
             after = *last;
-            let is_last = ids.len() < repair::BATCH;
+            let is_last = ids.len() < repair::BATCH_SIZE;
             let nodes = ids.into_iter().map(|id| (id, next_stamp())).collect();
-            let done = self.transact(&mut backfill::Batch { nodes, repeats: Some(repeats) }).await?;
-            for (repair, at) in done.repairs {
-                repeats.count(repair, at);
+            let batch = self
+                .transact(&mut backfill::ReconcileBatch { nodes, repair_counts: Some(repair_counts) })
+                .await?;
+            for (repair, at) in batch.repairs {
+                repair_counts.count(repair, at);
             }
-            flags_raised.fetch_add(done.report.flags_raised, Ordering::Relaxed);
-            report.add(&done.report);
+            flags_raised.fetch_add(batch.report.flags_raised, Ordering::Relaxed);
+            report.add(&batch.report);
             if is_last {
                 break;
             }
@@ -401,22 +406,24 @@ impl Store {
     }
 
     /// Counts the nodes that have an entry although their maintenance flag is cleared.
+    // RENAME count_holds_without_flag
     pub async fn holds_without_flag(&self) -> Result<u64, StoreError> {
         Ok(backfill::holds_without_flag(&mut self.reader().await?).await?)
     }
 
     /// Records in the audit trail that requests of a machine account were refused.
+    // RENAME audit_refusal
     pub async fn note_refusal(
         &self,
         stamp: &Stamp,
         user: &str,
         requests: u64,
-        why: &str,
+        reason: &str,
     ) -> Result<(), StoreError> {
         let actor = Authority { scope: None, user: user.to_owned(), project: String::new() };
         let row = audit::NewAuditRow {
             outcome: "refused",
-            summary: format!("{requests} requests of {user} were refused, the last one because: {why}"),
+            summary: format!("{requests} requests of {user} were refused, the last one because: {reason}"),
             evidence: format!("{{\"requests\": {requests}}}"),
             ..audit::NewAuditRow::new(stamp.change, stamp.at, &actor, AuditAction::Released.as_str())
         };
@@ -431,8 +438,8 @@ impl Store {
 
     /// Shifts the database's clock for this store and its clones, for tests of fencing.
     #[doc(hidden)]
-    pub fn shift_clock(&self, by: Duration) {
-        self.inner.clock_offset.fetch_add(micros(by), Ordering::SeqCst);
+    pub fn shift_clock(&self, duration: Duration) {
+        self.inner.clock_offset.fetch_add(micros(duration), Ordering::SeqCst);
     }
 
     pub(crate) fn clock_offset(&self) -> i64 {
@@ -466,16 +473,16 @@ impl Store {
     }
 }
 
-async fn node_id(conn: &mut Conn, uuid: &str) -> Result<Option<i64>, DbError> {
+async fn find_node_id(conn: &mut Conn, uuid: &str) -> Result<Option<i64>, DbError> {
     let key = NodeKey::Uuid(uuid.to_owned());
     Ok(node::read(conn, &key, &[NodeColumn::Id]).await?.as_ref().map(node::id))
 }
 
-async fn version(conn: &mut Conn) -> Result<String, DbError> {
-    let ask = match conn.engine() {
+async fn server_version(conn: &mut Conn) -> Result<String, DbError> {
+    let sql = match conn.engine() {
         Engine::Sqlite => "SELECT sqlite_version()",
         Engine::Postgres => "SELECT current_setting('server_version')",
         Engine::MariaDb => "SELECT VERSION()",
     };
-    Ok(conn.fetch_texts(Sql::plain(ask)).await?.pop().unwrap_or_default())
+    Ok(conn.fetch_texts(Sql::plain(sql)).await?.pop().unwrap_or_default())
 }

@@ -2,9 +2,9 @@
 
 use apelora_maintenance::{Denial, Operation, Scope, TextProblem};
 
-use crate::support::{Node, add, lessee, operator, set, who};
+use crate::support::{Node, add, authority, lessee, operator, set};
 
-fn words(result: Result<apelora_maintenance::Plan, Denial>) -> String {
+fn denial_message(result: Result<apelora_maintenance::Plan, Denial>) -> String {
     result.unwrap_err().to_string()
 }
 
@@ -14,13 +14,13 @@ fn a_release_outranked() {
     node.change(&add("hardware_failure"), &operator()).unwrap();
     let uuid = node.locked.entries[0].uuid;
     assert_eq!(
-        words(node.change(&Operation::ReleaseAll, &lessee())),
+        denial_message(node.change(&Operation::ReleaseAll, &lessee())),
         format!(
             "Cannot release maintenance entry {uuid} (type hardware_failure, scope system): not permitted at lessee scope"
         )
     );
     assert_eq!(
-        words(node.change(&Operation::ReleaseAll, &who(None, "z", "zz"))),
+        denial_message(node.change(&Operation::ReleaseAll, &authority(None, "z", "zz"))),
         format!(
             "Cannot release maintenance entry {uuid} (type hardware_failure, scope system): not permitted without \
              owner or lessee standing on the node"
@@ -36,9 +36,9 @@ fn every_blocking_entry_is_named_in_the_order_of_assertion() {
     node.change(&set("never in the way"), &operator()).unwrap();
     let [first, second, _] = node.locked.entries.as_slice() else { panic!() };
     let (first, second) = (first.uuid, second.uuid);
-    let newcomer = who(Some(Scope::Lessee), "bo", "lessee-b");
+    let newcomer = authority(Some(Scope::Lessee), "bo", "lessee-b");
     assert_eq!(
-        words(node.change(&Operation::ReleaseAll, &newcomer)),
+        denial_message(node.change(&Operation::ReleaseAll, &newcomer)),
         format!(
             "Cannot release maintenance entry {first} (type operator_hold, scope lessee, asserted by project lessee-a): \
              not asserted by your project; \
@@ -46,7 +46,8 @@ fn every_blocking_entry_is_named_in_the_order_of_assertion() {
         )
     );
     assert_eq!(
-        words(node.change_if(&Operation::ReleaseAll, &operator(), &mut |e| e.entry_type == "operator_hold")),
+        denial_message(node.change_with_policy(&Operation::ReleaseAll, &operator(), &mut |e| e.entry_type
+            == "operator_hold")),
         format!(
             "Cannot release maintenance entry {second} (type hardware_failure, scope system): not permitted by policy"
         )
@@ -59,7 +60,7 @@ fn a_duplicate_names_the_existing_entry() {
     node.change(&add("operator_hold"), &lessee()).unwrap();
     let uuid = node.locked.entries[0].uuid;
     assert_eq!(
-        words(node.change(&add("operator_hold"), &lessee())),
+        denial_message(node.change(&add("operator_hold"), &lessee())),
         format!(
             "A maintenance entry of type operator_hold at lessee scope already exists: {uuid}, asserted at \
              2026-06-10T00:00:01+00:00 by lee of project lessee-a"
@@ -70,7 +71,7 @@ fn a_duplicate_names_the_existing_entry() {
 #[test]
 fn types_that_cannot_be_asserted() {
     let mut node = Node::new();
-    let unknown = words(node.change(&add("Operator_hold"), &operator()));
+    let unknown = denial_message(node.change(&add("Operator_hold"), &operator()));
     let beginning =
         "Unknown maintenance type 'Operator_hold'. Known types are: hardware_failure, operator_hold, ";
     assert!(unknown.starts_with(beginning), "{unknown}");
@@ -80,7 +81,10 @@ fn types_that_cannot_be_asserted() {
             Denial::ReservedType(reserved.to_owned())
         );
     }
-    assert_eq!(node.change(&add("operator_hold"), &who(None, "z", "zz")).unwrap_err(), Denial::NoStanding);
+    assert_eq!(
+        node.change(&add("operator_hold"), &authority(None, "z", "zz")).unwrap_err(),
+        Denial::NoStanding
+    );
 }
 
 #[test]
@@ -103,7 +107,7 @@ fn texts_that_cannot_be_stored() {
     node.change(&typed(Some("x".repeat(65_535)), None), &operator()).unwrap();
     let missing = uuid::Uuid::from_u128(7);
     assert_eq!(
-        words(node.change(&Operation::release(missing), &operator())),
+        denial_message(node.change(&Operation::release(missing), &operator())),
         format!("Maintenance entry {missing} could not be found.")
     );
 }

@@ -127,7 +127,7 @@ fn a_fault_of_ironic_s_conductor_is_a_fault_entry_and_heals() {
     let repair = plan.repair().unwrap();
     assert!(repair.ends_with(": fault entry ended, flag set again for operator_hold"), "{repair}");
     assert_eq!(plan.audit()[0].summary, repair);
-    let later = plan.clone().after_unrecorded(7);
+    let later = plan.clone().with_unrecorded_count(7);
     assert_eq!(
         later.repair().unwrap(),
         format!("{repair}; 7 earlier repairs like this one were not recorded")

@@ -6,10 +6,10 @@ use apelora_maintenance::{
 use time::macros::datetime;
 use uuid::Uuid;
 
-use crate::support::{Node, add, lessee, operator, owner, who};
+use crate::support::{Node, add, authority, lessee, operator, owner};
 
 fn colleague() -> Authority {
-    who(Some(Scope::System), "op-2", "")
+    authority(Some(Scope::System), "op-2", "")
 }
 
 fn lock(reason: &str, until: &str) -> Operation {
@@ -20,12 +20,12 @@ fn lock(reason: &str, until: &str) -> Operation {
     }
 }
 
-fn with_note(entry: Uuid, note: &str) -> Operation {
+fn release_with_note(entry: Uuid, note: &str) -> Operation {
     Operation::Release { entry, note: Some(note.into()) }
 }
 
 /// A node with a power lock asserted by the user `op-1`.
-fn locked() -> (Node, Uuid) {
+fn power_locked_node() -> (Node, Uuid) {
     let mut node = Node::new();
     node.change(&lock("new disk", "2026-06-10T14:00:00Z"), &operator()).unwrap();
     let entry = node.locked.entries[0].uuid;
@@ -35,8 +35,8 @@ fn locked() -> (Node, Uuid) {
 #[test]
 fn only_operators_lock_power() {
     let mut node = Node::new();
-    for by in [owner(), lessee(), who(None, "zoe", "elsewhere")] {
-        let denial = node.change(&add("power_lock"), &by).unwrap_err();
+    for actor in [owner(), lessee(), authority(None, "zoe", "elsewhere")] {
+        let denial = node.change(&add("power_lock"), &actor).unwrap_err();
         assert_eq!(denial, Denial::SystemOnly("power_lock".to_owned()));
         assert!(denial.to_string().contains("with system scope only"), "{denial}");
     }
@@ -49,7 +49,7 @@ fn only_operators_lock_power() {
 
 #[test]
 fn its_asserter_releases_it_by_its_id_alone() {
-    let (mut node, entry) = locked();
+    let (mut node, entry) = power_locked_node();
     for release in [Operation::ReleaseAll, Operation::DeleteNode] {
         let denial = node.change(&release, &operator()).unwrap_err();
         assert!(denial.to_string().contains("op-1 keeps the server on"), "{denial}");
@@ -60,12 +60,12 @@ fn its_asserter_releases_it_by_its_id_alone() {
 
 #[test]
 fn another_operator_needs_a_note_and_is_told_whose_it_is() {
-    let (mut node, entry) = locked();
+    let (mut node, entry) = power_locked_node();
     let before = node.locked.clone();
     for refused in [
         Operation::release(entry),
-        with_note(entry, "  "),
-        with_note(entry, "-- !"),
+        release_with_note(entry, "  "),
+        release_with_note(entry, "-- !"),
         Operation::ReleaseAll,
         Operation::DeleteNode,
     ] {
@@ -78,34 +78,40 @@ fn another_operator_needs_a_note_and_is_told_whose_it_is() {
         assert_eq!(node.locked, before);
     }
     // The denial does not reveal the operator's identity to a tenant.
-    let denial = node.change(&with_note(entry, "I know better"), &owner()).unwrap_err().to_string();
+    let denial = node.change(&release_with_note(entry, "I know better"), &owner()).unwrap_err().to_string();
     assert!(denial.ends_with("not permitted at owner scope"), "{denial}");
 
-    let plan = node.change(&with_note(entry, " op-1 called: the cover is closed "), &colleague()).unwrap();
+    let plan =
+        node.change(&release_with_note(entry, " op-1 called: the cover is closed "), &colleague()).unwrap();
     let ([event], [audit]) = (plan.history(), plan.audit()) else { panic!("{plan:?}") };
-    let told = "with the note \"op-1 called: the cover is closed\"";
-    assert!(event.event.starts_with(&format!("Maintenance released {told}: power_lock")), "{}", event.event);
-    assert!(audit.summary.ends_with(told), "{}", audit.summary);
+    let expected = "with the note \"op-1 called: the cover is closed\"";
+    assert!(
+        event.event.starts_with(&format!("Maintenance released {expected}: power_lock")),
+        "{}",
+        event.event
+    );
+    assert!(audit.summary.ends_with(expected), "{}", audit.summary);
     assert_eq!(audit.evidence["note"], "op-1 called: the cover is closed");
     assert_eq!((audit.action, audit.actor.user.as_str()), (AuditAction::Released, "op-2"));
 }
 
 #[test]
 fn a_note_is_kept_with_every_release_and_has_a_limit() {
-    let (mut node, entry) = locked();
-    let long = node.change(&with_note(entry, &"x".repeat(NOTE_MAX_BYTES + 1)), &operator()).unwrap_err();
+    let (mut node, entry) = power_locked_node();
+    let long =
+        node.change(&release_with_note(entry, &"x".repeat(NOTE_MAX_BYTES + 1)), &operator()).unwrap_err();
     assert_eq!(long, Denial::BadText { field: "note", problem: TextProblem::LongerThan(NOTE_MAX_BYTES) });
-    let nul = node.change(&with_note(entry, "a\0"), &operator()).unwrap_err();
+    let nul = node.change(&release_with_note(entry, "a\0"), &operator()).unwrap_err();
     assert_eq!(nul, Denial::BadText { field: "note", problem: TextProblem::Nul });
     node.change(&add("operator_hold"), &owner()).unwrap();
     let hold = node.locked.entries[1].uuid;
-    let plan = node.change(&with_note(hold, "done"), &owner()).unwrap();
+    let plan = node.change(&release_with_note(hold, "done"), &owner()).unwrap();
     assert_eq!(plan.audit()[0].evidence["note"], "done");
 }
 
 #[test]
 fn whoever_has_it_changes_its_end_without_a_gap() {
-    let (mut node, entry) = locked();
+    let (mut node, entry) = power_locked_node();
     let first = node.locked.entries[0].clone();
     let plan = node.change(&lock("new disk, and a fan", "2026-06-10T16:00:00+02:00"), &operator()).unwrap();
     let Outcome::Amended(now) = plan.outcome() else { panic!("{plan:?}") };

@@ -9,18 +9,18 @@ use apelora_maintenance::{
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use crate::support::{Node, who};
+use crate::support::{Node, authority};
 
 #[derive(Debug, Clone)]
 enum Step {
     Change {
         operation: Op,
-        by: usize,
+        actor: usize,
         policy: bool,
         clock_step: i64,
     },
     /// An older service, unaware of entries, writes the node's maintenance columns.
-    Older {
+    ForeignWrite {
         flag: bool,
         reason: Option<String>,
         fault: Option<FaultKind>,
@@ -30,19 +30,19 @@ enum Step {
 /// A randomly generated operation. The entry that it acts on is chosen when the operation runs.
 #[derive(Debug, Clone)]
 enum Op {
-    Whole(Operation),
+    Fixed(Operation),
     ReleaseNth(usize, Option<String>),
 }
 
 fn callers() -> Vec<Authority> {
     vec![
-        who(Some(Scope::System), "op-1", ""),
-        who(Some(Scope::System), "op-2", "ops"),
-        who(Some(Scope::System), "op-3", ""),
-        who(Some(Scope::Owner), "olga", "owner-a"),
-        who(Some(Scope::Lessee), "lee", "lessee-a"),
-        who(Some(Scope::Lessee), "bo", "lessee-b"),
-        who(None, "zoe", "elsewhere"),
+        authority(Some(Scope::System), "op-1", ""),
+        authority(Some(Scope::System), "op-2", "ops"),
+        authority(Some(Scope::System), "op-3", ""),
+        authority(Some(Scope::Owner), "olga", "owner-a"),
+        authority(Some(Scope::Lessee), "lee", "lessee-a"),
+        authority(Some(Scope::Lessee), "bo", "lessee-b"),
+        authority(None, "zoe", "elsewhere"),
     ]
 }
 
@@ -59,26 +59,26 @@ fn operation() -> impl Strategy<Value = Op> {
     let types =
         (0..=registry::TYPES.len()).prop_map(|i| registry::TYPES.get(i).map_or("nonsense", |t| t.name));
     prop_oneof![
-        3 => reason().prop_map(|reason| Op::Whole(Operation::Set { reason })),
-        1 => Just(Op::Whole(Operation::SetFlag)),
-        2 => Just(Op::Whole(Operation::ReleaseAll)),
-        6 => (types, reason()).prop_map(|(t, reason)| Op::Whole(Operation::Add {
+        3 => reason().prop_map(|reason| Op::Fixed(Operation::Set { reason })),
+        1 => Just(Op::Fixed(Operation::SetFlag)),
+        2 => Just(Op::Fixed(Operation::ReleaseAll)),
+        6 => (types, reason()).prop_map(|(t, reason)| Op::Fixed(Operation::Add {
             entry_type: t.to_owned(), reason, extra: Some("{}".to_owned()) })),
         5 => (0..8usize, reason()).prop_map(|(n, note)| Op::ReleaseNth(n, note)),
-        2 => (kind(), reason()).prop_map(|(kind, reason)| Op::Whole(Operation::AssertFault {
+        2 => (kind(), reason()).prop_map(|(kind, reason)| Op::Fixed(Operation::AssertFault {
             kind, reason, extra: serde_json::Map::new() })),
-        1 => Just(Op::Whole(Operation::ReleaseFault { fence_record: None })),
-        1 => Just(Op::Whole(Operation::Reconcile)),
-        1 => Just(Op::Whole(Operation::DeleteNode)),
+        1 => Just(Op::Fixed(Operation::ReleaseFault { fence_record: None })),
+        1 => Just(Op::Fixed(Operation::Reconcile)),
+        1 => Just(Op::Fixed(Operation::DeleteNode)),
     ]
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => (operation(), 0..7usize, prop::bool::weighted(0.9), -3..3i64)
-            .prop_map(|(operation, by, policy, clock_step)| Step::Change { operation, by, policy, clock_step }),
+            .prop_map(|(operation, actor, policy, clock_step)| Step::Change { operation, actor, policy, clock_step }),
         1 => (any::<bool>(), reason(), prop::option::of(kind()))
-            .prop_map(|(flag, reason, fault)| Step::Older { flag, reason, fault }),
+            .prop_map(|(flag, reason, fault)| Step::ForeignWrite { flag, reason, fault }),
     ]
 }
 
@@ -90,32 +90,32 @@ proptest! {
         let mut node = Node::new();
         let callers = callers();
         for step in steps {
-            let (operation, by, policy) = match step {
-                Step::Older { flag, reason, fault } => {
+            let (operation, actor, policy) = match step {
+                Step::ForeignWrite { flag, reason, fault } => {
                     node.locked.node.maintenance = flag;
                     node.locked.node.maintenance_reason = if flag { reason } else { None };
                     node.locked.node.fault = fault.map(|f| f.as_str().to_owned());
                     continue;
                 }
-                Step::Change { operation, by, policy, clock_step } => {
+                Step::Change { operation, actor, policy, clock_step } => {
                     // Simulate clock skew between servers.
                     node.clock += time::Duration::seconds(clock_step);
                     let operation = match operation {
-                        Op::Whole(operation) => operation,
+                        Op::Fixed(operation) => operation,
                         Op::ReleaseNth(n, note) => Operation::Release {
                             entry: node.locked.entries.get(n).map_or(Uuid::from_u128(9), |e| e.uuid),
                             note,
                         },
                     };
-                    (operation, &callers[by], policy)
+                    (operation, &callers[actor], policy)
                 }
             };
             let before = node.locked.clone();
-            match node.change_if(&operation, by, &mut |_| policy) {
-                Ok(plan) => granted(&before, &node.locked, &plan, &operation, by, policy),
+            match node.change_with_policy(&operation, actor, &mut |_| policy) {
+                Ok(plan) => assert_valid_plan(&before, &node.locked, &plan, &operation, actor, policy),
                 Err(denial) => {
                     prop_assert_eq!(&node.locked, &before);
-                    refused(&before, &denial, by, policy);
+                    assert_valid_denial(&before, &denial, actor, policy);
                 }
             }
         }
@@ -126,47 +126,47 @@ fn is_note(note: &Option<String>) -> bool {
     note.as_ref().is_some_and(|note| note.chars().any(char::is_alphanumeric))
 }
 
-fn granted(
+fn assert_valid_plan(
     before: &LockedNode,
-    now: &LockedNode,
+    after: &LockedNode,
     plan: &Plan,
     operation: &Operation,
-    by: &Authority,
+    actor: &Authority,
     policy: bool,
 ) {
-    assert_eq!(now.entries, plan.entries(), "rows applied and entries announced differ");
+    assert_eq!(after.entries, plan.entries(), "rows applied and entries announced differ");
     assert_eq!(
-        now.node.maintenance,
-        !now.entries.is_empty(),
+        after.node.maintenance,
+        !after.entries.is_empty(),
         "the flag is true exactly while an entry exists"
     );
-    assert_eq!(now.node.maintenance_reason, synthesise(&now.entries));
-    assert!(now.entries.iter().all(|e| e.entry_type != registry::POWER_LOCK || e.locks_power()));
+    assert_eq!(after.node.maintenance_reason, synthesise(&after.entries));
+    assert!(after.entries.iter().all(|e| e.entry_type != registry::POWER_LOCK || e.locks_power()));
     for reserved in [registry::LEGACY, registry::FAULT] {
-        assert!(now.entries.iter().filter(|e| e.entry_type == reserved).count() <= 1);
+        assert!(after.entries.iter().filter(|e| e.entry_type == reserved).count() <= 1);
     }
-    let kind = now.entries.iter().find(|e| e.entry_type == registry::FAULT).map(|fault| {
+    let kind = after.entries.iter().find(|e| e.entry_type == registry::FAULT).map(|fault| {
         let extra: serde_json::Value = serde_json::from_str(fault.extra.as_deref().unwrap()).unwrap();
         extra["fault"].as_str().unwrap().to_owned()
     });
-    assert_eq!(kind, now.node.fault, "fault entry and column agree");
+    assert_eq!(kind, after.node.fault, "fault entry and column agree");
     let keys: HashSet<_> =
-        now.entries.iter().map(|e| (&e.entry_type, e.scope, &e.asserted_by_project)).collect();
-    assert_eq!(keys.len(), now.entries.len(), "one hold per type, scope and project");
+        after.entries.iter().map(|e| (&e.entry_type, e.scope, &e.asserted_by_project)).collect();
+    assert_eq!(keys.len(), after.entries.len(), "one hold per type, scope and project");
     // Only an authorised caller releases a typed entry. Only the caller's own power lock can be modified.
     for entry in before.entries.iter().filter(|e| !registry::is_reserved(&e.entry_type)) {
-        match now.entries.iter().find(|e| e.uuid == entry.uuid) {
-            Some(still) if entry.locks_power() && entry.asserted_by == by.user => {
-                assert!(still == entry || matches!(operation, Operation::Add { .. }));
+        match after.entries.iter().find(|e| e.uuid == entry.uuid) {
+            Some(survivor) if entry.locks_power() && entry.asserted_by == actor.user => {
+                assert!(survivor == entry || matches!(operation, Operation::Add { .. }));
             }
-            Some(still) => assert_eq!(still, entry),
+            Some(survivor) => assert_eq!(survivor, entry),
             None => {
-                let noted = matches!(operation, Operation::Release { note, .. } if is_note(note));
+                let has_note = matches!(operation, Operation::Release { note, .. } if is_note(note));
                 assert!(
-                    !entry.locks_power() || entry.asserted_by == by.user || noted,
-                    "{operation:?} {by:?}"
+                    !entry.locks_power() || entry.asserted_by == actor.user || has_note,
+                    "{operation:?} {actor:?}"
                 );
-                assert!(policy && by.floor(entry).is_ok(), "{entry:?} ended by {by:?}");
+                assert!(policy && actor.floor(entry).is_ok(), "{entry:?} ended by {actor:?}");
                 assert!(matches!(
                     operation,
                     Operation::Release { .. } | Operation::ReleaseAll | Operation::DeleteNode
@@ -179,15 +179,15 @@ fn granted(
         (e.entry_type.clone(), e.scope, e.asserted_by.clone(), e.asserted_by_project.clone(), e.asserted_at)
     };
     for entry in &before.entries {
-        if let Some(still) = now.entries.iter().find(|e| e.uuid == entry.uuid) {
-            assert_eq!(identity(still), identity(entry));
+        if let Some(survivor) = after.entries.iter().find(|e| e.uuid == entry.uuid) {
+            assert_eq!(identity(survivor), identity(entry));
         }
     }
     // Every change to the entries or the flag is recorded.
-    if before.entries != now.entries || before.node.maintenance != now.node.maintenance {
+    if before.entries != after.entries || before.node.maintenance != after.node.maintenance {
         assert!(!plan.audit().is_empty());
     }
-    if before.entries != now.entries && !matches!(operation, Operation::DeleteNode) {
+    if before.entries != after.entries && !matches!(operation, Operation::DeleteNode) {
         assert!(!plan.history().is_empty());
     }
     let ids: HashSet<_> =
@@ -195,7 +195,7 @@ fn granted(
     assert_eq!(ids.len(), plan.history().len() + plan.audit().len());
 }
 
-fn refused(before: &LockedNode, denial: &Denial, by: &Authority, policy: bool) {
+fn assert_valid_denial(before: &LockedNode, denial: &Denial, actor: &Authority, policy: bool) {
     match denial {
         Denial::Blocked(blockers) => {
             assert!(!blockers.is_empty());
@@ -205,16 +205,16 @@ fn refused(before: &LockedNode, denial: &Denial, by: &Authority, policy: bool) {
                     BlockerReason::Policy => assert!(!policy),
                     BlockerReason::LockedBy(user, _) => {
                         assert!(entry.locks_power() && user == &entry.asserted_by);
-                        assert!(by.floor(entry).is_ok());
+                        assert!(actor.floor(entry).is_ok());
                     }
-                    _ => assert!(by.floor(entry).is_err()),
+                    _ => assert!(actor.floor(entry).is_err()),
                 }
             }
         }
         Denial::Duplicate { existing } => assert!(before.entries.contains(existing)),
-        Denial::NoStanding => assert_eq!(by.scope, None),
+        Denial::NoStanding => assert_eq!(actor.scope, None),
         Denial::SystemOnly(name) => {
-            assert!(registry::locks_power(name) && by.scope != Some(Scope::System));
+            assert!(registry::locks_power(name) && actor.scope != Some(Scope::System));
         }
         Denial::UnknownType(name) => assert_eq!(name, "nonsense"),
         Denial::ReservedType(name) => assert!(registry::is_reserved(name)),

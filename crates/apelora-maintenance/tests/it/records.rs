@@ -3,7 +3,7 @@
 use apelora_maintenance::{AuditAction, Operation, Scope};
 use time::Duration;
 
-use crate::support::{Node, add, lessee, operator, owner, set, who};
+use crate::support::{Node, add, authority, lessee, operator, owner, set};
 
 #[test]
 fn assert_change_and_release_each_leave_one_record_of_each_kind() {
@@ -55,7 +55,7 @@ fn the_author_is_visible_from_the_higher_of_both_scopes() {
 #[test]
 fn no_identity_stands_in_a_text_that_tenants_read() {
     let mut node = Node::new();
-    let secret = who(Some(Scope::System), "secret-operator", "secret-project");
+    let secret = authority(Some(Scope::System), "secret-operator", "secret-project");
     for operation in [add("operator_hold"), set("x"), set("y"), Operation::ReleaseAll] {
         for event in node.change(&operation, &secret).unwrap().history() {
             assert!(!event.event.contains("secret"), "{}", event.event);
@@ -80,7 +80,7 @@ fn state_and_duration_come_from_the_node() {
 #[test]
 fn names_are_cut_to_the_columns_and_whole_in_the_audit() {
     let mut node = Node::new();
-    let long = who(Some(Scope::System), &"u".repeat(255), &"p".repeat(255));
+    let long = authority(Some(Scope::System), &"u".repeat(255), &"p".repeat(255));
     let plan = node.change(&set("x"), &long).unwrap();
     assert_eq!(plan.history()[0].user.as_ref().unwrap().len(), 64);
     assert_eq!(plan.history()[0].project.as_ref().unwrap().len(), 80);

@@ -2,7 +2,7 @@
 
 use apelora_maintenance::{Authority, Denial, MIGRATION, Operation, Outcome, Scope};
 
-use crate::support::{Node, add, lessee, operator, owner, set, who};
+use crate::support::{Node, add, authority, lessee, operator, owner, set};
 
 #[test]
 fn put_makes_one_legacy_entry_and_reads_back_verbatim() {
@@ -60,22 +60,22 @@ fn patch_true_keeps_an_existing_legacy_reason() {
 #[test]
 fn a_caller_without_standing_sets_the_boolean_at_lessee_scope() {
     let mut node = Node::new();
-    node.change(&set("x"), &who(None, "zoe", "elsewhere")).unwrap();
+    node.change(&set("x"), &authority(None, "zoe", "elsewhere")).unwrap();
     let entry = &node.locked.entries[0];
     assert_eq!((entry.scope, entry.asserted_by_project.as_str()), (Scope::Lessee, "elsewhere"));
     // A legacy entry's scope and project are informational. Anyone authorised by policy may release it.
-    node.change(&Operation::ReleaseAll, &who(None, "other", "")).unwrap();
+    node.change(&Operation::ReleaseAll, &authority(None, "other", "")).unwrap();
     assert!(!node.locked.node.maintenance);
 }
 
 #[test]
 fn scope_is_derived_from_the_caller() {
-    for by in [operator(), owner(), lessee()] {
+    for actor in [operator(), owner(), lessee()] {
         let mut node = Node::new();
-        let plan = node.change(&add("operator_hold"), &by).unwrap();
+        let plan = node.change(&add("operator_hold"), &actor).unwrap();
         let Outcome::Asserted(entry) = plan.outcome() else { panic!("{plan:?}") };
-        assert_eq!(Some(entry.scope), by.scope);
-        assert_eq!((&entry.asserted_by, &entry.asserted_by_project), (&by.user, &by.project));
+        assert_eq!(Some(entry.scope), actor.scope);
+        assert_eq!((&entry.asserted_by, &entry.asserted_by_project), (&actor.user, &actor.project));
         assert_eq!(entry.asserted_at, node.clock);
     }
 }
@@ -94,7 +94,7 @@ fn concurrent_holds_stand_beside_each_other() {
 fn a_teammate_s_identical_hold_is_a_duplicate() {
     let mut node = Node::new();
     node.change(&add("operator_hold"), &owner()).unwrap();
-    let teammate = who(Some(Scope::Owner), "oscar", "owner-a");
+    let teammate = authority(Some(Scope::Owner), "oscar", "owner-a");
     let before = node.locked.clone();
     let Err(Denial::Duplicate { existing }) = node.change(&add("operator_hold"), &teammate) else { panic!() };
     assert_eq!(*existing, before.entries[0]);
@@ -105,10 +105,10 @@ fn a_teammate_s_identical_hold_is_a_duplicate() {
 fn all_operators_without_a_project_share_one_hold_per_type() {
     let mut node = Node::new();
     node.change(&add("operator_hold"), &operator()).unwrap();
-    let other = who(Some(Scope::System), "op-2", "");
+    let other = authority(Some(Scope::System), "op-2", "");
     assert!(matches!(node.change(&add("operator_hold"), &other), Err(Denial::Duplicate { .. })));
     // An operator with a project counts as a different asserter, but may still release the first entry.
-    let project_admin = who(Some(Scope::System), "op-3", "ops");
+    let project_admin = authority(Some(Scope::System), "op-3", "ops");
     node.change(&add("operator_hold"), &project_admin).unwrap();
     let first = node.locked.entries[0].uuid;
     node.change(&Operation::release(first), &project_admin).unwrap();
@@ -117,8 +117,8 @@ fn all_operators_without_a_project_share_one_hold_per_type() {
 #[test]
 fn releasing_one_of_three_leaves_the_others_untouched() {
     let mut node = Node::new();
-    for by in [operator(), owner(), lessee()] {
-        node.change(&add("operator_hold"), &by).unwrap();
+    for actor in [operator(), owner(), lessee()] {
+        node.change(&add("operator_hold"), &actor).unwrap();
     }
     let before = node.locked.entries.clone();
     node.change(&Operation::release(before[1].uuid), &owner()).unwrap();
@@ -164,7 +164,7 @@ fn holds_survive_a_new_lessee_who_cannot_release_them() {
     node.change(&add("operator_hold"), &lessee()).unwrap();
     node.locked.node.lessee = Some("lessee-b".into());
     let uuid = node.locked.entries[0].uuid;
-    let newcomer = who(Some(Scope::Lessee), "bo", "lessee-b");
+    let newcomer = authority(Some(Scope::Lessee), "bo", "lessee-b");
     assert!(matches!(node.change(&Operation::release(uuid), &newcomer), Err(Denial::Blocked(_))));
     assert!(matches!(node.change(&Operation::ReleaseAll, &newcomer), Err(Denial::Blocked(_))));
     node.change(&Operation::release(uuid), &owner()).unwrap();
@@ -176,8 +176,8 @@ fn the_floor_for_every_pair_of_scope_and_project() {
         for caller_scope in [None, Some(Scope::Lessee), Some(Scope::Owner), Some(Scope::System)] {
             for same_project in [false, true] {
                 let mut node = Node::new();
-                node.change(&add("operator_hold"), &who(Some(entry_scope), "a", "p")).unwrap();
-                let caller = who(caller_scope, "b", if same_project { "p" } else { "q" });
+                node.change(&add("operator_hold"), &authority(Some(entry_scope), "a", "p")).unwrap();
+                let caller = authority(caller_scope, "b", if same_project { "p" } else { "q" });
                 let allowed = match caller_scope {
                     None => false,
                     Some(s) if s > entry_scope => true,
@@ -198,8 +198,8 @@ fn the_floor_for_every_pair_of_scope_and_project() {
 #[test]
 fn an_empty_project_below_system_matches_nobody() {
     let mut node = Node::new();
-    node.change(&add("operator_hold"), &who(Some(Scope::Owner), "a", "")).unwrap();
-    assert!(node.change(&Operation::ReleaseAll, &who(Some(Scope::Owner), "a", "")).is_err());
+    node.change(&add("operator_hold"), &authority(Some(Scope::Owner), "a", "")).unwrap();
+    assert!(node.change(&Operation::ReleaseAll, &authority(Some(Scope::Owner), "a", "")).is_err());
 }
 
 #[test]
@@ -208,16 +208,18 @@ fn policy_is_asked_for_typed_entries_and_for_reserved_ones_only_by_id() {
     node.change(&set("boolean"), &operator()).unwrap();
     node.change(&add("operator_hold"), &operator()).unwrap();
     let legacy = node.locked.entries[0].uuid;
-    let mut asked = Vec::new();
-    let Err(Denial::Blocked(blockers)) = node.change_if(&Operation::ReleaseAll, &operator(), &mut |e| {
-        asked.push(e.entry_type.clone());
-        false
-    }) else {
+    let mut checked = Vec::new();
+    let Err(Denial::Blocked(blockers)) =
+        node.change_with_policy(&Operation::ReleaseAll, &operator(), &mut |e| {
+            checked.push(e.entry_type.clone());
+            false
+        })
+    else {
         panic!()
     };
-    assert_eq!((asked.as_slice(), blockers.len()), (["operator_hold".to_owned()].as_slice(), 1));
-    assert!(node.change_if(&Operation::release(legacy), &operator(), &mut |_| false).is_err());
-    node.change_if(&Operation::release(legacy), &lessee(), &mut |_| true).unwrap();
+    assert_eq!((checked.as_slice(), blockers.len()), (["operator_hold".to_owned()].as_slice(), 1));
+    assert!(node.change_with_policy(&Operation::release(legacy), &operator(), &mut |_| false).is_err());
+    node.change_with_policy(&Operation::release(legacy), &lessee(), &mut |_| true).unwrap();
 }
 
 #[test]

@@ -53,18 +53,18 @@ impl Node {
 
     /// Plans a change and applies it, unless it is denied. Entries are deleted, updated and inserted in that
     /// order, and the node's columns are written last.
-    pub fn change(&mut self, operation: &Operation, by: &Authority) -> Result<Plan, Denial> {
-        self.change_if(operation, by, &mut |_| true)
+    pub fn change(&mut self, operation: &Operation, actor: &Authority) -> Result<Plan, Denial> {
+        self.change_with_policy(operation, actor, &mut |_| true)
     }
 
-    pub fn change_if(
+    pub fn change_with_policy(
         &mut self,
         operation: &Operation,
-        by: &Authority,
+        actor: &Authority,
         may_release: &mut dyn FnMut(&Entry) -> bool,
     ) -> Result<Plan, Denial> {
         let stamp = self.stamp();
-        let plan = plan(operation, &self.locked, by, may_release, &stamp)?;
+        let plan = plan(operation, &self.locked, actor, may_release, &stamp)?;
         self.apply(&plan);
         Ok(plan)
     }
@@ -119,18 +119,18 @@ impl Node {
 }
 
 pub fn operator() -> Authority {
-    who(Some(Scope::System), "op-1", "")
+    authority(Some(Scope::System), "op-1", "")
 }
 
 pub fn owner() -> Authority {
-    who(Some(Scope::Owner), "olga", "owner-a")
+    authority(Some(Scope::Owner), "olga", "owner-a")
 }
 
 pub fn lessee() -> Authority {
-    who(Some(Scope::Lessee), "lee", "lessee-a")
+    authority(Some(Scope::Lessee), "lee", "lessee-a")
 }
 
-pub fn who(scope: Option<Scope>, user: &str, project: &str) -> Authority {
+pub fn authority(scope: Option<Scope>, user: &str, project: &str) -> Authority {
     Authority { scope, user: user.into(), project: project.into() }
 }
 

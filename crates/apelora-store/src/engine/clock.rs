@@ -33,13 +33,13 @@ impl DbTime {
     }
 
     /// Adds a duration.
-    pub(crate) fn after(self, by: Duration) -> Self {
-        Self(self.0.saturating_add(micros(by)))
+    pub(crate) fn after(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(micros(duration)))
     }
 
     /// Subtracts a duration.
-    pub(crate) fn before(self, by: Duration) -> Self {
-        Self(self.0.saturating_sub(micros(by)))
+    pub(crate) fn before(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(micros(duration)))
     }
 
     /// Converts to UTC.
@@ -50,22 +50,22 @@ impl DbTime {
     }
 
     /// Converts to UTC in whole seconds, as Ironic's tables and the audit trail store it.
-    pub(crate) fn second(self) -> PrimitiveDateTime {
+    pub(crate) fn utc_seconds(self) -> PrimitiveDateTime {
         self.utc().truncate_to_second()
     }
 }
 
-pub(crate) fn micros(d: Duration) -> i64 {
-    i64::try_from(d.as_micros()).unwrap_or(i64::MAX)
+pub(crate) fn micros(duration: Duration) -> i64 {
+    i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
 impl Engine {
-    /// Returns an expression for the current time plus `offset` microseconds. Only tests use an offset.
+    /// Returns an expression for the current time plus `clock_offset` microseconds. Only tests use an offset.
     ///
     /// The SQL functions used here return the time of evaluation, not the start of the transaction or
     /// statement, which may precede a long lock wait (tests/data/fencing/lease.md section 2). MariaDB's
     /// function depends on the session's time zone, which is UTC.
-    pub(crate) fn now(self, offset: i64) -> SimpleExpr {
+    pub(crate) fn now(self, clock_offset: i64) -> SimpleExpr {
         Expr::cust_with_values(
             match self {
                 Self::Sqlite => "(CAST(ROUND(unixepoch('now', 'subsec') * 1000) AS INTEGER) * 1000 + ?)",
@@ -74,15 +74,15 @@ impl Engine {
                 }
                 Self::MariaDb => "(CAST(FLOOR(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000) AS SIGNED) + ?)",
             },
-            [offset],
+            [clock_offset],
         )
     }
 }
 
 /// Reads the database's clock.
-pub(crate) async fn read(conn: &mut Conn, offset: i64) -> Result<DbTime, DbError> {
+pub(crate) async fn read(conn: &mut Conn, clock_offset: i64) -> Result<DbTime, DbError> {
     let engine = conn.engine();
-    let select = sea_query::Query::select().expr(engine.now(offset)).take();
+    let select = sea_query::Query::select().expr(engine.now(clock_offset)).take();
     match conn.fetch(&select, &[CellKind::Int]).await?.first().and_then(|row| row.first()) {
         Some(Cell::Int(now)) => Ok(DbTime(*now)),
         _ => Err(DbError::corrupt("the database did not return the current time".to_owned())),
@@ -98,7 +98,7 @@ mod tests {
     fn a_point_is_a_time_in_utc() {
         let at = DbTime(1_796_000_000_123_456);
         assert_eq!(at.utc(), datetime!(2026-11-30 00:53:20.123456));
-        assert_eq!(at.second(), datetime!(2026-11-30 00:53:20));
+        assert_eq!(at.utc_seconds(), datetime!(2026-11-30 00:53:20));
         assert_eq!(DbTime::from_duration(at.as_duration()), at);
         assert_eq!(at.after(Duration::from_secs(1)).since(at), Duration::from_secs(1));
         assert_eq!(at.since(at.after(Duration::from_secs(1))), Duration::ZERO);

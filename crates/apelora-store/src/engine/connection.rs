@@ -21,7 +21,7 @@ pub(super) enum DriverConn {
 pub(crate) struct Conn {
     driver_conn: DriverConn,
     /// Timeout of one statement; `None` for schema changes.
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     is_idle: bool,
 }
 
@@ -52,8 +52,8 @@ macro_rules! with_driver {
 }
 
 impl Conn {
-    pub(super) fn new(driver_conn: DriverConn, limit: Option<Duration>) -> Self {
-        Self { driver_conn, limit, is_idle: true }
+    pub(super) fn new(driver_conn: DriverConn, timeout: Option<Duration>) -> Self {
+        Self { driver_conn, timeout, is_idle: true }
     }
 
     pub(crate) fn engine(&self) -> Engine {
@@ -67,29 +67,29 @@ impl Conn {
     /// Runs a statement and returns the number of rows that it matched.
     pub(crate) async fn execute(&mut self, statement: impl IntoSql) -> Result<u64, DbError> {
         let sql = statement.into_sql(self.engine());
-        let before = self.mark_busy();
-        let answer = with_timeout(self.limit, async {
+        let was_idle = self.mark_busy();
+        let result = with_timeout(self.timeout, async {
             with_driver!(&mut self.driver_conn, conn, driver => {
                 let query = sqlx::query_with(AssertSqlSafe(sql.text), driver::arguments(sql.values)?);
                 Ok((&mut **conn).execute(query).await?.rows_affected())
             })
         })
         .await;
-        self.restore_idle(before, answer)
+        self.restore_idle(was_idle, result)
     }
 
     /// Runs an unprepared statement that has no parameters, such as `BEGIN`, `SET` or a schema change.
     pub(crate) async fn run(&mut self, text: impl Into<String>) -> Result<(), DbError> {
         let text = text.into();
-        let before = self.mark_busy();
-        let answer = with_timeout(self.limit, async {
+        let was_idle = self.mark_busy();
+        let result = with_timeout(self.timeout, async {
             with_driver!(&mut self.driver_conn, conn => {
                 (&mut **conn).execute(sqlx::raw_sql(AssertSqlSafe(text))).await?;
                 Ok(())
             })
         })
         .await;
-        self.restore_idle(before, answer)
+        self.restore_idle(was_idle, result)
     }
 
     /// Runs a query. `kinds` are the types of its columns.
@@ -99,8 +99,8 @@ impl Conn {
         kinds: &[CellKind],
     ) -> Result<Vec<Vec<Cell>>, DbError> {
         let sql = statement.into_sql(self.engine());
-        let before = self.mark_busy();
-        let answer = with_timeout(self.limit, async {
+        let was_idle = self.mark_busy();
+        let result = with_timeout(self.timeout, async {
             with_driver!(&mut self.driver_conn, conn, driver => {
                 let query = sqlx::query_with(AssertSqlSafe(sql.text), driver::arguments(sql.values)?);
                 let rows = (&mut **conn).fetch_all(query).await?;
@@ -108,7 +108,7 @@ impl Conn {
             })
         })
         .await;
-        self.restore_idle(before, answer)
+        self.restore_idle(was_idle, result)
     }
 
     /// Begins a write transaction. On SQLite it takes the file's write lock at once.
@@ -164,10 +164,10 @@ impl Conn {
     }
 
     /// Marks the connection idle again, unless the database did not answer.
-    fn restore_idle<T>(&mut self, before: bool, answer: Result<T, DbError>) -> Result<T, DbError> {
-        let answered = !matches!(&answer, Err(f) if f.class == ErrorClass::Connection);
-        self.is_idle = before && answered;
-        answer
+    fn restore_idle<T>(&mut self, was_idle: bool, result: Result<T, DbError>) -> Result<T, DbError> {
+        let answered = !matches!(&result, Err(error) if error.class == ErrorClass::Connection);
+        self.is_idle = was_idle && answered;
+        result
     }
 }
 
@@ -180,13 +180,16 @@ impl Drop for Conn {
 }
 
 async fn with_timeout<T>(
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     work: impl Future<Output = Result<T, DbError>>,
 ) -> Result<T, DbError> {
-    match deadline::shorten(limit) {
+    match deadline::cap_timeout(timeout) {
         None => work.await,
-        Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
-            Err(DbError::new(ErrorClass::Connection, format!("no answer from the database within {limit:?}")))
+        Some(timeout) => tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| {
+            Err(DbError::new(
+                ErrorClass::Connection,
+                format!("no answer from the database within {timeout:?}"),
+            ))
         }),
     }
 }

@@ -47,8 +47,8 @@ impl DbError {
     }
 
     /// Creates an error for invalid data in the database.
-    pub(crate) fn corrupt(what: String) -> Self {
-        Self::new(ErrorClass::Other, what)
+    pub(crate) fn corrupt(message: String) -> Self {
+        Self::new(ErrorClass::Other, message)
     }
 
     /// The driver's error.
@@ -71,7 +71,7 @@ impl DbError {
     }
 
     /// Whether this error, as the answer to a COMMIT, proves that nothing was stored.
-    pub(crate) fn refuses_commit(&self) -> bool {
+    pub(crate) fn proves_rollback(&self) -> bool {
         self.is_conflict() || self.class == ErrorClass::Unavailable
     }
 }
@@ -124,13 +124,13 @@ fn classify(error: &sqlx::Error) -> ErrorClass {
     match error {
         sqlx::Error::Database(error) => {
             if let Some(error) = error.try_downcast_ref::<MySqlDatabaseError>() {
-                mariadb(error.number(), error.message())
+                classify_mariadb(error.number(), error.message())
             } else if let Some(error) = error.try_downcast_ref::<PgDatabaseError>() {
-                postgres(error.code(), error.constraint())
+                classify_postgres(error.code(), error.constraint())
             } else if let Some(error) = error.try_downcast_ref::<SqliteError>() {
                 use sqlx::error::DatabaseError;
                 let code = error.code().and_then(|code| code.parse().ok()).unwrap_or_default();
-                sqlite(code, error.message())
+                classify_sqlite(code, error.message())
             } else {
                 ErrorClass::Other
             }
@@ -145,7 +145,7 @@ fn classify(error: &sqlx::Error) -> ErrorClass {
 }
 
 /// Classifies a MariaDB error code. Galera reports conflicts between its nodes as 1213, also on COMMIT.
-fn mariadb(number: u16, message: &str) -> ErrorClass {
+fn classify_mariadb(number: u16, message: &str) -> ErrorClass {
     match number {
         1213 => ErrorClass::Deadlock,
         1020 => ErrorClass::Serialization,
@@ -170,7 +170,7 @@ fn mariadb_key(message: &str) -> &str {
 }
 
 /// Classifies a PostgreSQL error code (PostgreSQL manual, appendix A).
-fn postgres(code: &str, constraint: Option<&str>) -> ErrorClass {
+fn classify_postgres(code: &str, constraint: Option<&str>) -> ErrorClass {
     match code {
         "40P01" => ErrorClass::Deadlock,
         "40001" => ErrorClass::Serialization,
@@ -189,7 +189,7 @@ fn postgres(code: &str, constraint: Option<&str>) -> ErrorClass {
 }
 
 /// Classifies an SQLite result code (*Result and Error Codes*). The low byte is the primary code.
-fn sqlite(code: i32, message: &str) -> ErrorClass {
+fn classify_sqlite(code: i32, message: &str) -> ErrorClass {
     match (code & 0xff, code) {
         (5 | 6, _) => ErrorClass::LockWait,
         (_, 2067 | 1555) => ErrorClass::Unique(
@@ -209,41 +209,47 @@ mod tests {
 
     #[test]
     fn codes_that_mean_run_it_again() {
-        assert_eq!(mariadb(1213, ""), ErrorClass::Deadlock);
-        assert_eq!(mariadb(1205, ""), ErrorClass::LockWait);
-        assert_eq!(mariadb(1020, ""), ErrorClass::Serialization);
-        assert_eq!(postgres("40P01", None), ErrorClass::Deadlock);
-        assert_eq!(postgres("40001", None), ErrorClass::Serialization);
+        assert_eq!(classify_mariadb(1213, ""), ErrorClass::Deadlock);
+        assert_eq!(classify_mariadb(1205, ""), ErrorClass::LockWait);
+        assert_eq!(classify_mariadb(1020, ""), ErrorClass::Serialization);
+        assert_eq!(classify_postgres("40P01", None), ErrorClass::Deadlock);
+        assert_eq!(classify_postgres("40001", None), ErrorClass::Serialization);
         for busy in [5, 6, 261, 517, 773] {
-            assert_eq!(sqlite(busy, ""), ErrorClass::LockWait, "{busy}");
+            assert_eq!(classify_sqlite(busy, ""), ErrorClass::LockWait, "{busy}");
         }
-        assert_eq!(postgres("42601", None), ErrorClass::Other);
-        assert_eq!(postgres("57P01", None), ErrorClass::Connection);
-        assert_eq!(postgres("08006", None), ErrorClass::Connection);
+        assert_eq!(classify_postgres("42601", None), ErrorClass::Other);
+        assert_eq!(classify_postgres("57P01", None), ErrorClass::Connection);
+        assert_eq!(classify_postgres("08006", None), ErrorClass::Connection);
     }
 
     #[test]
     fn a_disk_that_takes_no_writes_is_trouble_that_passes() {
         for refused in [8, 13, 14, 1032] {
-            let error = DbError::new(sqlite(refused, ""), "");
+            let error = DbError::new(classify_sqlite(refused, ""), "");
             assert_eq!(error.class, ErrorClass::Unavailable, "{refused}");
-            assert!(error.refuses_commit(), "{refused}: nothing was kept");
+            assert!(error.proves_rollback(), "{refused}: nothing was kept");
         }
         // After a failed write or sync the result is unknown and must be looked up.
         for failed in [10, 778, 1034] {
-            let error = DbError::new(sqlite(failed, ""), "");
+            let error = DbError::new(classify_sqlite(failed, ""), "");
             assert_eq!(error.class, ErrorClass::Connection, "{failed}");
-            assert!(!error.refuses_commit(), "{failed}");
+            assert!(!error.proves_rollback(), "{failed}");
         }
     }
 
     #[test]
     fn the_constraint_is_named_whatever_the_value_is() {
         let value = "Duplicate entry 'x' for key 'uniq_nodes0uuid'' for key 'uniq_nodes0name'";
-        assert_eq!(mariadb(1062, value), ErrorClass::Unique("uniq_nodes0name".into()));
-        assert_eq!(mariadb(1062, "Duplicate entry '' for key 'nodes.k'"), ErrorClass::Unique("k".into()));
+        assert_eq!(classify_mariadb(1062, value), ErrorClass::Unique("uniq_nodes0name".into()));
+        assert_eq!(
+            classify_mariadb(1062, "Duplicate entry '' for key 'nodes.k'"),
+            ErrorClass::Unique("k".into())
+        );
         let columns = "UNIQUE constraint failed: nodes.name";
-        assert_eq!(sqlite(2067, columns), ErrorClass::Unique("nodes.name".into()));
-        assert_eq!(postgres("23505", Some("uniq_nodes0name")), ErrorClass::Unique("uniq_nodes0name".into()));
+        assert_eq!(classify_sqlite(2067, columns), ErrorClass::Unique("nodes.name".into()));
+        assert_eq!(
+            classify_postgres("23505", Some("uniq_nodes0name")),
+            ErrorClass::Unique("uniq_nodes0name".into())
+        );
     }
 }

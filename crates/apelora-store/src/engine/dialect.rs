@@ -10,11 +10,11 @@ use crate::{Direction, Engine};
 const ESCAPE: char = '!';
 
 impl Engine {
-    /// Builds the condition that `column` contains `part`. Ignores ASCII case, like Ironic's default
+    /// Builds the condition that `column` contains `substring`. Ignores ASCII case, like Ironic's default
     /// collations.
-    pub(crate) fn contains(self, column: &'static str, part: &str) -> SimpleExpr {
+    pub(crate) fn contains(self, column: &'static str, substring: &str) -> SimpleExpr {
         let mut pattern = String::from("%");
-        for c in part.chars() {
+        for c in substring.chars() {
             if matches!(c, '%' | '_' | ESCAPE) {
                 pattern.push(ESCAPE);
             }
@@ -62,15 +62,15 @@ impl Engine {
         self,
         select: &mut SelectStatement,
         column: &'static str,
-        wanted: &str,
+        value: &str,
         direction: Direction,
     ) {
         let col = || Expr::col(column);
         match self {
-            Self::Sqlite => select.and_where(col().eq(wanted)),
+            Self::Sqlite => select.and_where(col().eq(value)),
             Self::Postgres | Self::MariaDb => {
                 self.order(select, column, direction, false);
-                select.and_where(col().gte(wanted)).and_where(col().lte(wanted))
+                select.and_where(col().gte(value)).and_where(col().lte(value))
             }
         };
     }
@@ -79,10 +79,10 @@ impl Engine {
     ///
     /// SQLite has no table statistics and may choose this column's index. A unary `+` before the column name
     /// prevents that.
-    pub(crate) fn secondary_filter(self, column: &'static str, wanted: &str) -> SimpleExpr {
+    pub(crate) fn secondary_filter(self, column: &'static str, value: &str) -> SimpleExpr {
         match self {
-            Self::Sqlite => Expr::cust_with_values(format!(r#"+"{column}" = ?"#), [wanted]),
-            Self::Postgres | Self::MariaDb => Expr::col(column).eq(wanted),
+            Self::Sqlite => Expr::cust_with_values(format!(r#"+"{column}" = ?"#), [value]),
+            Self::Postgres | Self::MariaDb => Expr::col(column).eq(value),
         }
     }
 

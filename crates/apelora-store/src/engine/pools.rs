@@ -53,25 +53,25 @@ pub(crate) struct SqliteFile {
 }
 
 impl SqliteFile {
-    fn at(path: PathBuf) -> io::Result<Self> {
+    fn new(path: PathBuf) -> io::Result<Self> {
         let identity = Self::identity(&path)?;
         Ok(Self { path, identity })
     }
 
     fn identity(path: &Path) -> io::Result<(u64, u64)> {
-        path.metadata().map(|found| (found.dev(), found.ino()))
+        path.metadata().map(|meta| (meta.dev(), meta.ino()))
     }
 
     /// Fails if the path no longer leads to the open file.
     fn check(&self) -> Result<(), DbError> {
-        if Self::identity(&self.path).is_ok_and(|found| found == self.identity) {
+        if Self::identity(&self.path).is_ok_and(|identity| identity == self.identity) {
             return Ok(());
         }
-        let what = format!(
+        let message = format!(
             "{} was removed, replaced or made unreachable while it was open: put it right and restart this process",
             self.path.display()
         );
-        Err(DbError::new(ErrorClass::Unavailable, what))
+        Err(DbError::new(ErrorClass::Unavailable, message))
     }
 }
 
@@ -85,11 +85,11 @@ impl Pools {
     }
 
     /// Takes a connection for reads.
-    pub(crate) async fn reader(&self, limit: Option<Duration>) -> Result<Conn, DbError> {
-        by_deadline(self.take_reader(limit)).await
+    pub(crate) async fn reader(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
+        acquire_before_deadline(self.acquire_reader(timeout)).await
     }
 
-    async fn take_reader(&self, limit: Option<Duration>) -> Result<Conn, DbError> {
+    async fn acquire_reader(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
         let driver_conn = match self {
             Self::Sqlite { readers, file, .. } => {
                 file.check()?;
@@ -98,40 +98,40 @@ impl Pools {
             Self::Postgres(pool) => DriverConn::Postgres(pool.acquire().await?),
             Self::MariaDb(pool) => DriverConn::MariaDb(pool.acquire().await?),
         };
-        Ok(Conn::new(driver_conn, limit))
+        Ok(Conn::new(driver_conn, timeout))
     }
 
     /// Takes a connection for writes.
-    pub(crate) async fn writer(&self, limit: Option<Duration>) -> Result<Conn, DbError> {
+    pub(crate) async fn writer(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
         match self {
             Self::Sqlite { writer, file, .. } => {
-                let conn = by_deadline(async { Ok(writer.acquire().await?) }).await?;
+                let conn = acquire_before_deadline(async { Ok(writer.acquire().await?) }).await?;
                 // Checked after the wait for the writer, which may be long.
                 file.check()?;
-                Ok(Conn::new(DriverConn::Sqlite(conn), limit))
+                Ok(Conn::new(DriverConn::Sqlite(conn), timeout))
             }
-            Self::Postgres(_) | Self::MariaDb(_) => self.reader(limit).await,
+            Self::Postgres(_) | Self::MariaDb(_) => self.reader(timeout).await,
         }
     }
 
     /// Creates a one-connection pool for renewals of the leader lease, so that they do not queue behind other
     /// statements.
     ///
-    /// The connection opens on first use, and again after it broke. `limit` is the timeout for connecting, for each
+    /// The connection opens on first use, and again after it broke. `timeout` is the timeout for connecting, for each
     /// statement and for each lock.
     ///
     /// On SQLite, renewals use the existing writer connection instead. A second connection would wait for the
     /// same file lock, and the writer's queue guarantees the renewal its turn.
-    pub(crate) fn renewal_pool(&self, limit: Duration) -> Self {
-        let session = SessionTimeouts { statement: limit, lock: limit, last_known: false };
+    pub(crate) fn renewal_pool(&self, timeout: Duration) -> Self {
+        let session = SessionSettings { statement: timeout, lock: timeout, last_known: false };
         match self {
             Self::Sqlite { .. } => self.clone(),
             Self::Postgres(pool) => {
-                let options = with_session::<sqlx::Postgres>(persistent_pool(1, limit), session.postgres());
+                let options = with_session::<sqlx::Postgres>(persistent_pool(1, timeout), session.postgres());
                 Self::Postgres(options.connect_lazy_with((*pool.connect_options()).clone()))
             }
             Self::MariaDb(pool) => {
-                let options = with_session::<sqlx::MySql>(persistent_pool(1, limit), session.mariadb());
+                let options = with_session::<sqlx::MySql>(persistent_pool(1, timeout), session.mariadb());
                 Self::MariaDb(options.connect_lazy_with((*pool.connect_options()).clone()))
             }
         }
@@ -142,7 +142,7 @@ impl Pools {
     /// `statement` is the timeout of a statement.
     pub(crate) fn last_known(&self, statement: Duration) -> Option<Self> {
         let Self::MariaDb(pool) = self else { return None };
-        let session = SessionTimeouts { last_known: true, ..SessionTimeouts::new(statement) };
+        let session = SessionSettings { last_known: true, ..SessionSettings::new(statement) };
         let options = PoolOptions::<sqlx::MySql>::new()
             .max_connections(LAST_KNOWN_CONNECTIONS)
             .acquire_timeout(pool.options().get_acquire_timeout());
@@ -183,7 +183,7 @@ impl Pools {
 }
 
 /// Awaits `work`, which acquires a connection, but fails if the request's deadline passes first.
-async fn by_deadline<T>(work: impl Future<Output = Result<T, DbError>>) -> Result<T, DbError> {
+async fn acquire_before_deadline<T>(work: impl Future<Output = Result<T, DbError>>) -> Result<T, DbError> {
     match deadline::current() {
         None => work.await,
         Some(deadline) => tokio::time::timeout_at(deadline, work)
@@ -194,33 +194,33 @@ async fn by_deadline<T>(work: impl Future<Output = Result<T, DbError>>) -> Resul
 
 /// Opens the database for normal operation.
 pub(crate) async fn open(config: &StoreConfig) -> Result<Pools, ConnectError> {
-    pools(config, config.statement_timeout).await
+    open_pools(config, config.statement_timeout).await
 }
 
 /// Opens the database for a schema upgrade. There is no statement timeout, because changes of adopted tables may take
 /// long.
 pub(crate) async fn open_for_upgrade(config: &StoreConfig) -> Result<Pools, ConnectError> {
     let config = StoreConfig { connections: 2, ..config.clone() };
-    pools(&config, Duration::ZERO).await
+    open_pools(&config, Duration::ZERO).await
 }
 
-async fn pools(config: &StoreConfig, statement: Duration) -> Result<Pools, ConnectError> {
+async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, ConnectError> {
     let url = config.url.expose();
     match config.url.engine() {
-        Engine::Sqlite => sqlite(config).await,
+        Engine::Sqlite => open_sqlite(config).await,
         Engine::Postgres => {
             let options = PgConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid postgresql:// URL".to_owned()))?
                 .application_name("apelora")
                 .disable_statement_logging();
-            let session = SessionTimeouts::new(statement).postgres();
+            let session = SessionSettings::new(statement).postgres();
             Ok(Pools::Postgres(open_server::<sqlx::Postgres>(config, options, session).await?))
         }
         Engine::MariaDb => {
             let options = MySqlConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid mysql:// URL".to_owned()))?
                 .disable_statement_logging();
-            let session = SessionTimeouts::new(statement).mariadb();
+            let session = SessionSettings::new(statement).mariadb();
             Ok(Pools::MariaDb(open_server::<sqlx::MySql>(config, options, session).await?))
         }
     }
@@ -228,7 +228,7 @@ async fn pools(config: &StoreConfig, statement: Duration) -> Result<Pools, Conne
 
 /// Timeouts that the server enforces for a connection.
 #[derive(Debug, Clone, Copy)]
-struct SessionTimeouts {
+struct SessionSettings {
     /// Statement timeout; zero for none.
     statement: Duration,
     /// Lock timeout.
@@ -237,7 +237,7 @@ struct SessionTimeouts {
     last_known: bool,
 }
 
-impl SessionTimeouts {
+impl SessionSettings {
     const fn new(statement: Duration) -> Self {
         Self { statement, lock: Duration::from_secs(LOCK_WAIT_SECS), last_known: false }
     }
@@ -318,13 +318,15 @@ where
     };
     tokio::time::timeout(config.acquire_timeout, attempt)
         .await
-        .map_err(|_| unreachable(config, hint(), format!("no answer within {:?}", config.acquire_timeout)))?
-        .map_err(|error| unreachable(config, hint(), error))?;
+        .map_err(|_| {
+            unreachable_error(config, hint(), format!("no answer within {:?}", config.acquire_timeout))
+        })?
+        .map_err(|error| unreachable_error(config, hint(), error))?;
     let pool = PoolOptions::new().max_connections(config.connections).acquire_timeout(config.acquire_timeout);
     Ok(with_session(pool, session).connect_lazy_with(options))
 }
 
-fn unreachable(
+fn unreachable_error(
     config: &StoreConfig,
     hint: String,
     cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -332,14 +334,14 @@ fn unreachable(
     ConnectError::Unreachable { database: config.url.to_string(), hint, cause: DatabaseMessage::new(cause) }
 }
 
-async fn sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
+async fn open_sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
     let path = config.url.path();
-    make_file(&path).map_err(|(hint, error)| unreachable(config, hint, error))?;
+    create_file(&path).map_err(|(hint, error)| unreachable_error(config, hint, error))?;
     let file = SqliteConnectOptions::new()
         .filename(&path)
         .busy_timeout(Duration::from_secs(LOCK_WAIT_SECS))
         .disable_statement_logging();
-    let writing = file
+    let writer_options = file
         .clone()
         .journal_mode(SqliteJournalMode::Wal)
         // Committed changes survive a power loss.
@@ -348,37 +350,37 @@ async fn sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
     let hint = || "check that it is a SQLite database which this user may write".to_owned();
     // Two processes that open a new file at once may collide while they switch it to WAL. SQLite's busy
     // timeout does not cover this, so retry.
-    let mut tries = 0;
+    let mut retries = 0;
     loop {
-        match writing.connect().await.map_err(DbError::from) {
+        match writer_options.connect().await.map_err(DbError::from) {
             Ok(conn) => {
-                conn.close().await.map_err(|error| unreachable(config, hint(), error))?;
+                conn.close().await.map_err(|error| unreachable_error(config, hint(), error))?;
                 break;
             }
-            Err(error) if error.class == ErrorClass::LockWait && tries < 50 => {
-                tries += 1;
+            Err(error) if error.class == ErrorClass::LockWait && retries < 50 => {
+                retries += 1;
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            Err(error) => return Err(unreachable(config, hint(), error.into_cause())),
+            Err(error) => return Err(unreachable_error(config, hint(), error.into_cause())),
         }
     }
-    let writer = persistent_pool(1, config.acquire_timeout).connect_lazy_with(writing);
+    let writer = persistent_pool(1, config.acquire_timeout).connect_lazy_with(writer_options);
     let readers = persistent_pool(SQLITE_READERS, config.acquire_timeout)
         .connect_lazy_with(file.pragma("query_only", "1").row_buffer_size(SQLITE_ROWS_AHEAD));
-    let file = SqliteFile::at(path).map_err(|error| unreachable(config, hint(), error))?;
+    let file = SqliteFile::new(path).map_err(|error| unreachable_error(config, hint(), error))?;
     Ok(Pools::Sqlite { writer, readers, file })
 }
 
 /// Creates the database file with owner-only permissions, if it is missing. SQLite's journal files inherit
 /// them.
-fn make_file(path: &Path) -> Result<(), (String, io::Error)> {
+fn create_file(path: &Path) -> Result<(), (String, io::Error)> {
     if path.is_dir() {
         let error = io::Error::from(io::ErrorKind::IsADirectory);
         return Err(("it is a directory; name a file in it".to_owned(), error));
     }
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
-        let hint = format!("the directory {} does not exist; make it first", folder.display());
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
+        let hint = format!("the directory {} does not exist; make it first", dir.display());
         return Err((hint, io::Error::from(io::ErrorKind::NotFound)));
     }
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
@@ -403,8 +405,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_sqlite_writer_waits_for_the_disk_and_a_reader_cannot_write() {
-        let folder = tempfile::tempdir().unwrap();
-        let url = format!("sqlite://{}", folder.path().join("a.db").display());
+        let dir = tempfile::tempdir().unwrap();
+        let url = format!("sqlite://{}", dir.path().join("a.db").display());
         let pools = open(&StoreConfig::new(DatabaseUrl::parse(&url).unwrap())).await.unwrap();
         let mut writer = pools.writer(None).await.unwrap();
         assert_eq!(pragma(&mut writer, "journal_mode", CellKind::Text).await, Cell::from("wal"));

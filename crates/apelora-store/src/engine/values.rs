@@ -27,7 +27,7 @@ const SQLITE_ZONED_TIME_READ: StaticFormatDescription = format_description!(
 );
 
 /// Parses a time from SQLite; the result is in UTC.
-fn sqlite_time(text: &str) -> Result<PrimitiveDateTime, time::error::Parse> {
+fn parse_sqlite_time(text: &str) -> Result<PrimitiveDateTime, time::error::Parse> {
     let plain = text.strip_suffix('Z').unwrap_or(text);
     PrimitiveDateTime::parse(plain, SQLITE_TIME_READ).or_else(|error| {
         let zoned = OffsetDateTime::parse(text, SQLITE_ZONED_TIME_READ).map_err(|_| error)?;
@@ -59,23 +59,23 @@ macro_rules! arguments {
                 Value::Bool(v) => arguments.add(v),
                 Value::Int(v) => arguments.add(v.map(i64::from)),
                 Value::BigInt(v) => arguments.add(v),
-                Value::BigUnsigned(v) => arguments.add(v.map(i64::try_from).transpose().map_err(unbound)?),
+                Value::BigUnsigned(v) => arguments.add(v.map(i64::try_from).transpose().map_err(bind_error)?),
                 Value::String(v) => arguments.add(v),
                 Value::TimeDateTime(v) => arguments.add(v.map($time).transpose()?),
-                other => return Err(unbound(format!("a value of a kind that is never bound: {other:?}"))),
+                other => return Err(bind_error(format!("a value of a kind that is never bound: {other:?}"))),
             }
-            .map_err(unbound)?;
+            .map_err(bind_error)?;
         }
         Ok(arguments)
     }};
 }
 
-fn unbound(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> DbError {
+fn bind_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> DbError {
     DbError::new(ErrorClass::Other, error)
 }
 
 /// Adds the column and the row to the error about an unreadable value.
-fn unreadable(column: &str, uuid: Option<String>, error: &DbError) -> DbError {
+fn decode_error(column: &str, uuid: Option<String>, error: &DbError) -> DbError {
     let row = uuid.map_or_else(String::new, |uuid| format!(" of the row with uuid '{uuid}'"));
     DbError::corrupt(format!("column {column}{row} cannot be read: {}", error.cause()))
 }
@@ -100,7 +100,7 @@ macro_rules! cells {
             };
             cells.push(decode().map(Option::unwrap_or_default).map_err(|error| {
                 let uuid = $row.try_get_unchecked::<Option<String>, _>("uuid").ok().flatten();
-                unreadable($row.column(i).name(), uuid, &error)
+                decode_error($row.column(i).name(), uuid, &error)
             })?);
         }
         Ok(cells)
@@ -111,14 +111,18 @@ pub(super) mod sqlite {
     use super::*;
 
     pub(crate) fn arguments(values: Vec<Value>) -> Result<SqliteArguments, DbError> {
-        arguments!(values, SqliteArguments, |at: PrimitiveDateTime| at.format(SQLITE_TIME).map_err(unbound))
+        arguments!(values, SqliteArguments, |at: PrimitiveDateTime| at
+            .format(SQLITE_TIME)
+            .map_err(bind_error))
     }
 
     pub(crate) fn cells(row: &SqliteRow, kinds: &[CellKind]) -> Result<Vec<Cell>, DbError> {
         cells!(row, kinds, |i| row.try_get_unchecked::<Option<i64>, _>(i), |i| {
             let text: Option<String> = row.try_get_unchecked(i)?;
-            text.map(|text| sqlite_time(&text).map_err(|e| DbError::corrupt(format!("time '{text}': {e}"))))
-                .transpose()
+            text.map(|text| {
+                parse_sqlite_time(&text).map_err(|e| DbError::corrupt(format!("time '{text}': {e}")))
+            })
+            .transpose()
         })
     }
 }
@@ -164,13 +168,13 @@ mod tests {
 
     #[test]
     fn times_of_sqlite_in_every_form_that_is_found_there() {
-        let read = |text| sqlite_time(text).unwrap();
+        let read = |text| parse_sqlite_time(text).unwrap();
         assert_eq!(read("2026-11-29 23:49:18.299588"), datetime!(2026-11-29 23:49:18.299588));
         assert_eq!(read("2026-11-29 23:49:18"), datetime!(2026-11-29 23:49:18));
         assert_eq!(read("2026-11-29T23:49:18"), datetime!(2026-11-29 23:49:18));
         assert_eq!(read("2026-11-29 23:49:18Z"), datetime!(2026-11-29 23:49:18));
         assert_eq!(read("2026-11-30T01:19:18.5+01:30"), datetime!(2026-11-29 23:49:18.5));
-        assert!(sqlite_time("2026-11-29").is_err() && sqlite_time("1764464400").is_err());
+        assert!(parse_sqlite_time("2026-11-29").is_err() && parse_sqlite_time("1764464400").is_err());
         let written = datetime!(2026-11-29 23:49:18).format(SQLITE_TIME).unwrap();
         assert_eq!(written, "2026-11-29 23:49:18.000000");
     }

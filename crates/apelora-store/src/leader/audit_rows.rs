@@ -23,7 +23,7 @@ use crate::engine::DbTime;
 use crate::table::audit::NewAuditRow;
 
 /// The user name of the worker in the audit trail.
-pub(super) const WORKER: &str = "system:worker";
+pub(super) const WORKER_USER: &str = "system:worker";
 
 /// Maximum number of instances listed in an audit row.
 const INSTANCES_MAX: usize = 500;
@@ -98,7 +98,7 @@ impl LeaderIdentity {
             hardware_uuid: details.hardware_uuid,
             summary: details.summary,
             evidence: evidence.to_string(),
-            ..NewAuditRow::new(uuid, at, &Authority::service(WORKER), action)
+            ..NewAuditRow::new(uuid, at, &Authority::service(WORKER_USER), action)
         }
     }
 }
@@ -108,16 +108,16 @@ pub(super) fn time_json(at: Option<DbTime>) -> Value {
     at.map_or(Value::Null, |at| iso(at.utc()).into())
 }
 
-fn seconds(d: std::time::Duration) -> Value {
-    json!(d.as_millis() as f64 / 1_000.0)
+fn seconds_json(duration: std::time::Duration) -> Value {
+    json!(duration.as_millis() as f64 / 1_000.0)
 }
 
-fn guards(numbers: &GuardValues) -> Value {
+fn guards_json(values: &GuardValues) -> Value {
     json!({
-        "offline_s": seconds(numbers.offline_for),
-        "members_total": numbers.members_total,
-        "members_offline": numbers.members_offline,
-        "lease_remaining_s": seconds(numbers.lease_remaining),
+        "offline_s": seconds_json(values.offline_for),
+        "members_total": values.members_total,
+        "members_offline": values.members_offline,
+        "lease_remaining_s": seconds_json(values.lease_remaining),
     })
 }
 
@@ -126,12 +126,12 @@ pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
     let reasons: Vec<Value> = refusal
         .reasons
         .iter()
-        .map(|r| json!({ "reason": r.as_str(), "sentence": r.sentence(), "remedy": r.remedy() }))
+        .map(|code| json!({ "reason": code.as_str(), "sentence": code.sentence(), "remedy": code.remedy() }))
         .collect();
     let sentence = refusal.reasons.first().map_or("", |reason| reason.sentence());
     AuditDetails {
         summary: format!("{} is not switched off. {sentence}", refusal.member),
-        evidence: json!({ "reasons": reasons, "guards": guards(&refusal.numbers), "sent": false }),
+        evidence: json!({ "reasons": reasons, "guards": guards_json(&refusal.numbers), "sent": false }),
         ..AuditDetails::default()
     }
 }
@@ -141,16 +141,20 @@ pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
 /// Each observation has an offset from the power-off decision. The start time is normally the commit that
 /// opened or took over the record, which is slightly later than the decision. The record closes at `now`. If
 /// necessary, the start time is moved back so that no observation is dated after `now`.
-pub(super) fn evidence_base(record: &StoredRecord, last: &FinalRecord, now: DbTime) -> DbTime {
+pub(super) fn evidence_base(record: &StoredRecord, final_record: &FinalRecord, now: DbTime) -> DbTime {
     let base = record.times.adopted.unwrap_or(record.times.intent);
-    let took = last.evidence.iter().map(|seen| seen.offset).max().unwrap_or_default();
-    base.min(now.before(took))
+    let elapsed = final_record.evidence.iter().map(|item| item.offset).max().unwrap_or_default();
+    base.min(now.before(elapsed))
 }
 
 /// Returns the times of a fence record's two Off readings. `now` is the time at which the record is closed.
-pub(super) fn off_times(record: &StoredRecord, last: &FinalRecord, now: DbTime) -> Option<(DbTime, DbTime)> {
-    let (first, second) = evidence::off_readings(last.proof.as_ref()?, &last.evidence)?;
-    let base = evidence_base(record, last, now);
+pub(super) fn off_times(
+    record: &StoredRecord,
+    final_record: &FinalRecord,
+    now: DbTime,
+) -> Option<(DbTime, DbTime)> {
+    let (first, second) = evidence::off_readings(final_record.proof.as_ref()?, &final_record.evidence)?;
+    let base = evidence_base(record, final_record, now);
     Some((base.after(first), base.after(second)))
 }
 
@@ -158,66 +162,66 @@ pub(super) fn off_times(record: &StoredRecord, last: &FinalRecord, now: DbTime) 
 /// section 7.
 pub(super) fn final_details(
     record: &StoredRecord,
-    last: &FinalRecord,
+    final_record: &FinalRecord,
     event: &AuditRow,
     now: DbTime,
     instances: &[String],
 ) -> AuditDetails {
-    let r = &record.row;
+    let row = &record.row;
     let sentence = event.reason.map_or("", ReasonCode::sentence);
     let summary = match event.outcome {
-        Some(RecordOutcome::Success) => format!("{} is proven off by its BMC. {sentence}", r.member),
-        Some(RecordOutcome::Failed) => format!("The power-off of {} failed. {sentence}", r.member),
-        _ => format!("{} was not switched off. {sentence}", r.member),
+        Some(RecordOutcome::Success) => format!("{} is proven off by its BMC. {sentence}", row.member),
+        Some(RecordOutcome::Failed) => format!("The power-off of {} failed. {sentence}", row.member),
+        _ => format!("{} was not switched off. {sentence}", row.member),
     };
-    let off = off_times(record, last, now);
-    let (off_readings, other_readings) = evidence::count_readings(&last.evidence);
-    let seen: Vec<Value> = last
+    let off = off_times(record, final_record, now);
+    let (off_readings, other_readings) = evidence::count_readings(&final_record.evidence);
+    let observations: Vec<Value> = final_record
         .evidence
         .iter()
         .map(NewEvidence::new)
-        .map(|i| {
+        .map(|item| {
             json!({
-                "offset_s": seconds(i.offset), "kind": i.kind, "outcome": i.outcome, "detail": i.detail,
+                "offset_s": seconds_json(item.offset), "kind": item.kind, "outcome": item.outcome, "detail": item.detail,
             })
         })
         .collect();
     AuditDetails {
         summary,
-        hardware_uuid: r.hardware_uuid.clone(),
+        hardware_uuid: row.hardware_uuid.clone(),
         evidence: json!({
-            "record": r.id.0.to_string(),
-            "member": r.member.as_str(),
-            "incarnation": r.incarnation.0,
-            "hardware_uuid": r.hardware_uuid,
-            "provider": r.provider,
-            "target": r.target,
-            "mapping_sha256": r.mapping_sha256,
-            "made_by": leader_json(r.made_by),
-            "adopted_by": r.adopted_by.map(leader_json),
-            "sent": last.sent,
-            "already_off": last.reason == ReasonCode::AlreadyOff,
+            "record": row.id.0.to_string(),
+            "member": row.member.as_str(),
+            "incarnation": row.incarnation.0,
+            "hardware_uuid": row.hardware_uuid,
+            "provider": row.provider,
+            "target": row.target,
+            "mapping_sha256": row.mapping_sha256,
+            "made_by": leader_json(row.made_by),
+            "adopted_by": row.adopted_by.map(leader_json),
+            "sent": final_record.sent,
+            "already_off": final_record.reason == ReasonCode::AlreadyOff,
             "guards": {
-                "offline_s": seconds(r.offline_for),
-                "members_total": r.members_total,
-                "members_offline": r.members_offline,
-                "lease_remaining_s": seconds(r.lease_remaining),
+                "offline_s": seconds_json(row.offline_for),
+                "members_total": row.members_total,
+                "members_offline": row.members_offline,
+                "lease_remaining_s": seconds_json(row.lease_remaining),
                 "last_power_off_at": time_json(record.times.last_power_off),
                 "last_online_at": time_json(record.times.last_online),
-                "responder": r.responder.as_str(),
-                "second": r.second.as_ref().map(MemberName::as_str),
+                "responder": row.responder.as_str(),
+                "second": row.second.as_ref().map(MemberName::as_str),
             },
             "times": {
                 "intent_at": time_json(Some(record.times.intent)),
                 "adopted_at": time_json(record.times.adopted),
                 "permit_at": time_json(record.times.permit),
-                "send_at": if last.sent { time_json(record.times.send) } else { Value::Null },
+                "send_at": if final_record.sent { time_json(record.times.send) } else { Value::Null },
                 "first_off_at": time_json(off.map(|(first, _)| first)),
                 "second_off_at": time_json(off.map(|(_, second)| second)),
                 "final_at": time_json(Some(now)),
             },
             "readings": { "off": off_readings, "other": other_readings },
-            "seen": seen,
+            "seen": observations,
             "instances": instances.iter().take(INSTANCES_MAX).collect::<Vec<_>>(),
             "instances_total": instances.len(),
         }),
@@ -237,7 +241,7 @@ pub(super) fn power_off_json(proof: &PowerOffProof) -> Value {
             OffOrigin::Sent(_) => "sent",
             OffOrigin::Watched => "watched",
         },
-        "readings_apart_s": seconds(second.since(first)),
+        "readings_apart_s": seconds_json(second.since(first)),
         "matched": match proof.matched() {
             IdentityMatch::Uuid(uuid, order) => json!({ "uuid": uuid.to_string(), "byte_order": order }),
             IdentityMatch::LabName(name) => json!({ "lab_name": name }),
@@ -246,8 +250,8 @@ pub(super) fn power_off_json(proof: &PowerOffProof) -> Value {
 }
 
 /// Returns the JSON evidence for a proof that has no fence record, and the proof's hardware UUID, if any.
-pub(super) fn ground_json(ground: &ProofSource) -> (Value, Option<String>) {
-    match ground {
+pub(super) fn source_json(source: &ProofSource) -> (Value, Option<String>) {
+    match source {
         ProofSource::Watched(proof) => {
             let uuid = match proof.matched() {
                 IdentityMatch::Uuid(uuid, _) => Some(uuid.to_string()),

@@ -13,7 +13,7 @@ use super::transaction::LeaderTx;
 use crate::CellKind;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::CHUNK;
+use crate::table::CHUNK_SIZE;
 
 const TABLE: &str = "apelora_fence_evidence";
 
@@ -27,7 +27,7 @@ const COLUMNS: [(&str, CellKind); 5] = [
 
 /// Maximum length of an evidence row's detail text, in bytes. This limit applies in addition to the BMC
 /// adapters' own limits.
-const DETAIL_MAX: usize = 2_000;
+const DETAIL_MAX_BYTES: usize = 2_000;
 
 /// An evidence row to insert.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,8 +40,8 @@ pub(super) struct NewEvidence {
 
 impl NewEvidence {
     /// Creates the row with the cluster state that led to the power-off decision.
-    pub(super) fn of_intent(intent: &Intent) -> Self {
-        let numbers = &intent.numbers;
+    pub(super) fn from_intent(intent: &Intent) -> Self {
+        let guards = &intent.numbers;
         let second = intent.witnesses.1.as_ref().map_or("nobody", |second| second.as_str());
         Self {
             offset: Duration::ZERO,
@@ -49,23 +49,23 @@ impl NewEvidence {
             outcome: "offline".to_owned(),
             detail: format!(
                 "Offline for {} s; {} of {} members Offline; {} answered, {second} confirmed",
-                numbers.offline_for.as_secs(),
-                numbers.members_offline,
-                numbers.members_total,
+                guards.offline_for.as_secs(),
+                guards.members_offline,
+                guards.members_total,
                 intent.witnesses.0,
             ),
         }
     }
 
     /// Creates the evidence row for one observation of the BMC.
-    pub(super) fn new(seen: &Evidence) -> Self {
-        let (kind, outcome) = match seen.what {
+    pub(super) fn new(item: &Evidence) -> Self {
+        let (kind, outcome) = match item.what {
             EvidenceKind::Opened => ("identity", "opened".to_owned()),
             EvidenceKind::Power(power) => ("power", power.as_str().to_owned()),
             EvidenceKind::Error(reason) => (error_kind(reason), reason.as_str().to_owned()),
             EvidenceKind::Sent(answer) => ("send", answer_str(answer)),
         };
-        Self { offset: seen.offset, kind, outcome, detail: truncate(&seen.detail).to_owned() }
+        Self { offset: item.offset, kind, outcome, detail: truncate(&item.detail).to_owned() }
     }
 }
 
@@ -92,41 +92,42 @@ fn answer_str(answer: SendAnswer) -> String {
 }
 
 fn truncate(detail: &str) -> &str {
-    detail.get(..detail.floor_char_boundary(DETAIL_MAX)).unwrap_or(detail)
+    detail.get(..detail.floor_char_boundary(DETAIL_MAX_BYTES)).unwrap_or(detail)
 }
 
 /// Returns the time offsets of the two Off readings of a proof, as `(earlier, later)`.
 pub(super) fn off_readings(proof: &PowerOffProof, evidence: &[Evidence]) -> Option<(Duration, Duration)> {
-    let second = evidence.iter().rev().find(|seen| seen.what == EvidenceKind::Power(PowerState::Off))?.offset;
+    let second = evidence.iter().rev().find(|item| item.what == EvidenceKind::Power(PowerState::Off))?.offset;
     let (first_off, second_off) = proof.readings();
     Some((second.saturating_sub(second_off.since(first_off)), second))
 }
 
 /// Returns two counts: the Off readings, and the readings that failed or showed another power state.
 pub(super) fn count_readings(evidence: &[Evidence]) -> (u32, u32) {
-    let of = |wanted: fn(&EvidenceKind) -> bool| evidence.iter().filter(|seen| wanted(&seen.what)).count();
-    let off = of(|what| *what == EvidenceKind::Power(PowerState::Off));
-    let read = of(|what| matches!(what, EvidenceKind::Power(_) | EvidenceKind::Error(_)));
-    let small = |n| u32::try_from(n).unwrap_or(u32::MAX);
-    (small(off), small(read - off))
+    let count =
+        |predicate: fn(&EvidenceKind) -> bool| evidence.iter().filter(|item| predicate(&item.what)).count();
+    let off = count(|kind| *kind == EvidenceKind::Power(PowerState::Off));
+    let total = count(|kind| matches!(kind, EvidenceKind::Power(_) | EvidenceKind::Error(_)));
+    let to_u32 = |n| u32::try_from(n).unwrap_or(u32::MAX);
+    (to_u32(off), to_u32(total - off))
 }
 
-/// Inserts evidence rows, numbered from `first`. Their time offsets are relative to `base`.
+/// Inserts evidence rows, numbered from `first_number`. Their time offsets are relative to `base`.
 pub(super) async fn insert(
     tx: &mut LeaderTx<'_>,
     record: RecordId,
     provider: &str,
     base: DbTime,
-    first: usize,
+    first_number: usize,
     items: &[NewEvidence],
 ) -> Result<(), DbError> {
-    for (chunk, items) in items.chunks(CHUNK).enumerate() {
+    for (chunk, items) in items.chunks(CHUNK_SIZE).enumerate() {
         let mut insert = Query::insert();
         insert
             .into_table(TABLE)
             .columns(["record_id", "number", "provider"].into_iter().chain(COLUMNS.map(|(name, _)| name)));
         for (i, item) in items.iter().enumerate() {
-            let number = i64::try_from(first + chunk * CHUNK + i).unwrap_or(i64::MAX);
+            let number = i64::try_from(first_number + chunk * CHUNK_SIZE + i).unwrap_or(i64::MAX);
             insert.values([
                 record.0.to_string().into(),
                 number.into(),
@@ -155,7 +156,7 @@ pub(super) async fn count_rows(tx: &mut LeaderTx<'_>, record: RecordId) -> Resul
 }
 
 /// Reads the evidence of a record, in order.
-pub(super) async fn of_record(conn: &mut Conn, record: RecordId) -> Result<Vec<EvidenceRow>, DbError> {
+pub(super) async fn list(conn: &mut Conn, record: RecordId) -> Result<Vec<EvidenceRow>, DbError> {
     let select = Query::select()
         .columns(COLUMNS.map(|(name, _)| name))
         .from(TABLE)
@@ -179,29 +180,29 @@ pub(super) async fn of_record(conn: &mut Conn, record: RecordId) -> Result<Vec<E
 mod tests {
     use super::*;
 
-    fn saw(what: EvidenceKind) -> Evidence {
-        Evidence { offset: Duration::ZERO, what, detail: String::new() }
+    fn observation(kind: EvidenceKind) -> Evidence {
+        Evidence { offset: Duration::ZERO, what: kind, detail: String::new() }
     }
 
     #[test]
     fn readings_are_counted_and_details_are_bounded() {
-        let seen = [
-            saw(EvidenceKind::Opened),
-            saw(EvidenceKind::Power(PowerState::On)),
-            saw(EvidenceKind::Sent(SendAnswer::Accepted)),
-            saw(EvidenceKind::Power(PowerState::Off)),
-            saw(EvidenceKind::Error(ReasonCode::Deadline)),
-            saw(EvidenceKind::Power(PowerState::Off)),
+        let evidence = [
+            observation(EvidenceKind::Opened),
+            observation(EvidenceKind::Power(PowerState::On)),
+            observation(EvidenceKind::Sent(SendAnswer::Accepted)),
+            observation(EvidenceKind::Power(PowerState::Off)),
+            observation(EvidenceKind::Error(ReasonCode::Deadline)),
+            observation(EvidenceKind::Power(PowerState::Off)),
         ];
-        assert_eq!(count_readings(&seen), (2, 2));
+        assert_eq!(count_readings(&evidence), (2, 2));
         let long = Evidence {
-            detail: "é".repeat(DETAIL_MAX),
-            ..saw(EvidenceKind::Error(ReasonCode::UuidMismatch))
+            detail: "é".repeat(DETAIL_MAX_BYTES),
+            ..observation(EvidenceKind::Error(ReasonCode::UuidMismatch))
         };
         let item = NewEvidence::new(&long);
         assert_eq!(
             (item.kind, item.outcome.as_str(), item.detail.len()),
-            ("identity", "uuid_mismatch", DETAIL_MAX)
+            ("identity", "uuid_mismatch", DETAIL_MAX_BYTES)
         );
         assert!(answer_str(SendAnswer::Rejected(ReasonCode::SystemPathMismatch)).len() <= 64);
         for reason in ReasonCode::ALL {

@@ -32,7 +32,7 @@ const FAULT_REASON: &str = "the server failed and is out of service";
 ///
 /// Together, the attempts take longer than a normal API request holds the lock.
 const LOCK_ATTEMPTS: u32 = 10;
-const LOCK_PAUSE: Duration = Duration::from_millis(50);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A pending change of a `fault` entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl FaultEntryTask {
         match self {
             Self::Assert { .. } => Ok(member_node::key(member)),
             Self::Release { reference } => {
-                Ok(entry::node_of_fault(conn, reference).await?.map(NodeKey::Uuid))
+                Ok(entry::find_node_by_fault(conn, reference).await?.map(NodeKey::Uuid))
             }
         }
     }
@@ -196,18 +196,18 @@ async fn plan_task(
             FaultEntryTask::Release { .. } => TaskPlan::Unchanged,
         });
     };
-    if let Some(by) = row.text(NodeColumn::Reservation) {
-        let warning = Warning::NodeBusy { member: member.clone(), reserved_by: Some(by.to_owned()) };
+    if let Some(host) = row.text(NodeColumn::Reservation) {
+        let warning = Warning::NodeBusy { member: member.clone(), reserved_by: Some(host.to_owned()) };
         return Ok(TaskPlan::Busy(warning));
     }
-    let entries = entry::of_node(tx.conn(), node::id(&row)).await?;
-    let node = entries.on(&row);
-    let by = Authority::service(CONDUCTOR);
-    Ok(match plan(&task.operation(member), &node, &by, &mut |_| true, &stamp) {
+    let entries = entry::read_for_node(tx.conn(), node::id(&row)).await?;
+    let node = entries.into_locked_node(&row);
+    let actor = Authority::service(CONDUCTOR);
+    Ok(match plan(&task.operation(member), &node, &actor, &mut |_| true, &stamp) {
         Ok(plan) if plan.changes(&node) => TaskPlan::Update(Box::new(NodeUpdate { row, plan, stamp })),
         Ok(_) => TaskPlan::Unchanged,
         Err(denial) => {
-            TaskPlan::Impossible(Warning::NoEntry { member: member.clone(), why: denial.to_string() })
+            TaskPlan::Impossible(Warning::NoEntry { member: member.clone(), reason: denial.to_string() })
         }
     })
 }
@@ -224,7 +224,7 @@ async fn lock_node(
         if row.is_some() || node::read(conn, key, &[]).await?.is_none() {
             return Ok(Ok(row));
         }
-        tokio::time::sleep(LOCK_PAUSE).await;
+        tokio::time::sleep(LOCK_RETRY_DELAY).await;
     }
     Ok(Err(Warning::NodeBusy { member: member.clone(), reserved_by: None }))
 }

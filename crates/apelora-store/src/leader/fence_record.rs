@@ -75,7 +75,7 @@ pub(super) struct RecordTimes {
 
 impl StoredRecord {
     /// Converts to the row type of the in-memory store.
-    pub(super) fn model(&self) -> RecordRow {
+    pub(super) fn to_model(&self) -> RecordRow {
         let FenceRecord { id, member, incarnation, status, made_by, adopted_by, .. } = &self.row;
         let (epoch, holder) = adopted_by.unwrap_or(*made_by);
         RecordRow {
@@ -92,11 +92,11 @@ impl StoredRecord {
     }
 }
 
-fn parse_status(word: &str) -> Result<RecordStatus, DbError> {
+fn parse_status(text: &str) -> Result<RecordStatus, DbError> {
     RecordStatus::ALL
         .into_iter()
-        .find(|status| status.as_str() == word)
-        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: '{word}' is not a status")))
+        .find(|status| status.as_str() == text)
+        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: '{text}' is not a status")))
 }
 
 fn parse_digest(hex: &str) -> Result<MapSha, DbError> {
@@ -135,7 +135,7 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
     let adopted_by = row.opt_count().map(Epoch).zip(row.opt_uuid()?.map(HolderId));
     let intent = DbTime(row.int()?);
     let mut time = || row.opt_int().map(DbTime);
-    let (adopted, permit, send, first_off, last) = (time(), time(), time(), time(), time());
+    let (adopted, permit, send, first_off, closed) = (time(), time(), time(), time(), time());
     let readings = (to_u32(row.count()?), to_u32(row.count()?));
     let utc = |at: Option<DbTime>| at.map(DbTime::utc);
     Ok(StoredRecord {
@@ -167,7 +167,7 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
             permit_at: utc(permit),
             adopted_at: utc(adopted),
             first_off_at: utc(first_off),
-            final_at: utc(last),
+            final_at: utc(closed),
             readings,
         },
     })
@@ -204,12 +204,12 @@ pub(super) async fn last_sent(
     member: &MemberName,
     uuid: Option<SystemUuid>,
 ) -> Result<Option<StoredRecord>, DbError> {
-    let same = Cond::any()
+    let same_server = Cond::any()
         .add(Expr::col("member").eq(member.as_str()))
         .add_option(uuid.map(|uuid| Expr::col("hardware_uuid").eq(uuid.to_string())));
     let select = select()
         .and_where(Expr::col("send_at").is_not_null())
-        .cond_where(same)
+        .cond_where(same_server)
         .order_by("send_at", Order::Desc)
         .limit(1)
         .take();
@@ -241,7 +241,7 @@ fn has_id(id: RecordId) -> (&'static str, SimpleExpr) {
 pub(super) async fn insert(
     tx: &mut LeaderTx<'_>,
     intent: &Intent,
-    by: (Epoch, HolderId),
+    (epoch, holder): (Epoch, HolderId),
     last_online: Option<DbTime>,
     last_power_off: Option<DbTime>,
 ) -> Result<(), DbError> {
@@ -265,8 +265,8 @@ pub(super) async fn insert(
         ("incus_second", witnesses.1.as_ref().map(|m| m.as_str().to_owned()).into()),
         ("last_online_at", last_online.map(|at| at.0).into()),
         ("last_power_off_at", last_power_off.map(|at| at.0).into()),
-        ("epoch", to_i64(by.0.0).into()),
-        ("holder", by.1.0.to_string().into()),
+        ("epoch", to_i64(epoch.0).into()),
+        ("holder", holder.0.to_string().into()),
         ("intent_at", tx.now().0.into()),
         ("off_readings", 0_i64.into()),
         ("other_readings", 0_i64.into()),

@@ -29,7 +29,7 @@ pub(super) struct FencingWrite<'a> {
 
 /// The result of a stored write.
 pub(super) struct StoredWrite {
-    pub(super) answer: Committed,
+    pub(super) committed: Committed,
     pub(super) audit: Vec<AuditRow>,
     pub(super) warnings: Vec<Warning>,
 }
@@ -42,7 +42,7 @@ impl LeaderWrite for FencingWrite<'_> {
     async fn run(&self, tx: &mut LeaderTx<'_>, ids: &mut IdGenerator) -> StoreResult {
         let steps = WriteSteps::new(tx, ids, self);
         match self.write {
-            Write::Observed(seen) => store_observations(steps, seen).await,
+            Write::Observed(observations) => store_observations(steps, observations).await,
             Write::Boots(signs) => change_members(steps, signs.iter().map(|(member, _)| member)).await,
             Write::Bound(nodes) => change_members(steps, nodes.iter().map(|(member, _)| member)).await,
             Write::Cluster(id) => store_cluster(steps, id).await,
@@ -50,7 +50,7 @@ impl LeaderWrite for FencingWrite<'_> {
             Write::Intent(intent) => open_record(steps, intent).await,
             Write::Permit(request) => permit_power_off(steps, request).await,
             Write::Adopt(record) => adopt_record(steps, *record).await,
-            Write::Final(last) => close_record(steps, last).await,
+            Write::Final(final_record) => close_record(steps, final_record).await,
             Write::ReadBack(record) => read_back(steps, *record).await,
             Write::Proof(new) => store_proof(steps, new).await,
             Write::Withdraw(withdrawal) => withdraw_proof(steps, withdrawal).await,
@@ -67,13 +67,13 @@ impl LeaderWrite for FencingWrite<'_> {
 }
 
 /// Stores the states of members. Members that were not stored yet are added.
-async fn store_observations(mut steps: WriteSteps<'_, '_>, seen: &[Observation]) -> StoreResult {
-    steps.lock_members(seen.iter().map(|o| &o.member)).await?;
+async fn store_observations(mut steps: WriteSteps<'_, '_>, observations: &[Observation]) -> StoreResult {
+    steps.lock_members(observations.iter().map(|o| &o.member)).await?;
     // Load the power locks: a power-locked member keeps its node even if its hardware UUID changes.
     let power_locks = &steps.config.power_locking_types;
-    member_node::set_held(steps.tx.conn(), &mut steps.members, power_locks).await?;
-    let answer = steps.decide(None).await?;
-    steps.finish_with(answer, |steps, event| steps.ended_proof_details(event, None)).await
+    member_node::load_power_locks(steps.tx.conn(), &mut steps.members, power_locks).await?;
+    let committed = steps.apply(None).await?;
+    steps.finish_with(committed, |steps, event| steps.ended_proof_details(event, None)).await
 }
 
 /// Stores a write that only changes members or their latest proofs, and is not audited.
@@ -82,22 +82,22 @@ async fn change_members(
     members: impl IntoIterator<Item = &MemberName>,
 ) -> StoreResult {
     steps.lock_members(members).await?;
-    let answer = steps.decide(None).await?;
-    steps.finish(answer).await
+    let committed = steps.apply(None).await?;
+    steps.finish(committed).await
 }
 
 async fn store_cluster(mut steps: WriteSteps<'_, '_>, id: &ClusterId) -> StoreResult {
-    let answer = steps.decide(None).await?;
+    let committed = steps.apply(None).await?;
     lease::set_cluster(steps.tx, id).await?;
-    steps.finish(answer).await
+    steps.finish(committed).await
 }
 
 async fn audit_refusals(mut steps: WriteSteps<'_, '_>, refusals: &[AuditedRefusal]) -> StoreResult {
-    let answer = steps.decide(None).await?;
+    let committed = steps.apply(None).await?;
     // There is one event for each refusal.
     let mut refusals = refusals.iter();
     let mut details = || refusals.next().map(audit_rows::refusal_details).unwrap_or_default();
-    steps.finish_with(answer, |_, _| details()).await
+    steps.finish_with(committed, |_, _| details()).await
 }
 
 /// Opens the fence record of a power-off.
@@ -105,21 +105,22 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
     steps.lock_members([&intent.member]).await?;
     // These rows can veto the intent. They need no locks, because only the holder of the lease writes records.
     let open = fence_record::read_open(steps.tx.lock(LockLevel::Record)).await?;
-    let last = fence_record::last_sent(steps.tx.conn(), &intent.member, intent.uuid).await?;
-    let closed = last.iter().filter(|last| open.as_ref().is_none_or(|open| open.row.id != last.row.id));
-    steps.model.records = closed.chain(&open).map(StoredRecord::model).collect();
+    let previous = fence_record::last_sent(steps.tx.conn(), &intent.member, intent.uuid).await?;
+    let closed =
+        previous.iter().filter(|previous| open.as_ref().is_none_or(|open| open.row.id != previous.row.id));
+    steps.model.records = closed.chain(&open).map(StoredRecord::to_model).collect();
     steps.model.history_gap_at = status_tables::history_gap(steps.tx.conn()).await?.map(DbTime::as_duration);
     steps.lock_power_locks(&intent.member).await?;
-    let answer = steps.decide(None).await?;
+    let committed = steps.apply(None).await?;
 
     let member = steps.members.get(&intent.member);
     let last_online = member.and_then(|m| m.model.last_online_at).map(DbTime::from_duration);
-    let last_power_off = last.and_then(|last| last.times.send);
+    let last_power_off = previous.and_then(|previous| previous.times.send);
     fence_record::insert(steps.tx, intent, steps.identity.author(), last_online, last_power_off).await?;
     let now = steps.tx.now();
-    let cluster = [NewEvidence::of_intent(intent)];
+    let cluster = [NewEvidence::from_intent(intent)];
     evidence::insert(steps.tx, intent.record, intent.provider.as_str(), now, 0, &cluster).await?;
-    steps.finish(answer).await
+    steps.finish(committed).await
 }
 
 /// Stores the permit in a fence record. The leader may send the power-off once this transaction has
@@ -127,65 +128,65 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
 async fn permit_power_off(mut steps: WriteSteps<'_, '_>, request: &PermitRequest) -> StoreResult {
     let record = steps.lock_member_and_record(request.record()).await?;
     steps.lock_power_locks(&record.row.member).await?;
-    let answer = steps.decide(None).await?;
+    let committed = steps.apply(None).await?;
     fence_record::permit(steps.tx, request.record()).await?;
-    steps.finish(answer).await
+    steps.finish(committed).await
 }
 
 /// Takes over an open record of an earlier leader.
 async fn adopt_record(mut steps: WriteSteps<'_, '_>, id: RecordId) -> StoreResult {
     steps.record = fence_record::lock(steps.tx, id).await?;
-    let answer = steps.decide(None).await?;
-    if matches!(answer, Committed::Record(Some(_))) {
+    let committed = steps.apply(None).await?;
+    if matches!(committed, Committed::Record(Some(_))) {
         fence_record::adopt(steps.tx, id, steps.identity.author()).await?;
     }
-    steps.finish(answer).await
+    steps.finish(committed).await
 }
 
 /// Closes a record, with its evidence and its proof.
-async fn close_record(mut steps: WriteSteps<'_, '_>, last: &FinalRecord) -> StoreResult {
-    let record = steps.lock_member_and_record(last.record).await?;
+async fn close_record(mut steps: WriteSteps<'_, '_>, final_record: &FinalRecord) -> StoreResult {
+    let record = steps.lock_member_and_record(final_record.record).await?;
     let now = steps.tx.now();
-    let basis = ProofBasis::of_record(&record, last, now);
-    let answer = steps.decide(Some(&basis)).await?;
+    let basis = ProofBasis::from_record(&record, final_record, now);
+    let committed = steps.apply(Some(&basis)).await?;
 
-    let closed = steps.model.records.iter().find(|row| row.id == last.record);
+    let closed = steps.model.records.iter().find(|row| row.id == final_record.record);
     let end = RecordEnd {
         status: closed.map_or(record.row.status, |row| row.status),
-        reason: steps.events.iter().find_map(|event| event.reason).unwrap_or(last.reason).as_str(),
-        sent: last.sent,
-        first_off: audit_rows::off_times(&record, last, now).map(|(first, _)| first),
-        readings: evidence::count_readings(&last.evidence),
+        reason: steps.events.iter().find_map(|event| event.reason).unwrap_or(final_record.reason).as_str(),
+        sent: final_record.sent,
+        first_off: audit_rows::off_times(&record, final_record, now).map(|(first, _)| first),
+        readings: evidence::count_readings(&final_record.evidence),
     };
-    fence_record::close(steps.tx, last.record, &end).await?;
-    let rows: Vec<NewEvidence> = last.evidence.iter().map(NewEvidence::new).collect();
-    let base = audit_rows::evidence_base(&record, last, now);
-    let first = evidence::count_rows(steps.tx, last.record).await?;
-    evidence::insert(steps.tx, last.record, &record.row.provider, base, first, &rows).await?;
+    fence_record::close(steps.tx, final_record.record, &end).await?;
+    let rows: Vec<NewEvidence> = final_record.evidence.iter().map(NewEvidence::new).collect();
+    let base = audit_rows::evidence_base(&record, final_record, now);
+    let first_number = evidence::count_rows(steps.tx, final_record.record).await?;
+    evidence::insert(steps.tx, final_record.record, &record.row.provider, base, first_number, &rows).await?;
 
     let inventory = recovery::inventory(steps.tx.conn(), Some(&record.row.member), now).await?;
     let instances: Vec<String> =
         inventory.iter().map(|i| format!("{}/{}", i.instance.project, i.instance.name)).collect();
     let details = |steps: &WriteSteps<'_, '_>, event: &AuditRow| match event.action {
         AuditAction::Fenced => steps.new_proof_details(event, &basis),
-        _ => audit_rows::final_details(&record, last, event, now, &instances),
+        _ => audit_rows::final_details(&record, final_record, event, now, &instances),
     };
-    steps.finish_with(answer, details).await
+    steps.finish_with(committed, details).await
 }
 
 /// Reads the status of a record after an unanswered commit.
 async fn read_back(mut steps: WriteSteps<'_, '_>, id: RecordId) -> StoreResult {
     steps.record = fence_record::lock(steps.tx, id).await?;
-    let answer = steps.decide(None).await?;
-    Ok(StoredWrite { answer, audit: Vec::new(), warnings: Vec::new() })
+    let committed = steps.apply(None).await?;
+    Ok(StoredWrite { committed, audit: Vec::new(), warnings: Vec::new() })
 }
 
 /// Stores a proof that does not belong to a fence record.
 async fn store_proof(mut steps: WriteSteps<'_, '_>, new: &NewProof) -> StoreResult {
     steps.lock_members([&new.member]).await?;
-    let basis = ProofBasis::of_ground(new);
-    let answer = steps.decide(Some(&basis)).await?;
-    steps.finish_with(answer, |steps, event| steps.new_proof_details(event, &basis)).await
+    let basis = ProofBasis::from_source(new);
+    let committed = steps.apply(Some(&basis)).await?;
+    steps.finish_with(committed, |steps, event| steps.new_proof_details(event, &basis)).await
 }
 
 async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) -> StoreResult {
@@ -194,28 +195,28 @@ async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) 
         Contradiction::Reads(_) => None,
     };
     steps.lock_members([&withdrawal.member].into_iter().chain(other)).await?;
-    let answer = steps.decide(None).await?;
+    let committed = steps.apply(None).await?;
     let details = |steps: &WriteSteps<'_, '_>, event: &AuditRow| match event.action {
         AuditAction::ProofWithdrawn => steps.ended_proof_details(event, Some(&withdrawal.by)),
         _ => AuditDetails::new(event, json!({})),
     };
-    steps.finish_with(answer, details).await
+    steps.finish_with(committed, details).await
 }
 
 /// Stores results of the regular BMC checks. A BMC that contradicts the cluster becomes distrusted.
 async fn store_checks(mut steps: WriteSteps<'_, '_>, checks: &[Check]) -> StoreResult {
     let contradicted = checks.iter().filter(|check| check.found == CheckFinding::Contradiction);
     steps.lock_members(contradicted.map(|check| &check.member)).await?;
-    let answer = steps.decide(None).await?;
+    let committed = steps.apply(None).await?;
     for check in checks {
         status_tables::set_check(steps.tx, check).await?;
     }
     let details = |_: &WriteSteps<'_, '_>, event: &AuditRow| {
         let check = checks.iter().rfind(|check| check.member == event.member);
-        let found = check.map(|check| check.found);
-        let failed = event.action == AuditAction::BmcChecked && found != Some(CheckFinding::Good);
-        let details = AuditDetails::new(event, json!({ "found": found.map(status_tables::found_str) }));
+        let finding = check.map(|check| check.found);
+        let failed = event.action == AuditAction::BmcChecked && finding != Some(CheckFinding::Good);
+        let details = AuditDetails::new(event, json!({ "found": finding.map(status_tables::finding_name) }));
         AuditDetails { outcome: failed.then_some(RecordOutcome::Failed), ..details }
     };
-    steps.finish_with(answer, details).await
+    steps.finish_with(committed, details).await
 }

@@ -18,12 +18,12 @@ use crate::schema::LEASE_NAME;
 /// Takes the leader lease if it has expired. Returns the new epoch.
 ///
 /// The epoch grows with every acquisition, even if the same process takes the lease again.
-pub(super) async fn take(
+pub(super) async fn acquire(
     conn: &mut Conn,
     holder: HolderId,
     host: &str,
     ttl: Duration,
-    offset: i64,
+    clock_offset: i64,
 ) -> Result<Option<Epoch>, DbError> {
     let engine = conn.engine();
     let update = Query::update()
@@ -31,29 +31,29 @@ pub(super) async fn take(
         .value("holder", holder.0.to_string())
         .value("host", host)
         .value("epoch", Expr::col("epoch").add(1))
-        .value("expires_at", engine.now(offset).add(micros(ttl)))
-        .value("renewed_at", engine.now(offset))
+        .value("expires_at", engine.now(clock_offset).add(micros(ttl)))
+        .value("renewed_at", engine.now(clock_offset))
         .value("touched", Expr::col("touched").add(1))
         .and_where(Expr::col("name").eq(LEASE_NAME))
-        .and_where(Expr::col("expires_at").lt(engine.now(offset)))
+        .and_where(Expr::col("expires_at").lt(engine.now(clock_offset)))
         .take();
     if conn.execute(&update).await? != 1 {
         return Ok(None);
     }
-    Ok(Some(read(conn, offset).await?.epoch))
+    Ok(Some(read(conn, clock_offset).await?.epoch))
 }
 
 /// Caps the remaining time of the leader lease at `ttl`, without changing its holder. Otherwise, setting the
 /// database's clock back would delay a takeover by the same amount.
-pub(super) async fn repair(conn: &mut Conn, ttl: Duration, offset: i64) -> Result<(), DbError> {
+pub(super) async fn cap_expiry(conn: &mut Conn, ttl: Duration, clock_offset: i64) -> Result<(), DbError> {
     let engine = conn.engine();
-    let longest = || engine.now(offset).add(micros(ttl));
+    let max_expiry = || engine.now(clock_offset).add(micros(ttl));
     let update = Query::update()
         .table(LEASE)
-        .value("expires_at", longest())
+        .value("expires_at", max_expiry())
         .value("touched", Expr::col("touched").add(1))
         .and_where(Expr::col("name").eq(LEASE_NAME))
-        .and_where(Expr::col("expires_at").gt(longest()))
+        .and_where(Expr::col("expires_at").gt(max_expiry()))
         .take();
     if conn.execute(&update).await? == 1 {
         tracing::warn!(
@@ -77,15 +77,15 @@ pub(super) async fn set_cluster(tx: &mut LeaderTx<'_>, id: &ClusterId) -> Result
 
 /// Extends the leader lease. Returns the number of updated rows: 1 on success, 0 if the lease had already
 /// expired.
-pub(super) async fn extend(tx: &mut LeaderTx<'_>, ttl: Duration, offset: i64) -> Result<u64, DbError> {
+pub(super) async fn extend(tx: &mut LeaderTx<'_>, ttl: Duration, clock_offset: i64) -> Result<u64, DbError> {
     let engine = tx.conn().engine();
     let update = Query::update()
         .table(LEASE)
-        .value("expires_at", engine.now(offset).add(micros(ttl)))
-        .value("renewed_at", engine.now(offset))
+        .value("expires_at", engine.now(clock_offset).add(micros(ttl)))
+        .value("renewed_at", engine.now(clock_offset))
         .value("touched", Expr::col("touched").add(1))
         .and_where(Expr::col("name").eq(LEASE_NAME))
-        .and_where(Expr::col("expires_at").gt(engine.now(offset)))
+        .and_where(Expr::col("expires_at").gt(engine.now(clock_offset)))
         .take();
     tx.conn().execute(&update).await
 }
@@ -115,10 +115,10 @@ pub(super) async fn revoke(conn: &mut Conn) -> Result<(), DbError> {
 }
 
 /// Reads the lease.
-pub(super) async fn read(conn: &mut Conn, offset: i64) -> Result<LeaseState, DbError> {
+pub(super) async fn read(conn: &mut Conn, clock_offset: i64) -> Result<LeaseState, DbError> {
     let engine = conn.engine();
     let select = Query::select()
-        .expr(engine.now(offset))
+        .expr(engine.now(clock_offset))
         .columns(["holder", "host", "epoch", "expires_at"])
         .from(LEASE)
         .and_where(Expr::col("name").eq(LEASE_NAME))
@@ -130,12 +130,12 @@ pub(super) async fn read(conn: &mut Conn, offset: i64) -> Result<LeaseState, DbE
     let holder = row.opt_text();
     let host = row.text()?;
     let epoch = Epoch(u64::try_from(row.int()?).unwrap_or(0));
-    let left = DbTime(row.int()?).since(now);
+    let remaining = DbTime(row.int()?).since(now);
     let holder = holder
         .map(|text| {
             Uuid::parse_str(&text).map_err(|e| DbError::corrupt(format!("{LEASE}: holder '{text}': {e}")))
         })
         .transpose()?;
-    let expires_in = (!left.is_zero()).then_some(left);
+    let expires_in = (!remaining.is_zero()).then_some(remaining);
     Ok(LeaseState { holder: holder.map(HolderId), host, epoch, expires_in })
 }

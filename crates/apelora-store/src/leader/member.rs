@@ -15,7 +15,7 @@ use super::proof::{self, StoredProofRow};
 use super::transaction::{self, FencingTx, LeaderTx, LockLevel, insert_row, to_i64};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::CHUNK;
+use crate::table::CHUNK_SIZE;
 
 const TABLE: &str = "apelora_member";
 
@@ -112,7 +112,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
             reference: row.opt_text(),
             state: row
                 .opt_text()
-                .and_then(|word| FaultState::ALL.into_iter().find(|state| state.as_str() == word)),
+                .and_then(|text| FaultState::ALL.into_iter().find(|state| state.as_str() == text)),
         };
         Ok((name, MemberWithProof { model, proof: None, fault }))
     })
@@ -151,7 +151,7 @@ pub(super) async fn read_all(conn: &mut Conn) -> Result<MemberMap, DbError> {
 pub(super) async fn lock(tx: &mut FencingTx<'_>, names: &BTreeSet<MemberName>) -> Result<MemberMap, DbError> {
     let names: Vec<&MemberName> = names.iter().collect();
     let mut members = BTreeMap::new();
-    for names in names.chunks(CHUNK) {
+    for names in names.chunks(CHUNK_SIZE) {
         let conn = tx.lock(LockLevel::Member);
         let has_name = || Expr::col("member").is_in(names.iter().map(|name| name.as_str()));
         let update = Query::update()
@@ -266,12 +266,12 @@ fn parse_hardware(text: &str) -> Result<SystemUuid, DbError> {
     text.parse().map_err(|e| DbError::corrupt(format!("{TABLE}: hardware_uuid '{text}': {e}")))
 }
 
-fn parse_boot(word: Option<&str>, at: Option<i64>) -> Result<Boot<memory_store::DbTime>, DbError> {
+fn parse_boot(text: Option<&str>, at: Option<i64>) -> Result<Boot<memory_store::DbTime>, DbError> {
     let at = DbTime(at.unwrap_or_default()).as_duration();
     let all = [Boot::No, Boot::WasOff, Boot::Awaited, Boot::Since(at), Boot::Paused(at), Boot::Over];
     all.into_iter()
-        .find(|boot| boot.as_str() == word)
-        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: boot '{}' is not known", word.unwrap_or_default())))
+        .find(|boot| boot.as_str() == text)
+        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: boot '{}' is not known", text.unwrap_or_default())))
 }
 
 fn boot_at(boot: Boot<memory_store::DbTime>) -> Option<i64> {
@@ -293,7 +293,7 @@ pub(super) fn lease_json(lease: &RecordedLease) -> Value {
 }
 
 fn parse_leases(text: &str) -> Result<Vec<RecordedLease>, DbError> {
-    let corrupt = |what: &str| DbError::corrupt(format!("{TABLE}: leases: {what}"));
+    let corrupt = |problem: &str| DbError::corrupt(format!("{TABLE}: leases: {problem}"));
     let leases: Vec<Value> = serde_json::from_str(text).map_err(|e| corrupt(&e.to_string()))?;
     let lease = |value: &Value| {
         Some(RecordedLease {

@@ -12,7 +12,7 @@ use apelora_maintenance::{Entry, Scope};
 use super::member::{self, MemberMap, MemberWithProof};
 use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
-use crate::table::{CHUNK, entry, node};
+use crate::table::{CHUNK_SIZE, entry, node};
 use crate::{
     Cell, EntryNode, NodeColumn, NodeFilter, NodeKey, NodeQuery, NodeRow, PlacedEntry, Store, StoreError,
 };
@@ -38,7 +38,7 @@ fn uuids(member: &StoredMember) -> [Option<String>; 2] {
 /// equals the member's hardware UUID and no project owns the node.
 pub(super) fn is_node_of(node: &EntryNode, member: &StoredMember) -> bool {
     match uuids(member) {
-        [Some(named), _] => named.eq_ignore_ascii_case(&node.uuid),
+        [Some(mapped), _] => mapped.eq_ignore_ascii_case(&node.uuid),
         [None, Some(hardware)] => hardware.eq_ignore_ascii_case(&node.uuid) && node.owner.is_none(),
         [None, None] => false,
     }
@@ -77,21 +77,21 @@ impl NodeWithEntries {
         Self { in_maintenance: only_flag || !entries.is_empty(), node, entries }
     }
 
-    fn has_entry_of(&self, types: &[String]) -> bool {
+    fn has_entry_of_type(&self, types: &[String]) -> bool {
         self.entries.iter().any(|entry| types.contains(&entry.entry_type))
     }
 }
 
 /// Reads the nodes that match the [`uuids`] of any of `members`.
-async fn nodes(
+async fn read_nodes(
     conn: &mut Conn,
     members: impl Iterator<Item = &StoredMember>,
 ) -> Result<Vec<NodeRow>, DbError> {
     let uuids: BTreeSet<String> = members.flat_map(uuids).flatten().collect();
     let uuids: Vec<Cell> = uuids.into_iter().map(Cell::Text).collect();
     let mut rows = Vec::new();
-    for uuids in uuids.chunks(CHUNK) {
-        let mut query = NodeQuery::new(&COLUMNS, u32::try_from(CHUNK).unwrap_or(u32::MAX));
+    for uuids in uuids.chunks(CHUNK_SIZE) {
+        let mut query = NodeQuery::new(&COLUMNS, u32::try_from(CHUNK_SIZE).unwrap_or(u32::MAX));
         query.filters.push(NodeFilter::OneOf(NodeColumn::Uuid, uuids.to_vec()));
         rows.extend(node::list(conn, &query).await?.unwrap_or_default());
     }
@@ -101,9 +101,9 @@ async fn nodes(
 /// Reads the maintenance entries of the nodes in `rows`.
 async fn with_entries(conn: &mut Conn, rows: &[NodeRow]) -> Result<Vec<NodeWithEntries>, DbError> {
     let mut nodes = Vec::with_capacity(rows.len());
-    for rows in rows.chunks(CHUNK) {
+    for rows in rows.chunks(CHUNK_SIZE) {
         let ids: Vec<i64> = rows.iter().map(node::id).collect();
-        let mut entries = entry::of_nodes(conn, &ids).await?;
+        let mut entries = entry::read_for_nodes(conn, &ids).await?;
         nodes.extend(rows.iter().map(|row| {
             NodeWithEntries::new(row, entries.remove(&node::id(row)).unwrap_or_default().entries)
         }));
@@ -133,23 +133,23 @@ pub(super) async fn is_power_locked(
     if types.is_empty() {
         return Ok(false);
     }
-    let ids: Vec<i64> = nodes(tx.conn(), [member].into_iter()).await?.iter().map(node::id).collect();
+    let ids: Vec<i64> = read_nodes(tx.conn(), [member].into_iter()).await?.iter().map(node::id).collect();
     if ids.is_empty() {
         return Ok(false);
     }
     let rows = node::lock_all(tx.lock(LockLevel::Node), &ids, false).await?;
-    Ok(with_entries(tx.conn(), &rows).await?.iter().any(|node| node.has_entry_of(types)))
+    Ok(with_entries(tx.conn(), &rows).await?.iter().any(|node| node.has_entry_of_type(types)))
 }
 
 /// Sets `held` on each member that has a power lock, that is, a `system` entry whose type is in `types`.
-pub(super) async fn set_held(
+pub(super) async fn load_power_locks(
     conn: &mut Conn,
     members: &mut MemberMap,
     types: &[String],
 ) -> Result<(), DbError> {
-    let rows = nodes(conn, members.values().map(|member| &member.model)).await?;
+    let rows = read_nodes(conn, members.values().map(|member| &member.model)).await?;
     let mut nodes = with_entries(conn, &rows).await?;
-    nodes.retain(|node| node.has_entry_of(types));
+    nodes.retain(|node| node.has_entry_of_type(types));
     for MemberWithProof { model, .. } in members.values_mut() {
         model.held = nodes.iter().any(|locked| is_locked_by(model, &locked.node));
     }
@@ -163,6 +163,7 @@ pub struct MemberNode {
     pub hardware_uuid: Option<String>,
     /// The node uuid in the BMC map, whether or not such a node exists. The value is not updated while the
     /// member has a power lock.
+    // RENAME mapped_uuid
     pub named_uuid: Option<String>,
     /// The member's node, if it exists.
     pub node: Option<EntryNode>,
@@ -180,7 +181,7 @@ impl Store {
         let read = async {
             let mut members = member::read_rows(&mut conn).await?;
             members.retain(|_, member| key(&member.model).is_some());
-            let rows = nodes(&mut conn, members.values().map(|member| &member.model)).await?;
+            let rows = read_nodes(&mut conn, members.values().map(|member| &member.model)).await?;
             let nodes = with_entries(&mut conn, &rows).await?;
             Ok(members.into_iter().map(|(name, member)| (name, member_node(&member.model, &nodes))).collect())
         };
@@ -195,13 +196,14 @@ impl Store {
         members: &BTreeSet<MemberName>,
     ) -> Result<BTreeSet<MemberName>, StoreError> {
         let nodes = self.member_nodes().await?;
-        let is_out = |member: &&MemberName| nodes.get(*member).is_some_and(|node| node.in_maintenance);
-        Ok(members.iter().filter(is_out).cloned().collect())
+        let is_in_maintenance =
+            |member: &&MemberName| nodes.get(*member).is_some_and(|node| node.in_maintenance);
+        Ok(members.iter().filter(is_in_maintenance).cloned().collect())
     }
 }
 
 fn member_node(member: &StoredMember, nodes: &[NodeWithEntries]) -> MemberNode {
-    let own = nodes.iter().find(|node| is_node_of(&node.node, member));
+    let own_node = nodes.iter().find(|node| is_node_of(&node.node, member));
     let locking = nodes.iter().filter(|node| is_locked_by(member, &node.node));
     let locks = locking.flat_map(|node| {
         let locks = node.entries.iter().filter(|entry| entry.locks_power());
@@ -210,8 +212,8 @@ fn member_node(member: &StoredMember, nodes: &[NodeWithEntries]) -> MemberNode {
     let [named_uuid, hardware_uuid] = uuids(member);
     MemberNode {
         power_locks: locks.collect(),
-        in_maintenance: own.is_some_and(|node| node.in_maintenance),
-        node: own.map(|node| node.node.clone()),
+        in_maintenance: own_node.is_some_and(|node| node.in_maintenance),
+        node: own_node.map(|node| node.node.clone()),
         hardware_uuid,
         named_uuid,
     }

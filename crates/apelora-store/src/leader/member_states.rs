@@ -17,14 +17,14 @@ use crate::engine::{Conn, DbError, DbTime};
 
 const TABLE: &str = "apelora_member_state";
 /// How long a state's row is kept after the member has left that state.
-const KEPT: Duration = Duration::from_secs(25 * 3_600);
+const RETENTION: Duration = Duration::from_secs(25 * 3_600);
 /// Maximum number of rows. Above it, the oldest ended states are deleted.
-const ROWS_MAX: i64 = 20_000;
+const MAX_ROWS: i64 = 20_000;
 /// If no leader publishes a status document for this long, the members' states during that gap count as
 /// unknown.
-const GAP: Duration = Duration::from_secs(60);
+const MAX_PUBLISH_GAP: Duration = Duration::from_secs(60);
 /// Maximum number of members in one SQL statement.
-const CHUNK: usize = 200;
+const CHUNK_SIZE: usize = 200;
 
 /// Stores the states that changed since the previous document, which was published at `previous`.
 pub(super) async fn record_changes(
@@ -38,7 +38,7 @@ pub(super) async fn record_changes(
     let Some(status) = status else { return Ok(()) };
     let now = tx.now();
     let conn = tx.conn();
-    if let Some(previous) = previous.filter(|previous| now.since(*previous) > GAP) {
+    if let Some(previous) = previous.filter(|previous| now.since(*previous) > MAX_PUBLISH_GAP) {
         let mut end = Query::update();
         end.table(TABLE).value("ended_at", previous.0).and_where(Expr::col("ended_at").is_null());
         conn.execute(&end).await?;
@@ -49,18 +49,18 @@ pub(super) async fn record_changes(
         .iter()
         .filter_map(|member| Some((member.member.as_str(), member.condition.as_ref()?.state.as_str())))
         .collect();
-    let is_other = |member: &str, state: &str| before.get(member).is_none_or(|before| before != state);
-    let begun: Vec<_> = states.into_iter().filter(|(member, state)| is_other(member, state)).collect();
-    let listed = |name: &str| status.members.iter().any(|member| member.member.as_str() == name);
+    let has_changed = |member: &str, state: &str| before.get(member).is_none_or(|before| before != state);
+    let started: Vec<_> = states.into_iter().filter(|(member, state)| has_changed(member, state)).collect();
+    let is_listed = |name: &str| status.members.iter().any(|member| member.member.as_str() == name);
     let ended: Vec<_> = before
         .keys()
-        .filter(|name| !listed(name) || begun.iter().any(|(member, _)| member == name))
+        .filter(|name| !is_listed(name) || started.iter().any(|(member, _)| member == name))
         .cloned()
         .collect();
-    if begun.is_empty() && ended.is_empty() {
+    if started.is_empty() && ended.is_empty() {
         return Ok(());
     }
-    for members in ended.chunks(CHUNK) {
+    for members in ended.chunks(CHUNK_SIZE) {
         let mut end = Query::update();
         end.table(TABLE)
             .value("ended_at", now.0)
@@ -68,7 +68,7 @@ pub(super) async fn record_changes(
             .and_where(Expr::col("member").is_in(members.iter().cloned()));
         conn.execute(&end).await?;
     }
-    for members in begun.chunks(CHUNK) {
+    for members in started.chunks(CHUNK_SIZE) {
         let mut insert = Query::insert();
         insert.into_table(TABLE).columns(["member", "state", "began_at"]);
         for (member, state) in members {
@@ -92,8 +92,8 @@ async fn delete_old(conn: &mut Conn, now: DbTime) -> Result<(), DbError> {
     newest.column("seq").from(TABLE).order_by("seq", Order::Desc).limit(1);
     let newest = conn.fetch_ints(TABLE, &newest).await?.pop().unwrap_or_default();
     let is_old = Expr::col("ended_at")
-        .lt(now.before(KEPT).0)
-        .or(Expr::col("ended_at").is_not_null().and(Expr::col("seq").lte(newest - ROWS_MAX)));
+        .lt(now.before(RETENTION).0)
+        .or(Expr::col("ended_at").is_not_null().and(Expr::col("seq").lte(newest - MAX_ROWS)));
     let mut delete = Query::delete();
     delete.from_table(TABLE).and_where(is_old);
     conn.execute(&delete).await.map(drop)

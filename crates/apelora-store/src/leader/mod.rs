@@ -116,7 +116,7 @@ impl LeaderHandle {
         match self.run(self.write_timeout(), &write).await {
             Ok(retry::CommittedWrite { output, recovered_audit }) => {
                 let audit = recovered_audit.into_iter().chain(output.audit).collect();
-                WriteResult { result: Ok(output.answer), audit, warnings: output.warnings }
+                WriteResult { result: Ok(output.committed), audit, warnings: output.warnings }
             }
             Err(error) => WriteResult { result: Err(error), audit: Vec::new(), warnings: Vec::new() },
         }
@@ -126,10 +126,10 @@ impl LeaderHandle {
     ///
     /// This is the only way to get a permit. From then on the power-off counts as sent.
     pub async fn permit(&self, request: PermitRequest) -> (Result<SendPermit, CommitError>, Vec<AuditRow>) {
-        let done = self.commit(Write::Permit(request.clone())).await;
+        let written = self.commit(Write::Permit(request.clone())).await;
         #[expect(clippy::disallowed_methods, reason = "the commit was answered; this is the one place")]
-        let permit = done.result.map(|_| request.committed());
-        (permit, done.audit)
+        let permit = written.result.map(|_| request.committed());
+        (permit, written.audit)
     }
 
     /// Renews the leader lease and returns the new local deadline. An expired lease cannot be renewed.
@@ -141,7 +141,7 @@ impl LeaderHandle {
     /// Returns `Deposed` if the lease is lost. After `Unavailable` or `Unknown`, the deadline is unchanged.
     pub async fn renew(&self) -> Result<BootTime, CommitError> {
         let limits = &self.config.limits;
-        let before = self.clock.boot();
+        let started_at = self.clock.boot();
         let timeout = Instant::now() + limits.lease_statement;
         let tx = match timeout_at(timeout, self.prepare_renewal()).await {
             Ok(Ok(Some(tx))) => tx,
@@ -160,10 +160,10 @@ impl LeaderHandle {
         };
         match timeout_at(timeout, tx.commit()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) if error.refuses_commit() => return Err(CommitError::Unavailable),
+            Ok(Err(error)) if error.proves_rollback() => return Err(CommitError::Unavailable),
             Ok(Err(_)) | Err(_) => return Err(CommitError::Unknown),
         }
-        self.deadline.fetch_max(deadline_nanos(before, limits), Ordering::AcqRel);
+        self.deadline.fetch_max(deadline_nanos(started_at, limits), Ordering::AcqRel);
         Ok(self.deadline())
     }
 
@@ -172,13 +172,15 @@ impl LeaderHandle {
         let mut conn = match self.begin_renewal().await {
             // The server closed the idle connection. The pool opens a new one.
             Err(error) if error.class == ErrorClass::Connection => self.begin_renewal().await?,
-            begun => begun?,
+            result => result?,
         };
-        let offset = self.store.clock_offset();
+        let clock_offset = self.store.clock_offset();
         let extended = async {
-            let Some(lease) = lock_lease(&mut conn, self.author(), offset).await? else { return Ok(false) };
+            let Some(lease) = lock_lease(&mut conn, self.author(), clock_offset).await? else {
+                return Ok(false);
+            };
             let mut tx = LeaderTx::new(&mut conn, lease);
-            Ok(lease::extend(&mut tx, self.config.limits.lease_ttl, offset).await? == 1)
+            Ok(lease::extend(&mut tx, self.config.limits.lease_ttl, clock_offset).await? == 1)
         };
         match extended.await {
             Ok(true) => Ok(Some(conn)),
@@ -206,7 +208,7 @@ impl LeaderHandle {
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
     pub async fn publish(&self, status: &str) -> Result<Vec<Warning>, CommitError> {
-        let write = publish::PublishStatus { document: status, by: self.author() };
+        let write = publish::PublishStatus { document: status, author: self.author() };
         let pending = self.run(self.write_timeout(), &write).await?.output;
         self.retry_fault_entries(pending).await
     }
@@ -215,6 +217,7 @@ impl LeaderHandle {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
+    // RENAME store_inventory
     pub async fn note_inventory(
         &self,
         member: &MemberName,
@@ -231,6 +234,7 @@ impl LeaderHandle {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
+    // RENAME store_recovery
     pub async fn note_recovery(&self, row: &RecoveryRow) -> Result<(), CommitError> {
         let write = recovery::StoreRecovery { row, identity: &self.identity };
         self.run(self.write_timeout(), &write).await.map(|committed| committed.output)
@@ -289,21 +293,22 @@ impl Store {
         clock: Arc<dyn Clock>,
     ) -> Result<Option<LeaderHandle>, StoreError> {
         let limits = &config.limits;
-        let offset = self.clock_offset();
-        let limit = Some(limits.lease_statement);
+        let clock_offset = self.clock_offset();
+        let timeout = Some(limits.lease_statement);
         // Read first, so that candidates do not lock the row that the leader has to renew.
-        let left = lease::read(&mut self.pools().reader(limit).await?, offset).await?.expires_in;
-        if let Some(left) = left {
-            if left > limits.lease_ttl {
-                lease::repair(&mut self.pools().writer(limit).await?, limits.lease_ttl, offset).await?;
+        let remaining = lease::read(&mut self.pools().reader(timeout).await?, clock_offset).await?.expires_in;
+        if let Some(remaining) = remaining {
+            if remaining > limits.lease_ttl {
+                lease::cap_expiry(&mut self.pools().writer(timeout).await?, limits.lease_ttl, clock_offset)
+                    .await?;
             }
             return Ok(None);
         }
-        let before = clock.boot();
-        let mut conn = self.pools().writer(limit).await?;
+        let started_at = clock.boot();
+        let mut conn = self.pools().writer(timeout).await?;
         conn.begin().await?;
-        let taken = lease::take(&mut conn, holder, &config.host, limits.lease_ttl, offset).await;
-        let epoch = match taken {
+        let acquired = lease::acquire(&mut conn, holder, &config.host, limits.lease_ttl, clock_offset).await;
+        let epoch = match acquired {
             Ok(Some(epoch)) => epoch,
             Ok(None) => {
                 conn.rollback().await;
@@ -323,7 +328,7 @@ impl Store {
             renewal_pool: self.pools().renewal_pool(limits.lease_statement),
             config: config.clone(),
             clock,
-            deadline: AtomicU64::new(deadline_nanos(before, limits)),
+            deadline: AtomicU64::new(deadline_nanos(started_at, limits)),
             deposed: AtomicBool::new(false),
             change_count: AtomicU64::new(0),
             unanswered: Mutex::new(Vec::new()),

@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::audit_rows::fenced_summary;
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
 use super::member::{self, MemberMap, MemberWithProof};
-use super::proof::{self, NewProof};
+use super::proof::{self, NewProofRow};
 use super::transaction::FencingTx;
 use super::{Warning, lease, status_tables};
 use crate::engine::{Conn, DbError, DbTime, ErrorClass, clock};
@@ -38,6 +38,7 @@ pub struct OffConfirmation {
     /// The member's name, typed in full by the operator.
     pub member: MemberName,
     /// The member's incarnation that was shown to the operator.
+    // RENAME incarnation
     pub shown: Incarnation,
     /// How the operator knows that the member is off.
     pub reason: String,
@@ -45,6 +46,7 @@ pub struct OffConfirmation {
     /// confirmation.
     pub although_it_reads_on: bool,
     /// The operator.
+    // RENAME actor
     pub by: Authority,
 }
 
@@ -59,6 +61,7 @@ pub struct ConfirmedOff {
 
 /// An operator's write failed, or its result is unknown.
 #[derive(Debug, thiserror::Error)]
+// RENAME OperatorWriteError
 pub enum ConfirmError {
     /// The write was refused. Nothing was stored.
     #[error("{}", .0.sentence())]
@@ -105,7 +108,7 @@ impl Store {
         confirmation: &OffConfirmation,
         stamp: &Stamp,
     ) -> Result<ConfirmedOff, ConfirmError> {
-        let mut write = ConfirmOff { confirmation, stamp, offset: self.clock_offset() };
+        let mut write = StoreConfirmation { confirmation, stamp, clock_offset: self.clock_offset() };
         Ok(self.transact(&mut write).await?)
     }
 
@@ -116,15 +119,16 @@ impl Store {
     /// # Errors
     /// Returns [`ConfirmError::Refused`] with `distrusted` while the latest stored check of the BMC
     /// contradicts the cluster. All other errors come from the database.
+    // RENAME trust_bmc
     pub async fn trust(
         &self,
         member: &MemberName,
-        by: &Authority,
+        actor: &Authority,
         reason: &str,
         stamp: &Stamp,
     ) -> Result<bool, ConfirmError> {
-        let flag = PowerOffBlock::Distrusted;
-        let mut write = ClearBlock { flag, member, by, reason, stamp, offset: self.clock_offset() };
+        let block = PowerOffBlock::Distrusted;
+        let mut write = ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
         Ok(self.transact(&mut write).await?)
     }
 
@@ -136,12 +140,12 @@ impl Store {
     pub async fn end_boot(
         &self,
         member: &MemberName,
-        by: &Authority,
+        actor: &Authority,
         reason: &str,
         stamp: &Stamp,
     ) -> Result<bool, ConfirmError> {
-        let flag = PowerOffBlock::Booting;
-        let mut write = ClearBlock { flag, member, by, reason, stamp, offset: self.clock_offset() };
+        let block = PowerOffBlock::Booting;
+        let mut write = ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
         Ok(self.transact(&mut write).await?)
     }
 
@@ -149,6 +153,7 @@ impl Store {
     ///
     /// Records of power-offs may be missing. So the leader treats each member as recently powered off, until
     /// it is seen online or the waiting period between two power-offs has passed.
+    // RENAME record_history_gap
     pub async fn note_history_gap(&self) -> Result<(), StoreError> {
         let mut conn = self.pools().writer(None).await?;
         Ok(status_tables::set_history_gap(&mut conn, self.clock_offset()).await?)
@@ -161,14 +166,15 @@ impl Store {
     ///
     /// * It ends the stored incarnation of every member, which invalidates all proofs.
     /// * It starts a new epoch without a holder, so that a running worker can no longer write.
+    // RENAME record_restore
     pub async fn note_restored(&self) -> Result<u64, StoreError> {
-        Ok(self.transact(&mut StoreRestore { offset: self.clock_offset() }).await?)
+        Ok(self.transact(&mut RecordRestore { clock_offset: self.clock_offset() }).await?)
     }
 }
 
 /// Creates the audit row of an operator's action on a member, without summary and evidence.
-fn audit_row(stamp: &Stamp, by: &Authority, action: &'static str, member: &MemberName) -> NewAuditRow {
-    let row = NewAuditRow::new(row_id(stamp, action), stamp.at, by, action);
+fn audit_row(stamp: &Stamp, actor: &Authority, action: &'static str, member: &MemberName) -> NewAuditRow {
+    let row = NewAuditRow::new(row_id(stamp, action), stamp.at, actor, action);
     NewAuditRow { member: Some(member.as_str().to_owned()), ..row }
 }
 
@@ -188,7 +194,7 @@ async fn lock_member(
     conn: &mut Conn,
     name: &MemberName,
     create: bool,
-    offset: i64,
+    clock_offset: i64,
 ) -> Result<LockedMember, DbError> {
     let names = BTreeSet::from([name.clone()]);
     let mut tx = FencingTx::without_lease(conn, DbTime::default());
@@ -199,7 +205,7 @@ async fn lock_member(
         member::insert(&mut tx, name, &new.model).await.map_err(retry_if_duplicate)?;
         members.insert(name.clone(), new);
     }
-    let now = clock::read(conn, offset).await?;
+    let now = clock::read(conn, clock_offset).await?;
     Ok(LockedMember { now, members })
 }
 
@@ -211,23 +217,23 @@ fn retry_if_duplicate(mut error: DbError) -> DbError {
     error
 }
 
-struct ConfirmOff<'a> {
+struct StoreConfirmation<'a> {
     confirmation: &'a OffConfirmation,
     stamp: &'a Stamp,
-    offset: i64,
+    clock_offset: i64,
 }
 
-impl RetryableWrite for ConfirmOff<'_> {
+impl RetryableWrite for StoreConfirmation<'_> {
     type Locked = LockedMember;
     type Output = ConfirmedOff;
     type Refusal = ReasonCode;
 
-    fn change(&self) -> Uuid {
+    fn change_id(&self) -> Uuid {
         self.stamp.change
     }
 
     async fn lock(&mut self, conn: &mut Conn) -> Result<LockedMember, DbError> {
-        lock_member(conn, &self.confirmation.member, true, self.offset).await
+        lock_member(conn, &self.confirmation.member, true, self.clock_offset).await
     }
 
     async fn write(
@@ -235,30 +241,31 @@ impl RetryableWrite for ConfirmOff<'_> {
         conn: &mut Conn,
         locked: LockedMember,
     ) -> Result<ConfirmedOff, Abort<ReasonCode>> {
-        let OffConfirmation { member: name, shown, reason, although_it_reads_on, by } = self.confirmation;
+        let OffConfirmation { member: name, shown: incarnation, reason, although_it_reads_on, by: actor } =
+            self.confirmation;
         let stamp = self.stamp;
         let LockedMember { now, members } = locked;
         let mut model = MemoryStore::new(&Limits::PRODUCTION);
         model.members = members.iter().map(|(name, m)| (name.clone(), m.model.clone())).collect();
         let events = model
-            .confirm_off(now.as_duration(), name, *shown, *although_it_reads_on)
+            .confirm_off(now.as_duration(), name, *incarnation, *although_it_reads_on)
             .map_err(Abort::Refused)?;
         let before = members.get(name).cloned().unwrap_or_default();
         let recovery_started =
             model.members.get(name).and_then(|m| m.proof).is_some_and(|proof| proof.recovery_started);
         let proof_id = row_id(stamp, "proof");
         let evidence = json!({
-            "user": by.user,
-            "project": by.project,
-            "scope": by.scope.map(Scope::as_str),
+            "user": actor.user,
+            "project": actor.project,
+            "scope": actor.scope.map(Scope::as_str),
             "reason": reason,
-            "incarnation": shown.0,
+            "incarnation": incarnation.0,
             "although_it_reads_on": although_it_reads_on,
         });
-        let new = NewProof {
+        let new = NewProofRow {
             id: proof_id,
             member: name,
-            incarnation: *shown,
+            incarnation: *incarnation,
             kind: ProofKind::Person,
             record: None,
             evidence: &evidence,
@@ -271,9 +278,10 @@ impl RetryableWrite for ConfirmOff<'_> {
         }
 
         let mut entry = None;
-        if before.fault.incarnation != Some(*shown) {
+        if before.fault.incarnation != Some(*incarnation) {
             let reference = proof_id.to_string();
-            let task = FaultEntryTask::Assert { reference, incarnation: *shown, kind: ProofKind::Person };
+            let task =
+                FaultEntryTask::Assert { reference, incarnation: *incarnation, kind: ProofKind::Person };
             let stamp = Stamp { change: row_id(stamp, "node"), ..stamp.clone() };
             entry = Some(PlannedFaultEntry::plan(&mut tx, name, &before, &task, stamp).await?);
         }
@@ -282,7 +290,7 @@ impl RetryableWrite for ConfirmOff<'_> {
         let rows = events.iter().map(|event| {
             let summary = match event.action {
                 AuditAction::Fenced => fenced_summary(name, ProofKind::Person),
-                _ => format!("{} confirms that {name} is off.", by.user),
+                _ => format!("{} confirms that {name} is off.", actor.user),
             };
             let mut evidence = evidence.clone();
             evidence["proof"] = proof_id.to_string().into();
@@ -292,7 +300,7 @@ impl RetryableWrite for ConfirmOff<'_> {
                 node_name: node_name.clone(),
                 summary,
                 evidence: evidence.to_string(),
-                ..audit_row(stamp, by, event.action.as_str(), name)
+                ..audit_row(stamp, actor, event.action.as_str(), name)
             }
         });
         audit::insert_rows(tx.conn(), rows.collect()).await?;
@@ -331,12 +339,12 @@ impl PowerOffBlock {
 }
 
 struct ClearBlock<'a> {
-    flag: PowerOffBlock,
+    block: PowerOffBlock,
     member: &'a MemberName,
-    by: &'a Authority,
+    actor: &'a Authority,
     reason: &'a str,
     stamp: &'a Stamp,
-    offset: i64,
+    clock_offset: i64,
 }
 
 impl RetryableWrite for ClearBlock<'_> {
@@ -344,51 +352,51 @@ impl RetryableWrite for ClearBlock<'_> {
     type Output = bool;
     type Refusal = ReasonCode;
 
-    fn change(&self) -> Uuid {
+    fn change_id(&self) -> Uuid {
         self.stamp.change
     }
 
     async fn lock(&mut self, conn: &mut Conn) -> Result<LockedMember, DbError> {
-        lock_member(conn, self.member, false, self.offset).await
+        lock_member(conn, self.member, false, self.clock_offset).await
     }
 
     async fn write(&mut self, conn: &mut Conn, locked: LockedMember) -> Result<bool, Abort<ReasonCode>> {
-        let Self { flag, member: name, by, reason, stamp, .. } = self;
+        let Self { block, member: name, actor, reason, stamp, .. } = self;
         let LockedMember { now, members } = locked;
-        if !members.get(*name).is_some_and(|member| flag.is_set(member)) {
+        if !members.get(*name).is_some_and(|member| block.is_set(member)) {
             return Ok(false);
         }
         // Not even an operator can trust a BMC while its latest check contradicts the cluster.
-        if *flag == PowerOffBlock::Distrusted
-            && let Some(last) = status_tables::checks(conn, now).await?.remove(*name)
-            && last.found == status_tables::found_str(CheckFinding::Contradiction)
+        if *block == PowerOffBlock::Distrusted
+            && let Some(last_check) = status_tables::checks(conn, now).await?.remove(*name)
+            && last_check.found == status_tables::finding_name(CheckFinding::Contradiction)
         {
             return Err(Abort::Refused(ReasonCode::Distrusted));
         }
         let mut tx = FencingTx::without_lease(conn, now);
-        let summary = match flag {
+        let summary = match block {
             PowerOffBlock::Distrusted => {
                 member::clear_distrust(&mut tx, name).await?;
-                format!("{} trusts the BMC map's entry of {name} again.", by.user)
+                format!("{} trusts the BMC map's entry of {name} again.", actor.user)
             }
             PowerOffBlock::Booting => {
                 member::set_boot(&mut tx, name, Boot::Over).await?;
-                format!("{} says that {name} hangs and does not boot: it may be switched off.", by.user)
+                format!("{} says that {name} hangs and does not boot: it may be switched off.", actor.user)
             }
         };
         let evidence = json!({ "reason": reason }).to_string();
-        let row = NewAuditRow { summary, evidence, ..audit_row(stamp, by, flag.action(), name) };
+        let row = NewAuditRow { summary, evidence, ..audit_row(stamp, actor, block.action(), name) };
         audit::insert_rows(tx.conn(), vec![row]).await?;
         change_feed::insert(tx.conn(), stamp.change, change_feed::MEMBER, name.as_str(), stamp.at).await?;
         Ok(true)
     }
 }
 
-struct StoreRestore {
-    offset: i64,
+struct RecordRestore {
+    clock_offset: i64,
 }
 
-impl RetryableWrite for StoreRestore {
+impl RetryableWrite for RecordRestore {
     type Locked = ();
     type Output = u64;
     type Refusal = std::convert::Infallible;
@@ -400,7 +408,7 @@ impl RetryableWrite for StoreRestore {
 
     async fn write(&mut self, conn: &mut Conn, (): ()) -> Result<u64, Abort<Self::Refusal>> {
         let members = member::end_incarnations(conn).await?;
-        status_tables::set_history_gap(conn, self.offset).await?;
+        status_tables::set_history_gap(conn, self.clock_offset).await?;
         Ok(members)
     }
 }

@@ -75,7 +75,7 @@ impl StoredProofRow {
 
 /// A proof to insert.
 #[derive(Debug, Clone)]
-pub(super) struct NewProof<'a> {
+pub(super) struct NewProofRow<'a> {
     pub(super) id: Uuid,
     pub(super) member: &'a MemberName,
     pub(super) incarnation: Incarnation,
@@ -94,15 +94,15 @@ pub(super) const fn kind_phrase(kind: ProofKind) -> &'static str {
     }
 }
 
-fn parse_kind(word: &str) -> Result<ProofKind, DbError> {
+fn parse_kind(text: &str) -> Result<ProofKind, DbError> {
     ProofKind::ALL
         .into_iter()
-        .find(|kind| kind.as_str() == word)
-        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: '{word}' is not a kind of proof")))
+        .find(|kind| kind.as_str() == text)
+        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: '{text}' is not a kind of proof")))
 }
 
-fn parse_void_reason(word: &str) -> Result<VoidReason, DbError> {
-    match word {
+fn parse_void_reason(text: &str) -> Result<VoidReason, DbError> {
+    match text {
         "withdrawn" => Ok(VoidReason::Withdrawn),
         "replaced" => Ok(VoidReason::Replaced),
         other => Err(DbError::corrupt(format!("{TABLE}: voided '{other}' is not known"))),
@@ -126,7 +126,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<StoredPr
             evidence: row.text()?,
             at: DbTime(row.int()?),
             recovery_started: row.bool(),
-            voided: row.opt_text().map(|word| parse_void_reason(&word)).transpose()?,
+            voided: row.opt_text().map(|text| parse_void_reason(&text)).transpose()?,
         })
     })
     .collect()
@@ -160,12 +160,12 @@ pub(super) async fn list(conn: &mut Conn, query: &ProofQuery) -> Result<Vec<Stor
 /// `latest` mark.
 pub(super) async fn store(
     tx: &mut FencingTx<'_>,
-    new: &NewProof<'_>,
-    before: Option<&StoredProofRow>,
+    new: &NewProofRow<'_>,
+    previous: Option<&StoredProofRow>,
 ) -> Result<(), DbError> {
-    if let Some(before) = before {
-        let replaced = before.incarnation == new.incarnation;
-        retire(tx, before, replaced.then_some("replaced")).await?;
+    if let Some(previous) = previous {
+        let replaced = previous.incarnation == new.incarnation;
+        retire(tx, previous, replaced.then_some("replaced")).await?;
     }
     let cells = [
         ("id", new.id.to_string().into()),
@@ -189,11 +189,11 @@ pub(super) async fn withdraw(tx: &mut LeaderTx<'_>, proof: &StoredProofRow) -> R
 async fn retire(
     tx: &mut FencingTx<'_>,
     proof: &StoredProofRow,
-    why: Option<&'static str>,
+    void_reason: Option<&'static str>,
 ) -> Result<(), DbError> {
     let mut values = vec![("latest", None::<i64>.into())];
-    if let Some(why) = why {
-        values.extend([("voided", why.into()), ("voided_at", tx.now().0.into())]);
+    if let Some(void_reason) = void_reason {
+        values.extend([("voided", void_reason.into()), ("voided_at", tx.now().0.into())]);
     }
     update(tx.conn(), TABLE, ("seq", proof.seq.into()), values).await
 }

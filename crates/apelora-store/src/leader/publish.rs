@@ -21,7 +21,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Replaces the status document, and stores the states of members that changed. Returns the members whose `fault` entry has a pending change.
 pub(super) struct PublishStatus<'a> {
     pub(super) document: &'a str,
-    pub(super) by: (Epoch, HolderId),
+    pub(super) author: (Epoch, HolderId),
 }
 
 impl LeaderWrite for PublishStatus<'_> {
@@ -30,7 +30,7 @@ impl LeaderWrite for PublishStatus<'_> {
     async fn run(&self, tx: &mut LeaderTx<'_>, _ids: &mut IdGenerator) -> Result<Self::Output, LeaderAbort> {
         let previous = status_tables::published_at(tx.conn()).await?;
         member_states::record_changes(tx, self.document, previous).await?;
-        status_tables::set_status(tx, self.by, self.document).await?;
+        status_tables::set_status(tx, self.author, self.document).await?;
         Ok(member::with_pending_fault_entry(tx.conn(), MAX_RETRIED_ENTRIES).await?)
     }
 }

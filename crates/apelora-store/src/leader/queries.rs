@@ -30,7 +30,7 @@ impl Store {
             let sent = fence_record::sent_after(&mut conn, since).await?;
             let open = fence_record::read_open(&mut conn).await?;
             let unsent = open.iter().filter(|open| sent.iter().all(|sent| sent.row.id != open.row.id));
-            model.records = sent.iter().chain(unsent).map(StoredRecord::model).collect();
+            model.records = sent.iter().chain(unsent).map(StoredRecord::to_model).collect();
             model.history_gap_at = status_tables::history_gap(&mut conn).await?.map(DbTime::as_duration);
             model.cluster = lease::cluster(&mut conn).await?;
             Ok(model.read(now.as_duration()))
@@ -103,7 +103,7 @@ impl Store {
         let mut conn = self.snapshot().await?;
         let read = async {
             let Some(record) = fence_record::read(&mut conn, id).await? else { return Ok(None) };
-            Ok(Some((record.row, evidence::of_record(&mut conn, id).await?)))
+            Ok(Some((record.row, evidence::list(&mut conn, id).await?)))
         };
         let result = read.await;
         conn.rollback().await;
@@ -128,6 +128,6 @@ impl Store {
 /// Reads all members, treating entries of the given types as power locks.
 async fn read_members(conn: &mut Conn, power_locking_types: &[String]) -> Result<MemberMap, DbError> {
     let mut members = member::read_all(conn).await?;
-    member_node::set_held(conn, &mut members, power_locking_types).await?;
+    member_node::load_power_locks(conn, &mut members, power_locking_types).await?;
     Ok(members)
 }

@@ -16,7 +16,7 @@ use super::transaction::{LeaderAbort, LeaderTx, insert_row, to_i64};
 use super::{StoredInstance, StoredRecovery, proof};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::{CHUNK, audit, change_feed};
+use crate::table::{CHUNK_SIZE, audit, change_feed};
 
 const RECOVERY: &str = "apelora_recovery";
 const INVENTORY: &str = "apelora_inventory";
@@ -72,9 +72,9 @@ async fn fetch(
     .collect()
 }
 
-fn parse_step(word: &str) -> Result<RestartStep, DbError> {
-    RestartStep::from_word(word)
-        .ok_or_else(|| DbError::corrupt(format!("{RECOVERY}: '{word}' is not a step")))
+fn parse_step(text: &str) -> Result<RestartStep, DbError> {
+    RestartStep::from_word(text)
+        .ok_or_else(|| DbError::corrupt(format!("{RECOVERY}: '{text}' is not a step")))
 }
 
 /// Reads the restarts of one member or of all, oldest first.
@@ -100,23 +100,23 @@ impl LeaderWrite for StoreRecovery<'_> {
     async fn run(&self, tx: &mut LeaderTx<'_>, ids: &mut IdGenerator) -> Result<(), LeaderAbort> {
         let Self { row, identity } = self;
         let before = store(tx, row).await?;
-        let at = tx.now().second();
+        let at = tx.now().utc_seconds();
         if row.step.is_end() && !before.is_some_and(RestartStep::is_end) {
             let row = identity.row_for_action(ids.next(), at, RECOVERED, &row.member, end_details(row));
             audit::insert_rows(tx.conn(), vec![row]).await?;
         }
         let member = row.member.as_str();
-        Ok(change_feed::insert(tx.conn(), ids.change(), change_feed::MEMBER, member, at).await?)
+        Ok(change_feed::insert(tx.conn(), ids.change_id(), change_feed::MEMBER, member, at).await?)
     }
 }
 
 /// Outcome and audit details of a finished restart.
 fn end_details(row: &RecoveryRow) -> AuditDetails {
     let RecoveryRow { member, project, instance, target, .. } = row;
-    let to = target.as_ref().map_or("nowhere", |target| target.as_str());
+    let target_name = target.as_ref().map_or("nowhere", |target| target.as_str());
     let (outcome, result) = match row.step {
-        RestartStep::Done if row.start => (RecordOutcome::Success, format!("runs again on {to}")),
-        RestartStep::Done => (RecordOutcome::Success, format!("is on {to}, stopped as it was")),
+        RestartStep::Done if row.start => (RecordOutcome::Success, format!("runs again on {target_name}")),
+        RestartStep::Done => (RecordOutcome::Success, format!("is on {target_name}, stopped as it was")),
         RestartStep::Stays => {
             (RecordOutcome::Refused, format!("stays where it is: {}", row.detail.trim_end_matches('.')))
         }
@@ -142,8 +142,8 @@ fn end_details(row: &RecoveryRow) -> AuditDetails {
 /// Stores the state of a restart and returns its previous step.
 async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<RestartStep>, DbError> {
     let now = tx.now();
-    let found = select().and_where(Expr::col("id").eq(recovery_id(row))).take();
-    let before = fetch(tx.conn(), &found, now).await?.pop();
+    let by_id = select().and_where(Expr::col("id").eq(recovery_id(row))).take();
+    let before = fetch(tx.conn(), &by_id, now).await?.pop();
     let mut insert = Query::insert();
     insert.into_table(RECOVERY).columns(["id"].into_iter().chain(COLUMNS.map(|(name, _)| name))).on_conflict(
         OnConflict::column("id")
@@ -175,17 +175,17 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Restar
 /// report what runs elsewhere when a member turns out to be alive (apelora-worker, `recovery`).
 fn is_obsolete(before: DbTime) -> Cond {
     let column = |name: &'static str| Expr::col((RECOVERY, name));
-    let later = Query::select()
+    let later_proof = Query::select()
         .expr(Expr::val(1))
         .from(proof::TABLE)
         .and_where(Expr::col((proof::TABLE, "member")).eq(column("member")))
         .and_where(Expr::col((proof::TABLE, "incarnation")).gt(column("incarnation")))
         .take();
-    let ends = RestartStep::ALL.into_iter().filter(|step| step.is_end()).map(RestartStep::as_str);
+    let final_steps = RestartStep::ALL.into_iter().filter(|step| step.is_end()).map(RestartStep::as_str);
     Cond::all()
-        .add(column("step").is_in(ends))
+        .add(column("step").is_in(final_steps))
         .add(column("updated_at").lt(before.0))
-        .add(Expr::exists(later))
+        .add(Expr::exists(later_proof))
 }
 
 /// Deletes up to `limit` obsolete restart rows, oldest first. Returns the number deleted.
@@ -199,7 +199,7 @@ pub(crate) async fn delete_obsolete(conn: &mut Conn, before: DbTime, limit: u64)
         .limit(limit);
     let seqs = conn.fetch_ints(RECOVERY, &select).await?;
     let mut deleted = 0;
-    for seqs in seqs.chunks(CHUNK) {
+    for seqs in seqs.chunks(CHUNK_SIZE) {
         let mut delete = Query::delete();
         delete.from_table(RECOVERY).and_where(Expr::col("seq").is_in(seqs.iter().copied()));
         deleted += conn.execute(&*delete.cond_where(is_obsolete(before))).await?;
@@ -288,7 +288,8 @@ pub(super) async fn inventory(
     let mut instances = BTreeMap::new();
     for mut row in rows {
         let member = MemberName::from(row.text()?.as_str());
-        let corrupt = |what: &str| DbError::corrupt(format!("{INVENTORY}: instances of {member}: {what}"));
+        let corrupt =
+            |problem: &str| DbError::corrupt(format!("{INVENTORY}: instances of {member}: {problem}"));
         let list: Vec<Value> =
             serde_json::from_str(&row.text()?).map_err(|error| corrupt(&error.to_string()))?;
         let age = now.since(DbTime(row.int()?));

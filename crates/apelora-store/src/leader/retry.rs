@@ -49,7 +49,7 @@ impl IdGenerator {
     }
 
     /// The change id of the transaction.
-    pub(super) fn change(&self) -> Uuid {
+    pub(super) fn change_id(&self) -> Uuid {
         self.change
     }
 
@@ -89,7 +89,7 @@ struct UnderLease<'a, W> {
 }
 
 impl<W: LeaderWrite> RetryableWrite for UnderLease<'_, W> {
-    const HAS_LEASE: bool = true;
+    const UNDER_LEASE: bool = true;
     type Locked = Option<LockedLease>;
     /// The output of the write, and for each earlier unanswered commit its change id and whether it
     /// succeeded.
@@ -138,7 +138,9 @@ impl LeaderHandle {
         let mut write = UnderLease { leader: self, write, change, audit: Vec::new() };
         let epoch = self.epoch().0;
         match transact(self.store.pools(), limits, self.store.counters(), &mut write).await {
-            Ok((output, results)) => Ok(CommittedWrite { output, recovered_audit: self.resolve(results) }),
+            Ok((output, results)) => {
+                Ok(CommittedWrite { output, recovered_audit: self.resolve_unanswered(results) })
+            }
             Err(WriteError::Refused(error)) => {
                 if error == CommitError::Deposed {
                     self.depose();
@@ -172,12 +174,12 @@ impl LeaderHandle {
 
     /// Stops tracking the unanswered commits whose outcome is now known. Returns the audit rows of those that
     /// succeeded.
-    fn resolve(&self, results: Vec<(Uuid, bool)>) -> Vec<AuditRow> {
+    fn resolve_unanswered(&self, results: Vec<(Uuid, bool)>) -> Vec<AuditRow> {
         let mut unanswered = self.unanswered();
         let mut audit = Vec::new();
         for (change, is_committed) in results {
-            if let Some(at) = unanswered.iter().position(|write| write.change == change) {
-                let write = unanswered.remove(at);
+            if let Some(index) = unanswered.iter().position(|write| write.change == change) {
+                let write = unanswered.remove(index);
                 if is_committed {
                     audit.extend(write.audit);
                 }

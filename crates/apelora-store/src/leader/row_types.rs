@@ -37,6 +37,7 @@ pub struct StatusRow {
     /// The epoch of that holder.
     pub epoch: Epoch,
     /// The document, as passed to [`crate::LeaderHandle::publish`].
+    // RENAME document
     pub text: String,
 }
 
@@ -70,7 +71,7 @@ pub enum Warning {
         /// The member.
         member: MemberName,
         /// The reason.
-        why: String,
+        reason: String,
     },
 }
 
@@ -83,17 +84,17 @@ impl fmt::Display for Warning {
                  `node` in the member's entry of the BMC map to the node's uuid, or create a node without an owner whose \
                  uuid is the server's hardware UUID"
             ),
-            Self::NodeBusy { member, reserved_by: Some(by) } => write!(
+            Self::NodeBusy { member, reserved_by: Some(host) } => write!(
                 f,
-                "the fault entry for member {member} is pending, because {by} has reserved its node. The leader retries it"
+                "the fault entry for member {member} is pending, because {host} has reserved its node. The leader retries it"
             ),
             Self::NodeBusy { member, reserved_by: None } => write!(
                 f,
                 "the fault entry for member {member} is pending, because another transaction locks its node. The leader \
                  retries it"
             ),
-            Self::NoEntry { member, why } => {
-                write!(f, "the fault entry for member {member} cannot be written: {why}")
+            Self::NoEntry { member, reason } => {
+                write!(f, "the fault entry for member {member} cannot be written: {reason}")
             }
         }
     }
@@ -107,8 +108,10 @@ pub struct PastState {
     /// The state.
     pub state: MemberState,
     /// How long ago the member entered the state.
+    // RENAME started_ago
     pub began: Duration,
     /// How long ago the member left the state. `None` for the current state.
+    // RENAME ended_ago
     pub ended: Option<Duration>,
 }
 
@@ -165,6 +168,7 @@ pub enum VoidReason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredCheck {
     /// `good`, `bad` or `contradiction`.
+    // RENAME finding
     pub found: String,
     /// The reason code, if `found` is `bad`.
     pub reason: Option<String>,
@@ -232,12 +236,14 @@ pub struct FenceRecord {
     /// The member that answered the first cluster query.
     pub responder: MemberName,
     /// The member that answered the second cluster query.
+    // RENAME second_responder
     pub second: Option<MemberName>,
     /// When the member last came online before this record was opened.
     pub last_online_at: Option<PrimitiveDateTime>,
     /// The previous power-off of the member or its hardware.
     pub last_power_off_at: Option<PrimitiveDateTime>,
     /// The leader that created the record.
+    // RENAME created_by
     pub made_by: (Epoch, HolderId),
     /// The leader that last took the record over.
     pub adopted_by: Option<(Epoch, HolderId)>,

@@ -38,10 +38,10 @@ pub(super) async fn published_at(conn: &mut Conn) -> Result<Option<DbTime>, DbEr
 }
 
 /// Reads the status document; `None` if there is none yet.
-pub(super) async fn status(conn: &mut Conn, offset: i64) -> Result<Option<StatusRow>, DbError> {
+pub(super) async fn status(conn: &mut Conn, clock_offset: i64) -> Result<Option<StatusRow>, DbError> {
     let engine = conn.engine();
     let select = Query::select()
-        .expr(engine.now(offset))
+        .expr(engine.now(clock_offset))
         .columns(["holder", "epoch", "at", "document"])
         .from(STATUS)
         .and_where(Expr::col("id").eq(1))
@@ -57,8 +57,8 @@ pub(super) async fn status(conn: &mut Conn, offset: i64) -> Result<Option<Status
 }
 
 /// Returns the string that represents a BMC check result in the database.
-pub(super) const fn found_str(found: CheckFinding) -> &'static str {
-    match found {
+pub(super) const fn finding_name(finding: CheckFinding) -> &'static str {
+    match finding {
         CheckFinding::Good => "good",
         CheckFinding::Bad(_) => "bad",
         CheckFinding::Contradiction => "contradiction",
@@ -73,7 +73,7 @@ pub(super) async fn set_check(tx: &mut LeaderTx<'_>, check: &Check) -> Result<()
     };
     let cells = [
         ("member", check.member.as_str().into()),
-        ("found", found_str(check.found).into()),
+        ("found", finding_name(check.found).into()),
         ("reason_code", reason.map(str::to_owned).into()),
         ("at", tx.now().0.into()),
     ];
@@ -109,7 +109,7 @@ pub(super) async fn history_gap(conn: &mut Conn) -> Result<Option<DbTime>, DbErr
 /// Records that the database has just been restored or lost commits.
 ///
 /// This needs no leader lease, because it can only delay power-offs.
-pub(super) async fn set_history_gap(conn: &mut Conn, offset: i64) -> Result<(), DbError> {
-    let now = conn.engine().now(offset);
+pub(super) async fn set_history_gap(conn: &mut Conn, clock_offset: i64) -> Result<(), DbError> {
+    let now = conn.engine().now(clock_offset);
     update(conn, HISTORY_GAP, ("id", 1.into()), [("at", now)]).await
 }

@@ -114,7 +114,7 @@ pub(super) struct LockedLease {
 pub(super) async fn lock_lease(
     conn: &mut Conn,
     (epoch, holder): (Epoch, HolderId),
-    offset: i64,
+    clock_offset: i64,
 ) -> Result<Option<LockedLease>, DbError> {
     let engine = conn.engine();
     let update = Query::update()
@@ -123,13 +123,13 @@ pub(super) async fn lock_lease(
         .and_where(Expr::col("name").eq(LEASE_NAME))
         .and_where(Expr::col("holder").eq(holder.0.to_string()))
         .and_where(Expr::col("epoch").eq(to_i64(epoch.0)))
-        .and_where(Expr::col("expires_at").gt(engine.now(offset)))
+        .and_where(Expr::col("expires_at").gt(engine.now(clock_offset)))
         .take();
     if conn.execute(&update).await? != 1 {
         return Ok(None);
     }
     let select = Query::select()
-        .expr(engine.now(offset))
+        .expr(engine.now(clock_offset))
         .column("expires_at")
         .from(LEASE)
         .and_where(Expr::col("name").eq(LEASE_NAME))

@@ -40,7 +40,7 @@ pub(super) struct WriteSteps<'a, 'b> {
     /// The audit events of the write.
     pub(super) events: Vec<AuditRow>,
     /// The resulting changes of `fault` entries.
-    tasks: BTreeMap<MemberName, FaultEntryTask>,
+    fault_tasks: BTreeMap<MemberName, FaultEntryTask>,
 }
 
 /// What a new proof is based on, for its row and its audit row.
@@ -54,29 +54,29 @@ pub(super) struct ProofBasis {
 
 impl ProofBasis {
     /// Creates the basis of a proof that has no fence record.
-    pub(super) fn of_ground(new: &NewProof) -> Self {
-        let (evidence, hardware_uuid) = audit_rows::ground_json(&new.ground);
+    pub(super) fn from_source(new: &NewProof) -> Self {
+        let (evidence, hardware_uuid) = audit_rows::source_json(&new.ground);
         let (kind, incarnation) = (new.ground.kind(), new.incarnation);
         Self { kind, incarnation, record: None, hardware_uuid, evidence }
     }
 
     /// Creates the basis of a proof from a power-off. `now` is the time at which the fence record is closed.
-    pub(super) fn of_record(record: &StoredRecord, last: &FinalRecord, now: DbTime) -> Self {
+    pub(super) fn from_record(record: &StoredRecord, final_record: &FinalRecord, now: DbTime) -> Self {
         let row = &record.row;
-        let mut evidence = last.proof.as_ref().map_or(Value::Null, audit_rows::power_off_json);
+        let mut evidence = final_record.proof.as_ref().map_or(Value::Null, audit_rows::power_off_json);
         if let Value::Object(evidence) = &mut evidence {
-            let off = audit_rows::off_times(record, last, now);
+            let off = audit_rows::off_times(record, final_record, now);
             evidence.insert("provider".to_owned(), row.provider.as_str().into());
             evidence.insert("target".to_owned(), row.target.as_str().into());
             evidence.insert("mapping_sha256".to_owned(), row.mapping_sha256.as_str().into());
             evidence.insert("first_off_at".to_owned(), audit_rows::time_json(off.map(|(first, _)| first)));
             evidence.insert("second_off_at".to_owned(), audit_rows::time_json(off.map(|(_, second)| second)));
-            evidence.insert("sent".to_owned(), last.sent.into());
+            evidence.insert("sent".to_owned(), final_record.sent.into());
         }
         Self {
             kind: ProofKind::PowerOff,
             incarnation: row.incarnation,
-            record: Some(last.record),
+            record: Some(final_record.record),
             hardware_uuid: row.hardware_uuid.clone(),
             evidence,
         }
@@ -103,7 +103,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
             record: None,
             model,
             events: Vec::new(),
-            tasks: BTreeMap::new(),
+            fault_tasks: BTreeMap::new(),
         }
     }
 
@@ -138,16 +138,16 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     /// Applies the write to the in-memory store, then saves the changed members and proofs.
     ///
     /// `basis` is required for writes that can create a proof.
-    pub(super) async fn decide(&mut self, basis: Option<&ProofBasis>) -> Result<Committed, LeaderAbort> {
+    pub(super) async fn apply(&mut self, basis: Option<&ProofBasis>) -> Result<Committed, LeaderAbort> {
         self.model.members = self.members.iter().map(|(name, m)| (name.clone(), m.model.clone())).collect();
-        self.model.records.extend(self.record.iter().map(StoredRecord::model));
+        self.model.records.extend(self.record.iter().map(StoredRecord::to_model));
         let now = self.tx.now().as_duration();
-        let (answer, events) = self.model.commit(now, self.identity.author(), self.write);
-        let answer = answer.map_err(LeaderAbort::Refused)?;
+        let (committed, events) = self.model.commit(now, self.identity.author(), self.write);
+        let committed = committed.map_err(LeaderAbort::Refused)?;
         self.events = events;
         self.store_members().await?;
         self.store_proofs(basis).await?;
-        Ok(answer)
+        Ok(committed)
     }
 
     /// Stores new and changed members.
@@ -193,7 +193,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                 (old_proof, Some(new_proof)) => {
                     let id = self.ids.next();
                     let record = basis.and_then(|basis| basis.record);
-                    let row = proof::NewProof {
+                    let row = proof::NewProofRow {
                         id,
                         member: name,
                         incarnation: new_proof.incarnation,
@@ -209,7 +209,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                             incarnation: new_proof.incarnation,
                             kind: new_proof.kind,
                         };
-                        self.tasks.insert(name.clone(), task);
+                        self.fault_tasks.insert(name.clone(), task);
                     }
                 }
                 (None, None) => {}
@@ -218,7 +218,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                 match (fault.state, &fault.reference) {
                     (Some(FaultState::Asserted | FaultState::ReleaseDue), Some(reference)) => {
                         let task = FaultEntryTask::Release { reference: reference.clone() };
-                        self.tasks.insert(name.clone(), task);
+                        self.fault_tasks.insert(name.clone(), task);
                     }
                     (Some(FaultState::Due), _) => {
                         let progress = FaultProgress { reference: None, state: None, ..fault.clone() };
@@ -236,18 +236,18 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     /// `details` is called once for each audit event, in order.
     pub(super) async fn finish_with(
         self,
-        answer: Committed,
+        committed: Committed,
         mut details: impl FnMut(&Self, &AuditRow) -> AuditDetails + Send,
     ) -> Result<StoredWrite, LeaderAbort> {
         let details: Vec<AuditDetails> = self.events.iter().map(|event| details(&self, event)).collect();
         let mut entries = BTreeMap::new();
-        for (name, task) in &self.tasks {
+        for (name, task) in &self.fault_tasks {
             let stamp = self.ids.stamp(self.tx.now(), &self.config.host);
             let before = self.members.get(name).cloned().unwrap_or_default();
             entries.insert(name, PlannedFaultEntry::plan(self.tx, name, &before, task, stamp).await?);
         }
         let warnings = entries.values_mut().filter_map(|entry| entry.warning.take()).collect();
-        let at = self.tx.now().second();
+        let at = self.tx.now().utc_seconds();
         let mut rows = Vec::with_capacity(self.events.len());
         for (event, mut details) in self.events.iter().zip(details) {
             if let Some(entry) = entries.get(&event.member) {
@@ -257,7 +257,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         }
         audit::insert_rows(self.tx.conn(), rows).await?;
         // The first row of the change feed has the change id of the transaction.
-        let mut id = Some(self.ids.change());
+        let mut id = Some(self.ids.change_id());
         let mut members: BTreeSet<&MemberName> = self.model.members.keys().collect();
         members.extend(self.events.iter().map(|event| &event.member));
         members.extend(self.record.iter().map(|record| &record.row.member));
@@ -268,12 +268,12 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         for (member, entry) in entries {
             entry.store(self.tx, member).await?;
         }
-        Ok(StoredWrite { answer, audit: self.events, warnings })
+        Ok(StoredWrite { committed, audit: self.events, warnings })
     }
 
     /// Like [`Self::finish_with`], but each audit row gets its default summary and no specific evidence.
-    pub(super) async fn finish(self, answer: Committed) -> Result<StoredWrite, LeaderAbort> {
-        self.finish_with(answer, |_, event| AuditDetails::new(event, json!({}))).await
+    pub(super) async fn finish(self, committed: Committed) -> Result<StoredWrite, LeaderAbort> {
+        self.finish_with(committed, |_, event| AuditDetails::new(event, json!({}))).await
     }
 
     /// The latest proof of the event's member before this write.
@@ -302,9 +302,13 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
 
     /// Returns the audit details for a proof that ended because the member returned or something contradicted
     /// the proof.
-    pub(super) fn ended_proof_details(&self, event: &AuditRow, by: Option<&Contradiction>) -> AuditDetails {
+    pub(super) fn ended_proof_details(
+        &self,
+        event: &AuditRow,
+        contradiction: Option<&Contradiction>,
+    ) -> AuditDetails {
         let latest = self.latest_proof(event);
-        let (read, fell_silent) = match by {
+        let (read, fell_silent) = match contradiction {
             Some(Contradiction::Reads(power)) => (Some(power.as_str()), None),
             Some(Contradiction::FellSilent(other)) => (None, Some(other.as_str())),
             None => (None, None),

@@ -12,9 +12,11 @@ pub(super) fn nodes() -> TableDef {
         let column = ColumnDef::nullable(c.name(), c.sql_type());
         match c {
             NodeColumn::ConductorGroup => {
-                ColumnDef { null: false, default: Some(DefaultValue::Text("")), ..column }
+                ColumnDef { nullable: false, default: Some(DefaultValue::Text("")), ..column }
             }
-            NodeColumn::Protected => ColumnDef { null: false, default: Some(DefaultValue::False), ..column },
+            NodeColumn::Protected => {
+                ColumnDef { nullable: false, default: Some(DefaultValue::False), ..column }
+            }
             NodeColumn::Retired | NodeColumn::DisablePowerOff => {
                 ColumnDef { default: Some(DefaultValue::False), ..column }
             }
@@ -23,7 +25,7 @@ pub(super) fn nodes() -> TableDef {
     });
     TableDef {
         name: "nodes",
-        key: Some(RowNumber { name: "id", wide: false, never_reused: false }),
+        key: Some(RowNumber { name: "id", is_64_bit: false, never_reused: false }),
         columns: columns.collect(),
         unique: &[
             ("uniq_nodes0uuid", &["uuid"]),
@@ -49,7 +51,7 @@ pub(super) fn nodes() -> TableDef {
 pub(super) fn node_history() -> TableDef {
     TableDef {
         name: "node_history",
-        key: Some(RowNumber { name: "id", wide: false, never_reused: false }),
+        key: Some(RowNumber { name: "id", is_64_bit: false, never_reused: false }),
         columns: vec![
             ColumnDef::new("uuid", Varchar(36)),
             ColumnDef::nullable("conductor", Varchar(255)),
@@ -81,7 +83,7 @@ pub(super) fn node_history() -> TableDef {
 pub(super) fn node_maintenance() -> TableDef {
     TableDef {
         name: "node_maintenance",
-        key: Some(RowNumber { name: "id", wide: false, never_reused: true }),
+        key: Some(RowNumber { name: "id", is_64_bit: false, never_reused: true }),
         columns: vec![
             ColumnDef::new("uuid", Varchar(36)),
             ColumnDef::new("node_id", Int),
@@ -132,7 +134,7 @@ pub(super) fn history_author() -> TableDef {
 pub(super) fn audit() -> TableDef {
     TableDef {
         name: "apelora_audit",
-        key: Some(RowNumber { name: "seq", wide: true, never_reused: true }),
+        key: Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true }),
         columns: vec![
             ColumnDef::new("uuid", Varchar(36)),
             ColumnDef::new("at", DateTime),
@@ -168,19 +170,19 @@ pub(super) fn audit() -> TableDef {
 pub(super) fn audit_filters(engine: Engine) -> Vec<String> {
     const TABLE: &str = "apelora_audit";
     let mut statements = Vec::new();
-    let mut make = |name, columns: &[&str]| statements.push(create_index(engine, TABLE, name, columns));
+    let mut add_index = |name, columns: &[&str]| statements.push(create_index(engine, TABLE, name, columns));
     if engine != Engine::Postgres {
-        make("apelora_audit_node_name_idx", &["node_name"]);
-        make("apelora_audit_outcome_idx", &["outcome"]);
-        make("apelora_audit_user_idx", &["user"]);
+        add_index("apelora_audit_node_name_idx", &["node_name"]);
+        add_index("apelora_audit_outcome_idx", &["outcome"]);
+        add_index("apelora_audit_user_idx", &["user"]);
         return statements;
     }
-    make("apelora_audit_node_uuid_seq_idx", &["node_uuid", "seq"]);
-    make("apelora_audit_node_name_seq_idx", &["node_name", "seq"]);
-    make("apelora_audit_member_seq_idx", &["member", "seq"]);
-    make("apelora_audit_action_seq_idx", &["action", "seq"]);
-    make("apelora_audit_outcome_seq_idx", &["outcome", "seq"]);
-    make("apelora_audit_user_seq_idx", &["user", "seq"]);
+    add_index("apelora_audit_node_uuid_seq_idx", &["node_uuid", "seq"]);
+    add_index("apelora_audit_node_name_seq_idx", &["node_name", "seq"]);
+    add_index("apelora_audit_member_seq_idx", &["member", "seq"]);
+    add_index("apelora_audit_action_seq_idx", &["action", "seq"]);
+    add_index("apelora_audit_outcome_seq_idx", &["outcome", "seq"]);
+    add_index("apelora_audit_user_seq_idx", &["user", "seq"]);
     let old = ["apelora_audit_node_uuid_idx", "apelora_audit_member_idx", "apelora_audit_action_idx"];
     statements.extend(old.map(|name| format!("DROP INDEX IF EXISTS {name}")));
     statements
@@ -190,7 +192,7 @@ pub(super) fn audit_filters(engine: Engine) -> Vec<String> {
 pub(super) fn change() -> TableDef {
     TableDef {
         name: "apelora_change",
-        key: Some(RowNumber { name: "seq", wide: true, never_reused: true }),
+        key: Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true }),
         columns: vec![
             ColumnDef::new("change_id", Varchar(36)),
             ColumnDef::new("kind", Varchar(64)),

@@ -12,7 +12,7 @@ use crate::node_column::SqlType::{BigInt, Bool, Int, LongText, Text, Varchar};
 pub(crate) const LEASE_NAME: &str = "supervisor";
 
 /// A row number that is never reused.
-const SEQ: Option<RowNumber> = Some(RowNumber { name: "seq", wide: true, never_reused: true });
+const SEQ: Option<RowNumber> = Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true });
 
 /// Defines a table without foreign keys.
 fn table(name: &'static str, columns: Vec<ColumnDef>) -> TableDef {

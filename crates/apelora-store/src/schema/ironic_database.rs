@@ -10,12 +10,12 @@ use crate::{ConnectError, Engine};
 const KNOWN_REVISION: &str = "9fb44677ef15";
 
 /// Whether Apelora was tested with the given `revision` of Ironic's schema.
-pub(crate) fn is_known(revision: &str) -> bool {
+pub(crate) fn is_known_revision(revision: &str) -> bool {
     revision == KNOWN_REVISION
 }
 
 /// Ironic's tables that refer to a node. Their rows are deleted in this order, before the node.
-const CHILDREN: &[&str] = &[
+const CHILD_TABLES: &[&str] = &[
     "node_traits",
     "node_tags",
     "bios_settings",
@@ -38,11 +38,11 @@ pub(crate) struct AdoptedTables {
 
 /// Finds the tables of Ironic that exist in this database.
 pub(crate) async fn adopted_tables(conn: &mut Conn) -> Result<AdoptedTables, DbError> {
-    let there = tables(conn).await?;
-    let has = |name: &str| there.iter().any(|t| t == name);
+    let existing = tables(conn).await?;
+    let exists = |name: &str| existing.iter().any(|t| t == name);
     Ok(AdoptedTables {
-        children: CHILDREN.iter().copied().filter(|t| has(t)).collect(),
-        allocations: has("allocations"),
+        children: CHILD_TABLES.iter().copied().filter(|t| exists(t)).collect(),
+        allocations: exists("allocations"),
     })
 }
 
@@ -69,9 +69,9 @@ pub(crate) async fn check_columns(conn: &mut Conn, database: &str) -> Result<(),
         if !has_table(conn, table.name).await? {
             continue;
         }
-        let there = columns(conn, table.name).await?;
+        let existing = columns(conn, table.name).await?;
         let missing: Vec<&str> =
-            table.columns.iter().map(|c| c.name).filter(|c| !there.iter().any(|t| t == c)).collect();
+            table.columns.iter().map(|c| c.name).filter(|c| !existing.iter().any(|t| t == c)).collect();
         if !missing.is_empty() {
             let owner = match &revision {
                 Some(revision) => format!("It belongs to an Ironic at schema revision {revision}"),
@@ -85,7 +85,7 @@ pub(crate) async fn check_columns(conn: &mut Conn, database: &str) -> Result<(),
             )));
         }
     }
-    if let Some(revision) = revision.filter(|revision| !is_known(revision)) {
+    if let Some(revision) = revision.filter(|revision| !is_known_revision(revision)) {
         tracing::warn!(
             revision,
             "Apelora was not tested with this revision of Ironic's schema, but all columns that it uses exist; starting"

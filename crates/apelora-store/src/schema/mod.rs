@@ -13,5 +13,5 @@ pub(crate) use migrations::{REPAIRS_SINCE, status};
 pub(crate) use upgrade::{check_server, upgrade};
 
 pub(crate) use ironic_database::{
-    AdoptedTables, adopted_tables, check_columns, ironic_url, is_known, revision, tables,
+    AdoptedTables, adopted_tables, check_columns, ironic_url, is_known_revision, revision, tables,
 };

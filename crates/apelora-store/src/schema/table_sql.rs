@@ -19,7 +19,7 @@ pub(super) struct TableDef {
 pub(super) struct ColumnDef {
     pub(super) name: &'static str,
     pub(super) sql_type: SqlType,
-    pub(super) null: bool,
+    pub(super) nullable: bool,
     pub(super) default: Option<DefaultValue>,
 }
 
@@ -31,7 +31,7 @@ pub(super) enum DefaultValue {
 /// The generated key of a table.
 pub(super) struct RowNumber {
     pub(super) name: &'static str,
-    pub(super) wide: bool,
+    pub(super) is_64_bit: bool,
     /// Whether SQLite must never reuse a number. Ironic's tables allow reuse.
     pub(super) never_reused: bool,
 }
@@ -44,11 +44,11 @@ pub(super) struct ForeignKey {
 
 impl ColumnDef {
     pub(super) const fn new(name: &'static str, sql_type: SqlType) -> Self {
-        Self { name, sql_type, null: false, default: None }
+        Self { name, sql_type, nullable: false, default: None }
     }
 
     pub(super) const fn nullable(name: &'static str, sql_type: SqlType) -> Self {
-        Self { name, sql_type, null: true, default: None }
+        Self { name, sql_type, nullable: true, default: None }
     }
 }
 
@@ -77,7 +77,11 @@ impl TableDef {
             parts.push(format!("PRIMARY KEY ({})", quote(engine, key)));
         }
         for (name, columns) in self.unique {
-            parts.push(format!("CONSTRAINT {} UNIQUE ({})", quote(engine, name), list(engine, columns)));
+            parts.push(format!(
+                "CONSTRAINT {} UNIQUE ({})",
+                quote(engine, name),
+                quote_list(engine, columns)
+            ));
         }
         if let Some(key) = &self.foreign_key {
             let cascade = if key.cascade { " ON DELETE CASCADE" } else { "" };
@@ -109,7 +113,7 @@ pub(super) fn create_tables(engine: Engine, tables: &[TableDef]) -> Vec<String> 
 
 /// Returns the statement that creates an index if it is missing.
 pub(super) fn create_index(engine: Engine, table: &str, name: &str, columns: &[&str]) -> String {
-    let columns = list(engine, columns);
+    let columns = quote_list(engine, columns);
     format!("CREATE INDEX IF NOT EXISTS {} ON {} ({columns})", quote(engine, name), quote(engine, table))
 }
 
@@ -117,13 +121,13 @@ pub(super) fn create_index(engine: Engine, table: &str, name: &str, columns: &[&
 ///
 /// SQLite has no `ADD COLUMN IF NOT EXISTS`; there, the upgrade ignores the "duplicate column" error.
 pub(super) fn add_column(engine: Engine, table: &str, new: &ColumnDef) -> String {
-    let missing = if engine == Engine::Sqlite { "" } else { "IF NOT EXISTS " };
-    format!("ALTER TABLE {} ADD COLUMN {missing}{}", quote(engine, table), column(engine, new))
+    let if_not_exists = if engine == Engine::Sqlite { "" } else { "IF NOT EXISTS " };
+    format!("ALTER TABLE {} ADD COLUMN {if_not_exists}{}", quote(engine, table), column(engine, new))
 }
 
 fn row_number(engine: Engine, key: &RowNumber) -> String {
     let name = quote(engine, key.name);
-    match (engine, key.wide) {
+    match (engine, key.is_64_bit) {
         (Engine::Sqlite, _) if key.never_reused => format!("{name} INTEGER PRIMARY KEY AUTOINCREMENT"),
         (Engine::Sqlite, _) => format!("{name} INTEGER NOT NULL PRIMARY KEY"),
         (Engine::Postgres, false) => format!("{name} SERIAL PRIMARY KEY"),
@@ -140,11 +144,11 @@ fn column(engine: Engine, column: &ColumnDef) -> String {
         (Some(DefaultValue::False), _) => " DEFAULT 0".to_owned(),
         (Some(DefaultValue::Text(text)), _) => format!(" DEFAULT '{text}'"),
     };
-    let null = if column.null { "" } else { " NOT NULL" };
-    format!("{} {}{default}{null}", quote(engine, column.name), engine.type_name(column.sql_type))
+    let nullable = if column.nullable { "" } else { " NOT NULL" };
+    format!("{} {}{default}{nullable}", quote(engine, column.name), engine.type_name(column.sql_type))
 }
 
-fn list(engine: Engine, columns: &[&str]) -> String {
+fn quote_list(engine: Engine, columns: &[&str]) -> String {
     columns.iter().map(|c| quote(engine, c)).collect::<Vec<_>>().join(", ")
 }
 

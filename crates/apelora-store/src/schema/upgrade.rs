@@ -63,8 +63,8 @@ async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<()
     for statement in core_tables::migration().create_statements(Engine::Sqlite) {
         conn.run(statement).await?;
     }
-    let found = migrations::current(&mut conn).await?.map_or(0, |(version, _)| version);
-    for migration in pending(found, up_to) {
+    let current = migrations::current(&mut conn).await?.map_or(0, |(version, _)| version);
+    for migration in pending(current, up_to) {
         apply(&mut conn, migration).await?;
     }
     conn.commit().await.map_err(ConnectError::from)
@@ -72,8 +72,8 @@ async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<()
 
 /// Applies migrations under the upgrade lock. Returns `false` if another process took the lock over.
 async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32) -> Result<bool, DbError> {
-    let found = migrations::current(lock).await?.map_or(0, |(version, _)| version);
-    for migration in pending(found, up_to) {
+    let current = migrations::current(lock).await?.map_or(0, |(version, _)| version);
+    for migration in pending(current, up_to) {
         let mut conn = pools.writer(None).await?;
         match conn.engine() {
             // PostgreSQL: schema changes are part of the transaction, and so is the lock's row.
@@ -114,12 +114,12 @@ async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
     conn.execute(migrations::record(conn.engine(), migration)).await.map(drop)
 }
 
-fn pending(found: u32, up_to: u32) -> impl Iterator<Item = &'static Migration> {
-    MIGRATIONS.iter().filter(move |migration| migration.version > found && migration.version <= up_to)
+fn pending(current: u32, up_to: u32) -> impl Iterator<Item = &'static Migration> {
+    MIGRATIONS.iter().filter(move |migration| migration.version > current && migration.version <= up_to)
 }
 
 async fn is_at_version(conn: &mut Conn, up_to: u32) -> Result<bool, DbError> {
-    Ok(migrations::current(conn).await?.is_some_and(|(found, _)| found >= up_to))
+    Ok(migrations::current(conn).await?.is_some_and(|(current, _)| current >= up_to))
 }
 
 /// Creates the two tables that an upgrade needs.
@@ -174,7 +174,7 @@ fn release_lock(holder: &str) -> Sql {
 
 /// Rejects a database server that cannot store all Unicode text without loss.
 pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), ConnectError> {
-    let (sql, good, problem) = match conn.engine() {
+    let (sql, expected, problem) = match conn.engine() {
         Engine::Postgres => (
             "SELECT pg_encoding_to_char(encoding)::text FROM pg_database WHERE datname = current_database()",
             "UTF8",
@@ -185,8 +185,13 @@ pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), 
         }
         Engine::Sqlite => return Ok(()),
     };
-    let is_good = conn.fetch_texts(Sql::plain(sql)).await?.first().is_some_and(|text| text.contains(good));
-    if is_good { Ok(()) } else { Err(ConnectError::Schema(format!("the database {database} {problem}"))) }
+    let is_supported =
+        conn.fetch_texts(Sql::plain(sql)).await?.first().is_some_and(|text| text.contains(expected));
+    if is_supported {
+        Ok(())
+    } else {
+        Err(ConnectError::Schema(format!("the database {database} {problem}")))
+    }
 }
 
 #[cfg(test)]
@@ -195,12 +200,12 @@ mod tests {
 
     #[test]
     fn errors_that_an_operator_can_end_say_how() {
-        for (class, words) in [
+        for (class, expected) in [
             (ErrorClass::LockWait, "run this again"),
             (ErrorClass::Forbidden, "CREATE denied. Give it that right"),
         ] {
             let error = ConnectError::from(DbError::new(class, "CREATE denied")).to_string();
-            assert!(error.contains(words), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -6,7 +6,7 @@ use sea_query::{Expr, ExprTrait, Query, SelectStatement};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use super::CHUNK;
+use super::CHUNK_SIZE;
 use crate::engine::{Conn, DbError, ErrorClass, after_marker};
 use crate::{AuditQuery, AuditRecord, CellKind, Engine};
 
@@ -95,7 +95,7 @@ pub(crate) async fn insert_rows(conn: &mut Conn, rows: Vec<NewAuditRow>) -> Resu
     while rows.peek().is_some() {
         let mut insert = Query::insert();
         insert.into_table(TABLE).columns(COLUMNS.map(|(name, _)| name).into_iter().skip(1));
-        for row in rows.by_ref().take(CHUNK) {
+        for row in rows.by_ref().take(CHUNK_SIZE) {
             insert.values([
                 row.uuid.to_string().into(),
                 row.at.into(),
@@ -120,7 +120,7 @@ pub(crate) async fn insert_rows(conn: &mut Conn, rows: Vec<NewAuditRow>) -> Resu
 }
 
 /// Builds the query for a page of the trail.
-fn page_of(engine: Engine, query: &AuditQuery) -> SelectStatement {
+fn select_page(engine: Engine, query: &AuditQuery) -> SelectStatement {
     let AuditQuery { from, until, direction, after, limit, .. } = query;
     let mut select = Query::select();
     select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
@@ -135,12 +135,12 @@ fn page_of(engine: Engine, query: &AuditQuery) -> SelectStatement {
         ("outcome", &query.outcome),
     ]
     .into_iter()
-    .filter_map(|(column, wanted)| Some((column, wanted.as_deref()?)));
-    if let Some((column, wanted)) = filters.next() {
-        engine.primary_filter(&mut select, column, wanted, *direction);
+    .filter_map(|(column, value)| Some((column, value.as_deref()?)));
+    if let Some((column, value)) = filters.next() {
+        engine.primary_filter(&mut select, column, value, *direction);
     }
-    for (column, wanted) in filters {
-        select.and_where(engine.secondary_filter(column, wanted));
+    for (column, value) in filters {
+        select.and_where(engine.secondary_filter(column, value));
     }
     select.and_where_option(from.map(|from| Expr::col("at").gte(from)));
     select.and_where_option(until.map(|until| Expr::col("at").lt(until)));
@@ -151,13 +151,13 @@ fn page_of(engine: Engine, query: &AuditQuery) -> SelectStatement {
 
 /// Returns the query plan for a page.
 pub(crate) async fn explain(conn: &mut Conn, query: &AuditQuery) -> Result<String, DbError> {
-    let select = page_of(conn.engine(), query);
+    let select = select_page(conn.engine(), query);
     super::explain(conn, &select).await
 }
 
 /// Reads a page of the trail.
 pub(crate) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<AuditRecord>, DbError> {
-    let select = page_of(conn.engine(), query);
+    let select = select_page(conn.engine(), query);
     let rows = conn.fetch_rows(TABLE, &select, &COLUMNS.map(|(_, kind)| kind)).await?;
     rows.map(|mut row| {
         Ok(AuditRecord {

@@ -6,7 +6,7 @@ use apelora_maintenance::{Entry, LockedNode, Plan, Scope, registry};
 use sea_query::{Cond, Expr, ExprTrait, Func, Order, Query};
 use time::PrimitiveDateTime;
 
-use super::{CHUNK, RowReader};
+use super::{CHUNK_SIZE, RowReader};
 use crate::engine::{Conn, DbError, ErrorClass};
 use crate::{CellKind, EntryCount, EntryNode, EntryQuery, NodeRow, PlacedEntry};
 
@@ -28,7 +28,7 @@ const COLUMNS: [(&str, CellKind); 8] = [
     ("extra", CellKind::Json),
 ];
 
-fn entry(mut row: RowReader) -> Result<Entry, DbError> {
+fn parse_entry(mut row: RowReader) -> Result<Entry, DbError> {
     Ok(Entry {
         uuid: row.uuid()?,
         entry_type: row.text()?,
@@ -52,7 +52,7 @@ pub(crate) struct ActiveEntries {
 impl ActiveEntries {
     /// Builds the planner's view of the node. If the flag guard blocked an attempt to clear the flag, the
     /// planner sees the flag as cleared.
-    pub(crate) fn on(self, row: &NodeRow) -> LockedNode {
+    pub(crate) fn into_locked_node(self, row: &NodeRow) -> LockedNode {
         let mut node = row.facts();
         node.maintenance &= !self.flag_cleared;
         LockedNode { node, entries: self.entries }
@@ -60,12 +60,15 @@ impl ActiveEntries {
 }
 
 /// Reads the active entries of a node.
-pub(crate) async fn of_node(conn: &mut Conn, node_id: i64) -> Result<ActiveEntries, DbError> {
-    Ok(of_nodes(conn, &[node_id]).await?.remove(&node_id).unwrap_or_default())
+pub(crate) async fn read_for_node(conn: &mut Conn, node_id: i64) -> Result<ActiveEntries, DbError> {
+    Ok(read_for_nodes(conn, &[node_id]).await?.remove(&node_id).unwrap_or_default())
 }
 
 /// Reads the active entries of several nodes.
-pub(crate) async fn of_nodes(conn: &mut Conn, ids: &[i64]) -> Result<HashMap<i64, ActiveEntries>, DbError> {
+pub(crate) async fn read_for_nodes(
+    conn: &mut Conn,
+    ids: &[i64],
+) -> Result<HashMap<i64, ActiveEntries>, DbError> {
     let mut kinds = vec![CellKind::Int, CellKind::Bool];
     kinds.extend(COLUMNS.map(|(_, kind)| kind));
     let mut select = Query::select();
@@ -78,19 +81,19 @@ pub(crate) async fn of_nodes(conn: &mut Conn, ids: &[i64]) -> Result<HashMap<i64
     for mut row in conn.fetch_rows(TABLE, &select, &kinds).await? {
         let active = nodes.entry(row.int()?).or_default();
         active.flag_cleared |= row.bool();
-        active.entries.push(entry(row)?);
+        active.entries.push(parse_entry(row)?);
     }
     Ok(nodes)
 }
 
-/// Finds a node by its `fault` entry and returns its uuid. `names` is the id of the fence record or proof
+/// Finds a node by its `fault` entry and returns its uuid. `reference` is the id of the fence record or proof
 /// that the entry refers to.
-pub(crate) async fn node_of_fault(conn: &mut Conn, names: &str) -> Result<Option<String>, DbError> {
+pub(crate) async fn find_node_by_fault(conn: &mut Conn, reference: &str) -> Result<Option<String>, DbError> {
     let fault = Query::select()
         .column("node_id")
         .from(TABLE)
         .and_where(Expr::col("type").eq(registry::FAULT))
-        .and_where(conn.engine().contains("extra", names))
+        .and_where(conn.engine().contains("extra", reference))
         .take();
     let select =
         Query::select().column("uuid").from(NODES).and_where(Expr::col("id").in_subquery(fault)).take();
@@ -98,50 +101,47 @@ pub(crate) async fn node_of_fault(conn: &mut Conn, names: &str) -> Result<Option
 }
 
 /// Reads a page of the entries of all nodes. Returns `None` if the marker names no active entry.
-pub(crate) async fn of_all_nodes(
-    conn: &mut Conn,
-    query: &EntryQuery,
-) -> Result<Option<Vec<PlacedEntry>>, DbError> {
-    let own = |name: &'static str| Expr::col((TABLE, name));
-    let of_node = |name: &'static str| Expr::col((NODES, name));
+pub(crate) async fn list(conn: &mut Conn, query: &EntryQuery) -> Result<Option<Vec<PlacedEntry>>, DbError> {
+    let entry_column = |name: &'static str| Expr::col((TABLE, name));
+    let node_column = |name: &'static str| Expr::col((NODES, name));
     let mut select = Query::select();
     select
         .columns(NODE_COLUMNS.map(|name| (NODES, name)))
         .columns(COLUMNS.map(|(name, _)| (TABLE, name)))
         .from(TABLE)
-        .inner_join(NODES, of_node("id").equals((TABLE, "node_id")))
+        .inner_join(NODES, node_column("id").equals((TABLE, "node_id")))
         .order_by((TABLE, "asserted_at"), Order::Asc)
         .order_by((TABLE, "id"), Order::Asc)
         .limit(u64::from(query.limit));
     if let Some(project) = &query.project {
-        let is = |name| of_node(name).eq(project.as_str());
-        select.cond_where(Cond::any().add(is("owner")).add(is("lessee")));
+        let is_project = |name| node_column(name).eq(project.as_str());
+        select.cond_where(Cond::any().add(is_project("owner")).add(is_project("lessee")));
     }
     if query.below_system {
-        select.and_where(own("scope").ne(Scope::System.as_str()));
+        select.and_where(entry_column("scope").ne(Scope::System.as_str()));
     }
     if let Some(marker) = &query.marker {
-        let Some((at, id)) = position(conn, marker).await? else { return Ok(None) };
-        let at_once = Cond::all().add(own("asserted_at").eq(at)).add(own("id").gt(id));
-        select.cond_where(Cond::any().add(own("asserted_at").gt(at)).add(at_once));
+        let Some((at, id)) = marker_position(conn, marker).await? else { return Ok(None) };
+        let same_time = Cond::all().add(entry_column("asserted_at").eq(at)).add(entry_column("id").gt(id));
+        select.cond_where(Cond::any().add(entry_column("asserted_at").gt(at)).add(same_time));
     }
     let mut kinds = NODE_COLUMNS.map(|_| CellKind::Text).to_vec();
     kinds.extend(COLUMNS.map(|(_, kind)| kind));
     let rows = conn.fetch_rows(TABLE, &select, &kinds).await?;
-    let placed = rows.map(|mut row| {
+    let entries = rows.map(|mut row| {
         let node = EntryNode {
             uuid: row.text()?,
             name: row.opt_text(),
             owner: row.opt_text(),
             lessee: row.opt_text(),
         };
-        Ok(PlacedEntry { node, entry: entry(row)? })
+        Ok(PlacedEntry { node, entry: parse_entry(row)? })
     });
-    placed.collect::<Result<_, _>>().map(Some)
+    entries.collect::<Result<_, _>>().map(Some)
 }
 
 /// Returns the sort position of an entry.
-async fn position(conn: &mut Conn, uuid: &str) -> Result<Option<(PrimitiveDateTime, i64)>, DbError> {
+async fn marker_position(conn: &mut Conn, uuid: &str) -> Result<Option<(PrimitiveDateTime, i64)>, DbError> {
     let select = Query::select()
         .columns(["asserted_at", "id"])
         .from(TABLE)
@@ -173,7 +173,7 @@ pub(crate) async fn apply(
     plan: &Plan,
     at: PrimitiveDateTime,
 ) -> Result<(), DbError> {
-    for uuids in plan.delete().chunks(CHUNK) {
+    for uuids in plan.delete().chunks(CHUNK_SIZE) {
         let count = uuids.len();
         let uuids = uuids.iter().map(ToString::to_string);
         let delete = Query::delete()
@@ -204,7 +204,7 @@ pub(crate) async fn apply(
             .take();
         conn.execute(&update).await?;
     }
-    for entries in plan.insert().chunks(CHUNK) {
+    for entries in plan.insert().chunks(CHUNK_SIZE) {
         let mut insert = Query::insert();
         insert.into_table(TABLE).columns(
             ["node_id"].into_iter().chain(COLUMNS.map(|(name, _)| name)).chain(["version", "created_at"]),
@@ -230,17 +230,17 @@ pub(crate) async fn apply(
 }
 
 /// Checks the number of affected rows, so that no entry silently stays active after the flag is cleared.
-fn check_row_count(rows: u64, wanted: usize) -> Result<(), DbError> {
-    if usize::try_from(rows).is_ok_and(|rows| rows == wanted) {
+fn check_row_count(rows: u64, expected: usize) -> Result<(), DbError> {
+    if usize::try_from(rows).is_ok_and(|rows| rows == expected) {
         return Ok(());
     }
-    Err(DbError::corrupt(format!("{TABLE}: {rows} rows were written instead of {wanted}")))
+    Err(DbError::corrupt(format!("{TABLE}: {rows} rows were written instead of {expected}")))
 }
 
 /// Whether `error` means that another transaction has inserted the same entry.
 pub(crate) fn is_duplicate(error: &DbError) -> bool {
     matches!(
         &error.class,
-        ErrorClass::Unique(words) if words.starts_with("uniq_node_maintenance0node_id") || words.starts_with("node_maintenance.node_id")
+        ErrorClass::Unique(constraint) if constraint.starts_with("uniq_node_maintenance0node_id") || constraint.starts_with("node_maintenance.node_id")
     )
 }

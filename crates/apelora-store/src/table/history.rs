@@ -6,8 +6,8 @@ use apelora_maintenance::{HistoryEvent, Scope};
 use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use time::PrimitiveDateTime;
 
-use super::CHUNK;
-use super::paging::{Position, SortKey, page};
+use super::CHUNK_SIZE;
+use super::paging::{Position, SortKey, paginate};
 use crate::engine::{Conn, DbError};
 use crate::{Cell, CellKind, HistoryColumn, HistoryQuery, HistoryRecord};
 
@@ -33,7 +33,7 @@ const COLUMNS: [(&str, CellKind); 12] = [
 
 /// Inserts records into a node's history.
 pub(crate) async fn insert(conn: &mut Conn, node_id: i64, events: &[HistoryEvent]) -> Result<(), DbError> {
-    for events in events.chunks(CHUNK) {
+    for events in events.chunks(CHUNK_SIZE) {
         let mut records = Query::insert();
         records.into_table(TABLE).columns([
             "uuid",
@@ -86,7 +86,7 @@ fn select(node_id: i64) -> SelectStatement {
     select
 }
 
-async fn records(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<HistoryRecord>, DbError> {
+async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<HistoryRecord>, DbError> {
     let rows = conn.fetch_rows(TABLE, select, &COLUMNS.map(|(_, kind)| kind)).await?;
     let mut records = rows
         .map(|mut row| {
@@ -107,7 +107,7 @@ async fn records(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<Histor
             })
         })
         .collect::<Result<Vec<_>, DbError>>()?;
-    let authors = authors(conn, &records).await?;
+    let authors = author_scopes(conn, &records).await?;
     for record in &mut records {
         record.author_visible_from = authors.get(&record.uuid).copied();
     }
@@ -118,9 +118,12 @@ async fn records(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<Histor
 ///
 /// This is a separate query rather than a join, because the two tables use different character sets in an
 /// adopted database.
-async fn authors(conn: &mut Conn, records: &[HistoryRecord]) -> Result<HashMap<String, Scope>, DbError> {
+async fn author_scopes(
+    conn: &mut Conn,
+    records: &[HistoryRecord],
+) -> Result<HashMap<String, Scope>, DbError> {
     let mut authors = HashMap::new();
-    for records in records.chunks(CHUNK) {
+    for records in records.chunks(CHUNK_SIZE) {
         let select = Query::select()
             .columns(["history_uuid", "visible_from"])
             .from(AUTHORS)
@@ -162,8 +165,8 @@ pub(crate) async fn list(
         }
     };
     let mut select = select(node_id);
-    page(conn.engine(), &mut select, sort, after.as_ref(), query.limit);
-    records(conn, &select).await.map(Some)
+    paginate(conn.engine(), &mut select, sort, after.as_ref(), query.limit);
+    fetch(conn, &select).await.map(Some)
 }
 
 /// Reads one record of a node's history.
@@ -173,7 +176,7 @@ pub(crate) async fn read(
     uuid: &str,
 ) -> Result<Option<HistoryRecord>, DbError> {
     let select = select(node_id).and_where(Expr::col("uuid").eq(uuid)).take();
-    Ok(records(conn, &select).await?.pop())
+    Ok(fetch(conn, &select).await?.pop())
 }
 
 /// Finds nodes with more than `max` history records. Returns the row number of each, and the number of
@@ -215,7 +218,7 @@ pub(crate) async fn oldest(
 /// Deletes history records and their author rows.
 pub(crate) async fn delete(conn: &mut Conn, records: &[(i64, String)]) -> Result<u64, DbError> {
     let mut deleted = 0;
-    for records in records.chunks(CHUNK) {
+    for records in records.chunks(CHUNK_SIZE) {
         let authors = Query::delete()
             .from_table(AUTHORS)
             .and_where(Expr::col("history_uuid").is_in(records.iter().map(|(_, uuid)| uuid.clone())))

@@ -17,14 +17,14 @@ const TABLE: &str = "apelora_pin";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Pin {
     pub(crate) pinned: bool,
-    pub(crate) wanted: i64,
-    pub(crate) done: i64,
+    pub(crate) requested: i64,
+    pub(crate) completed: i64,
 }
 
 impl Pin {
     /// Whether a backfill is due.
     pub(crate) fn is_due(self) -> bool {
-        self.done < self.wanted
+        self.completed < self.requested
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) async fn lock(conn: &mut Conn) -> Result<Pin, DbError> {
         .take();
     let mut rows = conn.fetch_rows(TABLE, &select, &[CellKind::Bool, CellKind::Int, CellKind::Int]).await?;
     let mut row = rows.next().ok_or_else(|| DbError::corrupt(format!("{TABLE} has no row")))?;
-    Ok(Pin { pinned: row.bool(), wanted: row.int()?, done: row.int()? })
+    Ok(Pin { pinned: row.bool(), requested: row.int()?, completed: row.int()? })
 }
 
 /// Writes the row.
@@ -46,8 +46,8 @@ pub(crate) async fn write(conn: &mut Conn, pin: Pin) -> Result<(), DbError> {
     let update = Query::update()
         .table(TABLE)
         .value("pinned", pin.pinned)
-        .value("backfills_wanted", pin.wanted)
-        .value("backfills_done", pin.done)
+        .value("backfills_wanted", pin.requested)
+        .value("backfills_done", pin.completed)
         .and_where(Expr::col("id").eq(1))
         .take();
     conn.execute(&update).await.map(drop)

@@ -18,19 +18,19 @@ use crate::engine::{Conn, DbError, IntoSql};
 use crate::{CellKind, Engine};
 
 /// Maximum number of rows in an INSERT and of values in an IN. SQLite allows 32,766 values in a statement.
-pub(crate) const CHUNK: usize = 500;
+pub(crate) const CHUNK_SIZE: usize = 500;
 
 /// Returns the database's query plan as text.
 pub(crate) async fn explain(conn: &mut Conn, select: impl IntoSql) -> Result<String, DbError> {
     let mut sql = select.into_sql(conn.engine());
-    let (word, kinds): (_, &[CellKind]) = match conn.engine() {
+    let (prefix, kinds): (_, &[CellKind]) = match conn.engine() {
         Engine::Sqlite => {
             ("EXPLAIN QUERY PLAN", &[CellKind::Int, CellKind::Int, CellKind::Int, CellKind::Text])
         }
         Engine::Postgres => ("EXPLAIN", &[CellKind::Text]),
         Engine::MariaDb => ("EXPLAIN FORMAT=JSON", &[CellKind::Text]),
     };
-    sql.text = format!("{word} {}", sql.text);
+    sql.text = format!("{prefix} {}", sql.text);
     let rows = conn.fetch(sql, kinds).await?;
     let lines = rows.into_iter().filter_map(|mut row| row.pop()?.into_text());
     Ok(lines.collect::<Vec<_>>().join("\n"))
@@ -53,7 +53,7 @@ pub(crate) async fn delete_oldest(
         .take();
     let seqs = conn.fetch_ints(table, &select).await?;
     let mut deleted = 0;
-    for seqs in seqs.chunks(CHUNK) {
+    for seqs in seqs.chunks(CHUNK_SIZE) {
         let delete =
             Query::delete().from_table(table).and_where(Expr::col("seq").is_in(seqs.iter().copied())).take();
         deleted += conn.execute(&delete).await?;

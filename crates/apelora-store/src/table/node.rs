@@ -4,7 +4,7 @@ use apelora_maintenance::Plan;
 use sea_query::{Cond, Expr, ExprTrait, LockBehavior, LockType, Order, Query, SelectStatement, SimpleExpr};
 use time::PrimitiveDateTime;
 
-use super::paging::{Position, SortKey, page};
+use super::paging::{Position, SortKey, paginate};
 use crate::engine::{Conn, DbError, ErrorClass, value};
 use crate::node_row::Layout;
 use crate::{
@@ -22,14 +22,14 @@ fn select(columns: &[NodeColumn]) -> SelectStatement {
     Query::select().columns(columns.iter().map(|c| c.name())).from("nodes").take()
 }
 
-fn is(key: &NodeKey) -> SimpleExpr {
+fn has_key(key: &NodeKey) -> SimpleExpr {
     match key {
         NodeKey::Uuid(uuid) => col(NodeColumn::Uuid).eq(uuid.as_str()),
         NodeKey::Name(name) => col(NodeColumn::Name).eq(name.as_str()),
     }
 }
 
-async fn rows(
+async fn fetch(
     conn: &mut Conn,
     select: &SelectStatement,
     columns: &[NodeColumn],
@@ -49,23 +49,23 @@ pub(crate) async fn read(
     let layout = Layout::new(columns);
     // SQL needs at least one column.
     let columns = if layout.columns().is_empty() { &[NodeColumn::Id] } else { layout.columns() };
-    let select = select(columns).and_where(is(key)).take();
-    Ok(rows(conn, &select, columns).await?.pop())
+    let select = select(columns).and_where(has_key(key)).take();
+    Ok(fetch(conn, &select, columns).await?.pop())
 }
 
 /// Locks a node and reads every column.
 pub(crate) async fn lock(conn: &mut Conn, key: &NodeKey) -> Result<Option<NodeRow>, DbError> {
-    let select = select(NodeColumn::ALL).and_where(is(key)).lock(LockType::Update).take();
-    Ok(rows(conn, &select, NodeColumn::ALL).await?.pop())
+    let select = select(NodeColumn::ALL).and_where(has_key(key)).lock(LockType::Update).take();
+    Ok(fetch(conn, &select, NodeColumn::ALL).await?.pop())
 }
 
 /// Like [`lock`], but returns `None` if another transaction holds the lock.
 pub(crate) async fn try_lock(conn: &mut Conn, key: &NodeKey) -> Result<Option<NodeRow>, DbError> {
     let select = select(NodeColumn::ALL)
-        .and_where(is(key))
+        .and_where(has_key(key))
         .lock_with_behavior(LockType::Update, LockBehavior::SkipLocked)
         .take();
-    Ok(rows(conn, &select, NodeColumn::ALL).await?.pop())
+    Ok(fetch(conn, &select, NodeColumn::ALL).await?.pop())
 }
 
 /// Locks nodes in the order of their row numbers, and reads every column.
@@ -85,16 +85,16 @@ pub(crate) async fn lock_all(
     } else {
         select.lock(LockType::Update);
     }
-    rows(conn, &select, NodeColumn::ALL).await
+    fetch(conn, &select, NodeColumn::ALL).await
 }
 
 /// Builds the query for a page of nodes.
-pub(crate) fn page_of(engine: Engine, query: &NodeQuery, after: Option<&Position>) -> SelectStatement {
+pub(crate) fn select_page(engine: Engine, query: &NodeQuery, after: Option<&Position>) -> SelectStatement {
     let mut select = select(&query.columns);
     for filter in &query.filters {
         select.cond_where(condition(engine, filter));
     }
-    page(engine, &mut select, sort_key(query), after, query.limit);
+    paginate(engine, &mut select, sort_key(query), after, query.limit);
     select
 }
 
@@ -107,7 +107,7 @@ fn sort_key(query: &NodeQuery) -> SortKey {
 /// Finds the sort position of the query's pagination marker.
 ///
 /// Returns `Some(None)` if the query has no marker, and `None` if the marker matches no node.
-async fn position(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Option<Position>>, DbError> {
+async fn marker_position(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Option<Position>>, DbError> {
     let Some(uuid) = &query.marker else { return Ok(Some(None)) };
     let sort = query.sort.0;
     let row = read(conn, &NodeKey::Uuid(uuid.clone()), &[NodeColumn::Id, sort]).await?;
@@ -116,18 +116,18 @@ async fn position(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Option<Po
 
 /// Reads a page of nodes; `None` if the marker names no node.
 pub(crate) async fn list(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Vec<NodeRow>>, DbError> {
-    let Some(after) = position(conn, query).await? else { return Ok(None) };
+    let Some(after) = marker_position(conn, query).await? else { return Ok(None) };
     let layout = Layout::new(&query.columns);
     let columns = if layout.columns().is_empty() { vec![NodeColumn::Id] } else { layout.columns().to_vec() };
     let query = NodeQuery { columns, ..query.clone() };
-    let select = page_of(conn.engine(), &query, after.as_ref());
-    Ok(Some(rows(conn, &select, &query.columns).await?))
+    let select = select_page(conn.engine(), &query, after.as_ref());
+    Ok(Some(fetch(conn, &select, &query.columns).await?))
 }
 
 /// Returns the query plan for a page. A marker that names no node is ignored.
 pub(crate) async fn explain(conn: &mut Conn, query: &NodeQuery) -> Result<String, DbError> {
-    let after = position(conn, query).await?.flatten();
-    let select = page_of(conn.engine(), query, after.as_ref());
+    let after = marker_position(conn, query).await?.flatten();
+    let select = select_page(conn.engine(), query, after.as_ref());
     super::explain(conn, &select).await
 }
 
@@ -144,7 +144,7 @@ fn condition(engine: Engine, filter: &NodeFilter) -> Cond {
         NodeFilter::IsNotNull(column) => Cond::all().add(col(*column).is_not_null()),
         NodeFilter::OneOf(column, cells) => {
             let kind = column.kind();
-            let mut any = Cond::any().add_option(cells.is_empty().then(nothing));
+            let mut any = Cond::any().add_option(cells.is_empty().then(always_false));
             let (null, values): (Vec<_>, Vec<_>) = cells.iter().partition(|cell| cell.is_null());
             if !null.is_empty() {
                 any = any.add(col(*column).is_null());
@@ -154,20 +154,20 @@ fn condition(engine: Engine, filter: &NodeFilter) -> Cond {
             }
             any
         }
-        NodeFilter::Contains(column, part) => Cond::all().add(engine.contains(column.name(), part)),
-        NodeFilter::Any(filters) if filters.is_empty() => Cond::all().add(nothing()),
+        NodeFilter::Contains(column, substring) => Cond::all().add(engine.contains(column.name(), substring)),
+        NodeFilter::Any(filters) if filters.is_empty() => Cond::all().add(always_false()),
         NodeFilter::Any(filters) => {
             filters.iter().fold(Cond::any(), |any, filter| any.add(condition(engine, filter)))
         }
     }
 }
 
-fn nothing() -> SimpleExpr {
+fn always_false() -> SimpleExpr {
     Expr::cust("1 = 0")
 }
 
 /// The column values that follow from a maintenance plan.
-fn planned(plan: &Plan) -> [(NodeColumn, Cell); 3] {
+fn plan_cells(plan: &Plan) -> [(NodeColumn, Cell); 3] {
     [
         (NodeColumn::Maintenance, Cell::Bool(plan.flag())),
         (NodeColumn::MaintenanceReason, Cell::opt_text(plan.reason())),
@@ -183,7 +183,7 @@ pub(crate) async fn insert(
     at: PrimitiveDateTime,
 ) -> Result<(), DbError> {
     let mut cells = fields.cells().to_vec();
-    cells.extend(plan.map(planned).into_iter().flatten());
+    cells.extend(plan.map(plan_cells).into_iter().flatten());
     if plan.is_none() {
         cells.push((NodeColumn::Maintenance, Cell::Bool(false)));
     }
@@ -204,14 +204,14 @@ pub(crate) async fn update(
     at: PrimitiveDateTime,
 ) -> Result<(), DbError> {
     let mut cells = fields.cells().to_vec();
-    cells.extend(plan.map(planned).into_iter().flatten());
+    cells.extend(plan.map(plan_cells).into_iter().flatten());
     cells.push((NodeColumn::UpdatedAt, at.into()));
     let mut update = Query::update();
     update.table("nodes").values(cells.iter().map(|(c, cell)| (c.name(), value(cell, c.kind()).into())));
     update.and_where(col(NodeColumn::Id).eq(id(row)));
     conn.execute(&update).await?;
     for (column, cell) in cells {
-        row.put(column, cell);
+        row.set(column, cell);
     }
     Ok(())
 }
@@ -234,14 +234,14 @@ pub(crate) fn id(row: &NodeRow) -> i64 {
 
 /// Returns the duplicate value, if a unique constraint of `nodes` failed.
 pub(crate) fn conflict(error: &DbError, fields: &NodePatch) -> Option<Conflict> {
-    let ErrorClass::Unique(words) = &error.class else { return None };
+    let ErrorClass::Unique(constraint) = &error.class else { return None };
     let (column, _) = [
         (NodeColumn::Uuid, ["uniq_nodes0uuid", "nodes.uuid"]),
         (NodeColumn::Name, ["uniq_nodes0name", "nodes.name"]),
         (NodeColumn::InstanceUuid, ["uniq_nodes0instance_uuid", "nodes.instance_uuid"]),
     ]
     .into_iter()
-    .find(|(_, names)| names.contains(&words.as_str()))?;
+    .find(|(_, names)| names.contains(&constraint.as_str()))?;
     let value = fields.get(column).cloned().and_then(Cell::into_text).unwrap_or_default();
     Some(Conflict { column, value })
 }

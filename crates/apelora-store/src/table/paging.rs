@@ -25,7 +25,7 @@ pub(crate) struct Position {
 }
 
 /// Adds sort order, start position and limit to a query.
-pub(crate) fn page(
+pub(crate) fn paginate(
     engine: Engine,
     select: &mut SelectStatement,
     sort: SortKey,

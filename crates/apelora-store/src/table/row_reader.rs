@@ -116,14 +116,14 @@ impl RowReader {
     /// Reads a scope. An unknown scope counts as `system`, so that entries written by a newer Apelora stay
     /// protected.
     pub(crate) fn scope(&mut self) -> Result<Scope, DbError> {
-        let word = self.text()?;
-        Ok(word.parse().unwrap_or_else(|_| {
-            tracing::warn!(table = self.table, scope = word, "an unknown scope counts as `system`");
+        let name = self.text()?;
+        Ok(name.parse().unwrap_or_else(|_| {
+            tracing::warn!(table = self.table, scope = name, "an unknown scope counts as `system`");
             Scope::System
         }))
     }
 
-    fn corrupt(&self, what: &str) -> DbError {
-        DbError::corrupt(format!("{}: {what}", self.table))
+    fn corrupt(&self, problem: &str) -> DbError {
+        DbError::corrupt(format!("{}: {problem}", self.table))
     }
 }

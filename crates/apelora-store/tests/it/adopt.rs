@@ -6,14 +6,15 @@ use apelora_maintenance::{FaultKind, Operation};
 use apelora_store::{BackfillReport, Engine, Store};
 
 use crate::lab::{
-    Shared, add, assert_invariants, by_uuid, make_node, on, operate, set, stamp, stamp_after, system,
+    SharedLab, add, assert_invariants, by_uuid, make_node, on_engine, operate, set, stamp, stamp_after,
+    system,
 };
-use crate::schema::{catalogue, reference_schema};
+use crate::schema::{catalogue, ironic_schema};
 
 /// Runs a test on each database engine that Ironic supports.
-async fn on_ironics_engines<F: Future<Output = ()>>(test: impl Fn(Shared) -> F) {
+async fn on_ironics_engines<F: Future<Output = ()>>(test: impl Fn(SharedLab) -> F) {
     for engine in [Engine::Sqlite, Engine::MariaDb] {
-        on(engine, &test).await;
+        on_engine(engine, &test).await;
     }
 }
 
@@ -25,7 +26,7 @@ async fn an_adopted_database_is_given_back_as_it_was() {
     on_ironics_engines(|lab| async move {
         let empty = Store::inspect_ironic(&lab.config).await.unwrap_err().to_string();
         assert!(empty.contains("is not Ironic's"), "{empty}");
-        lab.sql(&reference_schema(lab.engine)).await;
+        lab.sql(&ironic_schema(lab.engine)).await;
         lab.sql("INSERT INTO alembic_version VALUES ('9fb44677ef15')").await;
         let before = catalogue(&lab).await;
         for (name, values) in [
@@ -84,7 +85,7 @@ async fn an_adopted_database_is_given_back_as_it_was() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_later_schema_of_ironic_is_judged_by_its_columns() {
     on_ironics_engines(|lab| async move {
-        lab.sql(&reference_schema(lab.engine)).await;
+        lab.sql(&ironic_schema(lab.engine)).await;
         lab.sql("INSERT INTO alembic_version VALUES ('000000000000')").await;
         lab.sql("ALTER TABLE nodes ADD COLUMN later VARCHAR(9)").await;
         assert!(!Store::inspect_ironic(&lab.config).await.unwrap().is_known_revision);

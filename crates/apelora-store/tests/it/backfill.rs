@@ -7,8 +7,8 @@ use apelora_store::{BackfillReport, Contradictions, NodeColumn, NodeSample, Stor
 use tokio::task::JoinSet;
 
 use crate::lab::{
-    Lab, START, add, assert_invariants, by_uuid, make_node, on_every_engine, operate, set, stamp,
-    stamp_after, system, who,
+    Lab, START, add, assert_invariants, authority, by_uuid, make_node, on_every_engine, operate, set, stamp,
+    stamp_after, system,
 };
 
 fn fault(kind: FaultKind) -> Operation {
@@ -69,7 +69,7 @@ async fn every_kind_of_disagreement_is_resolved_and_told() {
         assert_eq!(found.flag_without_entries, sample(["flag up", "flag up with a fault"]));
         let report = backfill(&store, 3).await;
         assert_eq!(Store::contradictions(&lab.config).await.unwrap(), Contradictions::default());
-        let told = BackfillReport {
+        let expected = BackfillReport {
             examined: 9,
             reconciled: 8,
             legacy_made: 1,
@@ -80,7 +80,7 @@ async fn every_kind_of_disagreement_is_resolved_and_told() {
             amended: 3,
             refreshed: 0,
         };
-        assert_eq!(report, told);
+        assert_eq!(report, expected);
         for (name, flag, reason, fault) in [
             ("free", false, None, None),
             ("held", true, Some("operator_hold: h"), None),
@@ -107,7 +107,7 @@ async fn every_kind_of_disagreement_is_resolved_and_told() {
     .await;
 }
 
-async fn flag_many(lab: &Lab, store: &Store, count: usize) {
+async fn make_flagged_nodes(lab: &Lab, store: &Store, count: usize) {
     for i in 0..count {
         make_node(store, &format!("n{i}")).await;
     }
@@ -129,7 +129,7 @@ async fn assert_one_each(lab: &Lab, count: i64) {
 async fn a_backfill_that_is_cut_off_anywhere_is_finished_by_the_next() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
-        flag_many(&lab, &store, 120).await;
+        make_flagged_nodes(&lab, &store, 120).await;
         let mut cuts = 0;
         for polls in (1..400).step_by(23) {
             // The connection closes in the middle, as when the process dies.
@@ -158,7 +158,7 @@ async fn a_backfill_that_is_cut_off_anywhere_is_finished_by_the_next() {
 async fn two_backfills_and_other_changes_at_once_do_not_disturb_each_other() {
     on_every_engine(|lab| async move {
         let stores = [lab.store().await, lab.store().await];
-        flag_many(&lab, &stores[0], 100).await;
+        make_flagged_nodes(&lab, &stores[0], 100).await;
         let busy = make_node(&stores[0], "busy").await;
         let mut tasks = JoinSet::new();
         for store in stores.clone() {
@@ -167,7 +167,7 @@ async fn two_backfills_and_other_changes_at_once_do_not_disturb_each_other() {
         let (store, uuid) = (stores[0].clone(), busy.clone());
         tasks.spawn(async move {
             for i in 0..30 {
-                let by = who(Scope::System, "u", "");
+                let by = authority(Scope::System, "u", "");
                 operate(&store, &uuid, &set(&format!("x{i}")), &by, &stamp()).await.unwrap();
             }
             operate(&store, &uuid, &Operation::ReleaseAll, &system(), &stamp()).await.unwrap();

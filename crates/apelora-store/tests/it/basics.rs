@@ -7,15 +7,15 @@ use apelora_store::{
 };
 
 use crate::lab::{
-    START, add, assert_invariants, by_uuid, id, make_node, make_node_with, on_every_engine, operate, set,
-    stamp, stamp_after, system, who,
+    START, add, assert_invariants, authority, by_uuid, id, make_node, make_node_with, on_every_engine,
+    operate, set, stamp, stamp_after, system,
 };
 
-fn whole_history() -> HistoryQuery {
+fn full_history_query() -> HistoryQuery {
     HistoryQuery { sort: (HistoryColumn::CreatedAt, Direction::Ascending), marker: None, limit: 10_000 }
 }
 
-fn whole_audit() -> AuditQuery {
+fn full_audit_query() -> AuditQuery {
     AuditQuery { limit: 10_000, ..AuditQuery::default() }
 }
 
@@ -33,10 +33,10 @@ async fn a_node_is_made_read_changed_and_removed() {
             .with(NodeColumn::ProvisionUpdatedAt, START)
             .with(NodeColumn::AutomatedClean, true)
             .with(NodeColumn::ChassisId, 7);
-        let made = store.create_node(&stamp(), fields, None).await.unwrap();
-        assert_eq!((made.entry, made.entries.len()), (None, 0));
+        let created = store.create_node(&stamp(), fields, None).await.unwrap();
+        assert_eq!((created.entry, created.entries.len()), (None, 0));
         let row = store.node(&NodeKey::Name("n1".into()), NodeColumn::ALL).await.unwrap().unwrap();
-        assert_eq!(row, made.row);
+        assert_eq!(row, created.row);
         assert_eq!(row.json(NodeColumn::Extra), Some(r#"{"a": "\u00fc"}"#));
         assert_eq!(row.time(NodeColumn::CreatedAt), Some(START));
         assert_eq!(row.time(NodeColumn::ProvisionUpdatedAt), Some(START));
@@ -56,8 +56,8 @@ async fn a_node_is_made_read_changed_and_removed() {
 
         let fields = NodePatch::new().with(NodeColumn::Name, Cell::Null).with(NodeColumn::Owner, "p1");
         let changed = store
-            .change_node(&by_uuid(&uuid), &stamp_after(5), |on| {
-                assert_eq!(on.row, row);
+            .change_node(&by_uuid(&uuid), &stamp_after(5), |locked| {
+                assert_eq!(locked.row, row);
                 Ok::<_, Denial>(NodeChange { fields: fields.clone(), ..NodeChange::default() })
             })
             .await
@@ -73,8 +73,8 @@ async fn a_node_is_made_read_changed_and_removed() {
         operate(&store, &uuid, &set("x"), &system(), &stamp()).await.unwrap();
         let stamp = stamp_after(9);
         let gone = store
-            .change_node(&by_uuid(&uuid), &stamp, |on| {
-                let plan = plan(&Operation::DeleteNode, &on.node, &system(), &mut |_| true, &stamp)?;
+            .change_node(&by_uuid(&uuid), &stamp, |locked| {
+                let plan = plan(&Operation::DeleteNode, &locked.node, &system(), &mut |_| true, &stamp)?;
                 Ok::<_, Denial>(NodeChange { plan: Some(plan), remove_node: true, ..NodeChange::default() })
             })
             .await
@@ -85,7 +85,7 @@ async fn a_node_is_made_read_changed_and_removed() {
             assert_eq!(lab.number(&format!("SELECT COUNT(*) FROM {table}")).await, 0, "{table}");
         }
         let actions: Vec<_> =
-            store.audit(&whole_audit()).await.unwrap().into_iter().map(|row| row.action).collect();
+            store.audit(&full_audit_query()).await.unwrap().into_iter().map(|row| row.action).collect();
         assert_eq!(actions, ["maintenance.asserted", "node.deleted"]);
         let again = store.change_node(&by_uuid(&uuid), &stamp_after(10), |_| Err(())).await;
         assert!(matches!(again, Err(ChangeError::NotFound)), "{again:?}");
@@ -106,17 +106,17 @@ async fn entries_flag_reason_history_and_audit_go_together() {
         assert_eq!((entry.uuid, entry.scope, entry.asserted_at), (first.entry, Scope::System, first.at));
         assert_eq!(added.entries, std::slice::from_ref(&entry));
         assert_eq!(added.row.bool(NodeColumn::Maintenance), Some(true));
-        let owner = who(Scope::Owner, "u1", "p1");
+        let owner = authority(Scope::Owner, "u1", "p1");
         let second = stamp_after(2);
         operate(&store, &uuid, &add("operator_hold", None), &owner, &second).await.unwrap();
         operate(&store, &uuid, &set("verbatim"), &system(), &stamp_after(3)).await.unwrap();
-        let on = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
-        assert_invariants(&on);
+        let locked = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
+        assert_invariants(&locked);
         assert_eq!(
-            on.node.maintenance_reason.as_deref(),
+            locked.node.maintenance_reason.as_deref(),
             Some("operator_hold: disk; operator_hold; legacy: verbatim")
         );
-        assert_eq!(on.entries[0], entry);
+        assert_eq!(locked.entries[0], entry);
         let counts: Vec<_> = store.entry_counts().await.unwrap();
         let counts: Vec<_> =
             counts.iter().map(|c| (c.entry_type.as_str(), c.scope.as_str(), c.count)).collect();
@@ -137,18 +137,18 @@ async fn entries_flag_reason_history_and_audit_go_together() {
         operate(&store, &uuid, &Operation::release(second.entry), &owner, &stamp_after(5)).await.unwrap();
         let after = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_invariants(&after);
-        assert_eq!(after.entries, [on.entries[0].clone(), on.entries[2].clone()]);
+        assert_eq!(after.entries, [locked.entries[0].clone(), locked.entries[2].clone()]);
 
         assert_eq!(lab.texts("SELECT version FROM node_maintenance").await, ["1.0"; 2]);
         let none = operate(&store, &uuid, &Operation::ReleaseAll, &system(), &stamp_after(6)).await.unwrap();
         assert_eq!((none.entries.len(), none.row.bool(NodeColumn::Maintenance)), (0, Some(false)));
         assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
 
-        let history = store.history(&uuid, &whole_history()).await.unwrap();
-        let told: Vec<_> = history.iter().map(|h| h.event.clone().unwrap()).collect();
-        assert_eq!(told.len(), 6, "{told:?}");
-        assert!(told[0].starts_with("Maintenance asserted: operator_hold"), "{told:?}");
-        assert!(told[3].starts_with("Maintenance released: operator_hold"), "{told:?}");
+        let history = store.history(&uuid, &full_history_query()).await.unwrap();
+        let event_texts: Vec<_> = history.iter().map(|h| h.event.clone().unwrap()).collect();
+        assert_eq!(event_texts.len(), 6, "{event_texts:?}");
+        assert!(event_texts[0].starts_with("Maintenance asserted: operator_hold"), "{event_texts:?}");
+        assert!(event_texts[3].starts_with("Maintenance released: operator_hold"), "{event_texts:?}");
         assert_eq!(history[1].user.as_deref(), Some("u1"));
         assert_eq!(history[1].author_visible_from, Some(Scope::Owner));
         assert_eq!(history[0].author_visible_from, Some(Scope::System));
@@ -159,9 +159,9 @@ async fn entries_flag_reason_history_and_audit_go_together() {
         assert_eq!(record.as_ref(), Some(&history[2]));
         let other = make_node(&store, "n2").await;
         assert_eq!(store.history_record(&other, &history[2].uuid).await.unwrap(), None);
-        assert!(store.history(&other, &whole_history()).await.unwrap().is_empty());
+        assert!(store.history(&other, &full_history_query()).await.unwrap().is_empty());
 
-        let audit = store.audit(&whole_audit()).await.unwrap();
+        let audit = store.audit(&full_audit_query()).await.unwrap();
         assert_eq!(audit.len(), 6);
         assert_eq!(
             (audit[1].user.as_str(), audit[1].project.as_str(), audit[1].scope.as_str()),
@@ -171,12 +171,18 @@ async fn entries_flag_reason_history_and_audit_go_together() {
         let evidence: serde_json::Value = serde_json::from_str(&audit[0].evidence).unwrap();
         assert_eq!(evidence["entry"]["reason"], "disk");
         let by = async |query: AuditQuery| store.audit(&query).await.unwrap().len();
-        assert_eq!(by(AuditQuery { node_uuid: Some(uuid.clone()), ..whole_audit() }).await, 6);
-        assert_eq!(by(AuditQuery { node_uuid: Some(other), ..whole_audit() }).await, 0);
-        assert_eq!(by(AuditQuery { action: Some("maintenance.released".into()), ..whole_audit() }).await, 3);
-        assert_eq!(by(AuditQuery { user: Some("u1".into()), ..whole_audit() }).await, 2);
-        assert_eq!(by(AuditQuery { from: Some(first.at), until: Some(second.at), ..whole_audit() }).await, 1);
-        assert_eq!(by(AuditQuery { after: Some(audit[2].seq), ..whole_audit() }).await, 3);
+        assert_eq!(by(AuditQuery { node_uuid: Some(uuid.clone()), ..full_audit_query() }).await, 6);
+        assert_eq!(by(AuditQuery { node_uuid: Some(other), ..full_audit_query() }).await, 0);
+        assert_eq!(
+            by(AuditQuery { action: Some("maintenance.released".into()), ..full_audit_query() }).await,
+            3
+        );
+        assert_eq!(by(AuditQuery { user: Some("u1".into()), ..full_audit_query() }).await, 2);
+        assert_eq!(
+            by(AuditQuery { from: Some(first.at), until: Some(second.at), ..full_audit_query() }).await,
+            1
+        );
+        assert_eq!(by(AuditQuery { after: Some(audit[2].seq), ..full_audit_query() }).await, 3);
         store.close().await;
     })
     .await;
@@ -189,15 +195,15 @@ async fn a_new_node_may_have_an_entry_at_once() {
         let stamp = stamp();
         let uuid = id().to_string();
         let facts = apelora_maintenance::NodeFacts { uuid: uuid.clone(), ..Default::default() };
-        let on = LockedNode { node: facts, entries: Vec::new() };
-        let plan = plan(&Operation::SetFlag, &on, &system(), &mut |_| true, &stamp).unwrap();
+        let locked = LockedNode { node: facts, entries: Vec::new() };
+        let plan = plan(&Operation::SetFlag, &locked, &system(), &mut |_| true, &stamp).unwrap();
         assert!(matches!(plan.outcome(), Outcome::Asserted(_)));
         let fields = NodePatch::new().with(NodeColumn::Uuid, uuid.as_str());
-        let made = store.create_node(&stamp, fields, Some(plan)).await.unwrap();
-        assert_eq!(made.entry.map(|e| e.uuid), Some(stamp.entry));
-        assert_eq!(made.row.bool(NodeColumn::Maintenance), Some(true));
+        let created = store.create_node(&stamp, fields, Some(plan)).await.unwrap();
+        assert_eq!(created.entry.map(|e| e.uuid), Some(stamp.entry));
+        assert_eq!(created.row.bool(NodeColumn::Maintenance), Some(true));
         assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
-        assert_eq!(store.history(&uuid, &whole_history()).await.unwrap().len(), 1);
+        assert_eq!(store.history(&uuid, &full_history_query()).await.unwrap().len(), 1);
         store.close().await;
     })
     .await;
@@ -264,7 +270,7 @@ async fn an_entry_that_another_service_ended_is_replaced_by_one_of_the_same_iden
         assert_eq!(node.entries, changed.entries);
         assert_eq!(node.entries.len(), 1);
         let actions: Vec<_> =
-            store.audit(&whole_audit()).await.unwrap().into_iter().map(|a| a.action).collect();
+            store.audit(&full_audit_query()).await.unwrap().into_iter().map(|a| a.action).collect();
         assert_eq!(actions, ["maintenance.asserted", "maintenance.reconciled", "maintenance.asserted"]);
     })
     .await;

@@ -11,18 +11,18 @@ use tokio::time::Instant;
 use crate::lab::{
     Lab, add, assert_invariants, by_uuid, id, make_node, on_every_engine, operate, set, stamp, system,
 };
-use crate::proxy::{Break, Proxy};
+use crate::proxy::{CommitFault, Proxy};
 
 /// Sequences of COMMIT failures to inject. With every sequence, the change must be stored exactly once.
-const WAYS: &[&[Break]] = &[
-    &[Break::Before],
-    &[Break::After],
-    &[Break::Later],
-    &[Break::Before, Break::After],
-    &[Break::Before, Break::Later],
-    &[Break::Before, Break::Before, Break::Before],
-    &[Break::GiveUp],
-    &[Break::GiveUp, Break::Later],
+const FAULT_SEQUENCES: &[&[CommitFault]] = &[
+    &[CommitFault::Before],
+    &[CommitFault::After],
+    &[CommitFault::Later],
+    &[CommitFault::Before, CommitFault::After],
+    &[CommitFault::Before, CommitFault::Later],
+    &[CommitFault::Before, CommitFault::Before, CommitFault::Before],
+    &[CommitFault::Conflict],
+    &[CommitFault::Conflict, CommitFault::Later],
 ];
 
 fn has_no_network(lab: &Lab) -> bool {
@@ -40,28 +40,32 @@ async fn a_change_whose_commit_breaks_is_made_exactly_once() {
             return;
         }
         let direct = lab.store().await;
-        let proxy = Proxy::before(&lab).await;
+        let proxy = Proxy::start(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
-        for (i, way) in WAYS.iter().enumerate() {
+        for (i, faults) in FAULT_SEQUENCES.iter().enumerate() {
             let uuid = make_node(&direct, &format!("n{i}")).await;
             let history = count(&lab, "node_history").await;
-            proxy.plan(way);
+            proxy.plan(faults);
             let stamp = stamp();
             let hold = add("operator_hold", Some("x"));
             let changed = operate(&store, &uuid, &hold, &system(), &stamp)
                 .await
-                .unwrap_or_else(|e| panic!("{way:?}: {e:?}"));
-            assert!(proxy.is_done(), "{way:?}");
-            assert_eq!(changed.entry.as_ref().map(|e| e.uuid), Some(stamp.entry), "{way:?}");
+                .unwrap_or_else(|e| panic!("{faults:?}: {e:?}"));
+            assert!(proxy.is_done(), "{faults:?}");
+            assert_eq!(changed.entry.as_ref().map(|e| e.uuid), Some(stamp.entry), "{faults:?}");
             let node = direct.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
             assert_invariants(&node);
-            assert_eq!(node.entries, changed.entries, "{way:?}");
-            assert_eq!(count(&lab, "node_history").await, history + 1, "{way:?}");
+            assert_eq!(node.entries, changed.entries, "{faults:?}");
+            assert_eq!(count(&lab, "node_history").await, history + 1, "{faults:?}");
             let row = direct.node(&by_uuid(&uuid), NodeColumn::ALL).await.unwrap().unwrap();
-            assert_eq!(row, changed.row, "{way:?}");
+            assert_eq!(row, changed.row, "{faults:?}");
         }
         let health = store.health();
-        let unanswered = WAYS.iter().flat_map(|way| way.iter()).filter(|b| **b != Break::GiveUp).count();
+        let unanswered = FAULT_SEQUENCES
+            .iter()
+            .flat_map(|faults| faults.iter())
+            .filter(|b| **b != CommitFault::Conflict)
+            .count();
         assert_eq!((health.unanswered_commits, health.unknown_commits), (unanswered as u64, 0));
         let given_up = health.retries.deadlock + health.retries.serialization;
         assert_eq!(given_up, 2, "{:?}", health.retries);
@@ -76,32 +80,32 @@ async fn a_node_whose_making_or_removal_breaks_is_made_or_removed_exactly_once()
             return;
         }
         let direct = lab.store().await;
-        let proxy = Proxy::before(&lab).await;
+        let proxy = Proxy::start(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
-        for (i, way) in WAYS.iter().enumerate() {
+        for (i, faults) in FAULT_SEQUENCES.iter().enumerate() {
             let uuid = id().to_string();
             let fields = NodePatch::new()
                 .with(NodeColumn::Uuid, uuid.as_str())
                 .with(NodeColumn::Name, format!("n{i}"));
-            proxy.plan(way);
-            let made = store
+            proxy.plan(faults);
+            let created = store
                 .create_node(&stamp(), fields.clone(), None)
                 .await
-                .unwrap_or_else(|e| panic!("{way:?}: {e:?}"));
+                .unwrap_or_else(|e| panic!("{faults:?}: {e:?}"));
             assert!(proxy.is_done());
             let row = direct.node(&by_uuid(&uuid), NodeColumn::ALL).await.unwrap().unwrap();
-            assert_eq!(row, made.row, "{way:?}");
+            assert_eq!(row, created.row, "{faults:?}");
             // A different change with the same values is still refused.
             let again = store.create_node(&stamp(), fields, None).await;
             assert!(matches!(again, Err(ChangeError::Conflict(c)) if c.column == NodeColumn::Uuid));
 
             operate(&direct, &uuid, &set("x"), &system(), &stamp()).await.unwrap();
             let audit = count(&lab, "apelora_audit").await;
-            proxy.plan(way);
+            proxy.plan(faults);
             let stamp = stamp();
             let removed = store
-                .change_node(&by_uuid(&uuid), &stamp, |on| {
-                    let plan = plan(&Operation::DeleteNode, &on.node, &system(), &mut |_| true, &stamp)?;
+                .change_node(&by_uuid(&uuid), &stamp, |locked| {
+                    let plan = plan(&Operation::DeleteNode, &locked.node, &system(), &mut |_| true, &stamp)?;
                     Ok::<_, Denial>(NodeChange {
                         plan: Some(plan),
                         remove_node: true,
@@ -109,11 +113,11 @@ async fn a_node_whose_making_or_removal_breaks_is_made_or_removed_exactly_once()
                     })
                 })
                 .await
-                .unwrap_or_else(|e| panic!("{way:?}: {e:?}"));
+                .unwrap_or_else(|e| panic!("{faults:?}: {e:?}"));
             assert!(proxy.is_done());
             assert_eq!(removed.row.text(NodeColumn::Uuid), Some(uuid.as_str()));
-            assert!(direct.node(&by_uuid(&uuid), &[]).await.unwrap().is_none(), "{way:?}");
-            assert_eq!(count(&lab, "apelora_audit").await, audit + 1, "{way:?}");
+            assert!(direct.node(&by_uuid(&uuid), &[]).await.unwrap().is_none(), "{faults:?}");
+            assert_eq!(count(&lab, "apelora_audit").await, audit + 1, "{faults:?}");
         }
         assert_eq!(count(&lab, "nodes").await, 0);
     })
@@ -127,12 +131,12 @@ async fn a_name_that_another_took_meanwhile_is_still_a_conflict() {
             return;
         }
         let direct = lab.store().await;
-        let proxy = Proxy::before(&lab).await;
+        let proxy = Proxy::start(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
         make_node(&direct, "taken").await;
         let uuid = make_node(&direct, "n1").await;
         // The first COMMIT never reaches the server. The retry then sets a name that is already taken.
-        proxy.plan(&[Break::Before]);
+        proxy.plan(&[CommitFault::Before]);
         let mut names = ["free", "taken"].into_iter();
         let refused = store
             .change_node(&by_uuid(&uuid), &stamp(), |_| {
@@ -152,12 +156,12 @@ async fn a_server_that_stays_away_after_a_commit_makes_the_outcome_unknown() {
             return;
         }
         let direct = lab.store().await;
-        let mut proxy = Proxy::before(&lab).await;
+        let mut proxy = Proxy::start(&lab).await;
         proxy.config.commit_budget = Duration::from_millis(500);
         proxy.config.acquire_timeout = Duration::from_millis(500);
         let store = Store::connect(&proxy.config).await.unwrap();
         let uuid = make_node(&direct, "n1").await;
-        proxy.plan(&[Break::AfterAndAway]);
+        proxy.plan(&[CommitFault::AfterAndUnreachable]);
         let stamp = stamp();
         let hold = add("operator_hold", None);
         let unknown = operate(&store, &uuid, &hold, &system(), &stamp).await.unwrap_err();
@@ -171,7 +175,7 @@ async fn a_server_that_stays_away_after_a_commit_makes_the_outcome_unknown() {
             assert!(!error.contains("INSERT") && !error.contains("127.0.0.1"), "{error}");
         }
         // This change was stored completely.
-        proxy.come_back();
+        proxy.resume();
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_invariants(&node);
         assert_eq!(node.entries.len(), 1);
@@ -188,7 +192,7 @@ async fn a_request_is_answered_by_its_deadline() {
             return;
         }
         let direct = lab.store().await;
-        let proxy = Proxy::before(&lab).await;
+        let proxy = Proxy::start(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
         let uuid = make_node(&direct, "n1").await;
         operate(&store, &uuid, &set("before"), &system(), &stamp()).await.unwrap();

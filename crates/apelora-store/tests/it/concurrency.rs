@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use crate::lab::{
-    Lab, Shared, add, assert_invariants, by_uuid, make_node, make_node_with, on_every_engine, operate, set,
-    stamp, stamp_after, system, who,
+    Lab, SharedLab, add, assert_invariants, authority, by_uuid, make_node, make_node_with, on_every_engine,
+    operate, set, stamp, stamp_after, system,
 };
 
 async fn two_stores(lab: &Lab) -> [Store; 2] {
@@ -32,16 +32,16 @@ async fn of_64_identical_adds_one_succeeds_and_63_see_the_duplicate() {
                 operate(&store, &uuid, &add("operator_hold", None), &system(), &stamp()).await
             });
         }
-        let (mut made, mut seen) = (Vec::new(), Vec::new());
+        let (mut committed, mut duplicates) = (Vec::new(), Vec::new());
         for result in tasks.join_all().await {
             match result {
-                Ok(changed) => made.push(changed.entry.unwrap().uuid),
-                Err(ChangeError::Refused(Denial::Duplicate { existing })) => seen.push(existing.uuid),
+                Ok(changed) => committed.push(changed.entry.unwrap().uuid),
+                Err(ChangeError::Refused(Denial::Duplicate { existing })) => duplicates.push(existing.uuid),
                 Err(other) => panic!("{other:?}"),
             }
         }
-        assert_eq!((made.len(), seen.len()), (1, 63));
-        assert!(seen.iter().all(|uuid| *uuid == made[0]));
+        assert_eq!((committed.len(), duplicates.len()), (1, 63));
+        assert!(duplicates.iter().all(|uuid| *uuid == committed[0]));
         assert_eq!(lab.number("SELECT COUNT(*) FROM node_history").await, 1);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 1);
     })
@@ -62,46 +62,46 @@ impl SeededRng {
 #[derive(Clone)]
 struct RequestedChange {
     operation: Operation,
-    by: Authority,
+    actor: Authority,
     stamp: Stamp,
 }
 
-fn random_change(numbers: &mut SeededRng, known: &Mutex<Vec<Uuid>>, second: i64) -> RequestedChange {
-    let by = match numbers.next(4) {
-        0 => who(Scope::Owner, "owner", "p1"),
-        1 => who(Scope::Lessee, "lessee", "p2"),
+fn random_change(rng: &mut SeededRng, known: &Mutex<Vec<Uuid>>, second: i64) -> RequestedChange {
+    let actor = match rng.next(4) {
+        0 => authority(Scope::Owner, "owner", "p1"),
+        1 => authority(Scope::Lessee, "lessee", "p2"),
         _ => system(),
     };
     let stamp = stamp_after(second);
-    let operation = match numbers.next(10) {
+    let operation = match rng.next(10) {
         0..4 => {
             known.lock().unwrap().push(stamp.entry);
-            let entry_type = ["operator_hold", "hardware_failure"][numbers.next(2) as usize];
+            let entry_type = ["operator_hold", "hardware_failure"][rng.next(2) as usize];
             add(entry_type, Some(&format!("reason {second}")))
         }
         4..7 => {
             let known = known.lock().unwrap();
             let last = known.len().saturating_sub(6);
-            let pick = last as u64 + numbers.next((known.len() - last).max(1) as u64);
+            let pick = last as u64 + rng.next((known.len() - last).max(1) as u64);
             Operation::release(known.get(pick as usize).copied().unwrap_or_default())
         }
         7 | 8 => set(&format!("set {second}")),
         _ => Operation::ReleaseAll,
     };
-    RequestedChange { operation, by, stamp }
+    RequestedChange { operation, actor, stamp }
 }
 
 /// Compares the node's flag, entries, history and audit rows. Uses one statement, so that it sees one
 /// snapshot.
-async fn agreement(lab: &Lab) -> Vec<String> {
+async fn consistency_summary(lab: &Lab) -> Vec<String> {
     let concat = |parts: [&str; 4]| match lab.engine {
         apelora_store::Engine::MariaDb => format!("CONCAT_WS(' ', {})", parts.join(", ")),
         _ => format!("({})", parts.join(" || ' ' || ")),
     };
     let flag = "(SELECT CASE WHEN maintenance THEN '1' ELSE '0' END FROM nodes)";
     let rows = "(SELECT CASE WHEN COUNT(*) > 0 THEN '1' ELSE '0' END FROM node_maintenance)";
-    let count = |of: &str| format!("(SELECT COUNT(*) FROM {of})");
-    let told = format!(
+    let count = |source: &str| format!("(SELECT COUNT(*) FROM {source})");
+    let balance = format!(
         "{} - {} - {}",
         count("node_history WHERE event LIKE 'Maintenance asserted%'"),
         count("node_history WHERE event LIKE 'Maintenance released%'"),
@@ -112,7 +112,7 @@ async fn agreement(lab: &Lab) -> Vec<String> {
         apelora_store::Engine::MariaDb => format!("CAST(({text}) AS CHAR)"),
         _ => format!("CAST(({text}) AS TEXT)"),
     };
-    lab.texts(&format!("SELECT {}", concat([flag, rows, &cast(&told), &cast(&audited)]))).await
+    lab.texts(&format!("SELECT {}", concat([flag, rows, &cast(&balance), &cast(&audited)]))).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -127,24 +127,24 @@ async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_r
         let reader = {
             let (store, uuid, done) = (stores[1].clone(), uuid.clone(), done.clone());
             tokio::spawn(async move {
-                let mut looks = 0;
+                let mut reads = 0;
                 while !done.load(Ordering::Relaxed) {
                     assert_invariants(&store.entries(&by_uuid(&uuid)).await.unwrap().unwrap());
-                    looks += 1;
+                    reads += 1;
                 }
-                looks
+                reads
             })
         };
         let auditor = {
             let (lab, done) = (lab.clone(), done.clone());
             tokio::spawn(async move {
-                let mut looks = 0;
+                let mut reads = 0;
                 while !done.load(Ordering::Relaxed) {
-                    let seen = agreement(&lab).await.remove(0);
-                    assert!(seen == "0 0 0 0" || seen == "1 1 0 0", "{seen}");
-                    looks += 1;
+                    let duplicates = consistency_summary(&lab).await.remove(0);
+                    assert!(duplicates == "0 0 0 0" || duplicates == "1 1 0 0", "{duplicates}");
+                    reads += 1;
                 }
-                looks
+                reads
             })
         };
 
@@ -153,35 +153,35 @@ async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_r
         for worker in 0..workers {
             let (store, uuid, known) = (stores[worker % 2].clone(), uuid.clone(), known.clone());
             tasks.spawn(async move {
-                let mut numbers = SeededRng(worker as u64);
-                let mut made = Vec::new();
+                let mut rng = SeededRng(worker as u64);
+                let mut committed = Vec::new();
                 for i in 0..150 {
-                    let asked = random_change(&mut numbers, &known, i);
-                    let RequestedChange { operation, by, stamp } = &asked;
-                    match operate(&store, &uuid, operation, by, stamp).await {
-                        Ok(changed) => made.push((asked.clone(), changed)),
+                    let request = random_change(&mut rng, &known, i);
+                    let RequestedChange { operation, actor, stamp } = &request;
+                    match operate(&store, &uuid, operation, actor, stamp).await {
+                        Ok(changed) => committed.push((request.clone(), changed)),
                         Err(ChangeError::Refused(_)) => {}
                         Err(other) => panic!("{other:?}"),
                     }
                 }
-                made
+                committed
             });
         }
-        let made: Vec<_> = tasks.join_all().await.into_iter().flatten().collect();
+        let committed: Vec<_> = tasks.join_all().await.into_iter().flatten().collect();
         done.store(true, Ordering::Relaxed);
-        let looks = (reader.await.unwrap(), auditor.await.unwrap());
+        let reads = (reader.await.unwrap(), auditor.await.unwrap());
 
         // For a single node, the lock makes the order of the change feed match the order of commits.
         let order = lab.texts("SELECT change_id FROM apelora_change WHERE kind = 'node' ORDER BY seq").await;
-        assert_eq!(order.len(), made.len() + 1, "one row for the node's making and one for each change");
-        let by_id: HashMap<String, _> = made.iter().map(|m| (m.0.stamp.change.to_string(), m)).collect();
+        assert_eq!(order.len(), committed.len() + 1, "one row for the node's making and one for each change");
+        let by_id: HashMap<String, _> = committed.iter().map(|m| (m.0.stamp.change.to_string(), m)).collect();
         let mut state = LockedNode::default();
         state.node.uuid.clone_from(&uuid);
         state.node.name = Some("n1".to_owned());
         let (mut history, mut audit) = (Vec::new(), Vec::new());
         for id in order.iter().skip(1) {
-            let (RequestedChange { operation, by, stamp }, changed) = by_id[id];
-            let plan = plan(operation, &state, by, &mut |_| true, stamp).unwrap();
+            let (RequestedChange { operation, actor, stamp }, changed) = by_id[id];
+            let plan = plan(operation, &state, actor, &mut |_| true, stamp).unwrap();
             assert_eq!(plan.entries(), changed.entries, "the change saw what was committed before it");
             history.extend(plan.history().iter().map(|h| h.uuid.to_string()));
             audit.extend(plan.audit().iter().map(|a| a.uuid.to_string()));
@@ -194,19 +194,20 @@ async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_r
         assert_eq!((&end.entries, end.node.maintenance), (&state.entries, state.node.maintenance));
         assert_eq!(end.node.maintenance_reason, state.node.maintenance_reason);
         let sort = (HistoryColumn::Id, Direction::Ascending);
-        let kept =
+        let stored_rows =
             stores[0].history(&uuid, &HistoryQuery { sort, marker: None, limit: 100_000 }).await.unwrap();
-        assert_eq!(kept.into_iter().map(|h| h.uuid).collect::<Vec<_>>(), history);
-        let kept = stores[1].audit(&AuditQuery { limit: 100_000, ..AuditQuery::default() }).await.unwrap();
-        assert_eq!(kept.into_iter().map(|a| a.uuid).collect::<Vec<_>>(), audit);
+        assert_eq!(stored_rows.into_iter().map(|h| h.uuid).collect::<Vec<_>>(), history);
+        let stored_rows =
+            stores[1].audit(&AuditQuery { limit: 100_000, ..AuditQuery::default() }).await.unwrap();
+        assert_eq!(stored_rows.into_iter().map(|a| a.uuid).collect::<Vec<_>>(), audit);
         println!(
-            "{}: {} of {} changes made, {looks:?} looks, {:?}",
+            "{}: {} of {} changes made, {reads:?} looks, {:?}",
             lab.engine,
-            made.len(),
+            committed.len(),
             workers * 150,
             stores.iter().map(|s| s.health().retries).collect::<Vec<_>>(),
         );
-        assert!(made.len() > 500 && looks.0 > 10 && looks.1 > 10);
+        assert!(committed.len() > 500 && reads.0 > 10 && reads.1 > 10);
     })
     .await;
 }
@@ -219,7 +220,7 @@ async fn two_authorities_at_once_both_hold_a_hundred_times() {
             let fields = NodePatch::new().with(NodeColumn::Owner, "p1").with(NodeColumn::Lessee, "p2");
             let uuid = make_node_with(&stores[0], &format!("n{round}"), fields).await;
             let hold = add("operator_hold", None);
-            let (owner, lessee) = (who(Scope::Owner, "a", "p1"), who(Scope::Lessee, "b", "p2"));
+            let (owner, lessee) = (authority(Scope::Owner, "a", "p1"), authority(Scope::Lessee, "b", "p2"));
             let (first, second) = (stamp(), stamp());
             let (a, b) = tokio::join!(
                 operate(&stores[0], &uuid, &hold, &owner, &first),
@@ -243,21 +244,21 @@ async fn two_authorities_at_once_both_hold_a_hundred_times() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn callers_that_go_away_leave_nothing_half_done_and_no_connection_blocked() {
-    on_every_engine(|lab: Shared| async move {
+    on_every_engine(|lab: SharedLab| async move {
         let stores = two_stores(&lab).await;
         let uuid = make_node(&stores[0], "n1").await;
         let mut tasks = JoinSet::new();
         for worker in 0..8 {
             let (store, uuid) = (stores[worker % 2].clone(), uuid.clone());
             tasks.spawn(async move {
-                let mut numbers = SeededRng(worker as u64);
+                let mut rng = SeededRng(worker as u64);
                 for i in 0..60 {
                     let operation =
                         if i % 2 == 0 { add("operator_hold", None) } else { Operation::ReleaseAll };
-                    let (by, stamp) = (system(), stamp_after(i));
-                    let change = operate(&store, &uuid, &operation, &by, &stamp);
+                    let (actor, stamp) = (system(), stamp_after(i));
+                    let change = operate(&store, &uuid, &operation, &actor, &stamp);
                     // The future is polled a random number of times and then dropped.
-                    let polls = numbers.next(60);
+                    let polls = rng.next(60);
                     let mut change = std::pin::pin!(change);
                     let mut left = polls;
                     std::future::poll_fn(|context| {
@@ -282,8 +283,8 @@ async fn callers_that_go_away_leave_nothing_half_done_and_no_connection_blocked(
         for result in tasks.join_all().await {
             result.unwrap();
         }
-        let seen = agreement(&lab).await.remove(0);
-        assert_eq!(seen, "1 1 0 0");
+        let duplicates = consistency_summary(&lab).await.remove(0);
+        assert_eq!(duplicates, "1 1 0 0");
         assert_invariants(&stores[0].entries(&by_uuid(&uuid)).await.unwrap().unwrap());
     })
     .await;

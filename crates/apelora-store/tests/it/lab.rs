@@ -26,28 +26,28 @@ pub struct Lab {
 }
 
 /// Reads an environment variable. Tests read the environment nowhere else.
-fn environment(name: &str) -> Option<String> {
+fn env_var(name: &str) -> Option<String> {
     #[expect(clippy::disallowed_methods)]
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-static NUMBER: AtomicU64 = AtomicU64::new(0);
+static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Runs a test with a new database on every engine. The database is deleted if the test passes.
-pub async fn on_every_engine<F: Future<Output = ()>>(test: impl Fn(Shared) -> F) {
+pub async fn on_every_engine<F: Future<Output = ()>>(test: impl Fn(SharedLab) -> F) {
     for engine in [Engine::Sqlite, Engine::Postgres, Engine::MariaDb] {
-        on(engine, &test).await;
+        on_engine(engine, &test).await;
     }
 }
 
 /// Runs a test with a new database on `engine`. Skips the test if that engine is not configured.
-pub async fn on<F: Future<Output = ()>>(engine: Engine, test: impl Fn(Shared) -> F) {
+pub async fn on_engine<F: Future<Output = ()>>(engine: Engine, test: impl Fn(SharedLab) -> F) {
     let variable = match engine {
         Engine::Sqlite => "",
         Engine::Postgres => "APELORA_TEST_POSTGRES_URL",
         Engine::MariaDb => "APELORA_TEST_MARIADB_URL",
     };
-    let admin = if variable.is_empty() { None } else { environment(variable) };
+    let admin = if variable.is_empty() { None } else { env_var(variable) };
     if admin.is_none() && !variable.is_empty() {
         println!("{engine} was not given: {variable} is not set");
         return;
@@ -59,12 +59,12 @@ pub async fn on<F: Future<Output = ()>>(engine: Engine, test: impl Fn(Shared) ->
 }
 
 /// The database of a test, shared between tasks.
-pub type Shared = std::sync::Arc<Lab>;
+pub type SharedLab = std::sync::Arc<Lab>;
 
 impl Lab {
     async fn new(engine: Engine, admin: Option<String>) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let name = format!("t_{}_{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
+        let name = format!("t_{}_{}", std::process::id(), NEXT_ID.fetch_add(1, Ordering::Relaxed));
         let url = match &admin {
             None => format!("sqlite://{}", folder.path().join("test.db").display()),
             Some(admin) => {
@@ -125,27 +125,27 @@ impl Lab {
 
 async fn execute(engine: Engine, url: &str, statement: &str) -> u64 {
     let sql = sqlx::raw_sql(AssertSqlSafe(statement.to_owned()));
-    let done = match engine {
+    let result = match engine {
         Engine::Sqlite => {
             let mut conn = SqliteConnection::connect(&format!("{url}?mode=rwc")).await.unwrap();
-            let done = sql.execute(&mut conn).await.map(|d| d.rows_affected());
+            let result = sql.execute(&mut conn).await.map(|d| d.rows_affected());
             conn.close().await.unwrap();
-            done
+            result
         }
         Engine::Postgres => {
             let mut conn = PgConnection::connect(url).await.unwrap();
-            let done = sql.execute(&mut conn).await.map(|d| d.rows_affected());
+            let result = sql.execute(&mut conn).await.map(|d| d.rows_affected());
             conn.close().await.unwrap();
-            done
+            result
         }
         Engine::MariaDb => {
             let mut conn = MySqlConnection::connect(url).await.unwrap();
-            let done = sql.execute(&mut conn).await.map(|d| d.rows_affected());
+            let result = sql.execute(&mut conn).await.map(|d| d.rows_affected());
             conn.close().await.unwrap();
-            done
+            result
         }
     };
-    done.unwrap_or_else(|e| panic!("{statement}: {e}"))
+    result.unwrap_or_else(|e| panic!("{statement}: {e}"))
 }
 
 async fn texts(engine: Engine, url: &str, query: &str) -> Vec<String> {
@@ -174,7 +174,7 @@ async fn texts(engine: Engine, url: &str, query: &str) -> Vec<String> {
 
 /// Returns the path of recorded data in `tests/data`, or in the folder that the environment names.
 pub fn data(path: &str) -> PathBuf {
-    let folder = environment("APELORA_TEST_DATA").map(PathBuf::from).unwrap_or_else(|| {
+    let folder = env_var("APELORA_TEST_DATA").map(PathBuf::from).unwrap_or_else(|| {
         let mut folder = Path::new(env!("CARGO_MANIFEST_DIR"));
         while !folder.join("Cargo.lock").exists() {
             folder = folder.parent().expect("the workspace's root is above");
@@ -189,7 +189,7 @@ pub const START: PrimitiveDateTime = datetime!(2026-11-30 04:00:00);
 
 /// Returns a new id.
 pub fn id() -> Uuid {
-    let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+    let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
     Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{}-{number}", std::process::id()).as_bytes())
 }
 
@@ -206,10 +206,10 @@ pub fn stamp_after(secs: i64) -> Stamp {
 }
 
 pub fn system() -> Authority {
-    who(Scope::System, "operator", "")
+    authority(Scope::System, "operator", "")
 }
 
-pub fn who(scope: Scope, user: &str, project: &str) -> Authority {
+pub fn authority(scope: Scope, user: &str, project: &str) -> Authority {
     Authority { scope: Some(scope), user: user.to_owned(), project: project.to_owned() }
 }
 
@@ -246,12 +246,12 @@ pub async fn operate(
     store: &Store,
     uuid: &str,
     operation: &Operation,
-    by: &Authority,
+    actor: &Authority,
     stamp: &Stamp,
 ) -> Result<ChangedNode, ChangeError<Denial>> {
     store
-        .change_node(&by_uuid(uuid), stamp, |on| {
-            plan(operation, &on.node, by, &mut |_| true, stamp).map(NodeChange::from)
+        .change_node(&by_uuid(uuid), stamp, |locked| {
+            plan(operation, &locked.node, actor, &mut |_| true, stamp).map(NodeChange::from)
         })
         .await
 }

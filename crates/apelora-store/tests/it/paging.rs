@@ -13,12 +13,12 @@ const NODES: usize = 5_000;
 
 /// Inserts many nodes with duplicate and null values. Uses SQL directly, for speed.
 async fn seed(lab: &Lab) {
-    let truth = |value: bool| match lab.engine {
+    let sql_bool = |value: bool| match lab.engine {
         Engine::Postgres => value.to_string().to_uppercase(),
         _ => u8::from(value).to_string(),
     };
-    let text = |i: usize, every: usize, word: &str| {
-        if i.is_multiple_of(every) { "NULL".to_owned() } else { format!("'{word}{}'", i * 7 % every) }
+    let text = |i: usize, every: usize, prefix: &str| {
+        if i.is_multiple_of(every) { "NULL".to_owned() } else { format!("'{prefix}{}'", i * 7 % every) }
     };
     for chunk in (0..NODES).collect::<Vec<_>>().chunks(1_000) {
         let rows: Vec<String> = chunk
@@ -36,7 +36,7 @@ async fn seed(lab: &Lab) {
                     text(i, 40, "q"),
                     text(i, 5, "class"),
                     text(i, 60, "shard"),
-                    if i.is_multiple_of(4) { "NULL".to_owned() } else { truth(i.is_multiple_of(3)) },
+                    if i.is_multiple_of(4) { "NULL".to_owned() } else { sql_bool(i.is_multiple_of(3)) },
                     if i.is_multiple_of(6) {
                         "NULL".to_owned()
                     } else {
@@ -174,7 +174,7 @@ async fn filters_of_indexed_columns_use_their_indexes() {
         for marker in [None, Some(deep)] {
             let query = NodeQuery { marker: marker.clone(), ..NodeQuery::new(&[NodeColumn::Uuid], 100) };
             let plan = store.explain(&query).await.unwrap();
-            let sorts = ["Sort", "TEMP B-TREE", "filesort"].iter().any(|word| plan.contains(word));
+            let sorts = ["Sort", "TEMP B-TREE", "filesort"].iter().any(|prefix| plan.contains(prefix));
             let seeks = match lab.engine {
                 Engine::Sqlite => plan.contains("SEARCH nodes USING INTEGER PRIMARY KEY (rowid>?)"),
                 Engine::Postgres => plan.contains("nodes_pkey") && plan.contains("Index Cond"),
@@ -247,8 +247,8 @@ async fn every_filter_finds_what_it_says() {
                 "ad",
             ),
         ] {
-            let told = format!("{filters:?}");
-            assert_eq!(find(filters).await, found, "{told}");
+            let context = format!("{filters:?}");
+            assert_eq!(find(filters).await, found, "{context}");
         }
         // Without columns, the result still has one row for each node.
         assert_eq!(store.nodes(&NodeQuery::new(&[], 100)).await.unwrap().len(), 5);
@@ -284,9 +284,9 @@ async fn history_is_paged_in_every_order() {
             }
         }
         let by_time = (HistoryColumn::CreatedAt, Direction::Ascending);
-        let told: Vec<_> =
+        let actual: Vec<_> =
             read(by_time, None, 1_000).await.unwrap().into_iter().map(|h| h.event.unwrap()).collect();
-        assert!(told.iter().enumerate().all(|(i, event)| event.ends_with(&format!(": {i}"))), "{told:?}");
+        assert!(actual.iter().enumerate().all(|(i, event)| event.ends_with(&format!(": {i}"))), "{actual:?}");
         let unknown = read(by_time, Some(id().to_string()), 4).await;
         assert!(matches!(unknown, Err(StoreError::UnknownMarker(_))));
     })

@@ -12,7 +12,7 @@ use crate::lab::Lab;
 
 /// How the proxy disrupts a COMMIT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Break {
+pub enum CommitFault {
     /// The server does not receive the COMMIT, and the connection closes.
     Before,
     /// The server commits, but its answer is discarded.
@@ -20,49 +20,57 @@ pub enum Break {
     /// The connection closes at once, and the server receives the COMMIT some time later.
     Later,
     /// Like `After`, but afterwards the server is unreachable.
-    AfterAndAway,
+    AfterAndUnreachable,
     /// The database server does not receive the COMMIT, and the client gets a serialization failure. Galera
     /// sends this error when it aborts a transaction, as does PostgreSQL at the SERIALIZABLE level.
-    GiveUp,
+    Conflict,
 }
 
 /// The proxy. It stops when the test ends.
 pub struct Proxy {
     /// The configuration of a store that connects through the proxy.
     pub config: StoreConfig,
-    plan: Arc<Mutex<Vec<Break>>>,
-    away: Arc<AtomicBool>,
+    plan: Arc<Mutex<Vec<CommitFault>>>,
+    unreachable: Arc<AtomicBool>,
     stalled: Arc<AtomicBool>,
 }
 
 impl Proxy {
-    pub async fn before(lab: &Lab) -> Self {
+    pub async fn start(lab: &Lab) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (rest, database) = lab.url.rsplit_once('/').unwrap();
         let (user, server) = rest.rsplit_once('@').unwrap();
         let plain = if lab.engine == Engine::Postgres { "sslmode=disable" } else { "ssl-mode=DISABLED" };
         let url = format!("{user}@{}/{database}?{plain}", listener.local_addr().unwrap());
         let config = StoreConfig::new(DatabaseUrl::parse(&url).unwrap());
-        let plan: Arc<Mutex<Vec<Break>>> = Arc::default();
-        let away = Arc::new(AtomicBool::new(false));
+        let plan: Arc<Mutex<Vec<CommitFault>>> = Arc::default();
+        let unreachable = Arc::new(AtomicBool::new(false));
         let stalled = Arc::new(AtomicBool::new(false));
-        let proxy = Self { config, plan: plan.clone(), away: away.clone(), stalled: stalled.clone() };
+        let proxy =
+            Self { config, plan: plan.clone(), unreachable: unreachable.clone(), stalled: stalled.clone() };
         let (server, engine) = (server.to_owned(), lab.engine);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                if away.load(Ordering::SeqCst) {
+                if unreachable.load(Ordering::SeqCst) {
                     continue;
                 }
                 let server = TcpStream::connect(&server).await.unwrap();
-                tokio::spawn(carry(engine, client, server, plan.clone(), away.clone(), stalled.clone()));
+                tokio::spawn(relay(
+                    engine,
+                    client,
+                    server,
+                    plan.clone(),
+                    unreachable.clone(),
+                    stalled.clone(),
+                ));
             }
         });
         proxy
     }
 
-    /// Sets what happens to the next COMMITs: one element of `breaks` for each.
-    pub fn plan(&self, breaks: &[Break]) {
-        *self.plan.lock().unwrap() = breaks.iter().rev().copied().collect();
+    /// Sets what happens to the next COMMITs: one element of `faults` for each.
+    pub fn plan(&self, faults: &[CommitFault]) {
+        *self.plan.lock().unwrap() = faults.iter().rev().copied().collect();
     }
 
     /// Whether all planned breaks have happened.
@@ -75,13 +83,13 @@ impl Proxy {
         self.stalled.store(stalled, Ordering::SeqCst);
     }
 
-    pub fn come_back(&self) {
-        self.away.store(false, Ordering::SeqCst);
+    pub fn resume(&self) {
+        self.unreachable.store(false, Ordering::SeqCst);
     }
 }
 
 /// Returns a retryable error response, encoded in the wire protocol of `engine`.
-fn give_up(engine: Engine) -> Vec<u8> {
+fn conflict_response(engine: Engine) -> Vec<u8> {
     match engine {
         // Packet 1: ERR, code 1213, SQLSTATE 40001.
         Engine::MariaDb => {
@@ -97,53 +105,53 @@ fn give_up(engine: Engine) -> Vec<u8> {
     }
 }
 
-async fn carry(
+async fn relay(
     engine: Engine,
     client: TcpStream,
     server: TcpStream,
-    plan: Arc<Mutex<Vec<Break>>>,
-    away: Arc<AtomicBool>,
+    plan: Arc<Mutex<Vec<CommitFault>>>,
+    unreachable: Arc<AtomicBool>,
     stalled: Arc<AtomicBool>,
 ) {
     let (mut from_client, mut to_client) = client.into_split();
     let (mut from_server, mut to_server) = server.into_split();
-    let mut up = vec![0; 1 << 16];
-    let mut down = vec![0; 1 << 16];
+    let mut request_buffer = vec![0; 1 << 16];
+    let mut response_buffer = vec![0; 1 << 16];
     loop {
         tokio::select! {
-            read = from_client.read(&mut up) => {
+            read = from_client.read(&mut request_buffer) => {
                 let Ok(read @ 1..) = read else { return };
-                let sent = &up[..read];
+                let sent = &request_buffer[..read];
                 // COMMIT is alone in its packet. "READ COMMITTED" must not match.
                 let is_commit = sent.ends_with(b"COMMIT") || sent.ends_with(b"COMMIT\0");
-                let what = if is_commit { plan.lock().unwrap().pop() } else { None };
-                match what {
+                let fault = if is_commit { plan.lock().unwrap().pop() } else { None };
+                match fault {
                     None => if to_server.write_all(sent).await.is_err() { return },
-                    Some(Break::Before) => return,
-                    Some(Break::Later) => {
+                    Some(CommitFault::Before) => return,
+                    Some(CommitFault::Later) => {
                         drop((from_client, to_client));
                         tokio::time::sleep(Duration::from_millis(300)).await;
                         let _ = to_server.write_all(sent).await;
-                        let _ = from_server.read(&mut down).await;
+                        let _ = from_server.read(&mut response_buffer).await;
                         return;
                     }
-                    Some(what @ (Break::After | Break::AfterAndAway)) => {
-                        away.store(what == Break::AfterAndAway, Ordering::SeqCst);
+                    Some(fault @ (CommitFault::After | CommitFault::AfterAndUnreachable)) => {
+                        unreachable.store(fault == CommitFault::AfterAndUnreachable, Ordering::SeqCst);
                         let _ = to_server.write_all(sent).await;
-                        let _ = from_server.read(&mut down).await;
+                        let _ = from_server.read(&mut response_buffer).await;
                         return;
                     }
-                    Some(Break::GiveUp) => {
-                        let _ = to_client.write_all(&give_up(engine)).await;
+                    Some(CommitFault::Conflict) => {
+                        let _ = to_client.write_all(&conflict_response(engine)).await;
                     }
                 }
             }
-            read = from_server.read(&mut down) => {
+            read = from_server.read(&mut response_buffer) => {
                 let Ok(read @ 1..) = read else { return };
                 while stalled.load(Ordering::SeqCst) {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
-                if away.load(Ordering::SeqCst) || to_client.write_all(&down[..read]).await.is_err() { return }
+                if unreachable.load(Ordering::SeqCst) || to_client.write_all(&response_buffer[..read]).await.is_err() { return }
             }
         }
     }

@@ -15,7 +15,7 @@ async fn repair(store: &Store) -> BackfillReport {
 }
 
 /// Creates a node and runs `operations` on it, one each second.
-async fn make(store: &Store, name: &str, operations: &[Operation]) -> String {
+async fn make_node_after(store: &Store, name: &str, operations: &[Operation]) -> String {
     let uuid = make_node(store, name).await;
     for (i, operation) in operations.iter().enumerate() {
         operate(store, &uuid, operation, &system(), &stamp_after(i as i64)).await.unwrap();
@@ -45,7 +45,7 @@ async fn each_change_by_another_service_is_found_and_repaired_once() {
             ("all", many.to_vec()),
             ("long", vec![add("operator_hold", Some(&long)), add("hardware_failure", Some(&long))]),
         ] {
-            make(&store, name, &operations).await;
+            make_node_after(&store, name, &operations).await;
         }
         assert_eq!(repair(&store).await, BackfillReport::default(), "{}", lab.engine);
 
@@ -62,7 +62,7 @@ async fn each_change_by_another_service_is_found_and_repaired_once() {
             ("put without a reason", "maintenance_reason = NULL", "operator_hold,legacy", "legacy"),
             ("failed", "fault = 'clean failure'", "operator_hold,fault", "fault"),
         ] {
-            let uuid = make(&store, name, &[add("operator_hold", Some("a"))]).await;
+            let uuid = make_node_after(&store, name, &[add("operator_hold", Some("a"))]).await;
             assert_eq!(lab.sql(&format!("UPDATE nodes SET {change} WHERE name = '{name}'")).await, 1);
             let report = repair(&store).await;
             assert_eq!((report.examined, report.reconciled), (1, 1), "{name} on {}", lab.engine);
@@ -79,7 +79,7 @@ async fn each_change_by_another_service_is_found_and_repaired_once() {
             ("recovered", Some(fault()), "maintenance = FALSE, maintenance_reason = NULL, fault = NULL", 0),
             ("other fault", Some(fault()), "fault = 'service failure'", 1),
         ] {
-            let uuid = make(&store, name, first.as_slice()).await;
+            let uuid = make_node_after(&store, name, first.as_slice()).await;
             assert_eq!(lab.sql(&format!("UPDATE nodes SET {change} WHERE name = '{name}'")).await, 1);
             assert_eq!(repair(&store).await.reconciled, 1, "{name} on {}", lab.engine);
             assert_eq!(repair(&store).await, BackfillReport::default(), "{name} again on {}", lab.engine);
@@ -102,7 +102,7 @@ async fn records(lab: &Lab) -> (i64, i64) {
 async fn a_service_that_clears_the_flag_each_second_fills_no_table() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
-        let uuid = make(&store, "n1", &[add("operator_hold", Some("mine"))]).await;
+        let uuid = make_node_after(&store, "n1", &[add("operator_hold", Some("mine"))]).await;
         let mut at = START;
         let mut fight = async |times: i64| {
             for _ in 0..times {
@@ -140,10 +140,10 @@ async fn several_servers_repair_each_node_once() {
         for store in stores.clone() {
             tasks.spawn(async move { store.repair(&mut crate::lab::stamp).await.unwrap().legacy_made });
         }
-        let mut made: u64 = tasks.join_all().await.iter().sum();
+        let mut repaired: u64 = tasks.join_all().await.iter().sum();
         // Nodes that another server had locked are left to the next repair run.
-        made += stores[0].repair(&mut crate::lab::stamp).await.unwrap().legacy_made;
-        assert_eq!(made, 250);
+        repaired += stores[0].repair(&mut crate::lab::stamp).await.unwrap().legacy_made;
+        assert_eq!(repaired, 250);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 250);
         assert_eq!(repair(&stores[1]).await, BackfillReport::default());
     })
@@ -171,7 +171,7 @@ async fn the_search_uses_indexes() {
         ))
         .await;
         for i in 0..20 {
-            make(&store, &format!("n{i}"), &[add("operator_hold", Some("a"))]).await;
+            make_node_after(&store, &format!("n{i}"), &[add("operator_hold", Some("a"))]).await;
         }
         match lab.engine {
             Engine::Sqlite => 0,

@@ -6,7 +6,7 @@ use time::Duration;
 
 use crate::lab::{START, make_node, on_every_engine, operate, set, stamp_after, system};
 
-async fn seconds(store: &Store, uuid: &str) -> Vec<i64> {
+async fn history_offsets(store: &Store, uuid: &str) -> Vec<i64> {
     let sort = (HistoryColumn::Id, Direction::Ascending);
     let history = store.history(uuid, &HistoryQuery { sort, marker: None, limit: 1_000 }).await.unwrap();
     history.into_iter().map(|h| (h.created_at.unwrap() - START).whole_seconds()).collect()
@@ -32,10 +32,10 @@ async fn history_keeps_the_newest_records_of_every_node_and_the_young_ones() {
         assert_eq!(clean(5, 0, 0).await, 0);
         // 15 records are surplus, but only those of the first 10 days are old enough.
         assert_eq!(clean(5, 10, 3).await, 10);
-        assert_eq!(seconds(&store, &busy).await, (10..20).map(|i| i * day).collect::<Vec<_>>());
+        assert_eq!(history_offsets(&store, &busy).await, (10..20).map(|i| i * day).collect::<Vec<_>>());
         assert_eq!(clean(5, 0, 3).await, 5);
-        assert_eq!(seconds(&store, &busy).await, (15..20).map(|i| i * day).collect::<Vec<_>>());
-        assert_eq!(seconds(&store, &calm).await, [0, day, 2 * day]);
+        assert_eq!(history_offsets(&store, &busy).await, (15..20).map(|i| i * day).collect::<Vec<_>>());
+        assert_eq!(history_offsets(&store, &calm).await, [0, day, 2 * day]);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_history_author").await, 8);
         assert_eq!(clean(5, 0, 3).await, 0);
         // The audit trail has its own retention.

@@ -12,7 +12,7 @@ use apelora_store::{
 use tokio::task::JoinSet;
 
 use crate::lab::{
-    Lab, Shared, add, assert_invariants, by_uuid, data, make_node, on_every_engine, operate, set, stamp,
+    Lab, SharedLab, add, assert_invariants, by_uuid, data, make_node, on_every_engine, operate, set, stamp,
     system,
 };
 
@@ -52,7 +52,7 @@ pub async fn catalogue(lab: &Lab) -> BTreeSet<String> {
 }
 
 /// Keeps the schema lines whose table name is accepted by `tables`.
-fn only(lines: &BTreeSet<String>, tables: impl Fn(&str) -> bool) -> BTreeSet<String> {
+fn filter_tables(lines: &BTreeSet<String>, tables: impl Fn(&str) -> bool) -> BTreeSet<String> {
     lines.iter().filter(|line| tables(line.split(' ').next().unwrap())).cloned().collect()
 }
 
@@ -148,9 +148,9 @@ async fn an_upgrade_that_was_killed_is_finished_by_the_next() {
     .await;
 }
 
-async fn assert_refused(config: &StoreConfig, words: &str) {
+async fn assert_refused(config: &StoreConfig, expected: &str) {
     let error = Store::connect(config).await.unwrap_err();
-    assert!(error.to_string().contains(words), "{error}");
+    assert!(error.to_string().contains(expected), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -186,7 +186,7 @@ async fn an_unknown_schema_is_refused_with_what_to_do() {
             matches!(&error, ConnectError::Schema(text) if text.contains("lacks the columns uuid,")),
             "{error}"
         );
-        assert_eq!(only(&catalogue(&foreign).await, is_ours), BTreeSet::new());
+        assert_eq!(filter_tables(&catalogue(&foreign).await, is_ours), BTreeSet::new());
         foreign.remove().await;
     })
     .await;
@@ -218,7 +218,7 @@ async fn what_belongs_to_a_node_goes_with_it_whoever_deletes_it() {
 }
 
 /// Returns the statements that create Ironic's tables.
-pub fn reference_schema(engine: Engine) -> String {
+pub fn ironic_schema(engine: Engine) -> String {
     let whole = fs::read_to_string(data("ironic/schema.sql")).unwrap();
     let (sqlite, mariadb) = whole.split_once("-- ===== Part 2: MariaDB =====").unwrap();
     match engine {
@@ -229,7 +229,7 @@ pub fn reference_schema(engine: Engine) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contract_a_database_of_the_reference_is_adopted_untouched() {
-    on_every_engine(|lab: Shared| async move {
+    on_every_engine(|lab: SharedLab| async move {
         if lab.engine == Engine::Postgres {
             println!("the reference has no schema for PostgreSQL");
             return;
@@ -238,7 +238,7 @@ async fn contract_a_database_of_the_reference_is_adopted_untouched() {
             // Ironic's installation guide sets this character set, which its tables then use.
             lab.sql("ALTER DATABASE CHARACTER SET utf8mb3 COLLATE utf8mb3_general_ci").await;
         }
-        lab.sql(&reference_schema(lab.engine)).await;
+        lab.sql(&ironic_schema(lab.engine)).await;
         lab.sql("INSERT INTO alembic_version VALUES ('9fb44677ef15')").await;
         let before = catalogue(&lab).await;
 
@@ -257,13 +257,13 @@ async fn contract_a_database_of_the_reference_is_adopted_untouched() {
         assert!(status.adopted && status.usable && status.backfill_due);
         let after = catalogue(&lab).await;
         let theirs = |table: &str| !is_ours(table);
-        let mut theirs_after = only(&after, theirs);
+        let mut theirs_after = filter_tables(&after, theirs);
         // A trigger and an index belong to Apelora, although they are on Ironic's table.
         theirs_after.retain(|line| !line.contains("apelora_"));
-        assert_eq!(theirs_after, only(&before, theirs));
+        assert_eq!(theirs_after, filter_tables(&before, theirs));
         let fresh = lab.sibling().await;
         Store::upgrade(&fresh.config).await.unwrap();
-        assert_eq!(only(&after, is_ours), only(&catalogue(&fresh).await, is_ours));
+        assert_eq!(filter_tables(&after, is_ours), filter_tables(&catalogue(&fresh).await, is_ours));
         fresh.remove().await;
 
         let store = Store::connect(&lab.config).await.unwrap();
@@ -302,9 +302,9 @@ async fn contract_a_database_of_the_reference_is_adopted_untouched() {
         .await;
         let stamp = stamp();
         store
-            .change_node(&by_uuid(held), &stamp, |on| {
+            .change_node(&by_uuid(held), &stamp, |locked| {
                 let operation = apelora_maintenance::Operation::DeleteNode;
-                let plan = apelora_maintenance::plan(&operation, &on.node, &system(), &mut |_| true, &stamp)?;
+                let plan = apelora_maintenance::plan(&operation, &locked.node, &system(), &mut |_| true, &stamp)?;
                 Ok::<_, apelora_maintenance::Denial>(apelora_store::NodeChange {
                     plan: Some(plan),
                     remove_node: true,

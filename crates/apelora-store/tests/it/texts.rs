@@ -4,8 +4,8 @@ use apelora_maintenance::{EXTRA_MAX_BYTES, Operation, REASON_MAX_BYTES, Scope};
 use apelora_store::{Cell, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery};
 
 use crate::lab::{
-    START, add, assert_invariants, by_uuid, id, make_node, make_node_with, on_every_engine, operate, set,
-    stamp, system, who,
+    START, add, assert_invariants, authority, by_uuid, id, make_node, make_node_with, on_every_engine,
+    operate, set, stamp, system,
 };
 
 const AWKWARD: &[&str] = &[
@@ -53,7 +53,7 @@ async fn awkward_texts_come_back_as_they_were_and_are_told_apart() {
                 &store,
                 &uuid,
                 &add("operator_hold", Some(text)),
-                &who(Scope::Owner, text, text),
+                &authority(Scope::Owner, text, text),
                 &stamp(),
             )
             .await
@@ -65,7 +65,7 @@ async fn awkward_texts_come_back_as_they_were_and_are_told_apart() {
         // Projects that differ in case, accents, Unicode composition or spaces are different projects.
         let uuid = make_node(&store, "n").await;
         for project in ["p", "P", "p ", " p", "\u{fe}", "e\u{301}", "\u{e9}", "e"] {
-            let by = who(Scope::Owner, "u", project);
+            let by = authority(Scope::Owner, "u", project);
             operate(&store, &uuid, &add("operator_hold", None), &by, &stamp()).await.unwrap();
         }
         assert_eq!(store.entries(&by_uuid(&uuid)).await.unwrap().unwrap().entries.len(), 8);
@@ -90,7 +90,9 @@ async fn the_longest_texts_fit_whole() {
             extra: Some(extra.clone()),
         };
         let longest = "u".repeat(255);
-        operate(&store, &uuid, &operation, &who(Scope::System, &longest, &longest), &stamp()).await.unwrap();
+        operate(&store, &uuid, &operation, &authority(Scope::System, &longest, &longest), &stamp())
+            .await
+            .unwrap();
         operate(&store, &uuid, &add("hardware_failure", Some(&reason)), &system(), &stamp()).await.unwrap();
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_invariants(&node);
@@ -113,9 +115,9 @@ async fn the_longest_texts_fit_whole() {
             .collect();
         assert!(fields.cells().len() > 20);
         let uuid = id().to_string();
-        let made =
+        let created =
             store.create_node(&stamp(), fields.with(NodeColumn::Uuid, uuid.as_str()), None).await.unwrap();
-        assert_eq!(store.node(&by_uuid(&uuid), NodeColumn::ALL).await.unwrap().unwrap(), made.row);
+        assert_eq!(store.node(&by_uuid(&uuid), NodeColumn::ALL).await.unwrap().unwrap(), created.row);
     })
     .await;
 }

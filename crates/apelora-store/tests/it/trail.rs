@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use apelora_store::{AuditQuery, AuditRecord, Direction, Engine, Store};
 
-use crate::lab::{Lab, on, on_every_engine};
+use crate::lab::{Lab, on_engine, on_every_engine};
 
 /// Inserts the audit rows of one year.
 ///
@@ -50,12 +50,12 @@ async fn seed(lab: &Lab, rows: i64) {
     let outcome = "CASE WHEN i % 1000 = 0 THEN 'failed' WHEN i % 50 = 1 THEN 'refused' ELSE 'success' END";
     let user = if lab.engine == Engine::MariaDb { "`user`" } else { "\"user\"" };
     let evidence = format!("'{{\"detail\": \"{}\"}}'", "evidence ".repeat(30));
-    let quickly = match lab.engine {
+    let pragmas = match lab.engine {
         Engine::Sqlite => "PRAGMA synchronous = OFF; PRAGMA cache_size = -400000; ",
         _ => "",
     };
     lab.sql(&format!(
-        "{quickly}INSERT INTO apelora_audit (uuid, at, {user}, project, scope, action, outcome, node_uuid, node_name, member, \
+        "{pragmas}INSERT INTO apelora_audit (uuid, at, {user}, project, scope, action, outcome, node_uuid, node_name, member, \
          summary, evidence) SELECT {uuid}, {at}, {actor}, '', 'system', {action}, {outcome}, \
          CASE WHEN {is_worker} THEN NULL ELSE {node_uuid} END, CASE WHEN {is_worker} THEN NULL ELSE {node_name} END, \
          CASE WHEN {is_worker} THEN {member} ELSE NULL END, 'What was done, in one sentence.', {evidence} FROM {series}",
@@ -95,7 +95,7 @@ fn query(filters: &[Filter], direction: Direction, after: Option<i64>) -> AuditQ
     query
 }
 
-fn fits(row: &AuditRecord, filters: &[Filter]) -> bool {
+fn matches_filters(row: &AuditRecord, filters: &[Filter]) -> bool {
     filters.iter().all(|(column, wanted)| {
         let cell = match *column {
             "node_uuid" => row.node_uuid.as_deref(),
@@ -110,7 +110,7 @@ fn fits(row: &AuditRecord, filters: &[Filter]) -> bool {
 }
 
 /// Single filters with many, few and no matches, and with matches only at the start or end of the trail.
-const ALONE: [Filter; 16] = [
+const SINGLE_FILTERS: [Filter; 16] = [
     ("outcome", "success"),
     ("outcome", "refused"),
     ("outcome", "failed"),
@@ -130,7 +130,7 @@ const ALONE: [Filter; 16] = [
 ];
 
 /// Combinations of filters. SQLite uses the index of the first filter in each combination.
-const TOGETHER: [&[Filter]; 5] = [
+const COMBINED_FILTERS: [&[Filter]; 5] = [
     &[("member", "s2"), ("outcome", "success")],
     &[("user", "system:worker"), ("outcome", "failed")],
     &[("user", "late"), ("outcome", "refused")],
@@ -147,27 +147,27 @@ const TOGETHER: [&[Filter]; 5] = [
 fn assert_seeks(engine: Engine, plan: &str, (column, wanted): Filter, after: Option<i64>) {
     let end = if engine == Engine::Postgres { "seq_idx" } else { "idx" };
     let index = format!("apelora_audit_{column}_{end}");
-    let told = || format!("{engine}: {column}={wanted} after {after:?}:\n{plan}");
-    assert!(plan.contains(&index), "{}", told());
-    let walks = ["SCAN", "Seq Scan", "apelora_audit_pkey", "\"key\": \"PRIMARY\"", "\"ALL\""];
-    assert!(!walks.iter().any(|word| plan.contains(word)), "{}", told());
-    let sorts = ["Sort", "TEMP B-TREE", "filesort"].iter().any(|word| plan.contains(word));
+    let context = || format!("{engine}: {column}={wanted} after {after:?}:\n{plan}");
+    assert!(plan.contains(&index), "{}", context());
+    let scan_markers = ["SCAN", "Seq Scan", "apelora_audit_pkey", "\"key\": \"PRIMARY\"", "\"ALL\""];
+    assert!(!scan_markers.iter().any(|marker| plan.contains(marker)), "{}", context());
+    let sorts = ["Sort", "TEMP B-TREE", "filesort"].iter().any(|marker| plan.contains(marker));
     // PostgreSQL prefers to sort if it expects only a few pages. The plan's first `rows=` estimate is for the
     // page, the second for the sort.
     let expected = plan.split("rows=").nth(2).and_then(|rest| rest.split(' ').next()?.parse::<u32>().ok());
     let few = engine == Engine::Postgres && expected.is_some_and(|rows| rows < 5 * PAGE);
-    assert!(!sorts || few, "{}", told());
+    assert!(!sorts || few, "{}", context());
     let seeks = match engine {
         Engine::Sqlite => plan.contains("=? AND rowid"),
         Engine::Postgres => plan.lines().any(|line| line.contains("Index Cond") && line.contains("seq")),
         Engine::MariaDb => plan.contains(&format!("\"used_key_parts\": [\"{column}\", \"seq\"]")),
     };
-    assert!(seeks || after.is_none(), "{}", told());
+    assert!(seeks || after.is_none(), "{}", context());
 }
 
 async fn assert_every_filter_seeks(lab: &Lab, store: &Store, rows: i64) {
-    let together: &[&[Filter]] = if lab.engine == Engine::Sqlite { &TOGETHER } else { &[] };
-    for filters in ALONE.iter().map(std::slice::from_ref).chain(together.iter().copied()) {
+    let together: &[&[Filter]] = if lab.engine == Engine::Sqlite { &COMBINED_FILTERS } else { &[] };
+    for filters in SINGLE_FILTERS.iter().map(std::slice::from_ref).chain(together.iter().copied()) {
         for direction in [Direction::Ascending, Direction::Descending] {
             for after in [None, Some(rows / 2)] {
                 let plan = store.explain_audit(&query(filters, direction, after)).await.unwrap();
@@ -187,10 +187,11 @@ async fn every_filter_of_the_trail_is_found_along_its_index() {
 
         let all = store.audit(&AuditQuery { limit: 1_000_000, ..AuditQuery::default() }).await.unwrap();
         assert_eq!(all.len(), 20_000);
-        let alone = ALONE.iter().map(std::slice::from_ref);
-        for filters in alone.chain(TOGETHER) {
+        let alone = SINGLE_FILTERS.iter().map(std::slice::from_ref);
+        for filters in alone.chain(COMBINED_FILTERS) {
             for direction in [Direction::Ascending, Direction::Descending] {
-                let mut wanted: Vec<_> = all.iter().filter(|row| fits(row, filters)).cloned().collect();
+                let mut wanted: Vec<_> =
+                    all.iter().filter(|row| matches_filters(row, filters)).cloned().collect();
                 let mut found = Vec::new();
                 let mut after = None;
                 loop {
@@ -211,29 +212,29 @@ async fn every_filter_of_the_trail_is_found_along_its_index() {
     .await;
 }
 
-async fn million(engine: Engine) {
-    on(engine, |lab| async move {
+async fn measure_million_rows(engine: Engine) {
+    on_engine(engine, |lab| async move {
         let store = lab.store().await;
         let rows = 1_000_000;
-        let began = Instant::now();
+        let started_at = Instant::now();
         seed(&lab, rows).await;
-        println!("{engine} {rows} rows made in {:.1?}", began.elapsed());
+        println!("{engine} {rows} rows made in {:.1?}", started_at.elapsed());
         assert_every_filter_seeks(&lab, &store, rows).await;
-        let alone = ALONE.iter().map(std::slice::from_ref);
-        for filters in alone.chain(TOGETHER) {
-            let mut took = Vec::new();
+        let alone = SINGLE_FILTERS.iter().map(std::slice::from_ref);
+        for filters in alone.chain(COMBINED_FILTERS) {
+            let mut timings = Vec::new();
             for direction in [Direction::Ascending, Direction::Descending] {
                 for after in [None, Some(rows / 2)] {
                     let query = query(filters, direction, after);
-                    let began = Instant::now();
+                    let started_at = Instant::now();
                     let page = store.audit(&query).await.unwrap();
-                    took.push(format!("{:>8.1?}", began.elapsed()));
-                    assert!(page.iter().all(|row| fits(row, filters)), "{filters:?}");
+                    timings.push(format!("{:>8.1?}", started_at.elapsed()));
+                    assert!(page.iter().all(|row| matches_filters(row, filters)), "{filters:?}");
                 }
             }
             let filters: Vec<_> =
                 filters.iter().map(|(column, wanted)| format!("{column}={wanted}")).collect();
-            println!("{engine} {:75} {}", filters.join(" "), took.join(" "));
+            println!("{engine} {:75} {}", filters.join(" "), timings.join(" "));
         }
     })
     .await;
@@ -242,17 +243,17 @@ async fn million(engine: Engine) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a million rows: scripts/suites/large"]
 async fn a_large_trail_on_sqlite() {
-    million(Engine::Sqlite).await;
+    measure_million_rows(Engine::Sqlite).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a million rows: scripts/suites/large"]
 async fn a_large_trail_on_postgresql() {
-    million(Engine::Postgres).await;
+    measure_million_rows(Engine::Postgres).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a million rows: scripts/suites/large"]
 async fn a_large_trail_on_mariadb() {
-    million(Engine::MariaDb).await;
+    measure_million_rows(Engine::MariaDb).await;
 }

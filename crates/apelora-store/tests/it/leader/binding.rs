@@ -10,8 +10,10 @@ use apelora_maintenance::{Authority, Operation, Scope};
 use apelora_store::{Cell, MemberNode, NodeColumn, NodePatch, Store};
 
 use super::permits::request;
-use super::rig::{away, commit, config, failed, intent, lead, online, record_id, uuid, watched};
-use crate::lab::{Lab, add, by_uuid, make_node_with, on_every_engine, operate, set, stamp, system, who};
+use super::rig::{away, commit, config, fail_member, intent, lead, online, record_id, uuid, watched};
+use crate::lab::{
+    Lab, add, authority, by_uuid, make_node_with, on_every_engine, operate, set, stamp, system,
+};
 
 /// Sets the node that the BMC map names for the member `a`, and the hardware UUID that `a` reports.
 async fn bind(lab: &Lab, named: Option<&str>, hardware: Option<&str>) {
@@ -23,20 +25,20 @@ async fn bind(lab: &Lab, named: Option<&str>, hardware: Option<&str>) {
     assert_eq!(lab.sql(&sql).await, 1);
 }
 
-async fn of_a(store: &Store) -> MemberNode {
+async fn node_of_a(store: &Store) -> MemberNode {
     store.member_nodes().await.unwrap().remove(&MemberName::from("a")).unwrap_or_default()
 }
 
-async fn is_held(store: &Store) -> bool {
+async fn is_power_locked(store: &Store) -> bool {
     let held = store.persisted(&config()).await.unwrap().members[&MemberName::from("a")].held;
     assert_eq!(held, store.stored_members().await.unwrap()[0].row.held);
-    assert_eq!(held, !of_a(store).await.power_locks.is_empty());
+    assert_eq!(held, !node_of_a(store).await.power_locks.is_empty());
     held
 }
 
-async fn is_out(store: &Store) -> bool {
-    let asked = BTreeSet::from([MemberName::from("a"), MemberName::from("unknown")]);
-    let out = store.members_in_maintenance(&asked).await.unwrap();
+async fn is_in_maintenance(store: &Store) -> bool {
+    let members = BTreeSet::from([MemberName::from("a"), MemberName::from("unknown")]);
+    let out = store.members_in_maintenance(&members).await.unwrap();
     assert!(out.len() <= 1);
     out.contains(&MemberName::from("a"))
 }
@@ -46,7 +48,7 @@ fn owned_by(project: &str) -> NodePatch {
 }
 
 fn owner() -> Authority {
-    who(Scope::Owner, "olga", "p1")
+    authority(Scope::Owner, "olga", "p1")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -56,7 +58,7 @@ async fn a_member_is_the_node_that_the_map_names_or_the_unowned_one_of_its_hardw
         let free = make_node_with(&store, "free", NodePatch::new()).await;
         let owned = make_node_with(&store, "a", owned_by("p1")).await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         let unknown = "11111111-2222-4333-8444-555555555555";
         let upper = free.to_uppercase();
         for (named, hardware, node) in [
@@ -70,7 +72,7 @@ async fn a_member_is_the_node_that_the_map_names_or_the_unowned_one_of_its_hardw
             (Some(unknown), Some(free.as_str()), None),
         ] {
             bind(&lab, named, hardware).await;
-            let found = of_a(&store).await;
+            let found = node_of_a(&store).await;
             assert_eq!(found.node.as_ref().map(|node| &node.uuid), node, "{named:?} {hardware:?}");
             let hardware = hardware.map(str::to_lowercase);
             assert_eq!((found.named_uuid.as_deref(), found.hardware_uuid), (named, hardware));
@@ -91,7 +93,7 @@ async fn only_what_operators_assert_counts_for_the_cluster() {
         let store = lab.store().await;
         let node = make_node_with(&store, "n", owned_by("p1")).await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         bind(&lab, Some(&node), None).await;
         // Whatever a tenant asserts or sets has no effect on the cluster.
         for change in [add("operator_hold", None), add("hardware_failure", None), set("ours")] {
@@ -99,23 +101,27 @@ async fn only_what_operators_assert_counts_for_the_cluster() {
         }
         let as_lock = "UPDATE node_maintenance SET type = 'power_lock' WHERE type = 'operator_hold'";
         lab.sql(as_lock).await;
-        assert_eq!((is_held(&store).await, is_out(&store).await), (false, false));
+        assert_eq!((is_power_locked(&store).await, is_in_maintenance(&store).await), (false, false));
         operate(&store, &node, &Operation::ReleaseAll, &system(), &stamp()).await.unwrap();
         lab.sql("UPDATE nodes SET maintenance = (1 = 1)").await;
-        assert!(!is_out(&store).await);
+        assert!(!is_in_maintenance(&store).await);
         lab.sql("UPDATE nodes SET owner = NULL").await;
-        assert!(is_out(&store).await, "an operator's older service said so");
+        assert!(is_in_maintenance(&store).await, "an operator's older service said so");
         lab.sql("UPDATE nodes SET maintenance = (1 = 0), owner = 'p1'").await;
 
         for (entry_type, held) in
             [("operator_hold", false), ("hardware_failure", false), ("power_lock", true)]
         {
             let changed = operate(&store, &node, &add(entry_type, None), &system(), &stamp()).await.unwrap();
-            assert_eq!((is_held(&store).await, is_out(&store).await), (held, true), "{entry_type}");
+            assert_eq!(
+                (is_power_locked(&store).await, is_in_maintenance(&store).await),
+                (held, true),
+                "{entry_type}"
+            );
             let entry = changed.entry.unwrap().uuid;
             operate(&store, &node, &Operation::release(entry), &system(), &stamp()).await.unwrap();
         }
-        assert_eq!((is_held(&store).await, is_out(&store).await), (false, false));
+        assert_eq!((is_power_locked(&store).await, is_in_maintenance(&store).await), (false, false));
     })
     .await;
 }
@@ -127,7 +133,7 @@ async fn a_power_lock_refuses_intent_and_permit_whatever_becomes_of_the_binding(
         let node = make_node_with(&store, "n", NodePatch::new()).await;
         let other = make_node_with(&store, "m", NodePatch::new()).await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         bind(&lab, None, Some(&node)).await;
         let record = record_id();
         let intent = |record| Intent { uuid: node.parse().ok(), ..intent("a", 1, record) };
@@ -136,16 +142,16 @@ async fn a_power_lock_refuses_intent_and_permit_whatever_becomes_of_the_binding(
         // During the work on the server, the node gets an owner and the map changes.
         lab.sql(&format!("UPDATE nodes SET owner = 'p1' WHERE uuid = '{node}'")).await;
         bind(&lab, Some(&other), Some(&node)).await;
-        assert!(is_held(&store).await);
+        assert!(is_power_locked(&store).await);
         let refused = leader.permit(request(record, false)).await.0.map(drop);
         assert_eq!(refused, Err(CommitError::Refused(ReasonCode::Held)));
-        let on = of_a(&store).await;
+        let locked = node_of_a(&store).await;
         assert_eq!(
-            (on.power_locks[0].node.uuid.as_str(), on.power_locks[0].entry.uuid),
+            (locked.power_locks[0].node.uuid.as_str(), locked.power_locks[0].entry.uuid),
             (node.as_str(), lock.entry.unwrap().uuid)
         );
-        assert_eq!(on.node.unwrap().uuid, other);
-        let ended = super::rig::ended(record, ReasonCode::Held, false);
+        assert_eq!(locked.node.unwrap().uuid, other);
+        let ended = super::rig::unsuccessful(record, ReasonCode::Held, false);
         commit(&leader, Write::Final(ended)).await;
         let refused = leader.commit(Write::Intent(intent(record_id()))).await.result;
         assert_eq!(refused, Err(CommitError::Refused(ReasonCode::Held)));
@@ -161,15 +167,15 @@ async fn a_power_lock_outlives_a_change_of_the_hardware_uuid() {
         let store = lab.store().await;
         let node = make_node_with(&store, "n", NodePatch::new()).await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         bind(&lab, None, Some(&node)).await;
         let lock = operate(&store, &node, &add("power_lock", None), &system(), &stamp()).await.unwrap();
         for hardware in [OwnUuid::Missing, OwnUuid::Is(uuid(9))] {
             let seen = ObservedMember::Online(OnlineDetails { hardware, ..OnlineDetails::default() });
             let observation = Observation { member: "a".into(), seen };
             commit(&leader, Write::Observed(vec![observation])).await;
-            assert!(is_held(&store).await, "{hardware:?}");
-            assert_eq!(of_a(&store).await.hardware_uuid, hardware.known().map(|uuid| uuid.to_string()));
+            assert!(is_power_locked(&store).await, "{hardware:?}");
+            assert_eq!(node_of_a(&store).await.hardware_uuid, hardware.known().map(|uuid| uuid.to_string()));
         }
         commit(&leader, away("a")).await;
         let incarnation = store.stored_members().await.unwrap()[0].row.incarnation.0;
@@ -178,7 +184,7 @@ async fn a_power_lock_outlives_a_change_of_the_hardware_uuid() {
         assert_eq!(refused, Err(CommitError::Refused(ReasonCode::Held)));
         let release = Operation::release(lock.entry.unwrap().uuid);
         operate(&store, &node, &release, &system(), &stamp()).await.unwrap();
-        assert!(!is_held(&store).await);
+        assert!(!is_power_locked(&store).await);
     })
     .await;
 }
@@ -190,7 +196,7 @@ async fn a_fault_entry_is_released_where_it_was_made() {
         let node = make_node_with(&store, "n", NodePatch::new()).await;
         let other = make_node_with(&store, "m", NodePatch::new()).await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         bind(&lab, None, Some(&node)).await;
         assert_eq!(commit(&leader, watched("a", 1)).await.warnings, []);
         let fault = async |uuid: &str| {

@@ -11,15 +11,16 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{ReasonCode, Write};
 
-use super::model::{MEMBERS, Pair};
+use super::model::{MEMBERS, StorePair};
 use super::permits::request;
 use super::rig::{
-    away, ended, intent, lease_dead, lease_seen, off, online, record_id, secs, success, uuid, watched,
+    away, intent, lease_dead, online, power_off_proof, record_id, recorded_lease, secs, success,
+    unsuccessful, uuid, watched,
 };
 
-pub struct Dice(pub u64);
+pub struct SplitMix(pub u64);
 
-impl Dice {
+impl SplitMix {
     fn next(&mut self) -> u64 {
         // The SplitMix64 generator.
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -37,20 +38,24 @@ impl Dice {
         self.below(n) == 0
     }
 
-    pub fn of<T: Copy>(&mut self, all: &[T]) -> T {
+    pub fn choose<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.below(all.len())]
     }
 }
 
-impl Pair {
+impl StorePair {
     pub fn member(&mut self) -> &'static str {
-        self.dice.of(&MEMBERS)
+        self.rng.choose(&MEMBERS)
     }
 
     /// Picks an incarnation of `member` at random, usually the current one.
-    pub fn life(&mut self, member: &str) -> Incarnation {
-        let life = self.memory.members.get(&MemberName::from(member)).map_or(0, |m| m.incarnation.0);
-        Incarnation(if self.dice.once_in(8) { (life + 1).saturating_sub(self.dice.next() % 3) } else { life })
+    pub fn incarnation(&mut self, member: &str) -> Incarnation {
+        let incarnation = self.memory.members.get(&MemberName::from(member)).map_or(0, |m| m.incarnation.0);
+        Incarnation(if self.rng.once_in(8) {
+            (incarnation + 1).saturating_sub(self.rng.next() % 3)
+        } else {
+            incarnation
+        })
     }
 
     /// Picks a fence record id at random: usually the open record's, sometimes another record's, sometimes an
@@ -58,10 +63,10 @@ impl Pair {
     fn record(&mut self) -> RecordId {
         let open = self.memory.records.iter().find(|r| r.status.is_open()).map(|r| r.id);
         match open {
-            Some(open) if !self.dice.once_in(6) => open,
-            _ if self.records.is_empty() || self.dice.once_in(6) => record_id(),
+            Some(open) if !self.rng.once_in(6) => open,
+            _ if self.records.is_empty() || self.rng.once_in(6) => record_id(),
             _ => {
-                let at = self.dice.below(self.records.len());
+                let at = self.rng.below(self.records.len());
                 self.records[at]
             }
         }
@@ -73,10 +78,10 @@ impl Pair {
         if let Some(open) = self.memory.records.iter().find(|r| r.status.is_open()) {
             return Some(if open.epoch != by {
                 Write::Adopt(open.id)
-            } else if open.status == RecordStatus::Intent && self.dice.once_in(2) {
+            } else if open.status == RecordStatus::Intent && self.rng.once_in(2) {
                 Write::Permit(request(open.id, false))
             } else {
-                Write::Final(self.last())
+                Write::Final(self.final_record())
             });
         }
         let member = self.member();
@@ -86,13 +91,13 @@ impl Pair {
             Some(m) if m.incarnation.0 > 0 && m.proof.is_none_or(|p| p.incarnation != m.incarnation) => {
                 let record = record_id();
                 let incarnation = m.incarnation.0;
-                if self.dice.once_in(5) {
+                if self.rng.once_in(5) {
                     return Some(lease_dead(member, incarnation));
                 }
                 self.records.push(record);
                 Some(Write::Intent(intent(member, incarnation, record)))
             }
-            Some(m) if m.proof.is_some() && self.dice.once_in(2) => {
+            Some(m) if m.proof.is_some() && self.rng.once_in(2) => {
                 let incarnation = m.incarnation;
                 Some(Write::Withdraw(Withdrawal {
                     member: member.into(),
@@ -105,19 +110,19 @@ impl Pair {
     }
 
     pub fn write(&mut self) -> Write {
-        if self.dice.once_in(2)
+        if self.rng.once_in(2)
             && let Some(write) = self.next_step()
         {
             return write;
         }
-        match self.dice.below(27) {
+        match self.rng.below(27) {
             0..=5 => {
-                let count = 1 + self.dice.below(3);
+                let count = 1 + self.rng.below(3);
                 let observations = (0..count).map(|_| Observation {
                     member: self.member().into(),
-                    seen: match self.dice.below(6) {
+                    seen: match self.rng.below(6) {
                         0 => ObservedMember::Online(OnlineDetails {
-                            leases: vec![lease_seen()],
+                            leases: vec![recorded_lease()],
                             hardware: OwnUuid::Is(uuid(1)),
                         }),
                         1 | 2 => ObservedMember::Online(OnlineDetails::default()),
@@ -139,9 +144,9 @@ impl Pair {
                 let member = self.member();
                 let record = record_id();
                 self.records.push(record);
-                let mut intent = intent(member, self.life(member).0, record);
+                let mut intent = intent(member, self.incarnation(member).0, record);
                 let hardware = MEMBERS.iter().position(|m| *m == member).unwrap();
-                intent.uuid = match self.dice.below(8) {
+                intent.uuid = match self.rng.below(8) {
                     0 => None,
                     // A renamed member keeps its hardware.
                     1 => Some(uuid(1)),
@@ -151,19 +156,23 @@ impl Pair {
             }
             11..=13 => {
                 let record = self.record();
-                Write::Permit(request(record, self.dice.once_in(6)))
+                Write::Permit(request(record, self.rng.once_in(6)))
             }
             14 => Write::Adopt(self.record()),
-            15..=17 => Write::Final(self.last()),
+            15..=17 => Write::Final(self.final_record()),
             18 => Write::ReadBack(self.record()),
             19 => {
                 let member = self.member();
-                let life = self.life(member).0;
-                if self.dice.once_in(2) { watched(member, life) } else { lease_dead(member, life) }
+                let incarnation = self.incarnation(member).0;
+                if self.rng.once_in(2) {
+                    watched(member, incarnation)
+                } else {
+                    lease_dead(member, incarnation)
+                }
             }
             20 => {
                 let member = self.member();
-                let incarnation = self.life(member);
+                let incarnation = self.incarnation(member);
                 Write::Withdraw(Withdrawal {
                     member: member.into(),
                     incarnation,
@@ -172,12 +181,16 @@ impl Pair {
             }
             22 => {
                 let signs = [BootSign::ReadsOff, BootSign::PowerCameBack, BootSign::ClusterWasAway];
-                Write::Boots(vec![(self.member().into(), self.dice.of(&signs))])
+                Write::Boots(vec![(self.member().into(), self.rng.choose(&signs))])
             }
             23 => {
                 let (member, other) = (self.member(), self.member());
                 let by = Contradiction::FellSilent(other.into());
-                Write::Withdraw(Withdrawal { member: member.into(), incarnation: self.life(member), by })
+                Write::Withdraw(Withdrawal {
+                    member: member.into(),
+                    incarnation: self.incarnation(member),
+                    by,
+                })
             }
             21 => {
                 let all = [
@@ -186,35 +199,35 @@ impl Pair {
                     CheckFinding::Contradiction,
                 ];
                 let checks =
-                    (0..2).map(|_| Check { member: self.member().into(), found: self.dice.of(&all) });
+                    (0..2).map(|_| Check { member: self.member().into(), found: self.rng.choose(&all) });
                 Write::Checked(checks.collect())
             }
             _ => {
                 let name = self.member();
-                let (member, incarnation) = (name.into(), self.life(name));
-                match self.dice.once_in(3) {
-                    true => Write::SeenAlive { member, incarnation, kind: self.dice.of(&ProofKind::ALL) },
+                let (member, incarnation) = (name.into(), self.incarnation(name));
+                match self.rng.once_in(3) {
+                    true => Write::SeenAlive { member, incarnation, kind: self.rng.choose(&ProofKind::ALL) },
                     false => Write::RecoveryStarted { member, incarnation },
                 }
             }
         }
     }
 
-    fn last(&mut self) -> FinalRecord {
+    fn final_record(&mut self) -> FinalRecord {
         let record = self.record();
         let sent = match self.memory.records.iter().find(|r| r.id == record) {
-            Some(r) if !self.dice.once_in(20) => r.status == RecordStatus::Sent,
-            _ => self.dice.once_in(2),
+            Some(r) if !self.rng.once_in(20) => r.status == RecordStatus::Sent,
+            _ => self.rng.once_in(2),
         };
-        match self.dice.below(4) {
-            0 => ended(record, ReasonCode::NeverOff, sent),
-            1 => ended(record, ReasonCode::PersonConfirmed, sent),
+        match self.rng.below(4) {
+            0 => unsuccessful(record, ReasonCode::NeverOff, sent),
+            1 => unsuccessful(record, ReasonCode::PersonConfirmed, sent),
             _ if sent => success(record),
             _ => FinalRecord {
                 outcome: RecordOutcome::Success,
                 reason: ReasonCode::AlreadyOff,
                 sent: false,
-                proof: Some(off(OffOrigin::Watched)),
+                proof: Some(power_off_proof(OffOrigin::Watched)),
                 ..success(record)
             },
         }

@@ -7,13 +7,15 @@ use apelora_store::{Engine, LeaderHandle, NodeColumn, NodeRow, OffConfirmation, 
 use serde_json::Value;
 
 use super::permits::request;
-use super::rig::{HeldNode, away, commit, failed, intent, lead, online, record_id, success, watched};
-use crate::lab::{Lab, add, by_uuid, make_node, on_every_engine, operate, stamp, system, who};
+use super::rig::{
+    NodeLockGuard, away, commit, fail_member, intent, lead, online, record_id, success, watched,
+};
+use crate::lab::{Lab, add, authority, by_uuid, make_node, on_every_engine, operate, stamp, system};
 
 /// Stores a proof that the failed `member` is off. Returns the warnings from that write.
-async fn fence(leader: &LeaderHandle, member: &str, life: u64) -> Vec<Warning> {
+async fn fence(leader: &LeaderHandle, member: &str, incarnation: u64) -> Vec<Warning> {
     let record = record_id();
-    let mut intent = intent(member, life, record);
+    let mut intent = intent(member, incarnation, record);
     intent.uuid = None;
     commit(leader, Write::Intent(intent)).await;
     assert!(leader.permit(request(record, false)).await.0.is_ok());
@@ -22,9 +24,10 @@ async fn fence(leader: &LeaderHandle, member: &str, life: u64) -> Vec<Warning> {
 
 /// Returns the type of each entry of `node`. A `fault` entry comes with the id of its fence record or proof.
 async fn entries(store: &Store, node: &str) -> Vec<(String, Value)> {
-    let on = store.entries(&by_uuid(node)).await.unwrap().unwrap();
-    crate::lab::assert_invariants(&on);
-    on.entries
+    let locked = store.entries(&by_uuid(node)).await.unwrap().unwrap();
+    crate::lab::assert_invariants(&locked);
+    locked
+        .entries
         .iter()
         .map(|e| {
             let extra: Value =
@@ -49,13 +52,13 @@ async fn it_comes_with_the_proof_and_goes_with_the_return() {
         let store = lab.store().await;
         let node = make_node(&store, "a").await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         lab.bind_members().await;
         operate(&store, &node, &add("operator_hold", None), &system(), &stamp()).await.unwrap();
         assert_eq!(fence(&leader, "a", 1).await, []);
         let record = store.stored_members().await.unwrap()[0].proof.as_ref().unwrap().record.unwrap();
-        let on = store.entries(&by_uuid(&node)).await.unwrap().unwrap();
-        let fault = on.entries.iter().find(|e| e.entry_type == "fault").unwrap();
+        let locked = store.entries(&by_uuid(&node)).await.unwrap().unwrap();
+        let fault = locked.entries.iter().find(|e| e.entry_type == "fault").unwrap();
         assert_eq!((fault.asserted_by.as_str(), fault.scope), ("conductor", Scope::System));
         let extra: Value = serde_json::from_str(fault.extra.as_deref().unwrap()).unwrap();
         assert_eq!(extra["fault"], FaultKind::PowerFailure.as_str());
@@ -74,7 +77,7 @@ async fn it_comes_with_the_proof_and_goes_with_the_return() {
             shown: Incarnation(1),
             reason: "it is off".into(),
             although_it_reads_on: false,
-            by: who(Scope::System, "anna", ""),
+            by: authority(Scope::System, "anna", ""),
         };
         store.confirm_off(&word, &stamp()).await.unwrap();
         assert_eq!(lab.number(history).await, 2);
@@ -93,7 +96,7 @@ async fn a_person_who_releases_it_is_not_fought_and_anothers_fault_stays() {
         let store = lab.store().await;
         let node = make_node(&store, "a").await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         lab.bind_members().await;
         fence(&leader, "a", 1).await;
         operate(&store, &node, &Operation::ReleaseAll, &system(), &stamp()).await.unwrap();
@@ -114,8 +117,8 @@ async fn a_person_who_releases_it_is_not_fought_and_anothers_fault_stays() {
         // A node has at most one `fault` entry, so the member's next failure reuses the existing one.
         commit(&leader, away("a")).await;
         commit(&leader, watched("a", 2)).await;
-        let on = entries(&store, &node).await;
-        assert!(on.len() == 1 && on[0].1.is_string(), "{on:?}");
+        let locked = entries(&store, &node).await;
+        assert!(locked.len() == 1 && locked[0].1.is_string(), "{locked:?}");
     })
     .await;
 }
@@ -126,7 +129,7 @@ async fn a_reserved_node_delays_the_entry_and_not_the_proof() {
         let store = lab.store().await;
         let node = make_node(&store, "a").await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         lab.bind_members().await;
         reserve(&lab, &node, Some("ironic-1")).await;
         let waits = vec![Warning::NodeBusy { member: "a".into(), reserved_by: Some("ironic-1".into()) }];
@@ -172,13 +175,13 @@ async fn a_node_whose_row_is_locked_delays_the_entry_and_not_the_proof() {
         let store = lab.store().await;
         let node = make_node(&store, "a").await;
         let leader = std::sync::Arc::new(lead(&store).await);
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         lab.bind_members().await;
         // Intent and permit wait for the node's lock, because a power lock may be asserted at that moment.
         let record = record_id();
         commit(&leader, Write::Intent(intent("a", 1, record))).await;
         assert!(leader.permit(request(record, false)).await.0.is_ok());
-        let held = HeldNode::lock(&store, &node).await;
+        let held = NodeLockGuard::lock(&store, &node).await;
         let waits = Warning::NodeBusy { member: "a".into(), reserved_by: None };
         assert_eq!(commit(&leader, Write::Final(success(record))).await.warnings, [waits]);
         held.unlock().await;
@@ -195,7 +198,7 @@ async fn a_member_without_a_node_is_warned_of_and_gets_none() {
         // A node with the member's name is not the member's node.
         make_node(&store, "a").await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         assert_eq!(fence(&leader, "a", 1).await, [Warning::NoNode("a".into())]);
         assert_eq!(leader.publish("{}").await, Ok(vec![]), "said once");
         assert_eq!(lab.number("SELECT COUNT(*) FROM nodes").await, 1);

@@ -17,10 +17,10 @@ use apelora_maintenance::{Operation, Scope};
 use apelora_store::{AuditQuery, ConfirmError, LeaderConfig, LeaderHandle, OffConfirmation, Store};
 use uuid::Uuid;
 
-use super::choice::Dice;
+use super::choice::SplitMix;
 use super::rig::{ManualClock, secs};
 use crate::lab::{
-    Shared, add, assert_invariants, by_uuid, make_node, on_every_engine, operate, stamp, system, who,
+    SharedLab, add, assert_invariants, authority, by_uuid, make_node, on_every_engine, operate, stamp, system,
 };
 
 pub const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
@@ -30,7 +30,7 @@ const NODES: [&str; 2] = ["a", "b"];
 ///
 /// No time limit is a multiple of this step, and the step is much longer than the test's run time. So the
 /// real time that elapses during the test never causes a limit to be crossed.
-const LEAP: Duration = secs(300);
+const CLOCK_JUMP: Duration = secs(300);
 const TOLERANCE: Duration = secs(100);
 
 fn limits() -> Limits {
@@ -38,38 +38,38 @@ fn limits() -> Limits {
 }
 
 /// Prints the last steps if the test fails.
-impl Drop for Pair {
+impl Drop for StorePair {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let tail = self.told.len().saturating_sub(15);
-            println!("{:#?}", &self.told[tail..]);
+            let tail = self.step_log.len().saturating_sub(15);
+            println!("{:#?}", &self.step_log[tail..]);
         }
     }
 }
 
 /// The database and the in-memory store.
-pub struct Pair {
-    lab: Shared,
+pub struct StorePair {
+    lab: SharedLab,
     store: Store,
     config: LeaderConfig,
     pub memory: MemoryStore,
     now: Duration,
-    pub dice: Dice,
+    pub rng: SplitMix,
     holders: Vec<HolderId>,
     leaders: Vec<LeaderHandle>,
     pub records: Vec<RecordId>,
     nodes: BTreeMap<&'static str, String>,
     /// Number of members with a node.
     bound: usize,
-    held: BTreeMap<&'static str, Uuid>,
+    holds: BTreeMap<&'static str, Uuid>,
     /// The latest BMC check result of each member. Tracked here because the in-memory store does not keep it.
-    found: BTreeMap<MemberName, CheckFinding>,
+    findings: BTreeMap<MemberName, CheckFinding>,
     audited: usize,
-    told: Vec<String>,
-    seen: BTreeMap<&'static str, usize>,
+    step_log: Vec<String>,
+    outcome_counts: BTreeMap<&'static str, usize>,
 }
 
-impl Pair {
+impl StorePair {
     /// Advances the clock, so that no two events have the same time.
     fn tick(&mut self, by: Duration) {
         let by = by + Duration::from_millis(1);
@@ -77,18 +77,18 @@ impl Pair {
         self.store.shift_clock(by);
     }
 
-    fn count(&mut self, what: &'static str) {
-        *self.seen.entry(what).or_default() += 1;
+    fn count(&mut self, outcome: &'static str) {
+        *self.outcome_counts.entry(outcome).or_default() += 1;
     }
 
     async fn step(&mut self) {
         self.tick(Duration::ZERO);
         let expired = self.memory.lease.expires_at < self.now;
-        match if expired && self.dice.once_in(3) { 3 } else { self.dice.below(40) } {
+        match if expired && self.rng.once_in(3) { 3 } else { self.rng.below(40) } {
             0..=2 => {
-                let leaps = self.dice.of(&[1, 1, 2, 5, 70]);
-                self.told.push(format!("leap {leaps}"));
-                self.tick(LEAP * leaps);
+                let leaps = self.rng.choose(&[1, 1, 2, 5, 70]);
+                self.step_log.push(format!("leap {leaps}"));
+                self.tick(CLOCK_JUMP * leaps);
             }
             3..=5 => self.campaign().await,
             6..=8 => self.renew().await,
@@ -96,8 +96,8 @@ impl Pair {
             10 | 11 => self.confirm().await,
             12 => self.trust().await,
             13 | 14 => self.hold().await,
-            15 if self.dice.once_in(4) => {
-                self.told.push("history lost".into());
+            15 if self.rng.once_in(4) => {
+                self.step_log.push("history lost".into());
                 self.store.note_history_gap().await.unwrap();
                 self.memory.history_gap_at = Some(self.now);
             }
@@ -109,18 +109,18 @@ impl Pair {
         }
         // The in-memory store does not write entries on nodes.
         for (name, member) in &mut self.memory.members {
-            member.held = self.held.contains_key(name.as_str());
+            member.held = self.holds.contains_key(name.as_str());
         }
-        if self.dice.once_in(3) {
+        if self.rng.once_in(3) {
             self.compare().await;
         }
     }
 
     async fn campaign(&mut self) {
-        let me = self.dice.of(&self.holders.clone());
-        let epoch = self.memory.campaign(self.now, me);
-        self.told.push(format!("campaign {me:?}: {epoch:?}"));
-        let leader = self.store.campaign(&self.config, me, Arc::<ManualClock>::default()).await.unwrap();
+        let holder = self.rng.choose(&self.holders.clone());
+        let epoch = self.memory.campaign(self.now, holder);
+        self.step_log.push(format!("campaign {holder:?}: {epoch:?}"));
+        let leader = self.store.campaign(&self.config, holder, Arc::<ManualClock>::default()).await.unwrap();
         assert_eq!(leader.as_ref().map(LeaderHandle::epoch), epoch);
         self.leaders.extend(leader);
         // Each leader has its own connection.
@@ -135,24 +135,24 @@ impl Pair {
     /// Picks a leader at random: usually the latest, sometimes a deposed one.
     fn leader(&mut self) -> Option<usize> {
         let last = self.leaders.len().checked_sub(1)?;
-        Some(if self.dice.once_in(8) { self.dice.below(last + 1) } else { last })
+        Some(if self.rng.once_in(8) { self.rng.below(last + 1) } else { last })
     }
 
     async fn renew(&mut self) {
         let Some(at) = self.leader() else { return };
         let leader = &self.leaders[at];
-        let wanted = self.memory.renew(self.now, leader.epoch(), leader.holder());
-        self.told.push(format!("renew {:?}: {wanted:?}", leader.epoch()));
-        assert_eq!(leader.renew().await.map(drop), wanted);
-        let over = wanted.is_err();
-        assert_eq!(leader.deadline() == BootTime::default(), over, "the role is over at once");
-        self.count(if over { "renewal refused" } else { "renewed" });
+        let expected = self.memory.renew(self.now, leader.epoch(), leader.holder());
+        self.step_log.push(format!("renew {:?}: {expected:?}", leader.epoch()));
+        assert_eq!(leader.renew().await.map(drop), expected);
+        let is_deposed = expected.is_err();
+        assert_eq!(leader.deadline() == BootTime::default(), is_deposed, "the role is over at once");
+        self.count(if is_deposed { "renewal refused" } else { "renewed" });
     }
 
     async fn resign(&mut self) {
         let Some(at) = self.leader() else { return };
         let leader = &self.leaders[at];
-        self.told.push(format!("resign {:?}", leader.epoch()));
+        self.step_log.push(format!("resign {:?}", leader.epoch()));
         let is_mine = self.memory.lease.epoch == leader.epoch() && self.memory.lease.expires_at > self.now;
         leader.resign().await;
         if is_mine {
@@ -163,59 +163,59 @@ impl Pair {
 
     async fn confirm(&mut self) {
         let member = self.member();
-        let shown = self.life(member);
-        let wanted = self.memory.confirm_off(self.now, &member.into(), shown, false);
-        self.told.push(format!("confirm {member} {shown:?}: {wanted:?}"));
-        let word = OffConfirmation {
+        let shown = self.incarnation(member);
+        let expected = self.memory.confirm_off(self.now, &member.into(), shown, false);
+        self.step_log.push(format!("confirm {member} {shown:?}: {expected:?}"));
+        let confirmation = OffConfirmation {
             member: member.into(),
             shown,
             reason: "I pulled its plug".into(),
             although_it_reads_on: false,
-            by: who(Scope::System, "anna", "ops"),
+            by: authority(Scope::System, "anna", "ops"),
         };
-        let got = self.store.confirm_off(&word, &stamp()).await;
-        match (&wanted, got) {
+        let actual = self.store.confirm_off(&confirmation, &stamp()).await;
+        match (&expected, actual) {
             (Ok(rows), Ok(confirmed)) => {
                 assert_eq!(&confirmed.audit, rows);
                 self.audited += rows.len();
                 self.count("confirmed");
             }
-            (Err(reason), Err(ConfirmError::Refused(got))) => assert_eq!(got, *reason),
-            (wanted, got) => panic!("{wanted:?} {got:?}"),
+            (Err(reason), Err(ConfirmError::Refused(actual))) => assert_eq!(actual, *reason),
+            (expected, actual) => panic!("{expected:?} {actual:?}"),
         }
     }
 
     async fn trust(&mut self) {
         let member = self.member();
-        self.told.push(format!("trust {member}"));
+        self.step_log.push(format!("trust {member}"));
         let name = MemberName::from(member);
-        let was = self.memory.members.get(&name).is_some_and(|m| m.distrusted);
-        let by = who(Scope::System, "anna", "ops");
+        let was_distrusted = self.memory.members.get(&name).is_some_and(|m| m.distrusted);
+        let by = authority(Scope::System, "anna", "ops");
         let trusted = self.store.trust(&name, &by, "recabled", &stamp()).await;
-        if was && self.found.get(&name) == Some(&CheckFinding::Contradiction) {
+        if was_distrusted && self.findings.get(&name) == Some(&CheckFinding::Contradiction) {
             assert!(matches!(trusted, Err(ConfirmError::Refused(ReasonCode::Distrusted))), "{trusted:?}");
             return self.count("trust refused");
         }
         self.memory.trust(&name);
-        assert_eq!(trusted.unwrap(), was);
-        self.audited += usize::from(was);
-        if was {
+        assert_eq!(trusted.unwrap(), was_distrusted);
+        self.audited += usize::from(was_distrusted);
+        if was_distrusted {
             self.count("trusted");
         }
     }
 
     async fn hold(&mut self) {
-        let member = self.dice.of(&NODES);
+        let member = self.rng.choose(&NODES);
         let node = self.nodes[member].clone();
-        self.told.push(format!("hold {member}: {}", !self.held.contains_key(member)));
-        let operation = match self.held.remove(member) {
+        self.step_log.push(format!("hold {member}: {}", !self.holds.contains_key(member)));
+        let operation = match self.holds.remove(member) {
             Some(entry) => Operation::release(entry),
             None => add("operator_hold", None),
         };
         let stamp = stamp();
         let changed = operate(&self.store, &node, &operation, &system(), &stamp).await.unwrap();
         if let Some(entry) = changed.entry {
-            self.held.insert(member, entry.uuid);
+            self.holds.insert(member, entry.uuid);
         }
     }
 
@@ -224,29 +224,29 @@ impl Pair {
         let write = self.write();
         let leader = &self.leaders[at];
         let by: (Epoch, HolderId) = (leader.epoch(), leader.holder());
-        let (wanted, rows) = self.memory.commit(self.now, by, &write);
-        self.told.push(format!("{:?} {write:?}: {wanted:?} {rows:?}", by.0));
+        let (expected, rows) = self.memory.commit(self.now, by, &write);
+        self.step_log.push(format!("{:?} {write:?}: {expected:?} {rows:?}", by.0));
         let done = match write.clone() {
-            Write::Permit(request) if self.dice.once_in(2) => {
+            Write::Permit(request) if self.rng.once_in(2) => {
                 let (permit, audit) = leader.permit(request.clone()).await;
-                assert_eq!(permit.as_ref().map(drop), wanted.as_ref().map(drop));
+                assert_eq!(permit.as_ref().map(drop), expected.as_ref().map(drop));
                 if let Ok(permit) = permit {
                     assert_eq!((permit.record(), permit.map()), (request.record(), request.map()));
                 }
                 assert_eq!(audit, rows);
-                wanted.clone()
+                expected.clone()
             }
             write => {
                 let done = self.leaders[at].commit(write).await;
-                assert_eq!((&done.result, &done.audit), (&wanted, &rows));
+                assert_eq!((&done.result, &done.audit), (&expected, &rows));
                 done.result
             }
         };
         self.audited += rows.len();
         if let (Write::Checked(checks), Ok(_)) = (&write, &done) {
-            self.found.extend(checks.iter().map(|check| (check.member.clone(), check.found)));
+            self.findings.extend(checks.iter().map(|check| (check.member.clone(), check.found)));
         }
-        let what = match (&write, &done) {
+        let outcome = match (&write, &done) {
             (_, Err(CommitError::Deposed)) => "deposed",
             (Write::Intent(_), Ok(_)) => "intent",
             (Write::Intent(_), Err(_)) => "intent refused",
@@ -265,16 +265,16 @@ impl Pair {
             (Write::Proof(_), Ok(_)) if !rows.is_empty() => "proof",
             _ => "other",
         };
-        self.count(what);
+        self.count(outcome);
     }
 
     async fn compare(&self) {
-        let wanted = self.memory.read(self.now);
-        let got = self.store.persisted(&self.config).await.unwrap();
-        assert!(is_same(&wanted, &got), "wanted {wanted:#?}\n got {got:#?}");
+        let expected = self.memory.read(self.now);
+        let actual = self.store.persisted(&self.config).await.unwrap();
+        assert!(is_same(&expected, &actual), "wanted {expected:#?}\n got {actual:#?}");
     }
 
-    async fn compare_the_trail(&self) {
+    async fn compare_audit_trail(&self) {
         let trail = self.store.audit(&AuditQuery { limit: 100_000, ..AuditQuery::default() }).await.unwrap();
         let ours = trail.iter().filter(|row| row.action.starts_with("cluster."));
         assert_eq!(ours.count(), self.audited);
@@ -348,32 +348,32 @@ async fn random_writes_come_to_the_same_as_in_memory() {
             power_locking_types: vec!["operator_hold".into()],
             ..LeaderConfig::new(limits(), "w1")
         };
-        let mut pair = Pair {
+        let mut pair = StorePair {
             lab,
             store,
             memory: MemoryStore::new(&config.limits),
             config,
             now: secs(1_000_000),
-            dice: Dice(SEED),
+            rng: SplitMix(SEED),
             holders: (0..3).map(|_| super::rig::holder()).collect(),
             leaders: Vec::new(),
             records: Vec::new(),
             nodes,
             bound: 0,
-            held: BTreeMap::new(),
-            found: BTreeMap::new(),
+            holds: BTreeMap::new(),
+            findings: BTreeMap::new(),
             audited: 0,
-            told: Vec::new(),
-            seen: BTreeMap::new(),
+            step_log: Vec::new(),
+            outcome_counts: BTreeMap::new(),
         };
         pair.campaign().await;
         for _ in 0..STEPS {
             pair.step().await;
         }
         pair.compare().await;
-        pair.compare_the_trail().await;
-        println!("{:?}", pair.seen);
-        for what in [
+        pair.compare_audit_trail().await;
+        println!("{:?}", pair.outcome_counts);
+        for outcome in [
             "acquired",
             "trusted",
             "trust refused",
@@ -394,7 +394,7 @@ async fn random_writes_come_to_the_same_as_in_memory() {
             "withdrawn",
             "proof",
         ] {
-            assert!(pair.seen.contains_key(what), "never {what}: {:?}", pair.seen);
+            assert!(pair.outcome_counts.contains_key(outcome), "never {outcome}: {:?}", pair.outcome_counts);
         }
     })
     .await;

@@ -10,10 +10,10 @@ use apelora_store::{Engine, LeaderConfig, Store};
 
 use super::permits::request;
 use super::rig::{
-    HeldNode, ManualClock, commit, failed, holder, intent, lead, online, record_id, secs, success,
+    ManualClock, NodeLockGuard, commit, fail_member, holder, intent, lead, online, record_id, secs, success,
 };
 use crate::lab::{Lab, make_node, on_every_engine};
-use crate::proxy::{Break, Proxy};
+use crate::proxy::{CommitFault, Proxy};
 
 fn has_no_network(lab: &Lab) -> bool {
     lab.engine == Engine::Sqlite
@@ -27,49 +27,56 @@ async fn a_commit_without_an_answer_is_unknown_and_reading_back_tells() {
         }
         let direct = lab.store().await;
         make_node(&direct, "a").await;
-        let proxy = Proxy::before(&lab).await;
+        let proxy = Proxy::start(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
         let leader = lead(&store).await;
-        let mut life = 0;
+        let mut incarnation = 0;
         // How the COMMIT breaks, and whether it succeeds anyway.
-        for (way, made) in [(Break::Before, false), (Break::After, true), (Break::Later, true)] {
-            failed(&leader, "a").await;
+        for (fault, is_committed) in
+            [(CommitFault::Before, false), (CommitFault::After, true), (CommitFault::Later, true)]
+        {
+            fail_member(&leader, "a").await;
             lab.bind_members().await;
-            life += 1;
+            incarnation += 1;
             let record = record_id();
-            let mut open = intent("a", life, record);
+            let mut open = intent("a", incarnation, record);
             open.uuid = None;
-            proxy.plan(&[way]);
+            proxy.plan(&[fault]);
             assert_eq!(
                 leader.commit(Write::Intent(open.clone())).await.result,
                 Err(CommitError::Unknown),
-                "{way:?}"
+                "{fault:?}"
             );
             assert!(proxy.is_done());
             let read = commit(&leader, Write::ReadBack(record)).await.result;
-            assert_eq!(read, Ok(Committed::Record(made.then_some(RecordStatus::Intent))), "{way:?}");
-            if !made {
+            assert_eq!(
+                read,
+                Ok(Committed::Record(is_committed.then_some(RecordStatus::Intent))),
+                "{fault:?}"
+            );
+            if !is_committed {
                 commit(&leader, Write::Intent(open)).await;
             }
             // An unanswered commit returns no permit, even if the record then says that a power-off was sent.
-            proxy.plan(&[way]);
+            proxy.plan(&[fault]);
             assert_eq!(leader.permit(request(record, false)).await.0.map(drop), Err(CommitError::Unknown));
             let read = commit(&leader, Write::ReadBack(record)).await.result;
-            let status = if made { RecordStatus::Sent } else { RecordStatus::Intent };
-            assert_eq!(read, Ok(Committed::Record(Some(status))), "{way:?}");
+            let status = if is_committed { RecordStatus::Sent } else { RecordStatus::Intent };
+            assert_eq!(read, Ok(Committed::Record(Some(status))), "{fault:?}");
 
-            proxy.plan(&[way]);
+            proxy.plan(&[fault]);
             let done = leader.commit(Write::Final(success(record))).await;
             assert_eq!((done.result, done.audit), (Err(CommitError::Unknown), vec![]));
             let done = commit(&leader, Write::ReadBack(record)).await;
-            let status = if made { RecordStatus::Fenced } else { status };
-            assert_eq!(done.result, Ok(Committed::Record(Some(status))), "{way:?}");
+            let status = if is_committed { RecordStatus::Fenced } else { status };
+            assert_eq!(done.result, Ok(Committed::Record(Some(status))), "{fault:?}");
             // The audit rows are reported later, and only once.
-            let told: Vec<_> = done.audit.iter().map(|row| row.action).collect();
-            let wanted: &[_] = if made { &[AuditAction::PowerOff, AuditAction::Fenced] } else { &[] };
-            assert_eq!(told, wanted, "{way:?}");
+            let actions: Vec<_> = done.audit.iter().map(|row| row.action).collect();
+            let expected: &[_] =
+                if is_committed { &[AuditAction::PowerOff, AuditAction::Fenced] } else { &[] };
+            assert_eq!(actions, expected, "{fault:?}");
             assert_eq!(commit(&leader, Write::ReadBack(record)).await.audit, []);
-            if !made {
+            if !is_committed {
                 commit(&leader, Write::Final(success(record))).await;
             }
         }
@@ -87,16 +94,16 @@ async fn a_transaction_that_the_database_gave_up_is_run_again() {
             return;
         }
         lab.store().await;
-        let proxy = Proxy::before(&lab).await;
+        let proxy = Proxy::start(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
         let leader = lead(&store).await;
-        proxy.plan(&[Break::GiveUp, Break::GiveUp]);
+        proxy.plan(&[CommitFault::Conflict, CommitFault::Conflict]);
         commit(&leader, online("a")).await;
         assert!(proxy.is_done());
         let row = store.stored_members().await.unwrap()[0].row.clone();
         assert!(row.online && row.incarnation.0 == 1, "once: {row:?}");
         // The leader stops retrying before its lease expires.
-        proxy.plan(&[Break::GiveUp; 50]);
+        proxy.plan(&[CommitFault::Conflict; 50]);
         assert_eq!(leader.commit(online("b")).await.result, Err(CommitError::Unavailable));
         assert!(!proxy.is_done());
         proxy.plan(&[]);
@@ -108,7 +115,7 @@ async fn a_transaction_that_the_database_gave_up_is_run_again() {
 
 /// Returns settings with a one-second statement timeout. A stalled proxy never answers, so only timeouts end
 /// a call.
-fn impatient() -> LeaderConfig {
+fn short_timeout_config() -> LeaderConfig {
     let limits = Limits { lease_statement: secs(1), ..Limits::PRODUCTION };
     LeaderConfig::new(limits, "w1")
 }
@@ -120,10 +127,10 @@ async fn a_database_that_does_not_answer_stops_neither_renewal_nor_writes_for_lo
             return;
         }
         lab.store().await;
-        let proxy = Proxy::before(&lab).await;
+        let proxy = Proxy::start(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
         let clock = Arc::<ManualClock>::default();
-        let leader = store.campaign(&impatient(), holder(), clock.clone()).await.unwrap().unwrap();
+        let leader = store.campaign(&short_timeout_config(), holder(), clock.clone()).await.unwrap().unwrap();
         let deadline = leader.deadline();
         leader.renew().await.unwrap();
         clock.advance(secs(10));
@@ -152,9 +159,12 @@ async fn a_renewal_waits_for_nobody_elses_statements() {
         Store::upgrade(&config).await.unwrap();
         let store = Store::connect(&config).await.unwrap();
         let node = make_node(&store, "a").await;
-        let leader =
-            store.campaign(&impatient(), holder(), Arc::<ManualClock>::default()).await.unwrap().unwrap();
-        let held = HeldNode::lock(&store, &node).await;
+        let leader = store
+            .campaign(&short_timeout_config(), holder(), Arc::<ManualClock>::default())
+            .await
+            .unwrap()
+            .unwrap();
+        let held = NodeLockGuard::lock(&store, &node).await;
         // The only shared connection is in use.
         assert_eq!(leader.commit(online("a")).await.result, Err(CommitError::Unavailable));
         for _ in 0..2 {
@@ -173,16 +183,19 @@ async fn a_renewal_on_a_connection_that_broke_is_unknown_once_and_the_next_has_a
             return;
         }
         lab.store().await;
-        let proxy = Proxy::before(&lab).await;
+        let proxy = Proxy::start(&lab).await;
         let store = Store::connect(&proxy.config).await.unwrap();
-        let leader =
-            store.campaign(&impatient(), holder(), Arc::<ManualClock>::default()).await.unwrap().unwrap();
+        let leader = store
+            .campaign(&short_timeout_config(), holder(), Arc::<ManualClock>::default())
+            .await
+            .unwrap()
+            .unwrap();
         leader.renew().await.unwrap();
         // Each COMMIT breaks the connection. The next renewal opens a new one.
-        for way in [Break::Before, Break::After] {
-            proxy.plan(&[way]);
+        for fault in [CommitFault::Before, CommitFault::After] {
+            proxy.plan(&[fault]);
             assert_eq!(leader.renew().await, Err(CommitError::Unknown));
-            assert!(leader.renew().await.is_ok(), "{way:?}");
+            assert!(leader.renew().await.is_ok(), "{fault:?}");
         }
     })
     .await;

@@ -5,7 +5,7 @@ use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::{ReasonCode, Write};
 use apelora_store::{AuditQuery, Direction, RecordQuery};
 
-use super::rig::{away, commit, ended, failed, intent, lead, online, record_id, secs, watched};
+use super::rig::{away, commit, fail_member, intent, lead, online, record_id, secs, unsuccessful, watched};
 use super::rows::{instance, trail};
 use crate::lab::on_every_engine;
 
@@ -15,16 +15,17 @@ async fn pages_of_records_and_of_the_trail() {
         let store = lab.store().await;
         let leader = lead(&store).await;
         for member in ["a", "b", "a", "b", "a"] {
-            failed(&leader, member).await;
-            let life = store.stored_members().await.unwrap();
-            let life = life.iter().find(|m| m.member == MemberName::from(member)).unwrap().row.incarnation;
+            fail_member(&leader, member).await;
+            let incarnation = store.stored_members().await.unwrap();
+            let incarnation =
+                incarnation.iter().find(|m| m.member == MemberName::from(member)).unwrap().row.incarnation;
             let record = record_id();
-            let mut intent = intent(member, life.0, record);
+            let mut intent = intent(member, incarnation.0, record);
             intent.uuid = None;
             commit(&leader, Write::Intent(intent)).await;
             let open = RecordQuery { open: true, limit: 9, ..RecordQuery::default() };
             assert_eq!(store.fence_records(&open).await.unwrap().len(), 1);
-            commit(&leader, Write::Final(ended(record, ReasonCode::BmcUnreachable, false))).await;
+            commit(&leader, Write::Final(unsuccessful(record, ReasonCode::BmcUnreachable, false))).await;
         }
         let all = store.fence_records(&RecordQuery { limit: 9, ..RecordQuery::default() }).await.unwrap();
         assert_eq!(all.len(), 5);
@@ -78,8 +79,8 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
         leader.note_inventory(&"s2".into(), &[]).await.unwrap();
         // The instance moved and is returned as it was last seen.
         leader.note_inventory(&"s2".into(), &[instance("web", "s2")]).await.unwrap();
-        let told: Vec<_> = store.inventory().await.unwrap().into_iter().map(|i| i.instance).collect();
-        assert_eq!(told, [instance("db", "s1"), instance("web", "s2")]);
+        let actual: Vec<_> = store.inventory().await.unwrap().into_iter().map(|i| i.instance).collect();
+        assert_eq!(actual, [instance("db", "s1"), instance("web", "s2")]);
 
         let mut row = RecoveryRow {
             member: "s1".into(),
@@ -115,10 +116,10 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
         let recoveries = store.recoveries(Some(&"s1".into())).await.unwrap();
         assert_eq!(recoveries.len(), 2);
         let rows = trail(&store, "s1").await;
-        let told: Vec<_> = rows.iter().map(|row| (row.action.as_str(), row.outcome.as_str())).collect();
+        let actual: Vec<_> = rows.iter().map(|row| (row.action.as_str(), row.outcome.as_str())).collect();
         // Each finished restart gets one audit row.
         let recovered = "cluster.member.recovered";
-        assert_eq!(told, [(recovered, "failed"), (recovered, "success")]);
+        assert_eq!(actual, [(recovered, "failed"), (recovered, "success")]);
         assert_eq!(rows[0].summary, "db of project default, which ran on s1, was not restarted: no room.");
     })
     .await;
@@ -129,9 +130,9 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
     on_every_engine(|lab| async move {
         let store = lab.store().await;
         let day = 86_400;
-        let restart = |member: &str, life, step: RestartStep| RecoveryRow {
+        let restart = |member: &str, incarnation, step: RestartStep| RecoveryRow {
             member: member.into(),
-            incarnation: Incarnation(life),
+            incarnation: Incarnation(incarnation),
             project: "default".into(),
             instance: step.as_str().into(),
             target: Some("s3".into()),
@@ -142,7 +143,7 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
         };
         let leader = lead(&store).await;
         for member in ["s1", "s2"] {
-            failed(&leader, member).await;
+            fail_member(&leader, member).await;
             commit(&leader, watched(member, 1)).await;
             for step in RestartStep::ALL {
                 leader.note_recovery(&restart(member, 1, step)).await.unwrap();

@@ -17,13 +17,13 @@ use tokio::task::JoinSet;
 
 use super::permits::request;
 use super::rig::{
-    HeldNode, ManualClock, commit, config, failed, holder, intent, lead, lead_as, online, record_id, secs,
-    success,
+    ManualClock, NodeLockGuard, commit, config, fail_member, holder, intent, lead, lead_as, online,
+    record_id, secs, success,
 };
-use crate::lab::{Lab, make_node, on_every_engine, stamp, who};
+use crate::lab::{Lab, authority, make_node, on_every_engine, stamp};
 
 /// Returns a write that creates an audit row.
-fn trace() -> Write {
+fn audited_write() -> Write {
     let refusal = AuditedRefusal {
         member: "a".into(),
         reasons: [ReasonCode::NotMinority].into(),
@@ -32,13 +32,13 @@ fn trace() -> Write {
     Write::Refused(vec![refusal])
 }
 
-fn word(life: u64) -> OffConfirmation {
+fn confirmation(incarnation: u64) -> OffConfirmation {
     OffConfirmation {
         member: "a".into(),
-        shown: Incarnation(life),
+        shown: Incarnation(incarnation),
         reason: "it is off".into(),
         although_it_reads_on: false,
-        by: who(Scope::System, "anna", ""),
+        by: authority(Scope::System, "anna", ""),
     }
 }
 
@@ -78,9 +78,9 @@ async fn a_takeover_waits_for_a_write_that_began_before_it() {
         // The intent reads the node's entries, so this test can delay it by locking the node.
         let config = LeaderConfig { power_locking_types: vec!["operator_hold".into()], ..config() };
         let old = Arc::new(lead_as(&store, &config).await);
-        failed(&old, "a").await;
+        fail_member(&old, "a").await;
         lab.bind_members().await;
-        let held = HeldNode::lock(&store, &node).await;
+        let held = NodeLockGuard::lock(&store, &node).await;
         let record = record_id();
         let touched = lab.number("SELECT touched FROM apelora_leader_lease").await;
         let writing = tokio::spawn({
@@ -117,7 +117,7 @@ async fn a_takeover_waits_for_a_write_that_began_before_it() {
         let read = new.commit(Write::ReadBack(record)).await.result;
         assert_eq!(read, Ok(Committed::Record(Some(RecordStatus::Intent))));
         let before = fingerprint(&lab).await;
-        for write in [trace(), online("a"), Write::Final(success(record)), Write::Adopt(record)] {
+        for write in [audited_write(), online("a"), Write::Final(success(record)), Write::Adopt(record)] {
             assert_eq!(old.commit(write).await.result, Err(CommitError::Deposed));
         }
         assert_eq!(old.permit(request(record, false)).await.0.map(drop), Err(CommitError::Deposed));
@@ -147,7 +147,7 @@ async fn no_write_of_an_older_leader_follows_one_of_a_newer() {
                     let campaign = store.campaign(&config(), me, Arc::<ManualClock>::default()).await;
                     let Ok(Some(leader)) = campaign else { continue };
                     for _ in 0..4 {
-                        let done = leader.commit(trace()).await;
+                        let done = leader.commit(audited_write()).await;
                         written += u32::from(done.result.is_ok());
                         assert!(
                             matches!(
@@ -250,18 +250,18 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
         // A second store acts as another process.
         let server = Store::connect(&lab.config).await.unwrap();
         let mut orders = [[0, 0], [0, 0], [0, 0]];
-        let mut life = 0;
+        let mut incarnation = 0;
         let limits = Limits { loop_guard: Duration::ZERO, lease_ttl: secs(3_600), ..Limits::PRODUCTION };
         let leader = lead_as(&store, &LeaderConfig::new(limits, "w1")).await;
         for round in 0..8 {
             for (what, orders) in orders.iter_mut().enumerate() {
-                failed(&leader, "a").await;
+                fail_member(&leader, "a").await;
                 lab.bind_members().await;
-                life += 1;
+                incarnation += 1;
                 let record = record_id();
-                let open = Write::Intent(intent("a", life, record));
+                let open = Write::Intent(intent("a", incarnation, record));
                 let confirmed = Err(CommitError::Refused(ReasonCode::PersonConfirmed));
-                let (word, at) = (word(life), stamp());
+                let (confirmation, at) = (confirmation(incarnation), stamp());
                 // Alternate which of the two writers starts first.
                 let late = async |first: bool| {
                     if (round % 2 == 0) == first {
@@ -270,7 +270,7 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
                 };
                 let confirm = async {
                     late(true).await;
-                    server.confirm_off(&word, &at).await.unwrap()
+                    server.confirm_off(&confirmation, &at).await.unwrap()
                 };
                 let first = match what {
                     0 => {
@@ -279,15 +279,15 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
                             leader.commit(open).await.result
                         });
                         assert!(done == Ok(Committed::Done) || done == confirmed, "{done:?}");
-                        let made = store.fence_record(record).await.unwrap().is_some();
-                        assert_eq!(made, done.is_ok());
-                        if made {
+                        let is_stored = store.fence_record(record).await.unwrap().is_some();
+                        assert_eq!(is_stored, done.is_ok());
+                        if is_stored {
                             let permit = leader.permit(request(record, false)).await.0.map(drop);
                             assert_eq!(permit, Err(CommitError::Refused(ReasonCode::PersonConfirmed)));
-                            let last = super::rig::ended(record, ReasonCode::PersonConfirmed, false);
+                            let last = super::rig::unsuccessful(record, ReasonCode::PersonConfirmed, false);
                             commit(&leader, Write::Final(last)).await;
                         }
-                        made
+                        is_stored
                     }
                     1 => {
                         commit(&leader, open).await;
@@ -301,7 +301,7 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
                         assert_eq!(row.permit_at.is_some(), permit.is_ok());
                         let reason =
                             if permit.is_ok() { ReasonCode::NeverOff } else { ReasonCode::PersonConfirmed };
-                        let last = super::rig::ended(record, reason, permit.is_ok());
+                        let last = super::rig::unsuccessful(record, reason, permit.is_ok());
                         commit(&leader, Write::Final(last)).await;
                         permit.is_ok()
                     }
@@ -317,7 +317,7 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
                             ProofQuery { member: Some("a".into()), limit: 2, ..ProofQuery::default() };
                         let proofs = store.proofs(&query).await.unwrap();
                         let replaced = proofs[1].kind == ProofKind::PowerOff
-                            && proofs[1].incarnation == Incarnation(life);
+                            && proofs[1].incarnation == Incarnation(incarnation);
                         if replaced {
                             assert_eq!(proofs[1].voided, Some(VoidReason::Replaced));
                         }
@@ -348,10 +348,10 @@ async fn a_member_that_is_first_seen_and_first_confirmed_at_the_same_moment_is_b
         let leader = lead(&store).await;
         for i in 0..12 {
             let name = format!("n{i}");
-            let word = OffConfirmation { member: name.as_str().into(), ..word(0) };
+            let confirmation = OffConfirmation { member: name.as_str().into(), ..confirmation(0) };
             let at = stamp();
             let (confirmed, seen) =
-                tokio::join!(server.confirm_off(&word, &at), leader.commit(super::rig::away(&name)),);
+                tokio::join!(server.confirm_off(&confirmation, &at), leader.commit(super::rig::away(&name)),);
             assert!(confirmed.is_ok() && seen.result.is_ok(), "{confirmed:?} {seen:?}");
         }
         let members = store.stored_members().await.unwrap();
@@ -367,7 +367,7 @@ async fn a_refused_write_leaves_nothing() {
         let store = lab.store().await;
         make_node(&store, "a").await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         lab.bind_members().await;
         let record = record_id();
         commit(&leader, Write::Intent(intent("a", 1, record))).await;
@@ -383,7 +383,7 @@ async fn a_refused_write_leaves_nothing() {
             assert!(matches!(done.result, Err(CommitError::Refused(_))), "{done:?}");
             assert_eq!(done.audit, []);
         }
-        assert!(store.confirm_off(&word(9), &stamp()).await.is_err());
+        assert!(store.confirm_off(&confirmation(9), &stamp()).await.is_err());
         assert_eq!(fingerprint(&lab).await, before);
         // The database itself prevents two open records.
         let second = "INSERT INTO apelora_fence_record (id, member, incarnation, status, provider, target, mapping_sha256, \

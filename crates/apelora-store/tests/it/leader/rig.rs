@@ -33,8 +33,8 @@ use crate::lab::{by_uuid, id, stamp};
 pub struct ManualClock(AtomicU64);
 
 impl ManualClock {
-    pub fn advance(&self, by: Duration) {
-        self.0.fetch_add(u64::try_from(by.as_millis()).unwrap(), Ordering::SeqCst);
+    pub fn advance(&self, duration: Duration) {
+        self.0.fetch_add(u64::try_from(duration.as_millis()).unwrap(), Ordering::SeqCst);
     }
 }
 
@@ -81,19 +81,19 @@ pub fn uuid(n: u8) -> SystemUuid {
 }
 
 pub fn online(member: &str) -> Write {
-    seen(member, ObservedMember::Online(OnlineDetails::default()))
+    observed(member, ObservedMember::Online(OnlineDetails::default()))
 }
 
 pub fn away(member: &str) -> Write {
-    seen(member, ObservedMember::Away(None))
+    observed(member, ObservedMember::Away(None))
 }
 
-fn seen(member: &str, seen: ObservedMember) -> Write {
+fn observed(member: &str, seen: ObservedMember) -> Write {
     Write::Observed(vec![Observation { member: member.into(), seen }])
 }
 
 /// Records that `member` was online and then went offline.
-pub async fn failed(leader: &LeaderHandle, member: &str) {
+pub async fn fail_member(leader: &LeaderHandle, member: &str) {
     commit(leader, online(member)).await;
     commit(leader, away(member)).await;
 }
@@ -118,7 +118,7 @@ pub fn intent(member: &str, incarnation: u64, record: RecordId) -> Intent {
 }
 
 /// Returns a proof with two Off readings, the first one at 10 s.
-pub fn off(ground: OffOrigin) -> PowerOffProof {
+pub fn power_off_proof(ground: OffOrigin) -> PowerOffProof {
     let limits = Limits::PRODUCTION;
     let mut streak = OffStreak::new(ground);
     let at = |ms| BootTime::new(Duration::from_millis(ms));
@@ -139,25 +139,25 @@ pub fn off(ground: OffOrigin) -> PowerOffProof {
 /// Returns the write that closes the record of a successful power-off.
 pub fn success(record: RecordId) -> FinalRecord {
     let sent_at = BootTime::new(secs(9));
-    let saw = |ms, what| Evidence { offset: Duration::from_millis(ms), what, detail: "200".into() };
+    let evidence_at = |ms, what| Evidence { offset: Duration::from_millis(ms), what, detail: "200".into() };
     FinalRecord {
         record,
         outcome: RecordOutcome::Success,
         reason: ReasonCode::PoweredOff,
         sent: true,
-        proof: Some(off(OffOrigin::Sent(sent_at))),
+        proof: Some(power_off_proof(OffOrigin::Sent(sent_at))),
         evidence: vec![
-            saw(300, EvidenceKind::Opened),
-            saw(700, EvidenceKind::Power(PowerState::On)),
-            saw(1_000, EvidenceKind::Sent(SendAnswer::Accepted)),
-            saw(2_500, EvidenceKind::Power(PowerState::Off)),
-            saw(4_000, EvidenceKind::Power(PowerState::Off)),
+            evidence_at(300, EvidenceKind::Opened),
+            evidence_at(700, EvidenceKind::Power(PowerState::On)),
+            evidence_at(1_000, EvidenceKind::Sent(SendAnswer::Accepted)),
+            evidence_at(2_500, EvidenceKind::Power(PowerState::Off)),
+            evidence_at(4_000, EvidenceKind::Power(PowerState::Off)),
         ],
     }
 }
 
 /// Returns the write that closes the record of a failed power-off.
-pub fn ended(record: RecordId, reason: ReasonCode, sent: bool) -> FinalRecord {
+pub fn unsuccessful(record: RecordId, reason: ReasonCode, sent: bool) -> FinalRecord {
     let outcome = if sent { RecordOutcome::Failed } else { RecordOutcome::Refused };
     FinalRecord { record, outcome, reason, sent, proof: None, evidence: Vec::new() }
 }
@@ -166,17 +166,17 @@ pub fn watched(member: &str, incarnation: u64) -> Write {
     Write::Proof(NewProof {
         member: member.into(),
         incarnation: Incarnation(incarnation),
-        ground: ProofSource::Watched(off(OffOrigin::Watched)),
+        ground: ProofSource::Watched(power_off_proof(OffOrigin::Watched)),
     })
 }
 
 /// Returns a storage lease, as seen while its member was online.
-pub fn lease_seen() -> RecordedLease {
+pub fn recorded_lease() -> RecordedLease {
     RecordedLease { lockspace: "vg0".into(), host_id: 1, generation: 4, owner_name: "host-1".into() }
 }
 
 /// Returns a proof that the storage lease of the member `a` is dead.
-pub fn dead() -> LeaseDeadProof {
+pub fn dead_lease_proof() -> LeaseDeadProof {
     let config = LeaseConfig {
         lockspaces: vec!["vg0".into()],
         members: BTreeMap::from([(
@@ -218,36 +218,36 @@ pub fn dead() -> LeaseDeadProof {
     let mut watch = LeaseWatch::default();
     watch.see(vec![reading(400)]);
     watch.see(vec![reading(430)]);
-    watch.dead(&config, &"a".into(), &[lease_seen()]).unwrap()
+    watch.dead(&config, &"a".into(), &[recorded_lease()]).unwrap()
 }
 
 pub fn lease_dead(member: &str, incarnation: u64) -> Write {
     Write::Proof(NewProof {
         member: member.into(),
         incarnation: Incarnation(incarnation),
-        ground: ProofSource::LeaseDead(dead()),
+        ground: ProofSource::LeaseDead(dead_lease_proof()),
     })
 }
 
 /// A node that is locked by another transaction.
-pub struct HeldNode {
-    free: oneshot::Sender<()>,
-    holding: JoinHandle<()>,
+pub struct NodeLockGuard {
+    release: oneshot::Sender<()>,
+    task: JoinHandle<()>,
 }
 
-impl HeldNode {
+impl NodeLockGuard {
     /// Locks a node by starting a change that blocks until [`Self::unlock`] is called.
     pub async fn lock(store: &Store, uuid: &str) -> Self {
         let (locked, is_locked) = oneshot::channel();
-        let (free, is_free) = oneshot::channel::<()>();
+        let (release, released) = oneshot::channel::<()>();
         let (store, node) = (store.clone(), by_uuid(uuid));
-        let holding = tokio::spawn(async move {
-            let mut turn = Some((locked, is_free));
+        let task = tokio::spawn(async move {
+            let mut channels = Some((locked, released));
             let stamp = stamp();
             let change = store.change_node(&node, &stamp, |_| {
-                if let Some((locked, is_free)) = turn.take() {
+                if let Some((locked, released)) = channels.take() {
                     locked.send(()).unwrap();
-                    tokio::task::block_in_place(|| is_free.blocking_recv()).unwrap();
+                    tokio::task::block_in_place(|| released.blocking_recv()).unwrap();
                 }
                 Ok::<_, ()>(NodeChange {
                     fields: NodePatch::new().with(NodeColumn::Description, "x"),
@@ -257,12 +257,12 @@ impl HeldNode {
             change.await.unwrap();
         });
         is_locked.await.unwrap();
-        Self { free, holding }
+        Self { release, task }
     }
 
     /// Ends the change and frees the lock.
     pub async fn unlock(self) {
-        self.free.send(()).unwrap();
-        self.holding.await.unwrap();
+        self.release.send(()).unwrap();
+        self.task.await.unwrap();
     }
 }

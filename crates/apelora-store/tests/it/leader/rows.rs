@@ -20,10 +20,10 @@ use serde_json::Value;
 
 use super::permits::request;
 use super::rig::{
-    away, commit, config, ended, failed, intent, lead, lease_dead, lease_seen, online, record_id, secs,
-    success, uuid, watched,
+    away, commit, config, fail_member, intent, lead, lease_dead, online, record_id, recorded_lease, secs,
+    success, unsuccessful, uuid, watched,
 };
-use crate::lab::{make_node, on_every_engine, stamp, who};
+use crate::lab::{authority, make_node, on_every_engine, stamp};
 
 /// Returns the audit rows of a member, newest first.
 pub async fn trail(store: &Store, member: &str) -> Vec<AuditRecord> {
@@ -64,13 +64,13 @@ async fn is_marked_alive(store: &Store, member: &str) -> bool {
     stored.members[&member.into()].standing_proof().unwrap().seen_alive
 }
 
-fn word(member: &str, shown: u64) -> OffConfirmation {
+fn confirmation(member: &str, shown: u64) -> OffConfirmation {
     OffConfirmation {
         member: member.into(),
         shown: Incarnation(shown),
         reason: "I pulled its plug".into(),
         although_it_reads_on: false,
-        by: who(Scope::System, "anna", "ops"),
+        by: authority(Scope::System, "anna", "ops"),
     }
 }
 
@@ -81,7 +81,7 @@ async fn nothing_is_seen_after_the_end_of_its_record() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
         let leader = lead(&store).await;
-        failed(&leader, "s1").await;
+        fail_member(&leader, "s1").await;
         let record = record_id();
         commit(&leader, Write::Intent(intent("s1", 1, record))).await;
         leader.permit(request(record, false)).await.0.unwrap();
@@ -92,8 +92,8 @@ async fn nothing_is_seen_after_the_end_of_its_record() {
         assert!(end < row.intent_at + secs(4));
         assert_eq!(seen.iter().map(|e| e.at).max(), Some(end), "{seen:?}");
         assert_eq!(row.first_off_at, Some(end - Duration::from_millis(1_500)));
-        let told = evidence(&trail(&store, "s1").await[1]);
-        assert_eq!(told["times"]["second_off_at"], told["times"]["final_at"]);
+        let actual = evidence(&trail(&store, "s1").await[1]);
+        assert_eq!(actual["times"]["second_off_at"], actual["times"]["final_at"]);
     })
     .await;
 }
@@ -104,7 +104,7 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
         let store = lab.store().await;
         let node = make_node(&store, "s1").await;
         let leader = lead(&store).await;
-        failed(&leader, "s1").await;
+        fail_member(&leader, "s1").await;
         lab.bind_members().await;
         leader.note_inventory(&"s1".into(), &[instance("web", "s1"), instance("db", "s1")]).await.unwrap();
         let record = record_id();
@@ -134,7 +134,7 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
             power_off.summary,
             "s1 is proven off by its BMC. The member was switched off and reads Off."
         );
-        let told = evidence(power_off);
+        let actual = evidence(power_off);
         // All fields of tests/data/fencing/README.md section 7.
         for path in [
             "/record",
@@ -164,12 +164,12 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
             "/times/second_off_at",
             "/times/final_at",
         ] {
-            assert!(told.pointer(path).is_some_and(|value| !value.is_null()), "{path}: {told:#}");
+            assert!(actual.pointer(path).is_some_and(|value| !value.is_null()), "{path}: {actual:#}");
         }
-        assert_eq!(told["guards"]["last_power_off_at"], Value::Null, "there was none before");
-        assert_eq!((&told["sent"], &told["already_off"]), (&Value::from(true), &Value::from(false)));
-        assert_eq!(told["instances"], serde_json::json!(["default/db", "default/web"]));
-        assert_eq!(told["seen"].as_array().unwrap().len(), 5);
+        assert_eq!(actual["guards"]["last_power_off_at"], Value::Null, "there was none before");
+        assert_eq!((&actual["sent"], &actual["already_off"]), (&Value::from(true), &Value::from(false)));
+        assert_eq!(actual["instances"], serde_json::json!(["default/db", "default/web"]));
+        assert_eq!(actual["seen"].as_array().unwrap().len(), 5);
         assert_eq!(
             (fenced.action.as_str(), &evidence(fenced)["kind"]),
             ("cluster.member.fenced", &"power-off".into())
@@ -215,17 +215,17 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
         let leader = lead(&store).await;
-        failed(&leader, "s1").await;
-        failed(&leader, "s2").await;
-        failed(&leader, "s1-new").await;
-        let sent = async |member: &str, life: u64| {
+        fail_member(&leader, "s1").await;
+        fail_member(&leader, "s2").await;
+        fail_member(&leader, "s1-new").await;
+        let sent = async |member: &str, incarnation: u64| {
             let record = record_id();
-            let mut intent = intent(member, life, record);
+            let mut intent = intent(member, incarnation, record);
             intent.uuid = Some(uuid(if member == "s2" { 9 } else { 7 }));
             let done = leader.commit(Write::Intent(intent)).await;
             if done.result.is_ok() {
                 assert!(leader.permit(request(record, false)).await.0.is_ok());
-                commit(&leader, Write::Final(ended(record, ReasonCode::NeverOff, true))).await;
+                commit(&leader, Write::Final(unsuccessful(record, ReasonCode::NeverOff, true))).await;
             }
             done.result
         };
@@ -242,7 +242,7 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
         assert_eq!(sent("s1", 1).await, Ok(Committed::Done), "600 s have passed");
         assert_eq!(sent("s1", 1).await, recently);
         store.shift_clock(Duration::from_millis(5));
-        failed(&leader, "s1").await;
+        fail_member(&leader, "s1").await;
         assert_eq!(sent("s1", 2).await, Ok(Committed::Done), "it was Online since");
         let before = store.fence_records(&RecordQuery { limit: 1, ..RecordQuery::default() }).await.unwrap();
         assert!(before[0].last_power_off_at.is_some() && before[0].last_online_at.is_some());
@@ -252,9 +252,9 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
         store.note_history_gap().await.unwrap();
         a_moment();
         let lost = Err(CommitError::Refused(ReasonCode::HistoryLost));
-        failed(&leader, "s3").await;
+        fail_member(&leader, "s3").await;
         assert_eq!(sent("s3", 1).await, Ok(Committed::Done), "it was Online after the gap");
-        failed(&leader, "s4").await;
+        fail_member(&leader, "s4").await;
         a_moment();
         store.note_history_gap().await.unwrap();
         let mut other = intent("s4", 1, record_id());
@@ -293,7 +293,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         commit(&leader, check(CheckFinding::Contradiction)).await;
         assert!(store.stored_members().await.unwrap()[0].row.distrusted);
         assert_eq!(trail(&store, "a").await[0].action, "cluster.bmc.distrusted");
-        let by = who(Scope::System, "anna", "ops");
+        let by = authority(Scope::System, "anna", "ops");
         let refused = store.trust(&"a".into(), &by, "recabled", &stamp()).await;
         assert!(
             matches!(refused, Err(ConfirmError::Refused(ReasonCode::Distrusted))),
@@ -312,12 +312,12 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         let leases = apelora_fencing::write::Observation {
             member: "a".into(),
             seen: apelora_fencing::write::ObservedMember::Online(OnlineDetails {
-                leases: vec![lease_seen()],
+                leases: vec![recorded_lease()],
                 ..OnlineDetails::default()
             }),
         };
         commit(&leader, Write::Observed(vec![leases])).await;
-        assert_eq!(store.stored_members().await.unwrap()[0].row.leases, [lease_seen()]);
+        assert_eq!(store.stored_members().await.unwrap()[0].row.leases, [recorded_lease()]);
         commit(&leader, away("a")).await;
         assert_eq!(commit(&leader, lease_dead("a", 1)).await.result, Ok(Committed::Proof(true)));
         let row = &trail(&store, "a").await[0];
@@ -327,7 +327,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         );
         assert_eq!(evidence(row)["lockspaces"][0]["owner_name"], "host-1");
 
-        failed(&leader, "b").await;
+        fail_member(&leader, "b").await;
         commit(&leader, watched("b", 1)).await;
         let row = &trail(&store, "b").await[0];
         assert_eq!(
@@ -357,29 +357,29 @@ async fn a_persons_word_is_kept_whatever_comes_after() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
         let leader = lead(&store).await;
-        failed(&leader, "a").await;
+        fail_member(&leader, "a").await;
         for (shown, online_first, reason) in
             [(0, false, ReasonCode::BackOnline), (1, true, ReasonCode::SeenOnline)]
         {
             if online_first {
                 commit(&leader, online("a")).await;
             }
-            let refused = store.confirm_off(&word("a", shown), &stamp()).await;
+            let refused = store.confirm_off(&confirmation("a", shown), &stamp()).await;
             assert!(matches!(&refused, Err(ConfirmError::Refused(r)) if *r == reason), "{refused:?}");
         }
         commit(&leader, away("a")).await;
         // A confirmation for an unknown member is accepted. A refused one leaves no row.
-        assert!(store.confirm_off(&word("new", 3), &stamp()).await.is_err());
+        assert!(store.confirm_off(&confirmation("new", 3), &stamp()).await.is_err());
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_member").await, 1);
-        store.confirm_off(&word("new", 0), &stamp()).await.unwrap();
+        store.confirm_off(&confirmation("new", 0), &stamp()).await.unwrap();
 
         let record = record_id();
         commit(&leader, Write::Intent(intent("a", 2, record))).await;
-        let confirmed = store.confirm_off(&word("a", 2), &stamp()).await.unwrap();
+        let confirmed = store.confirm_off(&confirmation("a", 2), &stamp()).await.unwrap();
         assert_eq!(confirmed.audit.len(), 2);
         let (permit, _) = leader.permit(request(record, false)).await;
         assert_eq!(permit.map(drop), Err(CommitError::Refused(ReasonCode::PersonConfirmed)));
-        commit(&leader, Write::Final(ended(record, ReasonCode::PersonConfirmed, false))).await;
+        commit(&leader, Write::Final(unsuccessful(record, ReasonCode::PersonConfirmed, false))).await;
         let (row, _) = store.fence_record(record).await.unwrap().unwrap();
         assert_eq!((row.status, row.sent), (RecordStatus::Superseded, Some(false)));
         let rows = trail(&store, "a").await;
@@ -388,8 +388,8 @@ async fn a_persons_word_is_kept_whatever_comes_after() {
             actions,
             ["cluster.member.power_off", "cluster.member.fenced", "cluster.member.confirmed_off"]
         );
-        let who: Vec<_> = rows.iter().take(3).map(|row| row.user.as_str()).collect();
-        assert_eq!(who, ["system:worker", "anna", "anna"]);
+        let authority: Vec<_> = rows.iter().take(3).map(|row| row.user.as_str()).collect();
+        assert_eq!(authority, ["system:worker", "anna", "anna"]);
         assert_eq!(evidence(&rows[2])["reason"], "I pulled its plug");
 
         // A repeated confirmation replaces the first one, but keeps its `recovery_started` mark.
@@ -401,12 +401,12 @@ async fn a_persons_word_is_kept_whatever_comes_after() {
         assert!(!is_marked_alive(&store, "a").await, "the person's confirmation is newer");
         commit(&leader, seen(ProofKind::Person)).await;
         assert!(is_marked_alive(&store, "a").await);
-        store.confirm_off(&word("a", 2), &stamp()).await.unwrap();
+        store.confirm_off(&confirmation("a", 2), &stamp()).await.unwrap();
         assert!(!is_marked_alive(&store, "a").await);
         let query = ProofQuery { member: Some("a".into()), limit: 10, ..ProofQuery::default() };
         let proofs = store.proofs(&query).await.unwrap();
-        let told: Vec<_> = proofs.iter().map(|p| (p.recovery_started, p.voided)).collect();
-        assert_eq!(told, [(true, None), (true, Some(VoidReason::Replaced))]);
+        let actual: Vec<_> = proofs.iter().map(|p| (p.recovery_started, p.voided)).collect();
+        assert_eq!(actual, [(true, None), (true, Some(VoidReason::Replaced))]);
         let shown = |proof: &ProofDetails| serde_json::from_str::<Value>(&proof.evidence).unwrap();
         assert_eq!(shown(&proofs[0])["seen_alive"], Value::Null);
         assert_eq!(shown(&proofs[1])["seen_alive"], true);
@@ -425,7 +425,7 @@ async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
         let store = lab.store().await;
         let leader = lead(&store).await;
         for member in ["dead", "sent"] {
-            failed(&leader, member).await;
+            fail_member(&leader, member).await;
         }
         commit(&leader, online("well")).await;
         commit(&leader, watched("dead", 1)).await;
@@ -448,11 +448,11 @@ async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
         // Both kinds of proof still work. The `fault` entry of the previous incarnation does not prevent them.
         commit(&next, watched("dead", 2)).await;
         assert!(is_fenced().await);
-        assert!(store.confirm_off(&word("sent", 1), &stamp()).await.is_err(), "of the life before");
-        store.confirm_off(&word("sent", 2), &stamp()).await.unwrap();
+        assert!(store.confirm_off(&confirmation("sent", 1), &stamp()).await.is_err(), "of the life before");
+        store.confirm_off(&confirmation("sent", 2), &stamp()).await.unwrap();
         // A member that stayed Online counts as seen after the restore, so it can be switched off.
         store.shift_clock(Duration::from_millis(5));
-        failed(&next, "well").await;
+        fail_member(&next, "well").await;
         let mut well = intent("well", 3, record_id());
         well.uuid = Some(uuid(5));
         commit(&next, Write::Intent(well)).await;

@@ -10,65 +10,65 @@ use apelora_store::{LeaderConfig, LeaderHandle, NodeChange, NodeKey, OffConfirma
 use tokio::task::JoinSet;
 
 use super::permits::request;
-use super::rig::{ended, failed, intent, lead_as, online, record_id, secs, success};
-use crate::lab::{make_node, on_every_engine, operate, set, stamp, system, who};
+use super::rig::{fail_member, intent, lead_as, online, record_id, secs, success, unsuccessful};
+use crate::lab::{authority, make_node, on_every_engine, operate, set, stamp, system};
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const ROUNDS: u64 = 5;
 
 /// Panics if `done` is a database error. Errors about a missing or replaced node are allowed.
-fn must_be_decided<T: std::fmt::Debug, E: std::fmt::Display>(done: Result<T, E>) {
-    if let Err(why) = done {
-        let why = why.to_string();
-        assert!(!why.contains("not available") && !why.contains("could not make"), "{why}");
+fn assert_no_db_error<T: std::fmt::Debug, E: std::fmt::Display>(done: Result<T, E>) {
+    if let Err(error) = done {
+        let error = error.to_string();
+        assert!(!error.contains("not available") && !error.contains("could not make"), "{error}");
     }
 }
 
 async fn delete(store: &Store, name: &str) {
     let stamp = stamp();
     let done = store
-        .change_node(&NodeKey::Name(name.to_owned()), &stamp, |on| {
-            let plan = plan(&Operation::DeleteNode, &on.node, &system(), &mut |_| true, &stamp)?;
+        .change_node(&NodeKey::Name(name.to_owned()), &stamp, |locked| {
+            let plan = plan(&Operation::DeleteNode, &locked.node, &system(), &mut |_| true, &stamp)?;
             Ok::<_, Denial>(NodeChange { plan: Some(plan), remove_node: true, ..NodeChange::default() })
         })
         .await;
-    must_be_decided(done);
+    assert_no_db_error(done);
 }
 
 /// Sets and clears the maintenance flag, as API clients would, on whichever node is currently called `name`.
-async fn people(store: Store, name: &'static str) {
+async fn toggle_maintenance(store: Store, name: &'static str) {
     for _ in 0..6 {
         let Some(row) = store.node(&NodeKey::Name(name.to_owned()), &[]).await.unwrap() else { continue };
         let uuid = row.facts().uuid;
-        must_be_decided(operate(&store, &uuid, &set("looked at"), &system(), &stamp()).await);
-        must_be_decided(operate(&store, &uuid, &Operation::ReleaseAll, &system(), &stamp()).await);
+        assert_no_db_error(operate(&store, &uuid, &set("looked at"), &system(), &stamp()).await);
+        assert_no_db_error(operate(&store, &uuid, &Operation::ReleaseAll, &system(), &stamp()).await);
     }
 }
 
-async fn coming_and_going(store: Store, name: &'static str) {
+async fn recreate_node(store: Store, name: &'static str) {
     for _ in 0..3 {
         delete(&store, name).await;
         make_node(&store, name).await;
     }
 }
 
-async fn word(store: Store, name: &'static str, life: u64) {
+async fn confirm_repeatedly(store: Store, name: &'static str, incarnation: u64) {
     for _ in 0..3 {
-        let word = OffConfirmation {
+        let confirmation = OffConfirmation {
             member: name.into(),
-            shown: Incarnation(life),
+            shown: Incarnation(incarnation),
             reason: "it is off".into(),
             although_it_reads_on: false,
-            by: who(Scope::System, "anna", ""),
+            by: authority(Scope::System, "anna", ""),
         };
-        store.confirm_off(&word, &stamp()).await.unwrap();
+        store.confirm_off(&confirmation, &stamp()).await.unwrap();
     }
 }
 
 /// Switches a member off, unless an operator has already confirmed that it is off.
-async fn power_off(leader: &LeaderHandle, name: &'static str, life: u64) {
+async fn power_off(leader: &LeaderHandle, name: &'static str, incarnation: u64) {
     let record = record_id();
-    let mut intent = intent(name, life, record);
+    let mut intent = intent(name, incarnation, record);
     intent.uuid = None;
     match leader.commit(Write::Intent(intent)).await.result {
         Ok(Committed::Done) => {}
@@ -79,7 +79,7 @@ async fn power_off(leader: &LeaderHandle, name: &'static str, life: u64) {
     assert!(matches!(permit, Ok(()) | Err(CommitError::Refused(_))), "{permit:?}");
     let last = match permit {
         Ok(()) => success(record),
-        Err(_) => ended(record, ReasonCode::PersonConfirmed, false),
+        Err(_) => unsuccessful(record, ReasonCode::PersonConfirmed, false),
     };
     let done = leader.commit(Write::Final(last)).await;
     assert!(done.result.is_ok(), "{done:?}");
@@ -95,28 +95,28 @@ async fn everybody_at_one_node_at_once_comes_to_an_end() {
         }
         let limits = Limits { loop_guard: Duration::ZERO, lease_ttl: secs(3_600), ..Limits::PRODUCTION };
         let leader = lead_as(&store, &LeaderConfig::new(limits, "w1")).await;
-        for life in 1..=ROUNDS {
+        for incarnation in 1..=ROUNDS {
             for name in MEMBERS {
-                failed(&leader, name).await;
+                fail_member(&leader, name).await;
             }
             lab.bind_members().await;
             let mut others = JoinSet::new();
             for (member, name) in (0..).zip(MEMBERS) {
-                others.spawn(people(server.clone(), name));
-                others.spawn(coming_and_going(server.clone(), name));
+                others.spawn(toggle_maintenance(server.clone(), name));
+                others.spawn(recreate_node(server.clone(), name));
                 // A confirmation prevents the power-off, so only half of the members get one.
-                if (life + member) % 2 == 0 {
-                    others.spawn(word(server.clone(), name, life));
+                if (incarnation + member) % 2 == 0 {
+                    others.spawn(confirm_repeatedly(server.clone(), name, incarnation));
                 }
             }
             for name in MEMBERS {
-                power_off(&leader, name, life).await;
+                power_off(&leader, name, incarnation).await;
                 leader.publish("{}").await.unwrap();
             }
             others.join_all().await;
             for name in MEMBERS {
-                let on = store.entries(&NodeKey::Name(name.to_owned())).await.unwrap().unwrap();
-                crate::lab::assert_invariants(&on);
+                let locked = store.entries(&NodeKey::Name(name.to_owned())).await.unwrap().unwrap();
+                crate::lab::assert_invariants(&locked);
             }
             let members = store.stored_members().await.unwrap();
             assert!(members.iter().all(|member| member.row.is_fenced()), "{members:?}");

@@ -50,6 +50,7 @@ impl HistoryEvent {
 
 /// The action in an audit row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+// RENAME MaintenanceAction
 pub enum AuditAction {
     /// An entry was created.
     Asserted,
@@ -103,80 +104,92 @@ pub struct AuditEvent {
 pub(crate) struct Recorder<'a> {
     node: &'a NodeFacts,
     stamp: &'a Stamp,
-    made: usize,
+    id_count: usize,
     pub(crate) history: Vec<HistoryEvent>,
     pub(crate) audit: Vec<AuditEvent>,
 }
 
 impl<'a> Recorder<'a> {
     pub(crate) fn new(node: &'a NodeFacts, stamp: &'a Stamp) -> Self {
-        Self { node, stamp, made: 0, history: Vec::new(), audit: Vec::new() }
+        Self { node, stamp, id_count: 0, history: Vec::new(), audit: Vec::new() }
     }
 
-    pub(crate) fn asserted(&mut self, by: &Authority, entry: &Entry) {
-        self.history(by, entry, "Maintenance asserted");
+    pub(crate) fn asserted(&mut self, actor: &Authority, entry: &Entry) {
+        self.history(actor, entry, "Maintenance asserted");
         let summary = format!("{} asserted on node {}", describe(entry), self.node_label());
-        self.audit(by, AuditAction::Asserted, summary, json!({"entry": entry_value(entry)}));
+        self.audit(actor, AuditAction::Asserted, summary, json!({"entry": entry_json(entry)}));
     }
 
-    pub(crate) fn amended(&mut self, by: &Authority, before: &Entry, after: &Entry) {
-        self.history(by, after, "Maintenance reason changed");
+    pub(crate) fn amended(&mut self, actor: &Authority, before: &Entry, after: &Entry) {
+        self.history(actor, after, "Maintenance reason changed");
         let summary = format!("{} amended on node {}", describe(after), self.node_label());
-        let evidence = json!({"entry": entry_value(after), "before": entry_value(before)});
-        self.audit(by, AuditAction::Amended, summary, evidence);
+        let evidence = json!({"entry": entry_json(after), "before": entry_json(before)});
+        self.audit(actor, AuditAction::Amended, summary, evidence);
     }
 
-    pub(crate) fn released(&mut self, by: &Authority, entry: &Entry, note: Option<&str>) {
+    pub(crate) fn released(&mut self, actor: &Authority, entry: &Entry, note: Option<&str>) {
         let mut summary = format!("{} released on node {}", describe(entry), self.node_label());
-        let mut evidence = json!({"entry": entry_value(entry)});
-        let mut what = "Maintenance released".to_owned();
+        let mut evidence = json!({"entry": entry_json(entry)});
+        let mut headline = "Maintenance released".to_owned();
         if let Some(note) = note {
-            what.push_str(&format!(" with the note \"{note}\""));
+            headline.push_str(&format!(" with the note \"{note}\""));
             summary.push_str(&format!(" with the note \"{note}\""));
             evidence["note"] = note.into();
         }
-        self.history(by, entry, &what);
-        self.audit(by, AuditAction::Released, summary, evidence);
+        self.history(actor, entry, &headline);
+        self.audit(actor, AuditAction::Released, summary, evidence);
     }
 
     /// Adds one audit row for the whole reconciliation. The node history, in contrast, gets one event per
     /// step.
-    pub(crate) fn reconciled(&mut self, by: &Authority, what: &[String], before: &[Entry], after: &[Entry]) {
+    pub(crate) fn reconciled(
+        &mut self,
+        actor: &Authority,
+        repairs: &[String],
+        before: &[Entry],
+        after: &[Entry],
+    ) {
         let summary = format!(
             "flag and entries of node {} reconciled after another service changed the flag: {}",
             self.node_label(),
-            what.join(", "),
+            repairs.join(", "),
         );
         let evidence = json!({
             "maintenance": self.node.maintenance,
             "maintenance_reason": self.node.maintenance_reason,
             "fault": self.node.fault,
-            "entries_before": before.iter().map(entry_value).collect::<Vec<_>>(),
-            "entries_after": after.iter().map(entry_value).collect::<Vec<_>>(),
+            "entries_before": before.iter().map(entry_json).collect::<Vec<_>>(),
+            "entries_after": after.iter().map(entry_json).collect::<Vec<_>>(),
         });
-        self.audit(by, AuditAction::Reconciled, summary, evidence);
+        self.audit(actor, AuditAction::Reconciled, summary, evidence);
     }
 
-    pub(crate) fn node_deleted(&mut self, by: &Authority, entries: &[Entry]) {
+    pub(crate) fn node_deleted(&mut self, actor: &Authority, entries: &[Entry]) {
         let summary =
             format!("node {} deleted, {} maintenance entries ended", self.node_label(), entries.len());
         let evidence = json!({
             "owner": self.node.owner,
             "lessee": self.node.lessee,
-            "entries": entries.iter().map(entry_value).collect::<Vec<_>>(),
+            "entries": entries.iter().map(entry_json).collect::<Vec<_>>(),
         });
-        self.audit(by, AuditAction::NodeDeleted, summary, evidence);
+        self.audit(actor, AuditAction::NodeDeleted, summary, evidence);
     }
 
     /// Adds a history row that ends with the entry's reason.
-    pub(crate) fn history(&mut self, by: &Authority, entry: &Entry, what: &str) {
-        self.history_with(by, entry, what, entry.reason.as_deref());
+    pub(crate) fn history(&mut self, actor: &Authority, entry: &Entry, headline: &str) {
+        self.history_with(actor, entry, headline, entry.reason.as_deref());
     }
 
     /// Adds a history row that ends with the given `reason`.
-    pub(crate) fn history_with(&mut self, by: &Authority, entry: &Entry, what: &str, reason: Option<&str>) {
+    pub(crate) fn history_with(
+        &mut self,
+        actor: &Authority,
+        entry: &Entry,
+        headline: &str,
+        reason: Option<&str>,
+    ) {
         let Entry { uuid, entry_type, scope, .. } = entry;
-        let mut event = format!("{what}: {entry_type} (scope {scope}, entry {uuid})");
+        let mut event = format!("{headline}: {entry_type} (scope {scope}, entry {uuid})");
         if let Some(reason) = reason {
             event.push_str(": ");
             event.push_str(reason);
@@ -186,24 +199,24 @@ impl<'a> Recorder<'a> {
         self.history.push(HistoryEvent {
             uuid,
             at: self.stamp.at,
-            event: cut_in_the_middle(event, EVENT_MAX_BYTES),
-            user: cut(&by.user, USER_MAX_CHARS),
-            project: cut(&by.project, PROJECT_MAX_CHARS),
+            event: truncate_middle(event, EVENT_MAX_BYTES),
+            user: truncate_non_empty(&actor.user, USER_MAX_CHARS),
+            project: truncate_non_empty(&actor.project, PROJECT_MAX_CHARS),
             conductor: self.stamp.host.clone(),
             state: self.node.provision_state.clone(),
             target_provision_state: self.node.target_provision_state.clone(),
             duration_seconds: since.map(|since| (self.stamp.at - since).whole_seconds()),
-            author_visible_from: by.scope.map_or(entry.scope, |actor| actor.max(entry.scope)),
+            author_visible_from: actor.scope.map_or(entry.scope, |scope| scope.max(entry.scope)),
         });
     }
 
-    fn audit(&mut self, by: &Authority, action: AuditAction, summary: String, evidence: Value) {
+    fn audit(&mut self, actor: &Authority, action: AuditAction, summary: String, evidence: Value) {
         let uuid = self.next_id();
         self.audit.push(AuditEvent {
             uuid,
             at: self.stamp.at,
             action,
-            actor: by.clone(),
+            actor: actor.clone(),
             node_uuid: self.node.uuid.clone(),
             node_name: self.node.name.clone(),
             summary,
@@ -213,8 +226,8 @@ impl<'a> Recorder<'a> {
 
     /// Returns the id for the next row, derived from the id of the change.
     pub(crate) fn next_id(&mut self) -> Uuid {
-        self.made += 1;
-        self.stamp.derived(self.made)
+        self.id_count += 1;
+        self.stamp.derive_id(self.id_count)
     }
 
     fn node_label(&self) -> &str {
@@ -226,7 +239,7 @@ fn describe(entry: &Entry) -> String {
     format!("maintenance entry {} (type {}, scope {})", entry.uuid, entry.entry_type, entry.scope)
 }
 
-fn entry_value(entry: &Entry) -> Value {
+fn entry_json(entry: &Entry) -> Value {
     json!({
         "uuid": entry.uuid.to_string(),
         "type": entry.entry_type,
@@ -241,12 +254,12 @@ fn entry_value(entry: &Entry) -> Value {
     })
 }
 
-fn cut(text: &str, chars: usize) -> Option<String> {
-    (!text.is_empty()).then(|| text.chars().take(chars).collect())
+fn truncate_non_empty(text: &str, max_chars: usize) -> Option<String> {
+    (!text.is_empty()).then(|| text.chars().take(max_chars).collect())
 }
 
 /// Shortens a long text by replacing its middle with a marker, as Ironic does in its node history.
-fn cut_in_the_middle(text: String, max_bytes: usize) -> String {
+fn truncate_middle(text: String, max_bytes: usize) -> String {
     if text.len() <= max_bytes {
         return text;
     }
@@ -263,9 +276,9 @@ mod tests {
     #[test]
     fn a_long_event_keeps_both_ends_within_the_column() {
         let text = format!("head{}tail", "ü".repeat(60_000));
-        let short = cut_in_the_middle(text, EVENT_MAX_BYTES);
+        let short = truncate_middle(text, EVENT_MAX_BYTES);
         assert!(short.len() <= EVENT_MAX_BYTES && short.len() > EVENT_MAX_BYTES - 10);
         assert!(short.starts_with("headü") && short.ends_with("ütail") && short.contains(TRUNCATION_MARK));
-        assert_eq!(cut_in_the_middle("short".into(), EVENT_MAX_BYTES), "short");
+        assert_eq!(truncate_middle("short".into(), EVENT_MAX_BYTES), "short");
     }
 }
