@@ -1,4 +1,4 @@
-//! Records of a change: node history for readers of the node, and audit rows for operators.
+//! Builds a change's history rows, which all readers of the node see, and its audit rows for operators.
 
 use serde_json::{Value, json};
 use time::PrimitiveDateTime;
@@ -48,7 +48,7 @@ impl HistoryEvent {
     pub const SEVERITY: &'static str = "INFO";
 }
 
-/// The action in an audit row.
+/// The action in the audit row of a maintenance change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 // RENAME MaintenanceAction
 pub enum AuditAction {

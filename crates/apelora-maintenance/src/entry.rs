@@ -47,7 +47,7 @@ impl Entry {
     /// Whether the entry's asserter must be hidden from a reader whose scope is `reader`.
     ///
     /// The asserter is hidden if the entry's scope outranks the reader's. `reader` is `None` for someone who
-    /// is neither an operator nor a project member. Such a reader never sees the asserter.
+    /// is neither an operator nor in the owner's or lessee's project. Such a reader never sees the asserter.
     pub fn hides_asserter_from(&self, reader: Option<Scope>) -> bool {
         reader.is_none_or(|rank| self.scope > rank)
     }

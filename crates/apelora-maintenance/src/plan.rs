@@ -39,8 +39,7 @@ pub struct Amendment {
     pub extra: Option<String>,
 }
 
-/// The result of the requested operation. It does not include changes made beforehand to reconcile flag and
-/// entries.
+/// The result of the requested operation, without the changes of the reconciliation that runs before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// There was nothing to do.
@@ -149,8 +148,8 @@ impl Plan {
 /// is planned.
 ///
 /// The `may_release` callback says whether policy allows releasing an entry. It is called for each entry that
-/// the operation would release, with one exception: `legacy` and `fault` entries are checked only when
-/// released by id.
+/// the caller asks to release. Operations that release all entries skip it for `legacy` and `fault` entries.
+/// [`Operation::ReleaseFault`] never calls it.
 ///
 /// The function is pure: the same arguments give the same plan. So the caller may call it again in another
 /// transaction.
@@ -449,6 +448,7 @@ impl<'a> Draft<'a> {
         if blockers.is_empty() { Ok(()) } else { Err(Denial::Blocked(blockers)) }
     }
 
+    /// Creates the entry that the operation requested, with its history and audit rows.
     fn assert(
         &mut self,
         entry_type: &str,
@@ -482,12 +482,14 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Inserts a new entry, keeping the list sorted by time and row id.
+    /// Inserts a new entry after all entries with the same or an earlier time. The store returns this order
+    /// too.
     fn insert(&mut self, entry: Entry) {
         let index = self.entries.partition_point(|e| e.asserted_at <= entry.asserted_at);
         self.entries.insert(index, entry);
     }
 
+    /// Releases the entries that match `predicate`. The caller must have checked the authority.
     fn release_matching(&mut self, note: Option<&str>, predicate: impl Fn(&Entry) -> bool) -> Outcome {
         let (released, remaining): (Vec<_>, Vec<_>) = self.entries.drain(..).partition(predicate);
         self.entries = remaining;
@@ -572,6 +574,7 @@ fn truncate_legacy_reason(reason: &str) -> String {
     reason.chars().take(LEGACY_REASON_MAX_CHARS).collect()
 }
 
+/// Builds the `extra` of a fault entry: the key `fault` first, then `other_keys`.
 fn fault_extra(kind: &str, other_keys: &Map<String, Value>) -> String {
     let mut extra = Map::new();
     extra.insert("fault".to_owned(), Value::from(kind));

@@ -56,8 +56,7 @@ pub(crate) enum UpdatePin {
     Start { pinned: bool },
     /// Only reads the row.
     Read,
-    /// A backfill finished. `requested` is the value that the counter of backfill requests had when the backfill
-    /// began.
+    /// A backfill finished. `requested` is [`Pin::requested`] as it was read at the start of that backfill.
     Backfilled { requested: i64 },
 }
 
@@ -92,7 +91,7 @@ fn candidates() -> Cond {
     Cond::any().add(Expr::col("maintenance").eq(true)).add(has_entry())
 }
 
-/// Whether a node has an active entry.
+/// Builds the SQL condition that a node has an active entry.
 fn has_entry() -> Expr {
     let entries = Query::select()
         .expr(Expr::val(1))

@@ -151,7 +151,7 @@ pub enum ConnectError {
         #[source]
         cause: DatabaseMessage,
     },
-    /// The schema has the wrong version for this program.
+    /// The schema or the database cannot be used as it is. The text says what to do.
     #[error("{0}")]
     Schema(String),
     /// The database refused a statement.

@@ -99,6 +99,7 @@ pub enum NodeKey {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     columns: Vec<NodeColumn>,
+    /// For each [`NodeColumn`], its index in `columns`, or [`ABSENT`] if it is not selected.
     indexes: [u8; NodeColumn::ALL.len()],
 }
 

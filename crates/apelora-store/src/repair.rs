@@ -17,9 +17,9 @@ pub(crate) const BATCH_SIZE: usize = 100;
 ///
 /// The results are ordered by row number.
 ///
-/// It finds the nodes that reconciling would change. The first half of the query scans the few active entries
-/// and looks up their nodes by key. The second half uses the index on `nodes.maintenance`. Long reasons are
-/// compared by prefix, because the node's column is truncated to a byte limit.
+/// The first half of the query scans the few active entries and looks up their nodes by key. The second half
+/// uses the index on `nodes.maintenance`. Long reasons are compared by prefix, because the node's column is
+/// truncated to a byte limit.
 fn select_contradictions(engine: Engine, after: i64) -> Sql {
     let reasons = match engine {
         Engine::Sqlite => "group_concat(type || coalesce(': ' || reason, ''), '; ' ORDER BY asserted_at, id)",

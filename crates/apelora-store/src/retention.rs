@@ -79,7 +79,9 @@ impl Store {
     /// Deletes the rows of old instance restarts. Returns the number deleted.
     ///
     /// A row is deleted if the restart ended more than `max_age` ago. Its member must also have been proven off
-    /// in a later incarnation. This needs no leader lease, because leaders change only restarts of the latest
+    /// in a later incarnation.
+    ///
+    /// The deletion needs no leader lease, because a leader changes only the restarts of the latest
     /// incarnation.
     ///
     /// # Errors

@@ -266,7 +266,8 @@ async fn attempt<W: RetryableWrite>(
     write: &mut W,
     unanswered: &mut Option<UnansweredCommit<W::Output>>,
 ) -> Result<W::Output, Abort<W::Refusal>> {
-    // The deadline for new attempts does not limit the check whether an earlier commit succeeded.
+    // `deadline` cuts off attempts of the leader and of a client's request. A request's attempt is exempt
+    // after an unanswered commit, because it has to find out that commit's result.
     let is_limited = W::UNDER_LEASE || (deadline::current().is_some() && unanswered.is_none());
     let prepared = prepare(pools, limits, write, unanswered);
     let prepared = if is_limited {

@@ -1,4 +1,4 @@
-//! The interface to the database.
+//! [`Store`]: opens the database, and reads and changes nodes, entries, history and audit trail.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -237,7 +237,7 @@ impl Store {
         self.transact(&mut write).await.map_err(Into::into)
     }
 
-    /// Locks a node and changes it in one transaction. This is the only way to change a node or its entries.
+    /// Locks a node and changes it in one transaction.
     ///
     /// `decide` receives the locked row and its entries. After a retry it runs again, so it must be a pure function.
     /// New ids and times come from `stamp`, which must be used for this change only.
@@ -367,7 +367,7 @@ impl Store {
     ///
     /// If there are none, this costs one short query. Several Apelora servers can do it at once, because each
     /// skips the nodes that another one has locked. If another service keeps undoing a repair, Apelora
-    /// repeats the repair each time, but writes at most ten history and audit rows a day.
+    /// repeats the repair each time, but records it in history and audit trail at most ten times a day.
     ///
     /// # Errors
     /// Fails only on a database error. Committed repairs stay.

@@ -159,11 +159,13 @@ impl Conn {
         }
     }
 
+    /// Marks the connection as busy during a statement. Returns whether it was idle.
     fn mark_busy(&mut self) -> bool {
         std::mem::replace(&mut self.is_idle, false)
     }
 
-    /// Marks the connection idle again, unless the database did not answer.
+    /// Restores the idle state from before a statement. A broken connection stays busy, so that drop closes
+    /// it.
     fn restore_idle<T>(&mut self, was_idle: bool, result: Result<T, DbError>) -> Result<T, DbError> {
         let answered = !matches!(&result, Err(error) if error.class == ErrorClass::Connection);
         self.is_idle = was_idle && answered;

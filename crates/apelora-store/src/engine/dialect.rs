@@ -52,12 +52,12 @@ impl Engine {
         }
     }
 
-    /// Filters by a column whose index also provides the sort order of the results.
+    /// Filters by `column` in a way that makes the database use that column's index.
     ///
-    /// The index covers the column and the row number. PostgreSQL and MariaDB often scan by row number
-    /// instead, and so read the whole table if the value is rare. Writing the filter as a one-value range
-    /// prevents this: the query planner no longer sees that the row number alone gives the order. SQLite gets
-    /// a plain equality, because only then does it use the index.
+    /// The index ends with the row number, so it also provides the sort order. With a plain equality,
+    /// PostgreSQL and MariaDB often scan the table by row number instead, which is slow for a rare value.
+    /// They get a range from `value` to `value`, and `column` as the first sort key. SQLite uses the index
+    /// only with a plain equality.
     pub(crate) fn primary_filter(
         self,
         select: &mut SelectStatement,

@@ -137,7 +137,8 @@ impl Pools {
         }
     }
 
-    /// Creates a pool for stale reads from a Galera node that has lost quorum. `None` for other databases.
+    /// Creates a pool for stale reads from a Galera node that has lost quorum. `None` unless the engine is
+    /// MariaDB.
     ///
     /// `statement` is the timeout of a statement.
     pub(crate) fn last_known(&self, statement: Duration) -> Option<Self> {
@@ -226,7 +227,7 @@ async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, 
     }
 }
 
-/// Timeouts that the server enforces for a connection.
+/// Settings that are sent to the database server for each new connection.
 #[derive(Debug, Clone, Copy)]
 struct SessionSettings {
     /// Statement timeout; zero for none.

@@ -136,11 +136,11 @@ pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
     }
 }
 
-/// Returns the start time of a fence record's evidence, on the database's clock.
+/// Returns the database time to which the offsets of a record's evidence are added.
 ///
-/// Each observation has an offset from the power-off decision. The start time is normally the commit that
-/// opened or took over the record, which is slightly later than the decision. The record closes at `now`. If
-/// necessary, the start time is moved back so that no observation is dated after `now`.
+/// This is normally the time when the record was opened or taken over. The offsets count from the worker's
+/// decision, which is slightly earlier. So the last observation could be dated after `now`, when the record
+/// closes. In that case an earlier time is returned.
 pub(super) fn evidence_base(record: &StoredRecord, final_record: &FinalRecord, now: DbTime) -> DbTime {
     let base = record.times.adopted.unwrap_or(record.times.intent);
     let elapsed = final_record.evidence.iter().map(|item| item.offset).max().unwrap_or_default();

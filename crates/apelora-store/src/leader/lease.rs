@@ -90,7 +90,7 @@ pub(super) async fn extend(tx: &mut LeaderTx<'_>, ttl: Duration, clock_offset: i
     tx.conn().execute(&update).await
 }
 
-/// Makes the lease expire now, without changing its holder or epoch.
+/// Makes the leader lease expire now, without changing its holder or epoch.
 pub(super) struct EndLease;
 
 impl LeaderWrite for EndLease {

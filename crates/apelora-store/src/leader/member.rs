@@ -42,7 +42,8 @@ pub(super) type MemberMap = BTreeMap<MemberName, MemberWithProof>;
 /// A member's row with its latest proof.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MemberWithProof {
-    /// The member as the in-memory store represents it. `held` is false until the power locks are loaded.
+    /// The member as the in-memory store represents it. Power locks are not included; see
+    /// [`super::member_node::load_power_locks`].
     pub(super) model: StoredMember,
     /// The member's latest proof.
     pub(super) proof: Option<StoredProofRow>,
@@ -60,7 +61,7 @@ pub(super) struct FaultProgress {
     /// The `fault` entry's `extra.fence_record`. It is the id of the fence record, or of the proof if there
     /// is no record.
     pub(super) reference: Option<String>,
-    /// Whether a change is pending.
+    /// Whether the entry is asserted or a change is pending. `None` if neither applies.
     pub(super) state: Option<FaultState>,
 }
 

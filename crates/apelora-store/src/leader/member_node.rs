@@ -44,7 +44,7 @@ pub(super) fn is_node_of(node: &EntryNode, member: &StoredMember) -> bool {
     }
 }
 
-/// The key of the only node for which [`is_node_of`] can be true.
+/// Returns the key for looking up the member's node. Check the node that is found with [`is_node_of`].
 pub(super) fn key(member: &StoredMember) -> Option<NodeKey> {
     uuids(member).into_iter().flatten().next().map(NodeKey::Uuid)
 }
@@ -69,8 +69,8 @@ struct NodeWithEntries {
 impl NodeWithEntries {
     fn new(row: &NodeRow, mut entries: Vec<Entry>) -> Self {
         let node = entry_node(row);
-        // A flag without entries was set through Ironic. On a project's node, the project itself may have set
-        // it.
+        // A flag without entries was set through Ironic. It counts only on a node without an owner, because
+        // an owner could have set it.
         let only_flag =
             entries.is_empty() && node.owner.is_none() && row.bool(NodeColumn::Maintenance) == Some(true);
         entries.retain(|entry| entry.scope == Scope::System);
@@ -141,7 +141,7 @@ pub(super) async fn is_power_locked(
     Ok(with_entries(tx.conn(), &rows).await?.iter().any(|node| node.has_entry_of_type(types)))
 }
 
-/// Sets `held` on each member that has a power lock, that is, a `system` entry whose type is in `types`.
+/// Marks each member that has a power lock, that is, a `system` entry whose type is in `types`.
 pub(super) async fn load_power_locks(
     conn: &mut Conn,
     members: &mut MemberMap,

@@ -5,8 +5,8 @@
 //! * Declare that a member is hung rather than booting.
 //! * Record that the database was restored.
 //!
-//! Each of these transactions first locks the member's row, so the transaction runs entirely before or after
-//! the leader's transactions on that member.
+//! The first three begin by locking the member's row. So they run entirely before or after any transaction of
+//! the leader on that member.
 
 use std::collections::BTreeSet;
 
@@ -42,8 +42,7 @@ pub struct OffConfirmation {
     pub shown: Incarnation,
     /// How the operator knows that the member is off.
     pub reason: String,
-    /// Whether the confirmation applies even if the BMC reads On. If false, an On reading cancels the
-    /// confirmation.
+    /// Whether the confirmation stays valid if the BMC reads On. If false, an On reading cancels it.
     pub although_it_reads_on: bool,
     /// The operator.
     // RENAME actor
@@ -100,7 +99,7 @@ impl Store {
     /// for this change only.
     ///
     /// # Errors
-    /// Returns [`ConfirmError::Refused`] with `seen_online` if the member was online when a leader last
+    /// Returns [`OperatorWriteError::Refused`] with `seen_online` if the member was online when a leader last
     /// checked. The reason is `back_online` if the operator saw another incarnation. All other errors come
     /// from the database.
     pub async fn confirm_off(
@@ -117,7 +116,7 @@ impl Store {
     /// `stamp` must be used for this change only.
     ///
     /// # Errors
-    /// Returns [`ConfirmError::Refused`] with `distrusted` while the latest stored check of the BMC
+    /// Returns [`OperatorWriteError::Refused`] with `distrusted` while the latest stored check of the BMC
     /// contradicts the cluster. All other errors come from the database.
     // RENAME trust_bmc
     pub async fn trust(
@@ -162,7 +161,7 @@ impl Store {
     /// Makes a database safe to use after it was restored from a backup. Returns the number of members.
     ///
     /// The backup does not contain later power-offs, and members may have returned since. So this does more than
-    /// [`Self::note_history_gap`]:
+    /// [`Self::record_history_gap`]:
     ///
     /// * It ends the stored incarnation of every member, which invalidates all proofs.
     /// * It starts a new epoch without a holder, so that a running worker can no longer write.
@@ -190,6 +189,7 @@ pub(super) struct LockedMember {
     members: MemberMap,
 }
 
+/// Locks a member's row and reads the clock. With `create`, a missing row is inserted.
 async fn lock_member(
     conn: &mut Conn,
     name: &MemberName,
@@ -217,6 +217,7 @@ fn retry_if_duplicate(mut error: DbError) -> DbError {
     error
 }
 
+/// The transaction of [`Store::confirm_off`].
 struct StoreConfirmation<'a> {
     confirmation: &'a OffConfirmation,
     stamp: &'a Stamp,
@@ -338,6 +339,7 @@ impl PowerOffBlock {
     }
 }
 
+/// The transaction that clears a [`PowerOffBlock`].
 struct ClearBlock<'a> {
     block: PowerOffBlock,
     member: &'a MemberName,
@@ -392,6 +394,7 @@ impl RetryableWrite for ClearBlock<'_> {
     }
 }
 
+/// The transaction that invalidates lease and proofs after a restore from a backup.
 struct RecordRestore {
     clock_offset: i64,
 }

@@ -18,7 +18,9 @@ const MAX_RETRIED_ENTRIES: u64 = 16;
 /// Total time limit for the `fault` entry retries that follow one publication.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Replaces the status document, and stores the states of members that changed. Returns the members whose `fault` entry has a pending change.
+/// Replaces the status document, and stores the states of members that changed.
+///
+/// The output lists the members whose `fault` entry has a pending change.
 pub(super) struct PublishStatus<'a> {
     pub(super) document: &'a str,
     pub(super) author: (Epoch, HolderId),

@@ -168,11 +168,12 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Restar
     Ok(before.map(|before| before.row.step))
 }
 
-/// Selects obsolete restart rows: old rows whose member has since been proven off again, in a later
-/// incarnation.
+/// Builds the SQL condition for restart rows that may be deleted.
 ///
-/// Until then the rows are needed, even if the member is back. The worker uses them to avoid a second restart, and to
-/// report what runs elsewhere when a member turns out to be alive (apelora-worker, `recovery`).
+/// The restart must have ended earlier than `before`, and its member must have a proof for a later
+/// incarnation. Without such a proof the rows are still needed, even if the member is back. The worker uses
+/// them to avoid a second restart, and to report what runs elsewhere when a member turns out to be alive
+/// (apelora-worker, `recovery`).
 fn is_obsolete(before: DbTime) -> Cond {
     let column = |name: &'static str| Expr::col((RECOVERY, name));
     let later_proof = Query::select()

@@ -17,7 +17,7 @@ use uuid::Uuid;
 /// The leader lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseState {
-    /// The last holder; `None` before the first leader.
+    /// The last holder. `None` before the first leader, and after a restore from a backup.
     pub holder: Option<HolderId>,
     /// The host name of the holder's service.
     pub host: String,
@@ -158,7 +158,7 @@ pub struct ProofDetails {
 /// Why a proof no longer counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VoidReason {
-    /// The BMC reported On afterwards, before any restart.
+    /// Later evidence contradicted the proof: the BMC read On, or another member fell silent.
     Withdrawn,
     /// A later proof replaced it.
     Replaced,
@@ -170,7 +170,7 @@ pub struct StoredCheck {
     /// `good`, `bad` or `contradiction`.
     // RENAME finding
     pub found: String,
-    /// The reason code, if `found` is `bad`.
+    /// The reason code, if the check ended with `bad`.
     pub reason: Option<String>,
     /// The age of the result.
     pub age: Duration,

@@ -17,7 +17,7 @@ use crate::schema::LEASE_NAME;
 
 pub(super) const LEASE: &str = "apelora_leader_lease";
 
-/// Why a transaction of the leader is rolled back. A refusal is `Deposed` or `Refused`.
+/// Why a transaction of the leader is rolled back.
 pub(super) type LeaderAbort = Abort<CommitError>;
 
 /// The kinds of rows that a transaction locks, in the required lock order. This order prevents deadlocks.
@@ -43,7 +43,7 @@ pub(super) struct FencingTx<'a> {
 }
 
 impl<'a> FencingTx<'a> {
-    /// Wraps an operator's open transaction. `now` is the database's time.
+    /// Wraps an open transaction without checking the leader lease. `now` is the database's time.
     pub(super) fn without_lease(conn: &'a mut Conn, now: DbTime) -> Self {
         Self { conn, level: LockLevel::Member, now }
     }

@@ -126,7 +126,8 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.record.clone().ok_or(LeaderAbort::Refused(CommitError::Refused(ReasonCode::LeaderChanged)))
     }
 
-    /// Refreshes the member's `held` field. Locks the row of its node, so that no power lock is added meanwhile.
+    /// Reads whether the member has a power lock. Locks the row of its node, so that no power lock is added
+    /// meanwhile.
     pub(super) async fn lock_power_locks(&mut self, member: &MemberName) -> Result<(), DbError> {
         if let Some(MemberWithProof { model, .. }) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;

@@ -73,7 +73,7 @@ pub(super) fn add_identities(engine: Engine) -> Vec<String> {
     statements
 }
 
-/// Defines the table of migration 7: the states that members had during the last day.
+/// Defines the table of migration 8: the states that members had during the last day.
 pub(super) fn member_state() -> TableDef {
     let columns = vec![
         ColumnDef::new("member", Varchar(255)),
@@ -137,7 +137,8 @@ fn proof() -> TableDef {
         ColumnDef::new("recovery_started", Bool),
         ColumnDef::nullable("voided_at", BigInt),
         ColumnDef::nullable("voided", Varchar(16)),
-        // 1 for the member's latest valid proof, else null. So each member has at most one.
+        // 1 for the member's latest proof unless it was withdrawn, else null. A unique constraint allows one
+        // such row per member.
         ColumnDef::nullable("latest", Int),
     ];
     TableDef {
@@ -183,7 +184,7 @@ fn fence_record() -> TableDef {
         ColumnDef::nullable("final_at", BigInt),
         ColumnDef::new("off_readings", BigInt),
         ColumnDef::new("other_readings", BigInt),
-        // 1 while the record is open, else null. So the cluster has at most one open record.
+        // 1 while the record is open, else null. A unique constraint allows only one open record.
         ColumnDef::nullable("open_slot", Int),
         ColumnDef::new("touched", BigInt),
     ];

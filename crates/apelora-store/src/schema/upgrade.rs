@@ -8,10 +8,13 @@ use super::{core_tables, ironic_database};
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql};
 use crate::{ConnectError, Engine, random};
 
-/// Lifetime of the upgrade lock in seconds, on the database's clock. The holder renews it before each statement.
+/// Lifetime of the upgrade lock in seconds, on the database's clock.
+///
+/// The holder renews the lock before each migration on PostgreSQL, and before each statement on MariaDB.
 const LOCK_SECS: u32 = 60;
-/// Poll interval while another process holds the lock. Polling lasts slightly longer than [`LOCK_SECS`].
+/// Poll interval while another process holds the lock.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of polls. Together they last 30 s longer than [`LOCK_SECS`].
 const LOCK_ATTEMPTS: u32 = 4 * (LOCK_SECS + 30);
 /// SQLite's error message for a column that already exists.
 const DUPLICATE_COLUMN: &str = "duplicate column name";
@@ -76,7 +79,7 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
     for migration in pending(current, up_to) {
         let mut conn = pools.writer(None).await?;
         match conn.engine() {
-            // PostgreSQL: schema changes are part of the transaction, and so is the lock's row.
+            // PostgreSQL: one transaction renews the lock and applies the whole migration.
             Engine::Postgres => {
                 conn.begin().await?;
                 if conn.execute(renew_lock(Engine::Postgres, holder)).await? == 0 {
@@ -172,7 +175,7 @@ fn release_lock(holder: &str) -> Sql {
     Sql::plain(format!("UPDATE apelora_migration_lock SET holder = '' WHERE id = 1 AND holder = '{holder}'"))
 }
 
-/// Rejects a database server that cannot store all Unicode text without loss.
+/// Rejects a PostgreSQL database that is not encoded in UTF-8, and a MySQL server that is not MariaDB.
 pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), ConnectError> {
     let (sql, expected, problem) = match conn.engine() {
         Engine::Postgres => (

@@ -195,7 +195,7 @@ pub(crate) async fn apply(
         check_row_count(conn.execute(&update).await?, 1)?;
     }
     if plan.entries().len() > plan.insert().len() {
-        // The plan has already handled the cleared flag.
+        // Reset the flag guard's mark on the entries that stay: this plan includes the reconciliation.
         let update = Query::update()
             .table(TABLE)
             .value("flag_cleared", None::<bool>)

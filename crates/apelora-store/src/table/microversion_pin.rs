@@ -17,7 +17,9 @@ const TABLE: &str = "apelora_pin";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Pin {
     pub(crate) pinned: bool,
+    /// How many backfills were requested so far.
     pub(crate) requested: i64,
+    /// How many of the requests a finished backfill has satisfied.
     pub(crate) completed: i64,
 }
 

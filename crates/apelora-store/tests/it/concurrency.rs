@@ -91,8 +91,9 @@ fn random_change(rng: &mut SeededRng, known: &Mutex<Vec<Uuid>>, second: i64) -> 
     RequestedChange { operation, actor, stamp }
 }
 
-/// Compares the node's flag, entries, history and audit rows. Uses one statement, so that it sees one
-/// snapshot.
+/// Reads four values in one statement: the flag, whether entries exist, and two differences of row counts.
+///
+/// In a consistent database, the first two are equal and both differences are 0.
 async fn consistency_summary(lab: &Lab) -> Vec<String> {
     let concat = |parts: [&str; 4]| match lab.engine {
         apelora_store::Engine::MariaDb => format!("CONCAT_WS(' ', {})", parts.join(", ")),

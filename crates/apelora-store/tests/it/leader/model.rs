@@ -59,7 +59,7 @@ pub struct StorePair {
     leaders: Vec<LeaderHandle>,
     pub records: Vec<RecordId>,
     nodes: BTreeMap<&'static str, String>,
-    /// Number of members with a node.
+    /// How many members existed when they were last bound to their nodes.
     bound: usize,
     holds: BTreeMap<&'static str, Uuid>,
     /// The latest BMC check result of each member. Tracked here because the in-memory store does not keep it.

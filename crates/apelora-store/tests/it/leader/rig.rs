@@ -156,7 +156,7 @@ pub fn success(record: RecordId) -> FinalRecord {
     }
 }
 
-/// Returns the write that closes the record of a failed power-off.
+/// Returns the write that closes the record of a failed or refused power-off.
 pub fn unsuccessful(record: RecordId, reason: ReasonCode, sent: bool) -> FinalRecord {
     let outcome = if sent { RecordOutcome::Failed } else { RecordOutcome::Refused };
     FinalRecord { record, outcome, reason, sent, proof: None, evidence: Vec::new() }
