@@ -16,9 +16,9 @@ async fn pages_of_records_and_of_the_trail() {
         let leader = lead(&store).await;
         for member in ["a", "b", "a", "b", "a"] {
             fail_member(&leader, member).await;
-            let incarnation = store.stored_members().await.unwrap();
+            let members = store.stored_members().await.unwrap();
             let incarnation =
-                incarnation.iter().find(|m| m.member == MemberName::from(member)).unwrap().row.incarnation;
+                members.iter().find(|m| m.member == MemberName::from(member)).unwrap().row.incarnation;
             let record = record_id();
             let mut intent = intent(member, incarnation.0, record);
             intent.uuid = None;
