@@ -3,8 +3,8 @@
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use crate::Scope;
 use crate::registry::FAULT;
+use crate::{Scope, json};
 
 /// Maximum length of a typed entry's reason in bytes of UTF-8: the capacity of a MariaDB TEXT column.
 pub const REASON_MAX_BYTES: usize = 65_535;
@@ -47,7 +47,7 @@ impl Entry {
     /// Whether the entry's asserter must be hidden from a reader whose scope is `reader`.
     ///
     /// The asserter is hidden if the entry's scope outranks the reader's. `reader` is `None` for someone who
-    /// is neither an operator nor a project member. Such a reader never sees the asserter.
+    /// is neither an operator nor in the owner's or lessee's project. Such a reader never sees the asserter.
     pub fn hides_asserter_from(&self, reader: Option<Scope>) -> bool {
         reader.is_none_or(|rank| self.scope > rank)
     }
@@ -60,15 +60,14 @@ impl Entry {
     }
 
     /// The planned end of the work that a power lock protects (`extra.until`), in UTC.
+    // RENAME planned_end
     pub fn until(&self) -> Option<PrimitiveDateTime> {
-        crate::json::read_iso(&self.extra_text("until")?)
+        json::read_iso(&self.extra_text("until")?)
     }
 
     /// Whether the cluster member was evacuated for this maintenance (`extra.evacuated`).
     pub fn has_evacuated(&self) -> bool {
-        let extra =
-            self.extra.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
-        extra.is_some_and(|extra| extra["evacuated"] == true)
+        json::parse_object(self.extra.as_deref()).get("evacuated").is_some_and(|value| *value == true)
     }
 
     /// Returns the part of `extra` that a reader whose scope is `reader` may see.
@@ -76,11 +75,11 @@ impl Entry {
     /// Everybody sees the kind of a fault. The rest of a fault's `extra` names cluster members and fence
     /// records, so only operators see it.
     pub fn extra_for(&self, reader: Option<Scope>) -> Option<String> {
-        if !self.is(FAULT) || reader == Some(Scope::System) {
+        if !self.has_type(FAULT) || reader == Some(Scope::System) {
             return self.extra.clone();
         }
         let kind = serde_json::json!({ "fault": self.extra_text("fault") });
-        crate::json::to_string(&kind).ok()
+        json::to_string(&kind).ok()
     }
 
     /// Whether the asserting project is no longer the node's owner or lessee.
@@ -92,7 +91,7 @@ impl Entry {
     }
 
     /// Whether the entry's type is `entry_type`.
-    pub(crate) fn is(&self, entry_type: &str) -> bool {
+    pub(crate) fn has_type(&self, entry_type: &str) -> bool {
         self.entry_type == entry_type
     }
 
@@ -104,8 +103,6 @@ impl Entry {
 
     /// Returns the string at `key` in `extra`. Returns `None` if the value is missing or not a string.
     pub(crate) fn extra_text(&self, key: &str) -> Option<String> {
-        let map: serde_json::Map<String, serde_json::Value> =
-            serde_json::from_str(self.extra.as_deref()?).ok()?;
-        map.get(key)?.as_str().map(str::to_owned)
+        json::parse_object(self.extra.as_deref()).get(key)?.as_str().map(str::to_owned)
     }
 }

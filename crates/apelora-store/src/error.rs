@@ -51,6 +51,7 @@ pub enum ChangeError<E> {
     #[error("The node is locked by host {by}")]
     Reserved {
         /// The service that holds the reservation.
+        // RENAME host
         by: String,
     },
     /// The callback that plans the change refused it.
@@ -150,7 +151,7 @@ pub enum ConnectError {
         #[source]
         cause: DatabaseMessage,
     },
-    /// The schema has the wrong version for this program.
+    /// The schema or the database cannot be used as it is. The text says what to do.
     #[error("{0}")]
     Schema(String),
     /// The database refused a statement.

@@ -10,7 +10,7 @@ use apelora_fencing::record::RecordStatus;
 use apelora_fencing::write::Intent;
 use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement, SimpleExpr};
 
-use super::transaction::{LeaderTx, LockLevel, to_i64, update};
+use super::transaction::{LeaderTx, LockLevel, insert_row, to_i64, update};
 use super::{FenceRecord, RecordQuery};
 use crate::CellKind;
 use crate::engine::clock::micros;
@@ -53,7 +53,7 @@ const COLUMNS: [(&str, CellKind); 31] = [
     ("other_readings", CellKind::Int),
 ];
 
-/// A fence record with the fields that decisions need.
+/// A row of `apelora_fence_record`: the public record, plus the parsed values that the leader needs.
 #[derive(Debug, Clone)]
 pub(super) struct StoredRecord {
     /// The record as queries return it to callers.
@@ -75,13 +75,13 @@ pub(super) struct RecordTimes {
 
 impl StoredRecord {
     /// Converts to the row type of the in-memory store.
-    pub(super) fn model(&self) -> RecordRow {
+    pub(super) fn to_model(&self) -> RecordRow {
         let FenceRecord { id, member, incarnation, status, made_by, adopted_by, .. } = &self.row;
         let (epoch, holder) = adopted_by.unwrap_or(*made_by);
         RecordRow {
             id: *id,
             member: member.clone(),
-            uuid: self.uuid(),
+            uuid: self.row.hardware_uuid.as_deref().and_then(|text| text.parse().ok()),
             incarnation: *incarnation,
             status: *status,
             map: self.map,
@@ -90,18 +90,13 @@ impl StoredRecord {
             send_at: self.times.send.map(DbTime::as_duration),
         }
     }
-
-    /// The hardware UUID in the BMC map.
-    pub(super) fn uuid(&self) -> Option<SystemUuid> {
-        self.row.hardware_uuid.as_deref().and_then(|text| text.parse().ok())
-    }
 }
 
-fn parse_status(word: &str) -> Result<RecordStatus, DbError> {
+fn parse_status(text: &str) -> Result<RecordStatus, DbError> {
     RecordStatus::ALL
         .into_iter()
-        .find(|status| status.as_str() == word)
-        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: '{word}' is not a status")))
+        .find(|status| status.as_str() == text)
+        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: '{text}' is not a status")))
 }
 
 fn parse_digest(hex: &str) -> Result<MapSha, DbError> {
@@ -137,13 +132,10 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
     let second = row.opt_text().as_deref().map(MemberName::from);
     let (last_online, last_power_off) = (row.opt_int().map(DbTime), row.opt_int().map(DbTime));
     let made_by = (Epoch(row.count()?), HolderId(row.uuid()?));
-    let adopted_by = match (row.opt_count(), row.opt_uuid()?) {
-        (Some(epoch), Some(holder)) => Some((Epoch(epoch), HolderId(holder))),
-        _ => None,
-    };
+    let adopted_by = row.opt_count().map(Epoch).zip(row.opt_uuid()?.map(HolderId));
     let intent = DbTime(row.int()?);
     let mut time = || row.opt_int().map(DbTime);
-    let (adopted, permit, send, first_off, last) = (time(), time(), time(), time(), time());
+    let (adopted, permit, send, first_off, closed) = (time(), time(), time(), time(), time());
     let readings = (to_u32(row.count()?), to_u32(row.count()?));
     let utc = |at: Option<DbTime>| at.map(DbTime::utc);
     Ok(StoredRecord {
@@ -175,21 +167,18 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
             permit_at: utc(permit),
             adopted_at: utc(adopted),
             first_off_at: utc(first_off),
-            final_at: utc(last),
+            final_at: utc(closed),
             readings,
         },
     })
 }
 
 fn select() -> SelectStatement {
-    let mut select = Query::select();
-    select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
-    select
+    Query::select().columns(COLUMNS.map(|(name, _)| name)).from(TABLE).take()
 }
 
 async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<StoredRecord>, DbError> {
-    let rows = conn.fetch(select, &COLUMNS.map(|(_, kind)| kind)).await?;
-    rows.into_iter().map(|row| parse_record(RowReader::new(TABLE, row))).collect()
+    conn.fetch_rows(TABLE, select, &COLUMNS.map(|(_, kind)| kind)).await?.map(parse_record).collect()
 }
 
 /// Reads a record.
@@ -215,13 +204,12 @@ pub(super) async fn last_sent(
     member: &MemberName,
     uuid: Option<SystemUuid>,
 ) -> Result<Option<StoredRecord>, DbError> {
-    let mut same = Cond::any().add(Expr::col("member").eq(member.as_str()));
-    if let Some(uuid) = uuid {
-        same = same.add(Expr::col("hardware_uuid").eq(uuid.to_string()));
-    }
+    let same_server = Cond::any()
+        .add(Expr::col("member").eq(member.as_str()))
+        .add_option(uuid.map(|uuid| Expr::col("hardware_uuid").eq(uuid.to_string())));
     let select = select()
         .and_where(Expr::col("send_at").is_not_null())
-        .cond_where(same)
+        .cond_where(same_server)
         .order_by("send_at", Order::Desc)
         .limit(1)
         .take();
@@ -240,13 +228,8 @@ pub(super) async fn list(conn: &mut Conn, query: &RecordQuery) -> Result<Vec<Sto
 
 /// Locks a record by updating its row, then reads the record.
 pub(super) async fn lock(tx: &mut LeaderTx<'_>, id: RecordId) -> Result<Option<StoredRecord>, DbError> {
-    let update = Query::update()
-        .table(TABLE)
-        .value("touched", Expr::col("touched").add(1))
-        .and_where(Expr::col("id").eq(id.0.to_string()))
-        .take();
     let conn = tx.lock(LockLevel::Record);
-    conn.execute(&update).await?;
+    update(conn, TABLE, has_id(id), [("touched", Expr::col("touched").add(1))]).await?;
     read(conn, id).await
 }
 
@@ -258,14 +241,14 @@ fn has_id(id: RecordId) -> (&'static str, SimpleExpr) {
 pub(super) async fn insert(
     tx: &mut LeaderTx<'_>,
     intent: &Intent,
-    by: (Epoch, HolderId),
+    (epoch, holder): (Epoch, HolderId),
     last_online: Option<DbTime>,
     last_power_off: Option<DbTime>,
 ) -> Result<(), DbError> {
     let Intent { record, member, incarnation, uuid, provider, target, map, numbers, witnesses } = intent;
     let millis = |d: Duration| micros(d) / 1_000;
     let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-    let cells: [(&str, SimpleExpr); 22] = [
+    let cells = [
         ("id", record.0.to_string().into()),
         ("member", member.as_str().into()),
         ("hardware_uuid", uuid.map(|uuid| uuid.to_string()).into()),
@@ -282,17 +265,15 @@ pub(super) async fn insert(
         ("incus_second", witnesses.1.as_ref().map(|m| m.as_str().to_owned()).into()),
         ("last_online_at", last_online.map(|at| at.0).into()),
         ("last_power_off_at", last_power_off.map(|at| at.0).into()),
-        ("epoch", to_i64(by.0.0).into()),
-        ("holder", by.1.0.to_string().into()),
+        ("epoch", to_i64(epoch.0).into()),
+        ("holder", holder.0.to_string().into()),
         ("intent_at", tx.now().0.into()),
         ("off_readings", 0_i64.into()),
         ("other_readings", 0_i64.into()),
         ("open_slot", 1_i64.into()),
+        ("touched", 1_i64.into()),
     ];
-    let mut insert = Query::insert();
-    insert.into_table(TABLE).columns(cells.iter().map(|(name, _)| *name).chain(["touched"]));
-    insert.values(cells.into_iter().map(|(_, value)| value).chain([1_i64.into()]))?;
-    tx.conn().execute(&insert).await.map(drop)
+    tx.conn().execute(&insert_row(TABLE, cells)?).await.map(drop)
 }
 
 /// Marks a locked fence record as permitted. From now on a power-off may be sent.

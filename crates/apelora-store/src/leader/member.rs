@@ -12,10 +12,10 @@ use sea_query::{Expr, ExprTrait, Query, SelectStatement, SimpleExpr};
 use serde_json::{Value, json};
 
 use super::proof::{self, StoredProofRow};
-use super::transaction::{self, FencingTx, LeaderTx, LockLevel, to_i64};
+use super::transaction::{self, FencingTx, LeaderTx, LockLevel, insert_row, to_i64};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
-use crate::table::{CHUNK, RowReader};
+use crate::table::CHUNK_SIZE;
 
 const TABLE: &str = "apelora_member";
 
@@ -36,10 +36,14 @@ const COLUMNS: [(&str, CellKind); 14] = [
     ("fault_state", CellKind::Text),
 ];
 
+/// Members by name.
+pub(super) type MemberMap = BTreeMap<MemberName, MemberWithProof>;
+
 /// A member's row with its latest proof.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MemberWithProof {
-    /// The member as the in-memory store represents it. `held` is false until the power locks are loaded.
+    /// The member as the in-memory store represents it. Power locks are not included; see
+    /// [`super::member_node::load_power_locks`].
     pub(super) model: StoredMember,
     /// The member's latest proof.
     pub(super) proof: Option<StoredProofRow>,
@@ -57,7 +61,7 @@ pub(super) struct FaultProgress {
     /// The `fault` entry's `extra.fence_record`. It is the id of the fence record, or of the proof if there
     /// is no record.
     pub(super) reference: Option<String>,
-    /// Whether a change is pending.
+    /// Whether the entry is asserted or a change is pending. `None` if neither applies.
     pub(super) state: Option<FaultState>,
 }
 
@@ -85,48 +89,38 @@ impl FaultState {
 }
 
 fn select() -> SelectStatement {
-    let mut select = Query::select();
-    select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
-    select
+    Query::select().columns(COLUMNS.map(|(name, _)| name)).from(TABLE).take()
 }
 
-async fn fetch(
-    conn: &mut Conn,
-    select: &SelectStatement,
-) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
-    let rows = conn.fetch(select, &COLUMNS.map(|(_, kind)| kind)).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            let name = MemberName::from(row.text()?.as_str());
-            let model = StoredMember {
-                incarnation: Incarnation(row.count()?),
-                online: row.bool(),
-                last_online_at: row.opt_int().map(|at| DbTime(at).as_duration()),
-                leases: row.opt_text().map_or(Ok(Vec::new()), |text| parse_leases(&text))?,
-                distrusted: row.bool(),
-                hardware: row.opt_text().as_deref().map(parse_hardware).transpose()?,
-                heartbeat: row.opt_int().map(HeartbeatTime),
-                boot: parse_boot(row.opt_text().as_deref(), row.opt_int())?,
-                node: row.opt_uuid()?,
-                ..StoredMember::default()
-            };
-            let fault = FaultProgress {
-                incarnation: row.opt_count().map(Incarnation),
-                reference: row.opt_text(),
-                state: row
-                    .opt_text()
-                    .and_then(|word| FaultState::ALL.into_iter().find(|state| state.as_str() == word)),
-            };
-            Ok((name, MemberWithProof { model, proof: None, fault }))
-        })
-        .collect()
+async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, DbError> {
+    let rows = conn.fetch_rows(TABLE, select, &COLUMNS.map(|(_, kind)| kind)).await?;
+    rows.map(|mut row| {
+        let name = MemberName::from(row.text()?.as_str());
+        let model = StoredMember {
+            incarnation: Incarnation(row.count()?),
+            online: row.bool(),
+            last_online_at: row.opt_int().map(|at| DbTime(at).as_duration()),
+            leases: row.opt_text().map_or(Ok(Vec::new()), |text| parse_leases(&text))?,
+            distrusted: row.bool(),
+            hardware: row.opt_text().as_deref().map(parse_hardware).transpose()?,
+            heartbeat: row.opt_int().map(HeartbeatTime),
+            boot: parse_boot(row.opt_text().as_deref(), row.opt_int())?,
+            node: row.opt_uuid()?,
+            ..StoredMember::default()
+        };
+        let fault = FaultProgress {
+            incarnation: row.opt_count().map(Incarnation),
+            reference: row.opt_text(),
+            state: row
+                .opt_text()
+                .and_then(|text| FaultState::ALL.into_iter().find(|state| state.as_str() == text)),
+        };
+        Ok((name, MemberWithProof { model, proof: None, fault }))
+    })
+    .collect()
 }
 
-fn attach_proofs(
-    members: &mut BTreeMap<MemberName, MemberWithProof>,
-    proofs: Vec<StoredProofRow>,
-) -> Result<(), DbError> {
+fn attach_proofs(members: &mut MemberMap, proofs: Vec<StoredProofRow>) -> Result<(), DbError> {
     for proof in proofs {
         if let Some(member) = members.get_mut(&proof.member) {
             member.model.proof = Some(memory_store::StoredProof {
@@ -143,25 +137,22 @@ fn attach_proofs(
 }
 
 /// Reads all members without their proofs.
-pub(super) async fn read_rows(conn: &mut Conn) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
+pub(super) async fn read_rows(conn: &mut Conn) -> Result<MemberMap, DbError> {
     fetch(conn, &select()).await
 }
 
 /// Reads all members.
-pub(super) async fn read_all(conn: &mut Conn) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
+pub(super) async fn read_all(conn: &mut Conn) -> Result<MemberMap, DbError> {
     let mut members = read_rows(conn).await?;
     attach_proofs(&mut members, proof::latest(conn, None).await?)?;
     Ok(members)
 }
 
 /// Locks members by updating their rows, then reads them. Unknown members are omitted.
-pub(super) async fn lock(
-    tx: &mut FencingTx<'_>,
-    names: &BTreeSet<MemberName>,
-) -> Result<BTreeMap<MemberName, MemberWithProof>, DbError> {
+pub(super) async fn lock(tx: &mut FencingTx<'_>, names: &BTreeSet<MemberName>) -> Result<MemberMap, DbError> {
     let names: Vec<&MemberName> = names.iter().collect();
     let mut members = BTreeMap::new();
-    for names in names.chunks(CHUNK) {
+    for names in names.chunks(CHUNK_SIZE) {
         let conn = tx.lock(LockLevel::Member);
         let has_name = || Expr::col("member").is_in(names.iter().map(|name| name.as_str()));
         let update = Query::update()
@@ -212,12 +203,9 @@ pub(super) async fn insert(
     name: &MemberName,
     member: &StoredMember,
 ) -> Result<(), DbError> {
-    let (columns, values): (Vec<_>, Vec<_>) = values(member).into_iter().unzip();
-    let mut insert = Query::insert();
-    insert.into_table(TABLE).columns(["member"].into_iter().chain(columns).chain(["touched"]));
-    insert.values([name.as_str().into()].into_iter().chain(values).chain([1_i64.into()]))?;
-    let conn = tx.lock(LockLevel::Member);
-    conn.execute(&insert).await.map(drop)
+    let cells = [has_name(name)].into_iter().chain(values(member)).chain([("touched", 1_i64.into())]);
+    let insert = insert_row(TABLE, cells)?;
+    tx.lock(LockLevel::Member).execute(&insert).await.map(drop)
 }
 
 /// Increments every member's incarnation and clears `online`. Returns the number of members.
@@ -279,12 +267,12 @@ fn parse_hardware(text: &str) -> Result<SystemUuid, DbError> {
     text.parse().map_err(|e| DbError::corrupt(format!("{TABLE}: hardware_uuid '{text}': {e}")))
 }
 
-fn parse_boot(word: Option<&str>, at: Option<i64>) -> Result<Boot<memory_store::DbTime>, DbError> {
+fn parse_boot(text: Option<&str>, at: Option<i64>) -> Result<Boot<memory_store::DbTime>, DbError> {
     let at = DbTime(at.unwrap_or_default()).as_duration();
     let all = [Boot::No, Boot::WasOff, Boot::Awaited, Boot::Since(at), Boot::Paused(at), Boot::Over];
     all.into_iter()
-        .find(|boot| boot.as_str() == word)
-        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: boot '{}' is not known", word.unwrap_or_default())))
+        .find(|boot| boot.as_str() == text)
+        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: boot '{}' is not known", text.unwrap_or_default())))
 }
 
 fn boot_at(boot: Boot<memory_store::DbTime>) -> Option<i64> {
@@ -306,7 +294,7 @@ pub(super) fn lease_json(lease: &RecordedLease) -> Value {
 }
 
 fn parse_leases(text: &str) -> Result<Vec<RecordedLease>, DbError> {
-    let corrupt = |what: &str| DbError::corrupt(format!("{TABLE}: leases: {what}"));
+    let corrupt = |problem: &str| DbError::corrupt(format!("{TABLE}: leases: {problem}"));
     let leases: Vec<Value> = serde_json::from_str(text).map_err(|e| corrupt(&e.to_string()))?;
     let lease = |value: &Value| {
         Some(RecordedLease {

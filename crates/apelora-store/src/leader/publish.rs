@@ -18,10 +18,12 @@ const MAX_RETRIED_ENTRIES: u64 = 16;
 /// Total time limit for the `fault` entry retries that follow one publication.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Replaces the status document, and stores the states of members that changed. Returns the members whose `fault` entry has a pending change.
+/// Replaces the status document, and stores the states of members that changed.
+///
+/// The output lists the members whose `fault` entry has a pending change.
 pub(super) struct PublishStatus<'a> {
     pub(super) document: &'a str,
-    pub(super) by: (Epoch, HolderId),
+    pub(super) author: (Epoch, HolderId),
 }
 
 impl LeaderWrite for PublishStatus<'_> {
@@ -30,7 +32,7 @@ impl LeaderWrite for PublishStatus<'_> {
     async fn run(&self, tx: &mut LeaderTx<'_>, _ids: &mut IdGenerator) -> Result<Self::Output, LeaderAbort> {
         let previous = status_tables::published_at(tx.conn()).await?;
         member_states::record_changes(tx, self.document, previous).await?;
-        status_tables::set_status(tx, self.by, self.document).await?;
+        status_tables::set_status(tx, self.author, self.document).await?;
         Ok(member::with_pending_fault_entry(tx.conn(), MAX_RETRIED_ENTRIES).await?)
     }
 }
@@ -46,11 +48,10 @@ impl LeaderWrite for RetryFaultEntry<'_> {
 
     async fn run(&self, tx: &mut LeaderTx<'_>, ids: &mut IdGenerator) -> Result<Self::Output, LeaderAbort> {
         let names = BTreeSet::from([self.member.clone()]);
-        let members = member::lock(tx.fencing_tx(), &names).await?;
+        let members = member::lock(tx, &names).await?;
         let Some(before) = members.get(self.member) else { return Ok(None) };
         let Some(task) = FaultEntryTask::pending(before) else { return Ok(None) };
         let stamp = ids.stamp(tx.now(), self.host);
-        let tx = tx.fencing_tx();
         let mut planned = PlannedFaultEntry::plan(tx, self.member, before, &task, stamp).await?;
         let warning = planned.warning.take();
         if planned.progress != before.fault {

@@ -16,7 +16,7 @@ use super::audit_rows::{self, AuditDetails, LeaderIdentity};
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
 use super::fence_record::{self, StoredRecord};
 use super::fencing_write::{FencingWrite, StoredWrite};
-use super::member::{self, FaultProgress, FaultState, MemberWithProof};
+use super::member::{self, FaultProgress, FaultState, MemberMap, MemberWithProof};
 use super::proof::{self, StoredProofRow};
 use super::retry::IdGenerator;
 use super::transaction::{LeaderAbort, LeaderTx};
@@ -32,7 +32,7 @@ pub(super) struct WriteSteps<'a, 'b> {
     pub(super) identity: &'a LeaderIdentity,
     pub(super) config: &'a LeaderConfig,
     /// The locked members, as they were before the write.
-    pub(super) members: BTreeMap<MemberName, MemberWithProof>,
+    pub(super) members: MemberMap,
     /// The locked fence record, as it was before the write.
     pub(super) record: Option<StoredRecord>,
     /// An in-memory store, loaded with the rows that the write affects.
@@ -40,7 +40,7 @@ pub(super) struct WriteSteps<'a, 'b> {
     /// The audit events of the write.
     pub(super) events: Vec<AuditRow>,
     /// The resulting changes of `fault` entries.
-    tasks: BTreeMap<MemberName, FaultEntryTask>,
+    fault_tasks: BTreeMap<MemberName, FaultEntryTask>,
 }
 
 /// What a new proof is based on, for its row and its audit row.
@@ -54,29 +54,29 @@ pub(super) struct ProofBasis {
 
 impl ProofBasis {
     /// Creates the basis of a proof that has no fence record.
-    pub(super) fn of_ground(new: &NewProof) -> Self {
-        let (evidence, hardware_uuid) = audit_rows::ground_json(&new.ground);
+    pub(super) fn from_source(new: &NewProof) -> Self {
+        let (evidence, hardware_uuid) = audit_rows::source_json(&new.ground);
         let (kind, incarnation) = (new.ground.kind(), new.incarnation);
         Self { kind, incarnation, record: None, hardware_uuid, evidence }
     }
 
     /// Creates the basis of a proof from a power-off. `now` is the time at which the fence record is closed.
-    pub(super) fn of_record(record: &StoredRecord, last: &FinalRecord, now: DbTime) -> Self {
+    pub(super) fn from_record(record: &StoredRecord, final_record: &FinalRecord, now: DbTime) -> Self {
         let row = &record.row;
-        let mut evidence = last.proof.as_ref().map_or(Value::Null, audit_rows::power_off_json);
+        let mut evidence = final_record.proof.as_ref().map_or(Value::Null, audit_rows::power_off_json);
         if let Value::Object(evidence) = &mut evidence {
-            let off = audit_rows::off_times(record, last, now);
+            let off = audit_rows::off_times(record, final_record, now);
             evidence.insert("provider".to_owned(), row.provider.as_str().into());
             evidence.insert("target".to_owned(), row.target.as_str().into());
             evidence.insert("mapping_sha256".to_owned(), row.mapping_sha256.as_str().into());
             evidence.insert("first_off_at".to_owned(), audit_rows::time_json(off.map(|(first, _)| first)));
             evidence.insert("second_off_at".to_owned(), audit_rows::time_json(off.map(|(_, second)| second)));
-            evidence.insert("sent".to_owned(), last.sent.into());
+            evidence.insert("sent".to_owned(), final_record.sent.into());
         }
         Self {
             kind: ProofKind::PowerOff,
             incarnation: row.incarnation,
-            record: Some(last.record),
+            record: Some(final_record.record),
             hardware_uuid: row.hardware_uuid.clone(),
             evidence,
         }
@@ -103,7 +103,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
             record: None,
             model,
             events: Vec::new(),
-            tasks: BTreeMap::new(),
+            fault_tasks: BTreeMap::new(),
         }
     }
 
@@ -112,8 +112,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         &mut self,
         names: impl IntoIterator<Item = &MemberName>,
     ) -> Result<(), DbError> {
-        let names: BTreeSet<MemberName> = names.into_iter().cloned().collect();
-        self.members = member::lock(self.tx.fencing_tx(), &names).await?;
+        self.members = member::lock(self.tx, &names.into_iter().cloned().collect()).await?;
         Ok(())
     }
 
@@ -127,11 +126,12 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.record.clone().ok_or(LeaderAbort::Refused(CommitError::Refused(ReasonCode::LeaderChanged)))
     }
 
-    /// Refreshes the member's `held` field. Locks the row of its node, so that no power lock is added meanwhile.
+    /// Reads whether the member has a power lock. Locks the row of its node, so that no power lock is added
+    /// meanwhile.
     pub(super) async fn lock_power_locks(&mut self, member: &MemberName) -> Result<(), DbError> {
         if let Some(MemberWithProof { model, .. }) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;
-            model.held = member_node::is_power_locked(self.tx.fencing_tx(), model, types).await?;
+            model.held = member_node::is_power_locked(self.tx, model, types).await?;
         }
         Ok(())
     }
@@ -139,16 +139,16 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     /// Applies the write to the in-memory store, then saves the changed members and proofs.
     ///
     /// `basis` is required for writes that can create a proof.
-    pub(super) async fn decide(&mut self, basis: Option<&ProofBasis>) -> Result<Committed, LeaderAbort> {
+    pub(super) async fn apply(&mut self, basis: Option<&ProofBasis>) -> Result<Committed, LeaderAbort> {
         self.model.members = self.members.iter().map(|(name, m)| (name.clone(), m.model.clone())).collect();
-        self.model.records.extend(self.record.iter().map(StoredRecord::model));
+        self.model.records.extend(self.record.iter().map(StoredRecord::to_model));
         let now = self.tx.now().as_duration();
-        let (answer, events) = self.model.commit(now, self.identity.author(), self.write);
-        let answer = answer.map_err(LeaderAbort::Refused)?;
+        let (committed, events) = self.model.commit(now, self.identity.author(), self.write);
+        let committed = committed.map_err(LeaderAbort::Refused)?;
         self.events = events;
         self.store_members().await?;
         self.store_proofs(basis).await?;
-        Ok(answer)
+        Ok(committed)
     }
 
     /// Stores new and changed members.
@@ -157,7 +157,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         let columns = |member: &StoredMember| StoredMember { held: false, proof: None, ..member.clone() };
         for (name, new) in &self.model.members {
             match self.members.get(name) {
-                None => member::insert(self.tx.fencing_tx(), name, new).await?,
+                None => member::insert(self.tx, name, new).await?,
                 Some(old) if columns(&old.model) != columns(new) => {
                     member::update(self.tx, name, new).await?;
                 }
@@ -178,7 +178,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                     proof::withdraw(self.tx, old_proof).await?;
                     if fault.state == Some(FaultState::Due) {
                         let progress = FaultProgress { state: None, ..fault.clone() };
-                        member::set_fault_progress(self.tx.fencing_tx(), name, &progress).await?;
+                        member::set_fault_progress(self.tx, name, &progress).await?;
                     }
                 }
                 (Some(old_proof), Some(new_proof))
@@ -194,7 +194,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                 (old_proof, Some(new_proof)) => {
                     let id = self.ids.next();
                     let record = basis.and_then(|basis| basis.record);
-                    let row = proof::NewProof {
+                    let row = proof::NewProofRow {
                         id,
                         member: name,
                         incarnation: new_proof.incarnation,
@@ -203,14 +203,14 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                         evidence: basis.map_or(&Value::Null, |basis| &basis.evidence),
                         recovery_started: new_proof.recovery_started,
                     };
-                    proof::store(self.tx.fencing_tx(), &row, old_proof.as_ref()).await?;
+                    proof::store(self.tx, &row, old_proof.as_ref()).await?;
                     if fault.incarnation != Some(new_proof.incarnation) {
                         let task = FaultEntryTask::Assert {
                             reference: record.map_or(id, |record| record.0).to_string(),
                             incarnation: new_proof.incarnation,
                             kind: new_proof.kind,
                         };
-                        self.tasks.insert(name.clone(), task);
+                        self.fault_tasks.insert(name.clone(), task);
                     }
                 }
                 (None, None) => {}
@@ -219,11 +219,11 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                 match (fault.state, &fault.reference) {
                     (Some(FaultState::Asserted | FaultState::ReleaseDue), Some(reference)) => {
                         let task = FaultEntryTask::Release { reference: reference.clone() };
-                        self.tasks.insert(name.clone(), task);
+                        self.fault_tasks.insert(name.clone(), task);
                     }
                     (Some(FaultState::Due), _) => {
                         let progress = FaultProgress { reference: None, state: None, ..fault.clone() };
-                        member::set_fault_progress(self.tx.fencing_tx(), name, &progress).await?;
+                        member::set_fault_progress(self.tx, name, &progress).await?;
                     }
                     _ => {}
                 }
@@ -235,21 +235,20 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     /// Stores the changes of `fault` entries, the audit rows and the change feed.
     ///
     /// `details` is called once for each audit event, in order.
-    pub(super) async fn finish(
+    pub(super) async fn finish_with(
         self,
-        answer: Committed,
+        committed: Committed,
         mut details: impl FnMut(&Self, &AuditRow) -> AuditDetails + Send,
     ) -> Result<StoredWrite, LeaderAbort> {
         let details: Vec<AuditDetails> = self.events.iter().map(|event| details(&self, event)).collect();
         let mut entries = BTreeMap::new();
-        for (name, task) in &self.tasks {
+        for (name, task) in &self.fault_tasks {
             let stamp = self.ids.stamp(self.tx.now(), &self.config.host);
             let before = self.members.get(name).cloned().unwrap_or_default();
-            let tx = self.tx.fencing_tx();
-            entries.insert(name, PlannedFaultEntry::plan(tx, name, &before, task, stamp).await?);
+            entries.insert(name, PlannedFaultEntry::plan(self.tx, name, &before, task, stamp).await?);
         }
         let warnings = entries.values_mut().filter_map(|entry| entry.warning.take()).collect();
-        let at = self.tx.now().second();
+        let at = self.tx.now().utc_seconds();
         let mut rows = Vec::with_capacity(self.events.len());
         for (event, mut details) in self.events.iter().zip(details) {
             if let Some(entry) = entries.get(&event.member) {
@@ -259,7 +258,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         }
         audit::insert_rows(self.tx.conn(), rows).await?;
         // The first row of the change feed has the change id of the transaction.
-        let mut id = Some(self.ids.change());
+        let mut id = Some(self.ids.change_id());
         let mut members: BTreeSet<&MemberName> = self.model.members.keys().collect();
         members.extend(self.events.iter().map(|event| &event.member));
         members.extend(self.record.iter().map(|record| &record.row.member));
@@ -268,9 +267,14 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
             change_feed::insert(self.tx.conn(), id, change_feed::MEMBER, member.as_str(), at).await?;
         }
         for (member, entry) in entries {
-            entry.store(self.tx.fencing_tx(), member).await?;
+            entry.store(self.tx, member).await?;
         }
-        Ok(StoredWrite { answer, audit: self.events, warnings })
+        Ok(StoredWrite { committed, audit: self.events, warnings })
+    }
+
+    /// Like [`Self::finish_with`], but each audit row gets its default summary and no specific evidence.
+    pub(super) async fn finish(self, committed: Committed) -> Result<StoredWrite, LeaderAbort> {
+        self.finish_with(committed, |_, event| AuditDetails::new(event, json!({}))).await
     }
 
     /// The latest proof of the event's member before this write.
@@ -299,9 +303,13 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
 
     /// Returns the audit details for a proof that ended because the member returned or something contradicted
     /// the proof.
-    pub(super) fn ended_proof_details(&self, event: &AuditRow, by: Option<&Contradiction>) -> AuditDetails {
+    pub(super) fn ended_proof_details(
+        &self,
+        event: &AuditRow,
+        contradiction: Option<&Contradiction>,
+    ) -> AuditDetails {
         let latest = self.latest_proof(event);
-        let (read, fell_silent) = match by {
+        let (read, fell_silent) = match contradiction {
             Some(Contradiction::Reads(power)) => (Some(power.as_str()), None),
             Some(Contradiction::FellSilent(other)) => (None, Some(other.as_str())),
             None => (None, None),

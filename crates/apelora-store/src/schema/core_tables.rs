@@ -12,9 +12,11 @@ pub(super) fn nodes() -> TableDef {
         let column = ColumnDef::nullable(c.name(), c.sql_type());
         match c {
             NodeColumn::ConductorGroup => {
-                ColumnDef { null: false, default: Some(DefaultValue::Text("")), ..column }
+                ColumnDef { nullable: false, default: Some(DefaultValue::Text("")), ..column }
             }
-            NodeColumn::Protected => ColumnDef { null: false, default: Some(DefaultValue::False), ..column },
+            NodeColumn::Protected => {
+                ColumnDef { nullable: false, default: Some(DefaultValue::False), ..column }
+            }
             NodeColumn::Retired | NodeColumn::DisablePowerOff => {
                 ColumnDef { default: Some(DefaultValue::False), ..column }
             }
@@ -23,15 +25,13 @@ pub(super) fn nodes() -> TableDef {
     });
     TableDef {
         name: "nodes",
-        key: Some(RowNumber { name: "id", wide: false, never_reused: false }),
+        key: Some(RowNumber { name: "id", is_64_bit: false, never_reused: false }),
         columns: columns.collect(),
-        primary_key: None,
         unique: &[
             ("uniq_nodes0uuid", &["uuid"]),
             ("uniq_nodes0instance_uuid", &["instance_uuid"]),
             ("uniq_nodes0name", &["name"]),
         ],
-        foreign_key: None,
         indexes: &[
             ("lessee_idx", &["lessee"]),
             ("driver_idx", &["driver"]),
@@ -43,6 +43,7 @@ pub(super) fn nodes() -> TableDef {
             ("parent_node_idx", &["parent_node"]),
             ("provision_state_idx", &["provision_state"]),
         ],
+        ..TableDef::default()
     }
 }
 
@@ -50,7 +51,7 @@ pub(super) fn nodes() -> TableDef {
 pub(super) fn node_history() -> TableDef {
     TableDef {
         name: "node_history",
-        key: Some(RowNumber { name: "id", wide: false, never_reused: false }),
+        key: Some(RowNumber { name: "id", is_64_bit: false, never_reused: false }),
         columns: vec![
             ColumnDef::new("uuid", Varchar(36)),
             ColumnDef::nullable("conductor", Varchar(255)),
@@ -67,7 +68,6 @@ pub(super) fn node_history() -> TableDef {
             ColumnDef::nullable("created_at", DateTime),
             ColumnDef::nullable("updated_at", DateTime),
         ],
-        primary_key: None,
         unique: &[("uniq_history0uuid", &["uuid"])],
         foreign_key: Some(ForeignKey { column: "node_id", cascade: false }),
         indexes: &[
@@ -75,6 +75,7 @@ pub(super) fn node_history() -> TableDef {
             ("history_node_id_idx", &["node_id"]),
             ("history_uuid_idx", &["uuid"]),
         ],
+        ..TableDef::default()
     }
 }
 
@@ -82,7 +83,7 @@ pub(super) fn node_history() -> TableDef {
 pub(super) fn node_maintenance() -> TableDef {
     TableDef {
         name: "node_maintenance",
-        key: Some(RowNumber { name: "id", wide: false, never_reused: true }),
+        key: Some(RowNumber { name: "id", is_64_bit: false, never_reused: true }),
         columns: vec![
             ColumnDef::new("uuid", Varchar(36)),
             ColumnDef::new("node_id", Int),
@@ -98,7 +99,6 @@ pub(super) fn node_maintenance() -> TableDef {
             ColumnDef::nullable("created_at", DateTime),
             ColumnDef::nullable("updated_at", DateTime),
         ],
-        primary_key: None,
         unique: &[
             ("uniq_node_maintenance0uuid", &["uuid"]),
             (
@@ -108,6 +108,7 @@ pub(super) fn node_maintenance() -> TableDef {
         ],
         foreign_key: Some(ForeignKey { column: "node_id", cascade: true }),
         indexes: &[("node_maintenance_node_id_idx", &["node_id"])],
+        ..TableDef::default()
     }
 }
 
@@ -117,16 +118,15 @@ pub(super) fn node_maintenance() -> TableDef {
 pub(super) fn history_author() -> TableDef {
     TableDef {
         name: "apelora_history_author",
-        key: None,
         columns: vec![
             ColumnDef::new("history_uuid", Varchar(36)),
             ColumnDef::new("node_id", Int),
             ColumnDef::new("visible_from", Varchar(64)),
         ],
         primary_key: Some("history_uuid"),
-        unique: &[],
         foreign_key: Some(ForeignKey { column: "node_id", cascade: true }),
         indexes: &[("apelora_history_author_node_id_idx", &["node_id"])],
+        ..TableDef::default()
     }
 }
 
@@ -134,7 +134,7 @@ pub(super) fn history_author() -> TableDef {
 pub(super) fn audit() -> TableDef {
     TableDef {
         name: "apelora_audit",
-        key: Some(RowNumber { name: "seq", wide: true, never_reused: true }),
+        key: Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true }),
         columns: vec![
             ColumnDef::new("uuid", Varchar(36)),
             ColumnDef::new("at", DateTime),
@@ -152,15 +152,14 @@ pub(super) fn audit() -> TableDef {
             ColumnDef::new("summary", Text),
             ColumnDef::new("evidence", LongText),
         ],
-        primary_key: None,
         unique: &[("uniq_apelora_audit0uuid", &["uuid"])],
-        foreign_key: None,
         indexes: &[
             ("apelora_audit_node_uuid_idx", &["node_uuid"]),
             ("apelora_audit_action_idx", &["action"]),
             ("apelora_audit_member_idx", &["member"]),
             ("apelora_audit_at_idx", &["at"]),
         ],
+        ..TableDef::default()
     }
 }
 
@@ -171,19 +170,19 @@ pub(super) fn audit() -> TableDef {
 pub(super) fn audit_filters(engine: Engine) -> Vec<String> {
     const TABLE: &str = "apelora_audit";
     let mut statements = Vec::new();
-    let mut make = |name, columns: &[&str]| statements.push(create_index(engine, TABLE, name, columns));
+    let mut add_index = |name, columns: &[&str]| statements.push(create_index(engine, TABLE, name, columns));
     if engine != Engine::Postgres {
-        make("apelora_audit_node_name_idx", &["node_name"]);
-        make("apelora_audit_outcome_idx", &["outcome"]);
-        make("apelora_audit_user_idx", &["user"]);
+        add_index("apelora_audit_node_name_idx", &["node_name"]);
+        add_index("apelora_audit_outcome_idx", &["outcome"]);
+        add_index("apelora_audit_user_idx", &["user"]);
         return statements;
     }
-    make("apelora_audit_node_uuid_seq_idx", &["node_uuid", "seq"]);
-    make("apelora_audit_node_name_seq_idx", &["node_name", "seq"]);
-    make("apelora_audit_member_seq_idx", &["member", "seq"]);
-    make("apelora_audit_action_seq_idx", &["action", "seq"]);
-    make("apelora_audit_outcome_seq_idx", &["outcome", "seq"]);
-    make("apelora_audit_user_seq_idx", &["user", "seq"]);
+    add_index("apelora_audit_node_uuid_seq_idx", &["node_uuid", "seq"]);
+    add_index("apelora_audit_node_name_seq_idx", &["node_name", "seq"]);
+    add_index("apelora_audit_member_seq_idx", &["member", "seq"]);
+    add_index("apelora_audit_action_seq_idx", &["action", "seq"]);
+    add_index("apelora_audit_outcome_seq_idx", &["outcome", "seq"]);
+    add_index("apelora_audit_user_seq_idx", &["user", "seq"]);
     let old = ["apelora_audit_node_uuid_idx", "apelora_audit_member_idx", "apelora_audit_action_idx"];
     statements.extend(old.map(|name| format!("DROP INDEX IF EXISTS {name}")));
     statements
@@ -193,17 +192,16 @@ pub(super) fn audit_filters(engine: Engine) -> Vec<String> {
 pub(super) fn change() -> TableDef {
     TableDef {
         name: "apelora_change",
-        key: Some(RowNumber { name: "seq", wide: true, never_reused: true }),
+        key: Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true }),
         columns: vec![
             ColumnDef::new("change_id", Varchar(36)),
             ColumnDef::new("kind", Varchar(64)),
             ColumnDef::new("subject", Varchar(255)),
             ColumnDef::new("at", DateTime),
         ],
-        primary_key: None,
         unique: &[("uniq_apelora_change0change_id", &["change_id"])],
-        foreign_key: None,
         indexes: &[("apelora_change_at_idx", &["at"])],
+        ..TableDef::default()
     }
 }
 
@@ -211,7 +209,6 @@ pub(super) fn change() -> TableDef {
 pub(super) fn pin() -> TableDef {
     TableDef {
         name: "apelora_pin",
-        key: None,
         columns: vec![
             ColumnDef::new("id", Int),
             ColumnDef::new("pinned", Bool),
@@ -219,9 +216,7 @@ pub(super) fn pin() -> TableDef {
             ColumnDef::new("backfills_done", BigInt),
         ],
         primary_key: Some("id"),
-        unique: &[],
-        foreign_key: None,
-        indexes: &[],
+        ..TableDef::default()
     }
 }
 
@@ -229,7 +224,6 @@ pub(super) fn pin() -> TableDef {
 pub(super) fn migration() -> TableDef {
     TableDef {
         name: "apelora_migration",
-        key: None,
         columns: vec![
             ColumnDef::new("version", Int),
             ColumnDef::new("name", Varchar(255)),
@@ -238,9 +232,7 @@ pub(super) fn migration() -> TableDef {
             ColumnDef::new("applied_at", DateTime),
         ],
         primary_key: Some("version"),
-        unique: &[],
-        foreign_key: None,
-        indexes: &[],
+        ..TableDef::default()
     }
 }
 
@@ -251,16 +243,13 @@ pub(super) fn migration() -> TableDef {
 pub(super) fn migration_lock() -> TableDef {
     TableDef {
         name: "apelora_migration_lock",
-        key: None,
         columns: vec![
             ColumnDef::new("id", Int),
             ColumnDef::new("holder", Varchar(36)),
             ColumnDef::new("expires_at", DateTime),
         ],
         primary_key: Some("id"),
-        unique: &[],
-        foreign_key: None,
-        indexes: &[],
+        ..TableDef::default()
     }
 }
 

@@ -4,7 +4,7 @@
 //!
 //! Source: tests/data/fencing/README.md section 7 and lease.md section 1.
 
-use super::table_sql::{ColumnDef, RowNumber, TableDef, add_column};
+use super::table_sql::{ColumnDef, RowNumber, TableDef, add_column, create_tables};
 use crate::Engine;
 use crate::node_column::SqlType::{BigInt, Bool, Int, LongText, Text, Varchar};
 
@@ -12,11 +12,11 @@ use crate::node_column::SqlType::{BigInt, Bool, Int, LongText, Text, Varchar};
 pub(crate) const LEASE_NAME: &str = "supervisor";
 
 /// A row number that is never reused.
-const SEQ: Option<RowNumber> = Some(RowNumber { name: "seq", wide: true, never_reused: true });
+const SEQ: Option<RowNumber> = Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true });
 
 /// Defines a table without foreign keys.
 fn table(name: &'static str, columns: Vec<ColumnDef>) -> TableDef {
-    TableDef { name, key: None, columns, primary_key: None, unique: &[], foreign_key: None, indexes: &[] }
+    TableDef { name, columns, ..TableDef::default() }
 }
 
 /// Creates the tables of migration 4 and their fixed rows.
@@ -33,7 +33,7 @@ pub(super) fn create(engine: Engine) -> Vec<String> {
         inventory(),
         history_gap(),
     ];
-    let mut statements: Vec<String> = tables.iter().flat_map(|t| t.create_statements(engine)).collect();
+    let mut statements = create_tables(engine, &tables);
     // This row is never deleted. If the epoch restarted at 1, an old leader could write again.
     statements.push(insert_if_empty(
         "apelora_leader_lease",
@@ -73,7 +73,7 @@ pub(super) fn add_identities(engine: Engine) -> Vec<String> {
     statements
 }
 
-/// Defines the table of migration 7: the states that members had during the last day.
+/// Defines the table of migration 8: the states that members had during the last day.
 pub(super) fn member_state() -> TableDef {
     let columns = vec![
         ColumnDef::new("member", Varchar(255)),
@@ -137,7 +137,8 @@ fn proof() -> TableDef {
         ColumnDef::new("recovery_started", Bool),
         ColumnDef::nullable("voided_at", BigInt),
         ColumnDef::nullable("voided", Varchar(16)),
-        // 1 for the member's latest valid proof, else null. So each member has at most one.
+        // 1 for the member's latest proof unless it was withdrawn, else null. A unique constraint allows one
+        // such row per member.
         ColumnDef::nullable("latest", Int),
     ];
     TableDef {
@@ -183,7 +184,7 @@ fn fence_record() -> TableDef {
         ColumnDef::nullable("final_at", BigInt),
         ColumnDef::new("off_readings", BigInt),
         ColumnDef::new("other_readings", BigInt),
-        // 1 while the record is open, else null. So the cluster has at most one open record.
+        // 1 while the record is open, else null. A unique constraint allows only one open record.
         ColumnDef::nullable("open_slot", Int),
         ColumnDef::new("touched", BigInt),
     ];

@@ -3,14 +3,18 @@
 use std::time::Duration;
 
 use super::migrations::{self, MIGRATIONS, Migration};
+use super::table_sql::create_tables;
 use super::{core_tables, ironic_database};
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql};
 use crate::{ConnectError, Engine, random};
 
-/// Lifetime of the upgrade lock in seconds, on the database's clock. The holder renews it before each statement.
+/// Lifetime of the upgrade lock in seconds, on the database's clock.
+///
+/// The holder renews the lock before each migration on PostgreSQL, and before each statement on MariaDB.
 const LOCK_SECS: u32 = 60;
-/// Poll interval while another process holds the lock. Polling lasts slightly longer than [`LOCK_SECS`].
+/// Poll interval while another process holds the lock.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of polls. Together they last 30 s longer than [`LOCK_SECS`].
 const LOCK_ATTEMPTS: u32 = 4 * (LOCK_SECS + 30);
 /// SQLite's error message for a column that already exists.
 const DUPLICATE_COLUMN: &str = "duplicate column name";
@@ -19,29 +23,29 @@ const DUPLICATE_COLUMN: &str = "duplicate column name";
 /// the schema is up to date.
 pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -> Result<(), ConnectError> {
     let up_to = up_to.unwrap_or(migrations::LATEST);
-    let mut conn = pools.writer(None).await.map_err(failed)?;
+    let mut conn = pools.writer(None).await?;
     if conn.engine() == Engine::Sqlite {
         return upgrade_sqlite(conn, up_to, database).await;
     }
     check_server(&mut conn, database).await?;
-    if is_at_version(&mut conn, up_to).await.map_err(failed)? {
+    if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
-    ironic_database::check_columns(&mut conn, database).await.map_err(failed)??;
-    create_migration_tables(&mut conn).await.map_err(failed)?;
+    ironic_database::check_columns(&mut conn, database).await?;
+    create_migration_tables(&mut conn).await?;
     let holder = random::holder_id();
     for _ in 0..LOCK_ATTEMPTS {
-        if is_at_version(&mut conn, up_to).await.map_err(failed)? {
+        if is_at_version(&mut conn, up_to).await? {
             return Ok(());
         }
-        if take_lock(&mut conn, &holder).await.map_err(failed)? {
+        if take_lock(&mut conn, &holder).await? {
             let result = upgrade_server(pools, &mut conn, &holder, up_to).await;
             // If this fails, the lock expires by itself.
             let _ = conn.execute(release_lock(&holder)).await;
             match result {
                 Ok(true) => return Ok(()),
                 Ok(false) => tracing::warn!("another process took over the upgrade; checking its result"),
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(error.into()),
             }
         }
         tokio::time::sleep(LOCK_POLL_INTERVAL).await;
@@ -54,32 +58,28 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
 
 /// Upgrades an SQLite file in one transaction, which also locks out other processes.
 async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<(), ConnectError> {
-    if is_at_version(&mut conn, up_to).await.map_err(failed)? {
+    if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
-    conn.begin().await.map_err(failed)?;
-    ironic_database::check_columns(&mut conn, database).await.map_err(failed)??;
-    let result = async {
-        for statement in core_tables::migration().create_statements(Engine::Sqlite) {
-            conn.run_text(statement).await?;
-        }
-        let found = migrations::current(&mut conn).await?.map_or(0, |(version, _)| version);
-        for migration in pending(found, up_to) {
-            apply(&mut conn, migration).await?;
-        }
-        Ok(())
-    };
-    result.await.map_err(failed)?;
-    conn.commit().await.map_err(failed)
+    conn.begin().await?;
+    ironic_database::check_columns(&mut conn, database).await?;
+    for statement in core_tables::migration().create_statements(Engine::Sqlite) {
+        conn.run(statement).await?;
+    }
+    let current = migrations::current(&mut conn).await?.map_or(0, |(version, _)| version);
+    for migration in pending(current, up_to) {
+        apply(&mut conn, migration).await?;
+    }
+    conn.commit().await.map_err(ConnectError::from)
 }
 
 /// Applies migrations under the upgrade lock. Returns `false` if another process took the lock over.
 async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32) -> Result<bool, DbError> {
-    let found = migrations::current(lock).await?.map_or(0, |(version, _)| version);
-    for migration in pending(found, up_to) {
+    let current = migrations::current(lock).await?.map_or(0, |(version, _)| version);
+    for migration in pending(current, up_to) {
         let mut conn = pools.writer(None).await?;
         match conn.engine() {
-            // PostgreSQL: schema changes are part of the transaction, and so is the lock's row.
+            // PostgreSQL: one transaction renews the lock and applies the whole migration.
             Engine::Postgres => {
                 conn.begin().await?;
                 if conn.execute(renew_lock(Engine::Postgres, holder)).await? == 0 {
@@ -95,7 +95,7 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
                     if conn.execute(renew_lock(engine, holder)).await? == 0 {
                         return Ok(false);
                     }
-                    conn.run_text(statement).await?;
+                    conn.run(statement).await?;
                 }
                 conn.execute(migrations::record(engine, migration)).await?;
             }
@@ -107,7 +107,7 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
 
 async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
     for statement in (migration.statements)(conn.engine()) {
-        match conn.run_text(statement).await {
+        match conn.run(statement).await {
             // SQLite has no `ADD COLUMN IF NOT EXISTS`.
             Err(error) if conn.engine() == Engine::Sqlite && error.to_string().contains(DUPLICATE_COLUMN) => {
             }
@@ -117,12 +117,12 @@ async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
     conn.execute(migrations::record(conn.engine(), migration)).await.map(drop)
 }
 
-fn pending(found: u32, up_to: u32) -> impl Iterator<Item = &'static Migration> {
-    MIGRATIONS.iter().filter(move |migration| migration.version > found && migration.version <= up_to)
+fn pending(current: u32, up_to: u32) -> impl Iterator<Item = &'static Migration> {
+    MIGRATIONS.iter().filter(move |migration| migration.version > current && migration.version <= up_to)
 }
 
 async fn is_at_version(conn: &mut Conn, up_to: u32) -> Result<bool, DbError> {
-    Ok(migrations::current(conn).await?.is_some_and(|(found, _)| found >= up_to))
+    Ok(migrations::current(conn).await?.is_some_and(|(current, _)| current >= up_to))
 }
 
 /// Creates the two tables that an upgrade needs.
@@ -130,10 +130,7 @@ async fn is_at_version(conn: &mut Conn, up_to: u32) -> Result<bool, DbError> {
 /// Two processes may collide here, on PostgreSQL even with IF NOT EXISTS. The next attempt then finds the tables.
 async fn create_migration_tables(conn: &mut Conn) -> Result<(), DbError> {
     let engine = conn.engine();
-    let mut statements: Vec<String> = [core_tables::migration(), core_tables::migration_lock()]
-        .iter()
-        .flat_map(|t| t.create_statements(engine))
-        .collect();
+    let mut statements = create_tables(engine, &[core_tables::migration(), core_tables::migration_lock()]);
     statements.push(format!(
         "INSERT INTO apelora_migration_lock (id, holder, expires_at) SELECT 1, '', {} \
          WHERE NOT EXISTS (SELECT 1 FROM apelora_migration_lock WHERE id = 1)",
@@ -141,7 +138,7 @@ async fn create_migration_tables(conn: &mut Conn) -> Result<(), DbError> {
     ));
     for statement in statements {
         let mut attempts = 0;
-        while let Err(error) = conn.run_text(statement.clone()).await {
+        while let Err(error) = conn.run(statement.clone()).await {
             attempts += 1;
             if attempts == 5 || error.class == ErrorClass::Connection {
                 return Err(error);
@@ -178,9 +175,9 @@ fn release_lock(holder: &str) -> Sql {
     Sql::plain(format!("UPDATE apelora_migration_lock SET holder = '' WHERE id = 1 AND holder = '{holder}'"))
 }
 
-/// Rejects a database server that cannot store all Unicode text without loss.
+/// Rejects a PostgreSQL database that is not encoded in UTF-8, and a MySQL server that is not MariaDB.
 pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), ConnectError> {
-    let (sql, good, problem) = match conn.engine() {
+    let (sql, expected, problem) = match conn.engine() {
         Engine::Postgres => (
             "SELECT pg_encoding_to_char(encoding)::text FROM pg_database WHERE datname = current_database()",
             "UTF8",
@@ -191,25 +188,12 @@ pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), 
         }
         Engine::Sqlite => return Ok(()),
     };
-    let rows = conn.fetch(Sql::plain(sql), &[crate::CellKind::Text]).await.map_err(failed)?;
-    let is_good = rows
-        .first()
-        .and_then(|row| row.first())
-        .is_some_and(|cell| matches!(cell, crate::Cell::Text(text) if text.contains(good)));
-    if is_good { Ok(()) } else { Err(ConnectError::Schema(format!("the database {database} {problem}"))) }
-}
-
-/// Converts an error from opening, upgrading or removing the schema, adding advice on how to fix it.
-pub(crate) fn failed(error: DbError) -> ConnectError {
-    match error.class {
-        ErrorClass::LockWait => ConnectError::Schema(
-            "another transaction used a table for too long, perhaps a backup; run this again".to_owned(),
-        ),
-        ErrorClass::Forbidden => ConnectError::Schema(format!(
-            "the database account lacks a right: {}. Give it that right, or use an account that has it",
-            error.cause()
-        )),
-        _ => ConnectError::Failed(error.into_cause()),
+    let is_supported =
+        conn.fetch_texts(Sql::plain(sql)).await?.first().is_some_and(|text| text.contains(expected));
+    if is_supported {
+        Ok(())
+    } else {
+        Err(ConnectError::Schema(format!("the database {database} {problem}")))
     }
 }
 
@@ -219,12 +203,12 @@ mod tests {
 
     #[test]
     fn errors_that_an_operator_can_end_say_how() {
-        for (class, words) in [
+        for (class, expected) in [
             (ErrorClass::LockWait, "run this again"),
             (ErrorClass::Forbidden, "CREATE denied. Give it that right"),
         ] {
-            let error = failed(DbError::new(class, "CREATE denied")).to_string();
-            assert!(error.contains(words), "{error}");
+            let error = ConnectError::from(DbError::new(class, "CREATE denied")).to_string();
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -6,8 +6,8 @@ use apelora_maintenance::{HistoryEvent, Scope};
 use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use time::PrimitiveDateTime;
 
-use super::paging::{Position, SortKey, page};
-use super::{CHUNK, RowReader};
+use super::CHUNK_SIZE;
+use super::paging::{Position, SortKey, paginate};
 use crate::engine::{Conn, DbError};
 use crate::{Cell, CellKind, HistoryColumn, HistoryQuery, HistoryRecord};
 
@@ -33,7 +33,7 @@ const COLUMNS: [(&str, CellKind); 12] = [
 
 /// Inserts records into a node's history.
 pub(crate) async fn insert(conn: &mut Conn, node_id: i64, events: &[HistoryEvent]) -> Result<(), DbError> {
-    for events in events.chunks(CHUNK) {
+    for events in events.chunks(CHUNK_SIZE) {
         let mut records = Query::insert();
         records.into_table(TABLE).columns([
             "uuid",
@@ -86,12 +86,10 @@ fn select(node_id: i64) -> SelectStatement {
     select
 }
 
-async fn records(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<HistoryRecord>, DbError> {
-    let rows = conn.fetch(select, &COLUMNS.map(|(_, kind)| kind)).await?;
+async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<HistoryRecord>, DbError> {
+    let rows = conn.fetch_rows(TABLE, select, &COLUMNS.map(|(_, kind)| kind)).await?;
     let mut records = rows
-        .into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
+        .map(|mut row| {
             Ok(HistoryRecord {
                 uuid: row.text()?,
                 created_at: row.opt_time(),
@@ -109,7 +107,7 @@ async fn records(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<Histor
             })
         })
         .collect::<Result<Vec<_>, DbError>>()?;
-    let authors = authors(conn, &records).await?;
+    let authors = author_scopes(conn, &records).await?;
     for record in &mut records {
         record.author_visible_from = authors.get(&record.uuid).copied();
     }
@@ -120,16 +118,18 @@ async fn records(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<Histor
 ///
 /// This is a separate query rather than a join, because the two tables use different character sets in an
 /// adopted database.
-async fn authors(conn: &mut Conn, records: &[HistoryRecord]) -> Result<HashMap<String, Scope>, DbError> {
+async fn author_scopes(
+    conn: &mut Conn,
+    records: &[HistoryRecord],
+) -> Result<HashMap<String, Scope>, DbError> {
     let mut authors = HashMap::new();
-    for records in records.chunks(CHUNK) {
+    for records in records.chunks(CHUNK_SIZE) {
         let select = Query::select()
             .columns(["history_uuid", "visible_from"])
             .from(AUTHORS)
             .and_where(Expr::col("history_uuid").is_in(records.iter().map(|r| r.uuid.clone())))
             .take();
-        for row in conn.fetch(&select, &[CellKind::Text, CellKind::Text]).await? {
-            let mut row = RowReader::new(AUTHORS, row);
+        for mut row in conn.fetch_rows(AUTHORS, &select, &[CellKind::Text, CellKind::Text]).await? {
             authors.insert(row.text()?, row.scope()?);
         }
     }
@@ -165,8 +165,8 @@ pub(crate) async fn list(
         }
     };
     let mut select = select(node_id);
-    page(conn.engine(), &mut select, sort, after.as_ref(), query.limit);
-    records(conn, &select).await.map(Some)
+    paginate(conn.engine(), &mut select, sort, after.as_ref(), query.limit);
+    fetch(conn, &select).await.map(Some)
 }
 
 /// Reads one record of a node's history.
@@ -176,7 +176,7 @@ pub(crate) async fn read(
     uuid: &str,
 ) -> Result<Option<HistoryRecord>, DbError> {
     let select = select(node_id).and_where(Expr::col("uuid").eq(uuid)).take();
-    Ok(records(conn, &select).await?.pop())
+    Ok(fetch(conn, &select).await?.pop())
 }
 
 /// Finds nodes with more than `max` history records. Returns the row number of each, and the number of
@@ -191,13 +191,8 @@ pub(crate) async fn above_limit(conn: &mut Conn, max: u32) -> Result<Vec<(i64, i
         .group_by_col("node_id")
         .and_having(Expr::col("id").count().gt(max))
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Int, CellKind::Int]).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok((row.int()?, row.int()? - max))
-        })
-        .collect()
+    let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Int, CellKind::Int]).await?;
+    rows.map(|mut row| Ok((row.int()?, row.int()? - max))).collect()
 }
 
 /// Finds up to `limit` of a node's oldest history records that were created earlier than `before`.
@@ -216,19 +211,14 @@ pub(crate) async fn oldest(
         .order_by("id", Order::Asc)
         .limit(limit)
         .take();
-    let rows = conn.fetch(&select, &[CellKind::Int, CellKind::Text]).await?;
-    rows.into_iter()
-        .map(|row| {
-            let mut row = RowReader::new(TABLE, row);
-            Ok((row.int()?, row.text()?))
-        })
-        .collect()
+    let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Int, CellKind::Text]).await?;
+    rows.map(|mut row| Ok((row.int()?, row.text()?))).collect()
 }
 
 /// Deletes history records and their author rows.
 pub(crate) async fn delete(conn: &mut Conn, records: &[(i64, String)]) -> Result<u64, DbError> {
     let mut deleted = 0;
-    for records in records.chunks(CHUNK) {
+    for records in records.chunks(CHUNK_SIZE) {
         let authors = Query::delete()
             .from_table(AUTHORS)
             .and_where(Expr::col("history_uuid").is_in(records.iter().map(|(_, uuid)| uuid.clone())))
