@@ -40,6 +40,12 @@ pub struct LoadedMap {
     pub warnings: Vec<String>,
 }
 
+impl LoadedMap {
+    pub(crate) const fn invalid(problem: String) -> Self {
+        Self { state: MapState::Invalid, problem: Some(problem), warnings: Vec::new() }
+    }
+}
+
 /// A valid map, or why it is invalid.
 type ParsedMap = Result<Arc<BmcMap>, String>;
 
@@ -72,13 +78,9 @@ impl MapFile {
         let Some(path) = &self.path else {
             return LoadedMap { state: MapState::Absent, problem: None, warnings: Vec::new() };
         };
-        let invalid = |why: String| LoadedMap {
-            state: MapState::Invalid,
-            problem: Some(format!(
-                "the BMC map {}: {why}; nothing is switched off until then",
-                path.display()
-            )),
-            warnings: Vec::new(),
+        let invalid = |why: String| {
+            let path = path.display();
+            LoadedMap::invalid(format!("the BMC map {path}: {why}; nothing is switched off until then"))
         };
         let mut cache = self.cache.lock().await;
         let content = match cache.read(path, Instant::now() + READ_LIMIT).await {
@@ -94,23 +96,19 @@ impl MapFile {
             Ok(map) => LoadedMap {
                 state: MapState::Valid(map),
                 problem: None,
-                warnings: warnings(path, content.world_writable),
+                warnings: content.world_writable.then(|| world_writable_warning(path)).into_iter().collect(),
             },
             Err(why) => invalid(format!("{why}; correct the file")),
         }
     }
 }
 
-fn warnings(path: &Path, world_writable: bool) -> Vec<String> {
-    let text = || {
-        format!(
-            "every user of this host may change the BMC map {}, and with it which servers are switched off: \
-             chmod o-w {}",
-            path.display(),
-            path.display()
-        )
-    };
-    world_writable.then(text).into_iter().collect()
+fn world_writable_warning(path: &Path) -> String {
+    let path = path.display();
+    format!(
+        "every user of this host may change the BMC map {path}, and with it which servers are switched off: \
+         chmod o-w {path}"
+    )
 }
 
 impl MapCache {

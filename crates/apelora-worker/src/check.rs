@@ -247,13 +247,13 @@ pub async fn check_one(
             session.close().await;
         }
     }
-    if let (Access::Maas { .. }, Some(failure)) = (&target.entry.access, &mut row.failure)
-        && let Some((sentence, remedy)) = explain_maas(failure.reason)
-    {
-        sentence.clone_into(&mut failure.sentence);
-        remedy.clone_into(&mut failure.remedy);
-    }
     if let Some(failure) = &mut row.failure {
+        if let (Access::Maas { .. }, Some((sentence, remedy))) =
+            (&target.entry.access, explain_maas(failure.reason))
+        {
+            sentence.clone_into(&mut failure.sentence);
+            remedy.clone_into(&mut failure.remedy);
+        }
         // Fill in the member's name, so that commands in the remedy can be copied and pasted.
         failure.remedy = failure.remedy.replace("MEMBER", target.member.as_str());
     }
@@ -299,12 +299,8 @@ fn describe(row: &mut CheckRow, target: &Target, details: SessionDetails, now: O
         not_after: of.not_after.map(|end| iso(PrimitiveDateTime::new(end.date(), end.time()))),
         days_left: of.not_after.map(|end| (end - now).whole_days()),
     });
-    if let Some(days) = row
-        .certificate
-        .as_ref()
-        .filter(|certificate| !certificate.pinned)
-        .and_then(|certificate| certificate.days_left)
-        .filter(|days| *days < EXPIRES_SOON_DAYS)
+    if let Some(CertificateRow { pinned: false, days_left: Some(days), .. }) = row.certificate
+        && days < EXPIRES_SOON_DAYS
     {
         row.advice.push(format!("the BMC's certificate expires in {days} days: renew it"));
     }

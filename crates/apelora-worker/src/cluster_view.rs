@@ -176,27 +176,20 @@ pub(crate) fn inventory(
     online: &BTreeSet<MemberName>,
     shared_pools: &BTreeSet<String>,
 ) -> BTreeMap<MemberName, Vec<Instance>> {
-    let mut inventory: BTreeMap<MemberName, Option<Vec<_>>> =
-        online.iter().map(|member| (member.clone(), Some(Vec::new()))).collect();
+    let mut inventory: BTreeMap<_, _> = online.iter().map(|member| (member.clone(), Vec::new())).collect();
     for instance in instances {
-        let Some(entry) = inventory.get_mut(&instance.location.as_str().into()) else { continue };
-        // An instance without settings means that its member is failing, so that member's list is incomplete.
-        *entry = match (entry.take(), instance_from_incus(instance, shared_pools)) {
-            (Some(mut known), Some(instance)) => {
-                known.push(instance);
-                Some(known)
-            }
-            _ => None,
-        };
+        let member = MemberName::from(instance.location.as_str());
+        let Some(list) = inventory.get_mut(&member) else { continue };
+        match instance_from_incus(instance, shared_pools) {
+            Some(instance) => list.push(instance),
+            // An instance without settings means that its member is failing, so that member's list is incomplete.
+            None => drop(inventory.remove(&member)),
+        }
+    }
+    for list in inventory.values_mut() {
+        list.sort_by(|a, b| (&a.project, &a.name).cmp(&(&b.project, &b.name)));
     }
     inventory
-        .into_iter()
-        .filter_map(|(member, instances)| {
-            let mut instances = instances?;
-            instances.sort_by(|a, b| (&a.project, &a.name).cmp(&(&b.project, &b.name)));
-            Some((member, instances))
-        })
-        .collect()
 }
 
 fn instance_from_incus(

@@ -1,7 +1,8 @@
 //! The configuration of a worker.
 
+use std::fmt::Display;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use apelora_fencing::lease::LeaseConfig;
 use apelora_fencing::limits::LimitError;
 use apelora_fencing::status::SettingStatus;
 use apelora_http::{ClientIdentity, Endpoint, Trust};
+use apelora_incus::Client;
 
 use crate::provider::ProviderSettings;
 
@@ -130,8 +132,8 @@ pub enum WorkerError {
     },
 }
 
-fn invalid(setting: &'static str, problem: impl Into<String>) -> WorkerError {
-    WorkerError::Setting { setting, problem: problem.into() }
+fn invalid(setting: &'static str, problem: impl Display) -> WorkerError {
+    WorkerError::Setting { setting, problem: problem.to_string() }
 }
 
 /// Endpoints and certificates for the cluster, loaded from [`IncusConfig`].
@@ -141,12 +143,20 @@ pub(crate) struct ClusterAccess {
     pub(crate) identity: Option<Arc<ClientIdentity>>,
 }
 
+impl ClusterAccess {
+    /// Creates a client for each endpoint.
+    pub(crate) fn into_clients(self) -> impl Iterator<Item = Client> {
+        let Self { endpoints, trust, identity } = self;
+        endpoints.into_iter().map(move |endpoint| Client::new(endpoint, trust.clone(), identity.clone()))
+    }
+}
+
 impl WorkerConfig {
     /// Returns the default configuration for a worker named `host`.
     #[must_use]
     pub fn new(host: impl Into<String>) -> Self {
         Self {
-            listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9642),
+            listen: (Ipv4Addr::LOCALHOST, 9642).into(),
             host: host.into(),
             node_name: None,
             limits: Limits::PRODUCTION,
@@ -200,9 +210,8 @@ impl IncusConfig {
     /// # Errors
     /// Fails at the first invalid setting. The error says how to fix it.
     pub(crate) fn access(&self) -> Result<ClusterAccess, WorkerError> {
-        let endpoint = |url: &String| {
-            apelora_incus::endpoint(url).map_err(|e| invalid("APELORA_INCUS_URL", e.to_string()))
-        };
+        let endpoint =
+            |url: &String| apelora_incus::endpoint(url).map_err(|e| invalid("APELORA_INCUS_URL", e));
         let endpoints = self.urls.iter().map(endpoint).collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             let problem = "name at least one endpoint, such as unix:///var/lib/incus/unix.socket";
@@ -211,7 +220,7 @@ impl IncusConfig {
         let identity = match (&self.client_cert, &self.client_key) {
             (Some(cert), Some(key)) => {
                 let read = ClientIdentity::from_files(cert, key);
-                Some(Arc::new(read.map_err(|e| invalid("APELORA_INCUS_CLIENT_CERT", e.to_string()))?))
+                Some(Arc::new(read.map_err(|e| invalid("APELORA_INCUS_CLIENT_CERT", e))?))
             }
             (None, None) => None,
             (Some(_), None) => {
@@ -227,8 +236,9 @@ impl IncusConfig {
         }
         let trust = match &self.server_cert {
             None => Trust::SystemRoots,
-            Some(path) => Trust::pinned_leaf_file(path)
-                .map_err(|e| invalid("APELORA_INCUS_SERVER_CERT", e.to_string()))?,
+            Some(path) => {
+                Trust::pinned_leaf_file(path).map_err(|e| invalid("APELORA_INCUS_SERVER_CERT", e))?
+            }
         };
         Ok(ClusterAccess { endpoints, trust, identity })
     }

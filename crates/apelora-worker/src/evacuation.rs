@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
+use apelora_fencing::view::{EvacuationStatus, ListedStatus};
 use apelora_incus::{Client, IncusError, OperationOutcome, Refusal};
 use tokio::time::Instant;
 
-use crate::config::{ClusterAccess, IncusConfig, WorkerError};
+use crate::config::{IncusConfig, WorkerError};
 
 /// Time limit for reading the member list.
 const VIEW_LIMIT: Duration = Duration::from_secs(7);
@@ -85,10 +86,8 @@ pub async fn evacuate(
     what: Evacuation,
     deadline: Instant,
 ) -> Result<Evacuated, EvacuationError> {
-    let ClusterAccess { endpoints, trust, identity } = incus.access()?;
     let mut first_error = None;
-    for endpoint in endpoints {
-        let client = Client::new(endpoint, trust.clone(), identity.clone());
+    for client in incus.access()?.into_clients() {
         match status(&client, member, deadline).await {
             Ok(status) => return change(&client, member, what, &status, deadline).await,
             // Another endpoint may answer.
@@ -114,14 +113,15 @@ async fn change(
     status: &str,
     deadline: Instant,
 ) -> Result<Evacuated, EvacuationError> {
-    let done = match (what, status) {
-        (Evacuation::Begin, "Evacuated") | (Evacuation::End, "Online") => Evacuated::Already,
-        (_, "Evacuated" | "Online") => {
-            request(client, member, what, deadline).await?;
-            Evacuated::Done
-        }
-        (_, other) => return Err(EvacuationError::Status(member.clone(), other.to_owned())),
+    let is_evacuated = match ListedStatus::from_word(status) {
+        ListedStatus::Online => false,
+        ListedStatus::Moved(EvacuationStatus::Evacuated) => true,
+        _ => return Err(EvacuationError::Status(member.clone(), status.to_owned())),
     };
+    let needs_request = if what == Evacuation::Begin { !is_evacuated } else { is_evacuated };
+    if needs_request {
+        request(client, member, what, deadline).await?;
+    }
     if what == Evacuation::Begin {
         // Incus sets the status to Evacuated before the instances have stopped.
         let instances = client.instances(deadline.min(Instant::now() + INSTANCES_LIMIT)).await?;
@@ -131,7 +131,7 @@ async fn change(
             return Err(EvacuationError::NotEmpty(member.clone(), names.join(", ")));
         }
     }
-    Ok(done)
+    Ok(if needs_request { Evacuated::Done } else { Evacuated::Already })
 }
 
 /// Sends the request to the cluster and waits for its result.

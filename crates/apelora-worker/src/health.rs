@@ -1,6 +1,6 @@
 //! The worker's HTTP endpoints: `/metrics`, `/healthz` and `/readyz`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::{BootTime, Epoch};
@@ -19,6 +19,7 @@ use tracing::{debug, warn};
 
 use crate::metrics;
 use crate::shell::Context;
+use crate::sync::lock;
 
 /// Maximum size of a request's headers, in bytes.
 const MAX_HEADERS: usize = 16 << 10;
@@ -35,61 +36,47 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const DATABASE_SILENCE: Duration = Duration::from_secs(30);
 
 /// The role of the worker, for the readiness check.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Health(Mutex<WorkerRole>);
 
-#[derive(Clone, Debug)]
+#[derive(Debug, Default)]
 enum WorkerRole {
+    /// The first attempt to become leader has not ended yet.
+    #[default]
+    Starting,
     Leading(Epoch),
-    Following {
-        /// When the database last answered.
-        answered: Option<BootTime>,
-        /// Why the worker is not ready.
-        problem: Option<String>,
-    },
-}
-
-impl Default for Health {
-    fn default() -> Self {
-        Self(Mutex::new(WorkerRole::Following { answered: None, problem: None }))
-    }
+    /// Another worker leads. The value is when the database last answered.
+    Following(BootTime),
+    /// The worker cannot lead at the moment. The value is the reason.
+    NotReady(String),
 }
 
 impl Health {
-    fn role(&self) -> MutexGuard<'_, WorkerRole> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the role to leader.
     pub(crate) fn leading(&self, epoch: Epoch) {
-        *self.role() = WorkerRole::Leading(epoch);
+        *lock(&self.0) = WorkerRole::Leading(epoch);
     }
 
     /// Sets the role to follower, after the database answered.
     pub(crate) fn following(&self, now: BootTime) {
-        *self.role() = WorkerRole::Following { answered: Some(now), problem: None };
+        *lock(&self.0) = WorkerRole::Following(now);
     }
 
     /// Sets the role to a follower that cannot lead at the moment.
     pub(crate) fn not_ready(&self, problem: String) {
-        let mut role = self.role();
-        let answered = match &*role {
-            WorkerRole::Following { answered, .. } => *answered,
-            WorkerRole::Leading(_) => None,
-        };
-        *role = WorkerRole::Following { answered, problem: Some(problem) };
+        *lock(&self.0) = WorkerRole::NotReady(problem);
     }
 
     /// Returns the role of the worker, or why it is not ready.
     pub(crate) fn ready(&self, now: BootTime) -> Result<String, String> {
-        match &*self.role() {
+        match &*lock(&self.0) {
             WorkerRole::Leading(epoch) => Ok(format!("leading, epoch {}", epoch.0)),
-            WorkerRole::Following { problem: Some(problem), .. } => Err(problem.clone()),
-            WorkerRole::Following { answered: None, .. } => Err("the database has not answered yet".into()),
-            WorkerRole::Following { answered: Some(at), .. } if now.since(*at) > DATABASE_SILENCE => {
+            WorkerRole::NotReady(problem) => Err(problem.clone()),
+            WorkerRole::Starting => Err("the database has not answered yet".into()),
+            WorkerRole::Following(at) if now.since(*at) > DATABASE_SILENCE => {
                 Err(format!("the database has not answered for {} s", now.since(*at).as_secs()))
             }
-            WorkerRole::Following { .. } => Ok("following".into()),
+            WorkerRole::Following(_) => Ok("following".into()),
         }
     }
 }

@@ -43,11 +43,7 @@ pub struct LeaseProblem {
 
 impl LeaseSource {
     /// Reads all lockspaces, giving up at `deadline`. Leaves out those that cannot be read completely.
-    pub async fn read(&self, clock: &dyn Clock, deadline: Instant) -> Vec<LeaseReading> {
-        self.read_with_problems(clock, deadline).await.readings
-    }
-
-    /// Like [`Self::read`], but also returns the problems.
+    // RENAME read
     pub async fn read_with_problems(&self, clock: &dyn Clock, deadline: Instant) -> LeaseReadings {
         let Self::Sanlock(socket) = self else { return LeaseReadings::default() };
         let read_at = clock.boot();

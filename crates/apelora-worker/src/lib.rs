@@ -19,6 +19,7 @@ mod recovery;
 pub mod secret;
 mod shell;
 mod status;
+mod sync;
 #[cfg(test)]
 mod tests;
 mod worker;

@@ -6,8 +6,7 @@
 mod label;
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use apelora_fencing::lease::LeaseReading;
@@ -22,6 +21,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry, Unit};
 
+use crate::sync::lock;
 pub(crate) use label::{BmcOperation, PassResult, RenewalResult, RestartOutcome};
 
 /// The content type of [`Metrics::text`].
@@ -87,6 +87,18 @@ fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, he
 fn register_seconds<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metric: M) -> M {
     registry.register_with_unit(name, help, Unit::Seconds, metric.clone());
     metric
+}
+
+/// Creates a counter at 0 for each value of `label`.
+fn create_counters(family: &Family<Labels<1>, Counter>, label: &'static str, values: &[&'static str]) {
+    for &value in values {
+        drop(family.get_or_create(&[(label, value)]));
+    }
+}
+
+/// Sets a gauge to an unsigned value, capped at `i64::MAX`.
+fn set_gauge(gauge: &Gauge, value: impl TryInto<i64>) {
+    gauge.set(value.try_into().unwrap_or(i64::MAX));
 }
 
 impl Metrics {
@@ -170,38 +182,24 @@ impl Metrics {
 
     /// Creates every series whose labels are known, with the value 0.
     fn create_series(&self) {
-        for outcome in [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused] {
-            drop(self.power_offs.get_or_create(&[("outcome", outcome.as_str())]));
-        }
+        let outcomes = [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused];
+        let withdrawals = [ReasonCode::CameBackOn, ReasonCode::AnotherFellSilent];
+        let refusals: Vec<_> = ReasonCode::ALL.iter().map(|reason| reason.as_str()).collect();
+        create_counters(&self.power_offs, "outcome", &outcomes.map(RecordOutcome::as_str));
+        create_counters(&self.refusals, "reason", &refusals);
+        create_counters(&self.proofs, "kind", &ProofKind::ALL.map(ProofKind::as_str));
+        create_counters(&self.withdrawn, "reason", &withdrawals.map(ReasonCode::as_str));
+        create_counters(&self.recoveries, "outcome", RestartOutcome::ALL);
+        create_counters(&self.renewals, "result", RenewalResult::ALL);
+        create_counters(&self.passes, "result", PassResult::ALL);
         for provider in
             [Provider::Redfish, Provider::Ipmi, Provider::Maas, Provider::Lima].map(Provider::as_str)
         {
             for &operation in BmcOperation::ALL {
-                drop(self.request_seconds.get_or_create(&[("provider", provider), ("operation", operation)]));
-                drop(self.requests.get_or_create(&[
-                    ("provider", provider),
-                    ("operation", operation),
-                    ("result", "ok"),
-                ]));
+                let (provider, operation) = (("provider", provider), ("operation", operation));
+                drop(self.request_seconds.get_or_create(&[provider, operation]));
+                drop(self.requests.get_or_create(&[provider, operation, ("result", "ok")]));
             }
-        }
-        for reason in ReasonCode::ALL {
-            drop(self.refusals.get_or_create(&[("reason", reason.as_str())]));
-        }
-        for kind in ProofKind::ALL.map(ProofKind::as_str) {
-            drop(self.proofs.get_or_create(&[("kind", kind)]));
-        }
-        for reason in [ReasonCode::CameBackOn, ReasonCode::AnotherFellSilent] {
-            drop(self.withdrawn.get_or_create(&[("reason", reason.as_str())]));
-        }
-        for &outcome in RestartOutcome::ALL {
-            drop(self.recoveries.get_or_create(&[("outcome", outcome)]));
-        }
-        for &result in RenewalResult::ALL {
-            drop(self.renewals.get_or_create(&[("result", result)]));
-        }
-        for &result in PassResult::ALL {
-            drop(self.passes.get_or_create(&[("result", result)]));
         }
         self.mapping_valid.set(1);
     }
@@ -237,14 +235,10 @@ impl Metrics {
         failure: Option<ReasonCode>,
         time: Duration,
     ) {
-        let (provider, operation) = (provider.as_str(), operation.as_str());
-        let result = failure.map_or("ok", ReasonCode::as_str);
-        self.requests
-            .get_or_create(&[("provider", provider), ("operation", operation), ("result", result)])
-            .inc();
-        self.request_seconds
-            .get_or_create(&[("provider", provider), ("operation", operation)])
-            .observe(time.as_secs_f64());
+        let (provider, operation) = (("provider", provider.as_str()), ("operation", operation.as_str()));
+        let result = ("result", failure.map_or("ok", ReasonCode::as_str));
+        self.requests.get_or_create(&[provider, operation, result]).inc();
+        self.request_seconds.get_or_create(&[provider, operation]).observe(time.as_secs_f64());
     }
 
     /// Records the time from a power-off request to its proof.
@@ -254,7 +248,7 @@ impl Metrics {
 
     /// Sets the gauge of power-offs in progress.
     pub(crate) fn set_open_records(&self, count: usize) {
-        self.open_records.set(i64::try_from(count).unwrap_or(i64::MAX));
+        set_gauge(&self.open_records, count);
     }
 
     /// Sets the gauges of the BMC map. Removes the BMC check gauges of members that are not in the map.
@@ -263,7 +257,7 @@ impl Metrics {
             MapState::Valid(map) => map.len(),
             MapState::Absent | MapState::Invalid => 0,
         };
-        self.mapped.set(i64::try_from(members).unwrap_or(i64::MAX));
+        set_gauge(&self.mapped, members);
         self.mapping_valid.set(i64::from(!matches!(map, MapState::Invalid)));
         match map {
             MapState::Valid(map) => self.retain_checks(|member| map.get(&member.into()).is_some()),
@@ -276,7 +270,7 @@ impl Metrics {
     /// Removes the BMC check gauges of members for which `is_kept` is false. Stale gauges would raise false
     /// alerts.
     fn retain_checks(&self, is_kept: impl Fn(&str) -> bool) {
-        self.labels.lock().unwrap_or_else(PoisonError::into_inner).members.retain(|member| {
+        lock(&self.labels).members.retain(|member| {
             let kept = is_kept(member);
             if !kept {
                 let label = [("member", member.clone())];
@@ -291,9 +285,9 @@ impl Metrics {
     /// Sets the gauges of a BMC check. `at` is the time since the Unix epoch.
     pub(crate) fn bmc_checked(&self, member: &MemberName, good: bool, at: Duration) {
         let label = [("member", member.as_str().to_owned())];
-        self.labels.lock().unwrap_or_else(PoisonError::into_inner).members.insert(member.as_str().to_owned());
+        lock(&self.labels).members.insert(member.as_str().to_owned());
         self.check_success.get_or_create(&label).set(i64::from(good));
-        self.check_time.get_or_create(&label).set(i64::try_from(at.as_secs()).unwrap_or(i64::MAX));
+        set_gauge(&self.check_time.get_or_create(&label), at.as_secs());
     }
 
     /// Sets when the certificate of a member's BMC expires, in seconds since the Unix epoch. `None` removes
@@ -302,7 +296,7 @@ impl Metrics {
         let label = [("member", member.as_str().to_owned())];
         match end {
             Some(end) => {
-                let mut labels = self.labels.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut labels = lock(&self.labels);
                 labels.members.insert(member.as_str().to_owned());
                 self.certificate_end.get_or_create(&label).set(end);
             }
@@ -314,9 +308,7 @@ impl Metrics {
     pub(crate) fn set_leader(&self, epoch: Option<Epoch>) {
         self.leader.set(i64::from(epoch.is_some()));
         match epoch {
-            Some(epoch) => {
-                self.epoch.set(i64::try_from(epoch.0).unwrap_or(i64::MAX));
-            }
+            Some(epoch) => set_gauge(&self.epoch, epoch.0),
             None => {
                 self.set_open_records(0);
                 self.set_map(&MapState::Absent);
@@ -340,7 +332,7 @@ impl Metrics {
     /// Removes the gauges of lockspaces that are not in `readings`.
     pub(crate) fn set_leases(&self, readings: &[LeaseReading]) {
         let read: BTreeSet<_> = readings.iter().map(|reading| reading.lockspace.clone()).collect();
-        let mut labels = self.labels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut labels = lock(&self.labels);
         for lockspace in labels.lockspaces.difference(&read) {
             self.observer_age.remove(&[("lockspace", lockspace.clone())]);
         }
@@ -350,7 +342,7 @@ impl Metrics {
             let observer = &reading.observer;
             let age = observer.monotime.saturating_sub(observer.renewal_last_success);
             let label = [("lockspace", reading.lockspace.clone())];
-            self.observer_age.get_or_create(&label).set(i64::try_from(age).unwrap_or(i64::MAX));
+            set_gauge(&self.observer_age.get_or_create(&label), age);
         }
     }
 
@@ -374,12 +366,6 @@ impl Metrics {
         let mut out = String::new();
         let _ = text::encode(&mut out, &self.registry);
         out
-    }
-}
-
-impl fmt::Debug for Metrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Metrics")
     }
 }
 

@@ -99,20 +99,15 @@ impl fmt::Debug for EnvironmentSecrets {
 
 /// Checks the value of a secret.
 fn usable(value: OsString) -> Result<SecretString, SecretProblem> {
-    match value.into_string() {
-        Err(value) => {
-            value.into_encoded_bytes().zeroize();
-            Err(SecretProblem::NotText)
-        }
-        Ok(text) => {
-            let text = Zeroizing::new(text);
-            match text.len() {
-                0 => Err(SecretProblem::Empty),
-                _ if text.contains('\0') => Err(SecretProblem::NotText),
-                1..=MAX_LENGTH => Ok(SecretString::from(text.as_str())),
-                _ => Err(SecretProblem::TooLong),
-            }
-        }
+    let text = value.into_string().map(Zeroizing::new).map_err(|value| {
+        value.into_encoded_bytes().zeroize();
+        SecretProblem::NotText
+    })?;
+    match text.len() {
+        0 => Err(SecretProblem::Empty),
+        _ if text.contains('\0') => Err(SecretProblem::NotText),
+        1..=MAX_LENGTH => Ok(SecretString::from(text.as_str())),
+        _ => Err(SecretProblem::TooLong),
     }
 }
 

@@ -9,14 +9,14 @@ use apelora_fencing::map::{MapEntry, MapState};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::{Persisted, RecordStatus};
 use apelora_fencing::status::{
-    CheckStatus, InProgress, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
-    PowerStatus, StatusDocument,
+    CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus, PowerStatus,
+    StatusDocument,
 };
-use apelora_fencing::supervisor::Obstacle;
 use apelora_fencing::view::{ClusterView, SecondView};
 use apelora_fencing::{BootTime, MemberName, ReasonCode, Supervisor, World};
 
 use crate::config::WorkerConfig;
+use crate::recovery::RecoveryHandle;
 use crate::shell::PassReading;
 
 /// Result of the latest check of a BMC.
@@ -60,17 +60,7 @@ pub(crate) struct StatusInput<'a> {
     pub(crate) stored: &'a Persisted,
     /// Whether the power-off in progress was sent.
     pub(crate) power_off_sent: bool,
-    pub(crate) restarts: Restarts<'a>,
-}
-
-/// What the recovery task knows about a member.
-#[derive(Clone, Copy)]
-pub(crate) struct Restarts<'a> {
-    /// Returns the plans and restarts of a member's instances.
-    pub(crate) instances: &'a dyn Fn(&MemberName) -> Vec<InstanceStatus>,
-    /// Returns what is blocking the restart of a member's instances, even though the member has a valid
-    /// proof.
-    pub(crate) obstacle: &'a dyn Fn(&MemberName) -> Option<Obstacle>,
+    pub(crate) recovery: &'a RecoveryHandle,
 }
 
 impl StatusBuilder {
@@ -130,7 +120,7 @@ impl StatusBuilder {
                 state: power.as_str().to_owned(),
             });
             status.answers = supervisor.answers(&status.member);
-            status.instances = (input.restarts.instances)(&status.member);
+            status.instances = input.recovery.instances(&status.member);
             status.condition = self.condition(input, status);
         }
         let in_progress = supervisor.in_progress();
@@ -155,8 +145,7 @@ impl StatusBuilder {
             let is_sent = input.power_off_sent || open.is_some_and(|open| open.status == RecordStatus::Sent);
             if is_sent { RecordStatus::Sent } else { RecordStatus::Intent }
         });
-        let obstacle =
-            supervisor.recovery_obstacle(now, member).or_else(|| (input.restarts.obstacle)(member));
+        let obstacle = supervisor.recovery_obstacle(now, member).or_else(|| input.recovery.obstacle(member));
         let situation = Situation {
             world,
             facts: world.members.iter().find(|facts| facts.name == *member)?,
@@ -192,28 +181,24 @@ impl StatusBuilder {
             MapState::Invalid => (MapCondition::Invalid, None),
             MapState::Valid(map) => (MapCondition::Valid, Some(map)),
         };
-        let entries = || map.into_iter().flat_map(|map| map.iter());
-        let unlisted =
-            entries().filter(|(member, _)| self.view.as_ref().is_some_and(|v| v.status(member).is_none()));
-        let missing = self
-            .view
-            .iter()
-            .flat_map(ClusterView::members)
-            .filter(|l| map.is_some_and(|m| m.get(&l.name).is_none()));
-        let unlisted = unlisted.map(|(member, _)| {
-            format!(
-                "The map names {member}, which is not a member of the cluster: correct or remove the entry."
-            )
-        });
-        let missing =
-            missing.map(|l| format!("The map does not name {}: it cannot be switched off.", l.name));
-        let warnings = self.map_warnings.iter().cloned().chain(unlisted).chain(missing).collect();
+        let entries = map.into_iter().flat_map(|map| map.iter());
+        let mut warnings = self.map_warnings.clone();
+        if let (Some(map), Some(view)) = (map, &self.view) {
+            for (member, _) in map.iter().filter(|(member, _)| view.status(member).is_none()) {
+                warnings.push(format!(
+                    "The map names {member}, which is not a member of the cluster: correct or remove the entry."
+                ));
+            }
+            for listed in view.members().iter().filter(|listed| map.get(&listed.name).is_none()) {
+                warnings.push(format!("The map does not name {}: it cannot be switched off.", listed.name));
+            }
+        }
         MapStatus {
             condition,
             sha256: map.map(|map| map.sha().to_string()),
             problem: self.map_problem.clone(),
             warnings,
-            members: entries().map(|(member, entry)| mapped(member, entry)).collect(),
+            members: entries.map(|(member, entry)| mapped(member, entry)).collect(),
         }
     }
 }

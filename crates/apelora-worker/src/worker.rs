@@ -1,6 +1,5 @@
 //! Starts a worker and runs it until it is stopped.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -34,12 +33,6 @@ pub struct Dependencies {
     pub secrets: Arc<dyn SecretSource>,
     /// Receives all notices, if set.
     pub notices: Option<mpsc::UnboundedSender<Notice>>,
-}
-
-impl fmt::Debug for Dependencies {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Dependencies")
-    }
 }
 
 /// A worker that is ready to run. It already listens on its address.

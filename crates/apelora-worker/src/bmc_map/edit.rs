@@ -1,13 +1,12 @@
 //! Writes a certificate pin into the file with the BMC map. Everything else in the file stays as it was.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
 use apelora_fencing::MemberName;
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 const PIN: &str = "certificate_sha256";
@@ -15,7 +14,8 @@ const PIN: &str = "certificate_sha256";
 /// Returns the map text with `fingerprint` pinned in the entry of `member`. If `in_second` is set, the pin
 /// goes into the entry's second provider.
 ///
-/// The pin replaces an earlier pin or the `ca_file`. Returns `None` if the text has no such entry.
+/// The pin replaces an earlier pin or the `ca_file`. Returns `None` if the text has no such entry. `map` must
+/// be a valid BMC map, which has no duplicate keys.
 #[must_use]
 pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &str) -> Option<String> {
     let mut entry = value_of(value_of(map, "members")?, member.as_str())?;
@@ -112,34 +112,12 @@ fn write_new(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// The names and values of a JSON object, in file order. The values are slices of the original text.
-struct Fields<'a>(Vec<(String, &'a RawValue)>);
-
-impl<'de> Deserialize<'de> for Fields<'de> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Object;
-        impl<'de> Visitor<'de> for Object {
-            type Value = Fields<'de>;
-
-            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields<'de>, A::Error> {
-                let mut fields = Vec::new();
-                while let Some(field) = map.next_entry()? {
-                    fields.push(field);
-                }
-                Ok(Fields(fields))
-            }
-        }
-        from.deserialize_map(Object)
-    }
-}
-
+/// Returns the names and values of a JSON object, in file order. The values are slices of `object`.
 fn fields(object: &str) -> Option<Vec<(String, &str)>> {
-    let Fields(fields) = serde_json::from_str(object).ok()?;
-    Some(fields.into_iter().map(|(name, value)| (name, value.get())).collect())
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(object).ok()?;
+    let mut fields: Vec<_> = fields.into_iter().map(|(name, value)| (name, value.get())).collect();
+    fields.sort_by_key(|(_, value)| offset(object, value));
+    Some(fields)
 }
 
 fn value_of<'a>(object: &'a str, name: &str) -> Option<&'a str> {

@@ -29,9 +29,8 @@ impl ReportedHardware {
     /// Fails if the member list cannot be read. The error is a human-readable sentence.
     pub async fn read(incus: &IncusConfig) -> Result<Self, String> {
         let access = incus.access().map_err(|why| why.to_string())?;
-        let clients = access.endpoints.into_iter().map(|endpoint| {
-            let client = Client::new(endpoint, access.trust.clone(), access.identity.clone());
-            async move { client.view(Instant::now() + REQUEST_LIMIT).await.map(|view| (client, view)) }
+        let clients = access.into_clients().map(|client| async move {
+            client.view(Instant::now() + REQUEST_LIMIT).await.map(|view| (client, view))
         });
         let mut asked = stream::iter(clients).buffer_unordered(CONCURRENT_CHECKS);
         let mut problem = "there is no endpoint".to_owned();

@@ -71,7 +71,7 @@ async fn without_a_source_or_a_daemon_there_is_no_reading() {
     assert_eq!(LeaseSource::None.read_with_problems(&FixedClock(0), soon()).await, LeaseReadings::default());
     let folder = tempfile::tempdir().unwrap();
     let source = LeaseSource::Sanlock(folder.path().join("sanlock.sock"));
-    assert!(source.read(&FixedClock(0), soon()).await.is_empty());
+    assert!(source.read_with_problems(&FixedClock(0), soon()).await.readings.is_empty());
     let look = source.read_with_problems(&FixedClock(0), soon()).await;
     let config = LeaseConfig { lockspaces: vec!["vg".into()], members: BTreeMap::new() };
     let problems = look.problems_of(&config);
@@ -83,7 +83,9 @@ async fn another_start_of_a_daemon_is_another_daemon() {
     let commands = recorded::file("sanlock-io1.commands.json");
     let answers = recorded::Answers::of(&commands, "dead");
     let peer = Peer::start(move |command, _| Act::Say(answers.get(command)));
-    let [reading] = &LeaseSource::Sanlock(peer.socket()).read(&FixedClock(0), soon()).await[..] else {
+    let [reading] =
+        &LeaseSource::Sanlock(peer.socket()).read_with_problems(&FixedClock(0), soon()).await.readings[..]
+    else {
         panic!()
     };
     let name = format!("member-01, process {}, host 1 generation 1", std::process::id());

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use apelora_fencing::ReasonCode;
 use apelora_fencing::event::StepDownCause;
 use apelora_fencing::proof::SendAnswer;
 use apelora_fencing::record::ProofKind;
 use apelora_fencing::write::RecordOutcome;
+use apelora_fencing::{ReasonCode, RecordId};
 
 use super::{Notice, StepDownReason};
 
@@ -31,15 +31,12 @@ impl fmt::Display for StepDownReason {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Elected { epoch, own_host: Some(host) } => {
-                write!(
-                    f,
-                    "This worker leads (epoch {}); it runs on {host}, which it will not switch off.",
-                    epoch.0
-                )
-            }
-            Self::Elected { epoch, own_host: None } => {
-                write!(f, "This worker leads (epoch {}); it runs on no member of the cluster.", epoch.0)
+            Self::Elected { epoch, own_host } => {
+                write!(f, "This worker leads (epoch {}); ", epoch.0)?;
+                match own_host {
+                    Some(host) => write!(f, "it runs on {host}, which it will not switch off."),
+                    None => f.write_str("it runs on no member of the cluster."),
+                }
             }
             Self::SteppedDown { why } => write!(f, "This worker no longer leads: {why}."),
             Self::State { member, condition } => write!(f, "{member}: {}.", condition.sentence),
@@ -54,24 +51,21 @@ impl fmt::Display for Notice {
             ),
             Self::Refused { member, reasons, sentence } => {
                 write!(f, "{member} is not switched off: {sentence}")?;
-                let others = reasons.len().saturating_sub(1);
-                if others > 0 {
+                if reasons.len() > 1 {
                     let words: Vec<_> = reasons.iter().map(|r| r.as_str()).collect();
                     write!(f, " All reasons: {}.", words.join(", "))?;
                 }
                 Ok(())
             }
-            Self::Intent { member, record } => {
+            Self::Intent { member, record: RecordId(record) } => {
                 write!(
                     f,
-                    "All guards allow it: the decision to switch {member} off is stored (record {}).",
-                    record.0
+                    "All guards allow it: the decision to switch {member} off is stored (record {record})."
                 )
             }
-            Self::Adopted { member, record } => write!(
+            Self::Adopted { member, record: RecordId(record) } => write!(
                 f,
-                "Another leader began to switch {member} off: its power is read, and nothing is sent (record {}).",
-                record.0
+                "Another leader began to switch {member} off: its power is read, and nothing is sent (record {record})."
             ),
             Self::Permitted { member } => write!(f, "The power-off of {member} is permitted."),
             Self::Sent { member, answer } => match answer {

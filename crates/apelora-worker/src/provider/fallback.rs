@@ -8,12 +8,14 @@ use apelora_fencing::map::MapEntry;
 use apelora_fencing::proof::Reported;
 use tokio::time::{Instant, timeout_at};
 
+use super::error::permanent_error;
 use super::{ProtocolSession, Providers};
 
 /// The second provider that a session uses, and why.
 #[derive(Debug)]
 pub(super) struct Fallback {
-    entry: Arc<MapEntry>,
+    /// The BMC map entry of the second provider.
+    pub(super) entry: Arc<MapEntry>,
     /// Why the first provider is not used.
     reason: String,
 }
@@ -38,11 +40,7 @@ impl Providers {
             Ok(opened) => return opened.map(|session| (session, None)),
             Err(_) => "it did not answer in time".to_owned(),
         };
-        let first = format!(
-            "{} at {} did not answer: {silence}",
-            target.entry.provider().as_str(),
-            target.entry.target()
-        );
+        let first = format!("{} did not answer: {silence}", describe(&target.entry));
         let other = Target { entry: Arc::clone(second), ..target.clone() };
         match self.open_protocol(&other, deadline).await {
             Ok(session) => Ok((session, Some(Fallback { entry: Arc::clone(second), reason: first }))),
@@ -65,34 +63,27 @@ impl Providers {
 }
 
 impl Fallback {
-    /// The entry of the second provider.
-    pub(super) const fn entry(&self) -> &Arc<MapEntry> {
-        &self.entry
-    }
-
     /// Checks the server identity that the second provider reported, and converts it to the first provider's
     /// format.
     ///
     /// The state machine compares every reading with the identity configured for the first provider, but
     /// providers report identities differently: Redfish as text, IPMI as bytes in one of three orders.
     pub(super) fn translate(&self, first: &MappedIdentity, reported: Reported) -> Result<Reported, BmcError> {
-        self.entry.identity.check(&reported.identity).map_err(|why| BmcError {
-            reason: why.reason(),
-            transient: false,
-            detail: format!("{} at {}: {why}", self.entry.provider().as_str(), self.entry.target()),
-        })?;
+        let second = describe(&self.entry);
+        if let Err(why) = self.entry.identity.check(&reported.identity) {
+            return Err(permanent_error(why.reason(), format!("{second}: {why}")));
+        }
         let identity = match first {
             MappedIdentity::Exact(uuid) => RawIdentity::Text(uuid.to_string()),
             MappedIdentity::AnyOrder(uuid) => RawIdentity::Guid(uuid.encoded(ByteOrder::Rfc4122)),
             MappedIdentity::LabName(_) => reported.identity,
         };
-        let detail = format!(
-            "{} at {}, because {}; {}",
-            self.entry.provider().as_str(),
-            self.entry.target(),
-            self.reason,
-            reported.detail
-        );
+        let detail = format!("{second}, because {}; {}", self.reason, reported.detail);
         Ok(Reported { identity, detail, ..reported })
     }
+}
+
+/// Names the provider and the address of `entry`, for messages.
+fn describe(entry: &MapEntry) -> String {
+    format!("{} at {}", entry.provider().as_str(), entry.target())
 }

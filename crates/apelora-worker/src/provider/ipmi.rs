@@ -14,7 +14,9 @@ use apelora_ipmi::{
 use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Providers, Redactor, SendGate, SessionDetails, invalid_entry, invalid_secret};
+use super::error::{invalid_entry, invalid_secret, permanent_error, transient_error};
+use super::{Providers, Redactor, SendGate, SessionDetails};
+use crate::sync::lock;
 
 /// Maximum number of resolved addresses that are tried for one host name.
 const MAX_ADDRESSES: usize = 4;
@@ -37,7 +39,7 @@ impl IpmiSession {
         let Access::Ipmi { address, user, secret, kg_secret, cipher_suites } = &target.entry.access else {
             return Err(invalid_entry(format!("`{}` is not mapped to an IPMI BMC", target.member)));
         };
-        let reveal = |name| providers.secrets.reveal(name).map_err(|why| invalid_secret(why.to_string()));
+        let reveal = |name| providers.secrets.reveal(name).map_err(invalid_secret);
         let password = reveal(secret)?;
         let key = kg_secret.as_ref().map(reveal).transpose()?;
         let mut redactor = Redactor::default().redact(&password);
@@ -56,7 +58,7 @@ impl IpmiSession {
         })?;
 
         let asked = suites(cipher_suites)?;
-        let narrowed = providers.has_used_suite_17(&target.member);
+        let narrowed = lock(&providers.used_suite_17).contains(&target.member);
         let allowed =
             if narrowed { asked.after_negotiating(apelora_ipmi::CipherSuite::Seventeen) } else { asked };
         let addresses = resolve(address, deadline).await?;
@@ -72,7 +74,7 @@ impl IpmiSession {
             error
         })?;
         if client.suite() == apelora_ipmi::CipherSuite::Seventeen {
-            providers.record_suite_17(&target.member);
+            lock(&providers.used_suite_17).insert(target.member.clone());
         }
         Ok(Self { client, redactor, has_power_fault: false })
     }
@@ -94,11 +96,10 @@ impl IpmiSession {
                 })
             }
             // The GUID still matches in another byte order: the firmware changed during the session.
-            Err(IpmiError::OtherSystem { guid }) if is_mapped(guid) => Err(BmcError {
-                reason: ReasonCode::UuidChanged,
-                transient: false,
-                detail: format!("the system GUID changed to {guid} within the session"),
-            }),
+            Err(IpmiError::OtherSystem { guid }) if is_mapped(guid) => {
+                let detail = format!("the system GUID changed to {guid} within the session");
+                Err(permanent_error(ReasonCode::UuidChanged, detail))
+            }
             // The state machine compares the GUID itself. The power state was not read.
             Err(IpmiError::OtherSystem { guid }) => Ok(Reported {
                 identity: RawIdentity::Guid(guid.0),
@@ -123,15 +124,12 @@ impl IpmiSession {
     }
 
     pub(super) fn details(&self) -> SessionDetails {
-        let fault = || {
-            let detail = "the power-on bit is clear and the power control fault bit is set";
-            (ReasonCode::PowerFault, detail.to_owned())
-        };
+        let fault = "the power-on bit is clear and the power control fault bit is set";
         SessionDetails {
             suite: Some(self.client.suite().id()),
             privilege: Some(Conversation::PRIVILEGE),
             requests: 2,
-            obstacle: self.has_power_fault.then(fault),
+            obstacle: self.has_power_fault.then(|| (ReasonCode::PowerFault, fault.to_owned())),
             ..SessionDetails::default()
         }
     }
@@ -142,22 +140,16 @@ impl IpmiSession {
 }
 
 fn suites(list: &[CipherSuite]) -> Result<Suites, BmcError> {
-    let ids: Vec<u8> = list
-        .iter()
-        .map(|suite| match suite {
-            CipherSuite::Suite3 => 3,
-            CipherSuite::Suite17 => 17,
-        })
-        .collect();
-    Suites::from_ids(&ids).map_err(|why| invalid_entry(why.to_string()))
+    let ids = list.iter().map(|suite| match suite {
+        CipherSuite::Suite3 => 3,
+        CipherSuite::Suite17 => 17,
+    });
+    Suites::from_ids(&ids.collect::<Vec<_>>()).map_err(invalid_entry)
 }
 
 async fn resolve(address: &Address, deadline: Instant) -> Result<Vec<SocketAddr>, BmcError> {
-    let unreachable = |detail: String| BmcError {
-        reason: ReasonCode::BmcUnreachable,
-        transient: true,
-        detail: Redactor::default().text(detail),
-    };
+    let unreachable = |detail| transient_error(ReasonCode::BmcUnreachable, Redactor::default().text(detail));
+    let late = |detail| transient_error(ReasonCode::Deadline, detail);
     let remedy = "check the name and the resolver of this host";
     let found = timeout_at(deadline, lookup_host((address.host(), address.port()))).await;
     let found: Vec<_> = match found {
@@ -166,10 +158,6 @@ async fn resolve(address: &Address, deadline: Instant) -> Result<Vec<SocketAddr>
         Ok(Ok(found)) => found.take(MAX_ADDRESSES).collect(),
     };
     if found.is_empty() { Err(unreachable(format!("{address} has no address: {remedy}"))) } else { Ok(found) }
-}
-
-fn late(detail: String) -> BmcError {
-    BmcError { reason: ReasonCode::Deadline, transient: true, detail }
 }
 
 /// Tries the addresses in turn until one answers. Each gets an equal share of the time.

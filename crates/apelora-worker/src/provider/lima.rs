@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 use tokio::time::{Instant, timeout_at};
 
+use super::error::permanent_error;
 use super::{ProviderSettings, Redactor, SendGate};
 
 /// Maximum size of the list of VMs, in bytes.
@@ -78,14 +79,11 @@ impl LimaSession {
         deadline: Instant,
     ) -> Result<Self, BmcError> {
         if !settings.allow_lab {
-            let detail = "the lab provider is not enabled: APELORA_BMC_ALLOW_LAB is not 1".to_owned();
-            return Err(BmcError { reason: ReasonCode::LabNotAllowed, transient: false, detail });
+            let detail = "the lab provider is not enabled: APELORA_BMC_ALLOW_LAB is not 1";
+            return Err(permanent_error(ReasonCode::LabNotAllowed, detail));
         }
-        is_lab_vm(vm, &settings.lab_san_vms).map_err(|why| BmcError {
-            reason: ReasonCode::LabNotAllowed,
-            transient: false,
-            detail: Redactor::default().text(why),
-        })?;
+        is_lab_vm(vm, &settings.lab_san_vms)
+            .map_err(|why| permanent_error(ReasonCode::LabNotAllowed, Redactor::default().text(why)))?;
         let session = Self { vm: vm.to_owned(), settings: settings.clone() };
         session.status(deadline).await?;
         Ok(session)
@@ -121,10 +119,9 @@ impl LimaSession {
 
     /// Finds the VM by its exact name.
     async fn status(&self, deadline: Instant) -> Result<ListedVm, BmcError> {
-        let wrong = |detail: String| BmcError {
-            reason: ReasonCode::LabCommand,
-            transient: false,
-            detail: Redactor::default().text(format_args!("limactl list: {detail}")),
+        let wrong = |detail: String| {
+            let detail = Redactor::default().text(format_args!("limactl list: {detail}"));
+            permanent_error(ReasonCode::LabCommand, detail)
         };
         let ended = self.run(&["list", "--json"], deadline).await.map_err(|failed| match failed {
             CommandError::Deadline => {
@@ -164,15 +161,11 @@ impl LimaSession {
                 async { Ok(read_start(error, MAX_ERROR).await) },
             )
         };
-        match timeout_at(deadline, collected).await {
-            Ok(Ok((status, output, error))) => Ok(CommandOutput { status, output, error }),
-            failed => {
-                drop(child.kill().await);
-                Err(failed.map_or(CommandError::Deadline, |collected| {
-                    collected.err().unwrap_or(CommandError::Deadline)
-                }))
-            }
+        let result = timeout_at(deadline, collected).await.unwrap_or(Err(CommandError::Deadline));
+        if result.is_err() {
+            drop(child.kill().await);
         }
+        result.map(|(status, output, error)| CommandOutput { status, output, error })
     }
 }
 
@@ -197,7 +190,7 @@ async fn read_start(from: Option<impl AsyncRead + Unpin>, max: usize) -> Vec<u8>
 }
 
 /// Checks that `vm` is a lab VM that may be stopped. This repeats a check made when the BMC map was loaded.
-pub(super) fn is_lab_vm(vm: &str, never_stop: &[String]) -> Result<(), String> {
+fn is_lab_vm(vm: &str, never_stop: &[String]) -> Result<(), String> {
     let tail = vm.strip_prefix(PREFIX).unwrap_or_default();
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     if tail.is_empty() || vm.len() > 64 || vm.contains("..") || !tail.bytes().all(plain) {

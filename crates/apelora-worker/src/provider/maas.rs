@@ -13,7 +13,8 @@ use apelora_maas::{Conversation, Endpoint, MaasError, NotSent, Power, PowerOffAn
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::time::Instant;
 
-use super::{Redactor, SendGate, SessionDetails, invalid_entry, invalid_secret};
+use super::error::{invalid_entry, invalid_secret};
+use super::{Redactor, SendGate, SessionDetails};
 use crate::secret::SecretSource;
 
 /// How long an On reading is cached before a power-off. The reading must stay cached while the worker reads
@@ -127,7 +128,7 @@ fn resolve(
     };
     let endpoint = Endpoint::https(&address.to_string())
         .map_err(|why| invalid_entry(format!("member `{}`, `address`: {why}", target.member)))?;
-    let key = secrets.reveal(secret).map_err(|why| invalid_secret(why.to_string()))?;
+    let key = secrets.reveal(secret).map_err(invalid_secret)?;
     let ca_file = ca_file.as_ref().map(Into::into);
     Ok((apelora_maas::Target { endpoint, ca_file, system: system.clone() }, key))
 }

@@ -5,6 +5,7 @@
 //! checks the permit, the reading and the boot clock directly before a power-off is sent
 //! ([`ProviderSession::force_off`]), and removes secrets from error texts ([`Redactor`]).
 
+mod error;
 mod fallback;
 mod ipmi;
 mod lima;
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::event::{BmcError, Target};
@@ -34,6 +35,7 @@ use self::lima::LimaSession;
 use self::maas::MaasSession;
 use self::redfish::RedfishSession;
 use crate::secret::SecretSource;
+pub(crate) use error::transient_error;
 pub(crate) use maas::explain as explain_maas;
 pub(crate) use redact::Redactor;
 pub use redfish::shown_certificate;
@@ -89,14 +91,6 @@ impl Providers {
         Self { settings, secrets, used_suite_17: Mutex::default(), timers: apelora_ipmi::Timers::DEFAULT }
     }
 
-    fn has_used_suite_17(&self, member: &MemberName) -> bool {
-        self.used_suite_17.lock().unwrap_or_else(PoisonError::into_inner).contains(member)
-    }
-
-    fn record_suite_17(&self, member: &MemberName) {
-        self.used_suite_17.lock().unwrap_or_else(PoisonError::into_inner).insert(member.clone());
-    }
-
     /// Opens a session with a BMC. The password is zeroed when the session ends.
     ///
     /// If the BMC map entry has a second provider, that provider is used when the first one does not answer.
@@ -120,19 +114,15 @@ impl Providers {
 
     /// Opens a session through the entry's first provider.
     async fn open_protocol(&self, target: &Target, deadline: Instant) -> Result<ProtocolSession, BmcError> {
+        use ProtocolSession::{Ipmi, Lima, Maas, Redfish};
+        let secrets = &*self.secrets;
         Ok(match &target.entry.access {
-            Access::Redfish { .. } => ProtocolSession::Redfish(Box::new(
-                RedfishSession::open(target, &*self.secrets, deadline).await?,
-            )),
-            Access::Ipmi { .. } => {
-                ProtocolSession::Ipmi(Box::new(IpmiSession::open(self, target, deadline).await?))
+            Access::Redfish { .. } => {
+                Redfish(Box::new(RedfishSession::open(target, secrets, deadline).await?))
             }
-            Access::Maas { .. } => {
-                ProtocolSession::Maas(Box::new(MaasSession::open(target, &*self.secrets, deadline).await?))
-            }
-            Access::Lima { vm } => {
-                ProtocolSession::Lima(LimaSession::open(vm, &self.settings, deadline).await?)
-            }
+            Access::Ipmi { .. } => Ipmi(Box::new(IpmiSession::open(self, target, deadline).await?)),
+            Access::Maas { .. } => Maas(Box::new(MaasSession::open(target, secrets, deadline).await?)),
+            Access::Lima { vm } => Lima(LimaSession::open(vm, &self.settings, deadline).await?),
         })
     }
 }
@@ -207,7 +197,7 @@ impl ProviderSession {
         let reported = match &self.second {
             None => self.session.read(first, deadline).await?,
             Some(second) => {
-                second.translate(first, self.session.read(&second.entry().identity, deadline).await?)?
+                second.translate(first, self.session.read(&second.entry.identity, deadline).await?)?
             }
         };
         self.latest = Some(reported.clone());
@@ -281,7 +271,7 @@ impl ProviderSession {
     /// is pinned.
     pub(crate) fn certificate_end(&self) -> Option<i64> {
         let certificate = self.details().certificate?;
-        let way = self.second.as_ref().map_or(&self.target.entry, Fallback::entry);
+        let way = self.second.as_ref().map_or(&self.target.entry, |second| &second.entry);
         let is_pinned = matches!(&way.access, Access::Redfish { certificate_sha256, .. } if !certificate_sha256.is_empty());
         certificate.not_after.filter(|_| !is_pinned).map(OffsetDateTime::unix_timestamp)
     }
@@ -327,14 +317,4 @@ impl SendGate<'_> {
         // Subtract 1 ns, because the permit's deadline is exclusive.
         Some(now + left.saturating_sub(Duration::from_nanos(1)))
     }
-}
-
-/// An error about an entry of the BMC map.
-fn invalid_entry(detail: String) -> BmcError {
-    BmcError { reason: ReasonCode::MappingInvalid, transient: false, detail }
-}
-
-/// An error about a password.
-fn invalid_secret(detail: String) -> BmcError {
-    BmcError { reason: ReasonCode::SecretMissing, transient: false, detail }
 }

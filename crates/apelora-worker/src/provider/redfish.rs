@@ -17,7 +17,8 @@ use secrecy::SecretString;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{Redactor, SendGate, SessionDetails, invalid_entry, invalid_secret};
+use super::error::{invalid_entry, invalid_secret};
+use super::{Redactor, SendGate, SessionDetails};
 use crate::secret::SecretSource;
 
 /// An open Redfish session.
@@ -135,7 +136,7 @@ fn resolve(
         (None, Some(uuid)) => SystemChoice::Carrying(Uuid::from_bytes(uuid.encoded(ByteOrder::Rfc4122))),
         (None, None) => return Err(wrong("uuid", &"is missing")),
     };
-    let password = secrets.reveal(secret).map_err(|why| invalid_secret(why.to_string()))?;
+    let password = secrets.reveal(secret).map_err(invalid_secret)?;
     let trust = match ca_file {
         _ if !certificate_sha256.is_empty() => Trust::PinnedLeaf(certificate_sha256.clone()),
         Some(path) => Trust::OnlyFile(path.into()),

@@ -1,8 +1,7 @@
 //! State that all restart tasks of one leadership share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
 
 use apelora_fencing::record::{Persisted, ProofKind};
 use apelora_fencing::recovery::{Permission, RecoveryRow, RestartStep};
@@ -12,17 +11,15 @@ use apelora_fencing::view::{ClusterView, ListedStatus};
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{BootTime, Incarnation, MemberName, Supervisor};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::timeout;
 use tracing::warn;
 
 use super::probes::{InstanceLocator, LivenessProbe};
 use crate::notice::Notice;
-use crate::shell::{Context, LeaderLease, LoopMessage, LoopSender};
+use crate::shell::{Context, LeaderLease, LeaderTerm, LoopMessage, LoopSender, timed_commit, timed_write};
+use crate::sync::lock;
 
 /// Number of instances that are moved or started at the same time.
 const CONCURRENT_RESTARTS: usize = 4;
-/// Time limit for storing a restart's row in the database. The store has its own, shorter limits.
-const SAVE_LIMIT: Duration = Duration::from_secs(10);
 
 /// A member's name and incarnation. The incarnation increases each time the member comes back.
 pub(super) type MemberIncarnation = (MemberName, Incarnation);
@@ -60,11 +57,11 @@ pub(super) enum SaveOutcome {
 }
 
 impl RecoveryContext {
-    pub(super) fn new(worker: Arc<Context>, lease: Arc<dyn LeaderLease>, leader_loop: LoopSender) -> Self {
+    pub(super) fn new(term: LeaderTerm) -> Self {
         Self {
-            worker,
-            lease,
-            leader_loop,
+            worker: term.context,
+            lease: term.lease,
+            leader_loop: term.leader_loop,
             locator: InstanceLocator::default(),
             liveness: LivenessProbe::default(),
             rows: RestartRows::default(),
@@ -79,16 +76,12 @@ impl RecoveryContext {
 
     /// Replaces the snapshot of the latest pass.
     pub(super) fn set_latest(&self, snapshot: PassSnapshot) {
-        *self.latest() = snapshot;
-    }
-
-    fn latest(&self) -> MutexGuard<'_, PassSnapshot> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.latest) = snapshot;
     }
 
     /// Returns the proof that a member is off, if there is one.
     pub(super) fn proof(&self, member: &MemberName) -> Option<ValidProof> {
-        self.latest().fenced.get(member).copied()
+        lock(&self.latest).fenced.get(member).copied()
     }
 
     /// Returns a previous server on which the instance may still be running.
@@ -98,7 +91,7 @@ impl RecoveryContext {
     pub(super) async fn unproven_origin(&self, key: &RestartKey) -> Option<MemberName> {
         for (member, incarnation) in self.rows.origins(key) {
             let permission = self.leader_loop.may_recover(&member, incarnation).await;
-            let is_back = self.latest().incarnations.get(&member) != Some(&incarnation);
+            let is_back = lock(&self.latest).incarnations.get(&member) != Some(&incarnation);
             if permission == Permission::Over && !is_back {
                 return Some(member);
             }
@@ -108,7 +101,7 @@ impl RecoveryContext {
 
     /// Records whether the latest probe of a fenced member found signs of life.
     pub(super) fn set_alive(&self, fenced: &MemberIncarnation, obstacle: Option<Obstacle>) {
-        let mut alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut alive = lock(&self.alive);
         match obstacle {
             Some(obstacle) => drop(alive.insert(fenced.clone(), obstacle)),
             None => drop(alive.remove(fenced)),
@@ -125,10 +118,10 @@ impl RecoveryContext {
         }
         let ValidProof { incarnation, kind, .. } = *proof;
         let write = Write::SeenAlive { member: member.clone(), incarnation, kind };
-        let committed = timeout(SAVE_LIMIT, self.lease.commit(write)).await;
-        match committed.map_or(Err(CommitError::Unknown), |(result, _)| result) {
+        let (result, _) = timed_commit(self.lease.commit(write)).await;
+        match result {
             Ok(_) => {
-                let mut latest = self.latest();
+                let mut latest = lock(&self.latest);
                 let current = latest.fenced.get_mut(member);
                 if let Some(current) = current.filter(|p| (p.incarnation, p.kind) == (incarnation, kind)) {
                     current.seen_alive = true;
@@ -142,21 +135,21 @@ impl RecoveryContext {
     /// Returns the sign of life, if any, that blocks a fenced member's restarts despite its proof.
     pub(super) fn alive(&self, member: &MemberName) -> Option<Obstacle> {
         let fenced = (member.clone(), self.proof(member)?.incarnation);
-        self.alive.lock().unwrap_or_else(PoisonError::into_inner).get(&fenced).cloned()
+        lock(&self.alive).get(&fenced).cloned()
     }
 
     /// Whether the instance has a newer restart, because its target was fenced too.
     pub(super) fn is_superseded(&self, row: &RecoveryRow) -> bool {
         let Some(target) = row.target.as_ref().filter(|target| **target != row.member) else { return false };
         let Some(proof) = self.proof(target) else { return false };
-        let (project, name) = (row.project.clone(), row.instance.clone());
-        self.rows.get(&RestartKey { fenced: (target.clone(), proof.incarnation), project, name }).is_some()
+        let key = RestartKey::new(&(target.clone(), proof.incarnation), &row.project, &row.instance);
+        self.rows.get(&key).is_some()
     }
 
     /// Reports why a member's instance restarts are waiting. Each reason is reported once, however many tasks
     /// hit it.
     pub(super) fn report_wait(&self, fenced: &MemberIncarnation, why: &str) {
-        let mut reported = self.reported_waits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = lock(&self.reported_waits);
         if reported.insert((fenced.clone(), why.to_owned())) {
             let instances = self.rows.unfinished().iter().filter(|row| is_of(row, fenced)).count();
             let (member, why) = (fenced.0.clone(), why.to_owned());
@@ -166,8 +159,7 @@ impl RecoveryContext {
 
     /// Stores a row in the database, then in the in-memory copy.
     pub(super) async fn save(&self, row: &RecoveryRow) -> SaveOutcome {
-        let saved = timeout(SAVE_LIMIT, self.lease.save_restart(row)).await;
-        match saved.unwrap_or(Err(CommitError::Unknown)) {
+        match timed_write(self.lease.save_restart(row)).await {
             Ok(()) => SaveOutcome::Saved(self.rows.insert(row.clone())),
             Err(CommitError::Deposed) => {
                 self.leader_loop.send(LoopMessage::LeaseLost);
@@ -197,9 +189,17 @@ pub(super) struct RestartKey {
 }
 
 impl RestartKey {
+    pub(super) fn new(fenced: &MemberIncarnation, project: &str, name: &str) -> Self {
+        Self { fenced: fenced.clone(), project: project.to_owned(), name: name.to_owned() }
+    }
+
     pub(super) fn of(row: &RecoveryRow) -> Self {
-        let fenced = (row.member.clone(), row.incarnation);
-        Self { fenced, project: row.project.clone(), name: row.instance.clone() }
+        Self::new(&(row.member.clone(), row.incarnation), &row.project, &row.instance)
+    }
+
+    /// Whether `row` is a restart of the same instance, from any member.
+    fn is_same_instance(&self, row: &RecoveryRow) -> bool {
+        row.project == self.project && row.instance == self.name
     }
 }
 
@@ -208,53 +208,48 @@ impl RestartKey {
 pub(super) struct RestartRows(Mutex<BTreeMap<RestartKey, RecoveryRow>>);
 
 impl RestartRows {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<RestartKey, RecoveryRow>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Inserts or replaces a row. Returns the step of the row that it replaced.
     pub(super) fn insert(&self, row: RecoveryRow) -> Option<RestartStep> {
-        self.lock().insert(RestartKey::of(&row), row).map(|before| before.step)
+        lock(&self.0).insert(RestartKey::of(&row), row).map(|before| before.step)
     }
 
     pub(super) fn get(&self, key: &RestartKey) -> Option<RecoveryRow> {
-        self.lock().get(key).cloned()
+        lock(&self.0).get(key).cloned()
     }
 
     /// Returns all rows of one fenced member.
     pub(super) fn of_member(&self, fenced: &MemberIncarnation) -> Vec<RecoveryRow> {
-        self.lock().iter().filter(|(key, _)| key.fenced == *fenced).map(|(_, row)| row.clone()).collect()
+        lock(&self.0).iter().filter(|(key, _)| key.fenced == *fenced).map(|(_, row)| row.clone()).collect()
     }
 
     /// Returns the latest restart row for the instance and member in `key`. Incarnations later than the one
     /// in `key` are ignored.
     pub(super) fn latest(&self, key: &RestartKey) -> Option<RecoveryRow> {
-        let rows = self.lock();
+        let rows = lock(&self.0);
         // Sorted by incarnation.
         let mut all =
             rows.values().filter(|row| row.member == key.fenced.0 && row.incarnation <= key.fenced.1);
-        all.rfind(|row| (&row.project, &row.instance) == (&key.project, &key.name)).cloned()
+        all.rfind(|row| key.is_same_instance(row)).cloned()
     }
 
-    /// Returns the restart rows which show that the instance may still be running on some other member.
+    /// Whether the instance may still be running on a member other than the one in `key`.
     ///
-    /// Each row describes a restart away from such a member. That restart is either unfinished, or was
-    /// abandoned because the proof was lost.
-    pub(super) fn unsafe_elsewhere(&self, key: &RestartKey) -> Vec<RecoveryRow> {
-        let rows = self.lock();
-        let same = rows.values().filter(|row| (&row.project, &row.instance) == (&key.project, &key.name));
-        let elsewhere = same.filter(|row| row.member != key.fenced.0);
-        elsewhere.filter(|row| !row.step.is_end() || row.step == RestartStep::ProofLost).cloned().collect()
+    /// That is so if a restart away from the other member is unfinished, or was abandoned when that member
+    /// lost its proof.
+    pub(super) fn may_run_elsewhere(&self, key: &RestartKey) -> bool {
+        let rows = lock(&self.0);
+        let same = rows.values().filter(|row| key.is_same_instance(row));
+        let mut elsewhere = same.filter(|row| row.member != key.fenced.0);
+        elsewhere.any(|row| !row.step.is_end() || row.step == RestartStep::ProofLost)
     }
 
     /// Returns the members that the instance came from, by following its incomplete restarts backwards.
     fn origins(&self, key: &RestartKey) -> Vec<MemberIncarnation> {
-        let rows = self.lock();
+        let rows = lock(&self.0);
         let mut origins = vec![key.fenced.clone()];
         let mut next = 0;
         while let Some((target, _)) = origins.get(next).cloned() {
-            let same =
-                rows.iter().filter(|(other, _)| (&other.project, &other.name) == (&key.project, &key.name));
+            let same = rows.iter().filter(|(_, row)| key.is_same_instance(row));
             let moved_here = same.filter(|(_, row)| {
                 row.target.as_ref() == Some(&target)
                     && !matches!(row.step, RestartStep::Done | RestartStep::Stays)
@@ -271,7 +266,7 @@ impl RestartRows {
 
     /// Returns the rows of restarts that have not ended.
     pub(super) fn unfinished(&self) -> Vec<RecoveryRow> {
-        self.lock().values().filter(|row| !row.step.is_end()).cloned().collect()
+        lock(&self.0).values().filter(|row| !row.step.is_end()).cloned().collect()
     }
 }
 
@@ -359,8 +354,12 @@ impl PassSnapshot {
 
     /// Whether restarts must end because the member returned or its proof was withdrawn.
     pub(super) fn is_over(&self, member: &MemberName, incarnation: Incarnation) -> bool {
-        let is_fenced = self.fenced.get(member).is_some_and(|proof| proof.incarnation == incarnation);
-        self.incarnations.contains_key(member) && !is_fenced
+        self.incarnations.contains_key(member) && self.proof(member, incarnation).is_none()
+    }
+
+    /// Returns the proof that this incarnation of the member is off, if there is one.
+    pub(super) fn proof(&self, member: &MemberName, incarnation: Incarnation) -> Option<&ValidProof> {
+        self.fenced.get(member).filter(|proof| proof.incarnation == incarnation)
     }
 
     /// Whether the latest member list reports the member as Online.

@@ -1,7 +1,7 @@
 //! Finds the instances of fenced members, plans their restarts, and runs one task per instance.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::recovery::{InstanceLocation, RecoveryRow, Restart, RestartStep};
@@ -10,7 +10,6 @@ use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{BootTime, MemberName};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::context::{
@@ -22,15 +21,14 @@ use super::report::{self, ReturnedMembers, StalledRestarts};
 use super::targets::TargetPlanner;
 use crate::metrics::RestartOutcome;
 use crate::notice::Notice;
-use crate::shell::LoopMessage;
+use crate::shell::{LoopMessage, timed_commit, timed_read};
+use crate::sync::{lock, send_if_changed};
 
 /// Interval for listing the instances on a fenced member again, in case somebody has moved an instance onto
 /// it.
 const LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// Time limit for reading the stored restarts.
 const LOAD_LIMIT: Duration = Duration::from_secs(5);
-/// Time limit for storing that a recovery has started.
-const START_LIMIT: Duration = Duration::from_secs(10);
 /// The explanation shown for an instance that is not restarted because it is missing from the stored
 /// inventory.
 const UNKNOWN_INSTANCE: &str = "Its server failed before its settings could be read, so it is unknown whether it may run \
@@ -124,9 +122,8 @@ impl Coordinator {
 
     /// Resets the state of members that lost their proof, so that a new proof starts recovery from scratch.
     fn forget_lost_proofs(&mut self, snapshot: &PassSnapshot) {
-        let is_fenced = |(member, incarnation): &MemberIncarnation| {
-            snapshot.fenced.get(member).is_some_and(|proof| proof.incarnation == *incarnation)
-        };
+        let is_fenced =
+            |(member, incarnation): &MemberIncarnation| snapshot.proof(member, *incarnation).is_some();
         self.started.retain(is_fenced);
         for (_, listed_at) in self.listed.iter_mut().filter(|(fenced, _)| !is_fenced(fenced)) {
             *listed_at = BootTime::default();
@@ -139,8 +136,7 @@ impl Coordinator {
         if self.loaded {
             return true;
         }
-        let read = timeout(LOAD_LIMIT, self.context.worker.database.restarts()).await;
-        match read.unwrap_or_else(|_| Err("it took too long".into())) {
+        match timed_read(LOAD_LIMIT, self.context.worker.database.restarts()).await {
             Ok(rows) => {
                 for row in rows {
                     self.context.rows.insert(row);
@@ -155,9 +151,7 @@ impl Coordinator {
     /// Returns how recent the cached data must be; `None` if any age will do.
     fn data_needed_since(&self, snapshot: &PassSnapshot) -> Option<BootTime> {
         let unfinished = self.context.rows.unfinished();
-        let needs_target = |row: &RecoveryRow| {
-            !self.running.contains_key(&RestartKey::of(row)) || self.lost_target(snapshot, row)
-        };
+        let needs_target = |row: &RecoveryRow| !self.has_task(row) || self.lost_target(snapshot, row);
         if unfinished.iter().any(needs_target) {
             return Some(snapshot.at);
         }
@@ -183,7 +177,7 @@ impl Coordinator {
                 self.spawn(Restart::resumed(row), None);
                 continue;
             }
-            let proof = snapshot.fenced.get(member).filter(|proof| proof.incarnation == incarnation);
+            let proof = snapshot.proof(member, incarnation);
             let may_continue = row.target.is_some() && snapshot.ready.contains(member);
             let Some(proof) = proof.filter(|_| may_continue) else { continue };
             if self.record_start(&key.fenced, proof).await {
@@ -200,25 +194,23 @@ impl Coordinator {
         }
         let (member, incarnation) = fenced.clone();
         let write = Write::RecoveryStarted { member, incarnation };
-        let committed = timeout(START_LIMIT, self.context.lease.commit(write)).await;
-        let (result, audit) = committed.unwrap_or((Err(CommitError::Unknown), Vec::new()));
+        let (result, audit) = timed_commit(self.context.lease.commit(write)).await;
         for row in &audit {
             self.context.worker.metrics.audited(row, None);
         }
-        match result {
-            Ok(_) => {
-                self.started.insert(fenced.clone());
-                true
-            }
-            Err(CommitError::Deposed) => {
-                self.context.leader_loop.send(LoopMessage::LeaseLost);
-                false
-            }
+        match &result {
+            Ok(_) => drop(self.started.insert(fenced.clone())),
+            Err(CommitError::Deposed) => self.context.leader_loop.send(LoopMessage::LeaseLost),
             Err(failure) => {
                 debug!(member = %fenced.0, ?failure, "the start of the recovery could not be stored");
-                false
             }
         }
+        result.is_ok()
+    }
+
+    /// Whether a task is working on the restart `row`.
+    fn has_task(&self, row: &RecoveryRow) -> bool {
+        self.running.contains_key(&RestartKey::of(row))
     }
 
     /// Starts the task of one restart.
@@ -278,12 +270,8 @@ impl Coordinator {
     /// Returns the fenced member's instances that are still waiting for a target member.
     fn without_target(&self, fenced: &MemberIncarnation) -> Vec<Instance> {
         let rows = self.context.rows.of_member(fenced).into_iter();
-        let rows = rows.filter(|row| !row.step.is_end() && !self.running.contains_key(&RestartKey::of(row)));
-        rows.filter_map(|row| {
-            let instance = self.planner.instance(&(row.project, row.instance))?.clone();
-            Some(Instance { member: fenced.0.clone(), ..instance })
-        })
-        .collect()
+        let rows = rows.filter(|row| !row.step.is_end() && !self.has_task(row));
+        rows.filter_map(|row| self.planner.instance_at(&(row.project, row.instance), &fenced.0)).collect()
     }
 
     /// Lists the instances on a fenced member that have no restart yet.
@@ -296,9 +284,7 @@ impl Coordinator {
         let is_here = |listed: &ListedInstance| matches!(&listed.place, InstanceLocation::At { member, .. } if *member == fenced.0);
         for row in self.context.rows.of_member(fenced) {
             let name = (row.project.clone(), row.instance.clone());
-            let has_no_task = !row.step.is_end()
-                && row.target.is_none()
-                && !self.running.contains_key(&RestartKey::of(&row));
+            let has_no_task = !row.step.is_end() && row.target.is_none() && !self.has_task(&row);
             // Somebody moved or deleted the instance while it had no target. Its task will notice and end.
             if has_no_task && list.get(&name).is_none_or(|listed| !is_here(listed)) {
                 self.spawn(Restart::resumed(row), None);
@@ -306,24 +292,21 @@ impl Coordinator {
         }
         let mut new = Vec::new();
         for (name, listed) in list.iter() {
-            let key = RestartKey { fenced: fenced.clone(), project: name.0.clone(), name: name.1.clone() };
+            let key = RestartKey::new(fenced, &name.0, &name.1);
             if let Some(row) = self.left_at_target(&key, listed) {
                 self.begin(fenced, proof, row).await;
                 continue;
             }
             // A restart that ended because an earlier proof was withdrawn begins again with the next proof.
-            let is_new = match self.context.rows.get(&key) {
-                Some(row) => {
-                    row.step == RestartStep::ProofLost
-                        || (row.step == RestartStep::GaveUp && row.target.is_none())
-                }
-                None => true,
-            };
+            let is_new = self.context.rows.get(&key).is_none_or(|row| {
+                row.step == RestartStep::ProofLost
+                    || (row.step == RestartStep::GaveUp && row.target.is_none())
+            });
             if !is_here(listed) || !is_new {
                 continue;
             }
-            match self.planner.instance(name) {
-                Some(instance) => new.push(Instance { member: fenced.0.clone(), ..instance.clone() }),
+            match self.planner.instance_at(name, &fenced.0) {
+                Some(instance) => new.push(instance),
                 None => self.leave(&key, UNKNOWN_INSTANCE).await,
             }
         }
@@ -346,7 +329,7 @@ impl Coordinator {
         // An instance that somebody has stopped since then stays stopped.
         let is_wanted = listed.was_running && self.context.proof(at).is_none();
         // The instance may have run on another member since. This member's proof does not cover that member.
-        let may_start = is_wanted && self.context.rows.unsafe_elsewhere(key).is_empty();
+        let may_start = is_wanted && !self.context.rows.may_run_elsewhere(key);
         may_start.then(|| RecoveryRow {
             target: left.target,
             start: true,
@@ -363,8 +346,7 @@ impl Coordinator {
         instance: &Instance,
         plan: RestartPlan,
     ) {
-        let (project, name) = (instance.project.clone(), instance.name.clone());
-        let key = RestartKey { fenced: fenced.clone(), project, name };
+        let key = RestartKey::new(fenced, &instance.project, &instance.name);
         let (target, start) = match plan {
             RestartPlan::Restart(target) => (target, true),
             RestartPlan::Move(target) => (target, false),
@@ -387,8 +369,7 @@ impl Coordinator {
     /// Stores a new restart and starts its task.
     async fn begin(&mut self, fenced: &MemberIncarnation, proof: &ValidProof, row: RecoveryRow) {
         // The task of an earlier proof may not have been joined yet. Two tasks must never share a restart.
-        let is_free = !self.running.contains_key(&RestartKey::of(&row));
-        if is_free
+        if !self.has_task(&row)
             && self.record_start(fenced, proof).await
             && let SaveOutcome::Saved(_) = self.context.save(&row).await
         {
@@ -408,8 +389,7 @@ impl Coordinator {
         };
         self.unsummarized.insert(key.fenced.clone());
         self.context.worker.metrics.restart_ended(RestartOutcome::Stayed);
-        let (project, instance) = (row.project, row.instance);
-        let (member, sentence) = (row.member, row.detail);
+        let RecoveryRow { project, instance, member, detail: sentence, .. } = row;
         self.context.worker.notices.send(Notice::Stays { project, instance, member, sentence });
     }
 
@@ -453,15 +433,10 @@ impl Coordinator {
                 continue;
             }
             let name = (row.project.clone(), row.instance.clone());
-            let Some(instance) = self.planner.instance(&name) else { continue };
-            let instance = [Instance { member: fenced.0.clone(), ..instance.clone() }];
-            let plan = self.planner.plan(snapshot, &instance, &fenced.0, unfinished).pop();
+            let Some(instance) = self.planner.instance_at(&name, &fenced.0) else { continue };
+            let plan = self.planner.plan(snapshot, &[instance], &fenced.0, unfinished).pop();
             if let Some(RestartPlan::Restart(target) | RestartPlan::Move(target)) = plan {
-                sender.send_if_modified(|before| {
-                    let is_new = before.as_ref() != Some(&target);
-                    *before = Some(target);
-                    is_new
-                });
+                send_if_changed(sender, Some(target));
             }
         }
     }
@@ -478,7 +453,7 @@ impl Coordinator {
                 instances.iter().zip(&plans).map(|(instance, plan)| report::planned(instance, plan));
             planned.insert(listed.name.clone(), statuses.collect());
         }
-        *self.context.plans.lock().unwrap_or_else(PoisonError::into_inner) = planned;
+        *lock(&self.context.plans) = planned;
     }
 
     /// Sends a summary for each member whose restarts have all ended.
@@ -527,8 +502,8 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::shell::LoopSender;
     use crate::shell::tests::harness::Harness;
+    use crate::shell::{LeaderTerm, LoopSender};
 
     /// A restart task that began under a withdrawn proof may still be finishing when the next proof is
     /// stored.
@@ -540,7 +515,8 @@ mod tests {
         let lease = worker.database.campaign(HolderId(Uuid::from_u128(1)), clock).await.unwrap().unwrap();
         // No leader loop answers the tasks' requests for permission, so they keep waiting.
         let (leader_loop, _questions) = LoopSender::channel();
-        let mut coordinator = Coordinator::new(Arc::new(RecoveryContext::new(worker, lease, leader_loop)));
+        let term = LeaderTerm { context: worker, lease, leader_loop };
+        let mut coordinator = Coordinator::new(Arc::new(RecoveryContext::new(term)));
         let fenced = (MemberName::from("s3"), Incarnation(1));
         let proof = ValidProof {
             incarnation: fenced.1,

@@ -108,10 +108,7 @@ impl RestartTask {
     /// Carries out steps until one has to wait.
     async fn run_steps(&mut self) -> Pause {
         let mut client = None;
-        let (member, incarnation) = {
-            let row = self.restart.row();
-            (row.member.clone(), row.incarnation)
-        };
+        let (member, incarnation) = RestartKey::of(self.restart.row()).fenced;
         loop {
             if self.target.has_changed().unwrap_or(false) {
                 let target = self.target.borrow_and_update().clone();
@@ -312,7 +309,7 @@ impl RestartTask {
         let worker = &self.context.worker;
         let (project, instance) = (row.project.clone(), row.instance.clone());
         let arrived = matches!(row.step, RestartStep::Moved | RestartStep::Starting | RestartStep::Done);
-        if let (true, true, Some(to)) = (before < RestartStep::Moved, arrived, row.target.clone()) {
+        if let Some(to) = row.target.clone().filter(|_| before < RestartStep::Moved && arrived) {
             let (project, instance) = (project.clone(), instance.clone());
             worker.notices.send(Notice::Moved { project, instance, to });
         }

@@ -1,7 +1,7 @@
 //! Restarts the instances of fenced members on other members.
 //!
 //! [`apelora_fencing::recovery`] decides each step of a restart; this module carries the steps out. Before each move and each
-//! start it asks the leader loop for permission ([`LoopSender::may_recover`]).
+//! start it asks the leader loop for permission ([`crate::shell::LoopSender::may_recover`]).
 
 mod context;
 mod coordinator;
@@ -21,7 +21,7 @@ use apelora_fencing::{BootTime, Incarnation, MemberName, Supervisor};
 use tokio::sync::watch;
 
 use self::context::{PassSnapshot, RecoveryContext};
-use crate::shell::{Context, LeaderLease, LoopSender};
+use crate::shell::LeaderTerm;
 
 /// The leader loop's handle to the recovery task of one leadership.
 pub(crate) struct RecoveryHandle {
@@ -32,12 +32,8 @@ pub(crate) struct RecoveryHandle {
 
 impl RecoveryHandle {
     /// Returns the handle, and the task that does the work.
-    pub(crate) fn new(
-        worker: Arc<Context>,
-        lease: Arc<dyn LeaderLease>,
-        leader_loop: LoopSender,
-    ) -> (Self, impl Future<Output = ()> + Send) {
-        let context = Arc::new(RecoveryContext::new(worker, lease, leader_loop));
+    pub(crate) fn new(term: LeaderTerm) -> (Self, impl Future<Output = ()> + Send) {
+        let context = Arc::new(RecoveryContext::new(term));
         let (sender, receiver) = watch::channel(PassSnapshot::default());
         (Self { context: Arc::clone(&context), snapshots: Some(sender) }, coordinator::run(context, receiver))
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
+use std::sync::{Arc, Mutex as SyncMutex};
 use std::time::Duration;
 
 use apelora_fencing::record::ProofKind;
@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::context::ValidProof;
 use crate::shell::Cluster;
+use crate::sync::lock;
 
 /// Time limit for asking Incus about one instance.
 ///
@@ -120,10 +121,8 @@ fn place(instance: &apelora_incus::Instance) -> InstanceLocation {
     let member = MemberName::from(instance.location.as_str());
     // A frozen instance counts as running, because it has its storage open. "Ready" is a running instance
     // that reported itself ready.
-    InstanceLocation::At {
-        member,
-        running: matches!(instance.status.as_str(), "Running" | "Ready" | "Frozen"),
-    }
+    let running = matches!(instance.status.as_str(), "Running" | "Ready" | "Frozen");
+    InstanceLocation::At { member, running }
 }
 
 /// Checks whether a fenced member answers at its own address.
@@ -197,7 +196,7 @@ impl ProbeHistory {
 
 impl LivenessProbe {
     fn history(&self, member: &MemberName) -> Arc<Mutex<ProbeHistory>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         Arc::clone(all.entry(member.clone()).or_default())
     }
 

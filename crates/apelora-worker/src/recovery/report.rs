@@ -1,7 +1,6 @@
 //! Reports on restarts: plans and progress for the status document, and warnings for operators.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
@@ -13,6 +12,7 @@ use tokio::time::Instant;
 
 use super::context::{MemberIncarnation, PassSnapshot, RecoveryContext};
 use crate::notice::Notice;
+use crate::sync::lock;
 
 /// How long restarts may be blocked before a warning is sent.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ const UPTIME_ATTEMPTS: u32 = 3;
 /// Returns the status of each of `member`'s instances: its restart's progress, or its plan if no restart has
 /// begun.
 pub(super) fn instances(context: &RecoveryContext, member: &MemberName) -> Vec<InstanceStatus> {
-    let planned = context.plans.lock().unwrap_or_else(PoisonError::into_inner).get(member).cloned();
+    let planned = lock(&context.plans).get(member).cloned();
     let fenced = context.proof(member).map(|proof| (member.clone(), proof.incarnation));
     let restarts = fenced.map(|fenced| context.rows.of_member(&fenced)).unwrap_or_default();
     // A restart replaces the plan of the same instance.

@@ -1,7 +1,7 @@
 //! Chooses target members for restarts, from cached inventories and member capacities.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::recovery::RecoveryRow;
@@ -15,7 +15,8 @@ use tracing::debug;
 
 use super::context::PassSnapshot;
 use super::probes::InstanceName;
-use crate::shell::Context;
+use crate::shell::{Context, timed_read};
+use crate::sync::lock;
 
 /// Maximum age of the cached inventory and capacities while nothing has to be restarted.
 const CACHE_LIFETIME: Duration = Duration::from_secs(30);
@@ -77,8 +78,7 @@ impl TargetPlanner {
             |at: BootTime| now.since(at) >= CACHE_LIFETIME || since.is_some_and(|since| at < since);
         // A new leader may not have stored the inventory yet, so an empty one is reread in every pass.
         if self.inventory.as_ref().is_none_or(|(at, all)| all.by_name.is_empty() || is_stale(*at)) {
-            let read = timeout(INVENTORY_LIMIT, context.database.inventory()).await;
-            match read.unwrap_or_else(|_| Err("it took too long".into())) {
+            match timed_read(INVENTORY_LIMIT, context.database.inventory()).await {
                 Ok(instances) => self.inventory = Some((now, Inventory::new(instances))),
                 Err(problem) => debug!(problem, "the stored inventory could not be read"),
             }
@@ -97,8 +97,13 @@ impl TargetPlanner {
     }
 
     /// Returns an instance as it was when its member was last healthy.
-    pub(super) fn instance(&self, name: &InstanceName) -> Option<&Instance> {
+    fn instance(&self, name: &InstanceName) -> Option<&Instance> {
         self.inventory.as_ref()?.1.by_name.get(name)
+    }
+
+    /// Returns a stored instance with `member` as its location. The stored location may be outdated.
+    pub(super) fn instance_at(&self, name: &InstanceName, member: &MemberName) -> Option<Instance> {
+        Some(Instance { member: member.clone(), ..self.instance(name)?.clone() })
     }
 
     /// Returns the stored instances of a member, in start order.
@@ -181,11 +186,7 @@ async fn read_capacities(context: &Context, view: &ClusterView) -> Result<Vec<Me
 
 /// Returns the instance architectures that a server can run. A 64-bit x86 server also runs 32-bit instances.
 fn supported_architectures(own: String) -> Vec<String> {
-    let also = match own.as_str() {
-        "x86_64" => Some("i686".to_owned()),
-        _ => None,
-    };
-    std::iter::once(own).chain(also).collect()
+    if own == "x86_64" { vec![own, "i686".to_owned()] } else { vec![own] }
 }
 
 /// Returns the free memory of each member that answers in time, in bytes.
@@ -196,7 +197,7 @@ async fn read_free_memory(client: &Client, members: Vec<MemberName>) -> BTreeMap
     for _ in 0..tasks {
         let (client, queue) = (client.another(), Arc::clone(&queue));
         requests.spawn(async move {
-            let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+            let next = || lock(&queue).next();
             let mut found = Vec::new();
             while let Some(member) = next() {
                 if let Ok(state) = client.member_state(member.as_str(), Instant::now() + MEMORY_LIMIT).await {

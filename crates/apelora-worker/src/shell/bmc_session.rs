@@ -4,106 +4,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::event::{BmcError, ReadDone, Target};
-use apelora_fencing::proof::{Reading, Reported, SendAnswer, SendPermit, SendReport};
-use apelora_fencing::{Clock, ReasonCode, Ticket};
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
+use apelora_fencing::proof::{Reading, SendAnswer, SendPermit, SendReport};
+use apelora_fencing::{ReasonCode, Ticket};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::bmc::BmcSession;
 use super::context::Context;
 use super::messages::{LoopMessage, LoopSender};
 use crate::metrics::BmcOperation;
-use crate::provider::{ProviderSession, Providers};
+use crate::provider::transient_error;
 
 /// How long a BMC client may overrun its deadline before it is cancelled.
 const SLACK: Duration = Duration::from_secs(1);
 /// Time limit for closing a session.
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
 
-/// Opens sessions with BMCs.
-pub(crate) trait BmcConnector: Send + Sync {
-    /// Opens a session with the BMC of `target`. `ticket` identifies the session in its readings.
-    fn open<'a>(
-        &'a self,
-        ticket: Ticket,
-        target: &'a Target,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<Box<dyn BmcSession>, BmcError>>;
-}
-
-/// An open session with one BMC.
-pub(crate) trait BmcSession: Send {
-    /// Reads identity and power state.
-    fn read(&mut self, deadline: Instant) -> BoxFuture<'_, Result<Reported, BmcError>>;
-    /// Sends the power-off, if the permit is valid. `fresh` must be the latest reading of this session.
-    fn power_off<'a>(
-        &'a mut self,
-        permit: &'a SendPermit,
-        fresh: &'a Reading,
-        clock: &'a dyn Clock,
-        deadline: Instant,
-    ) -> BoxFuture<'a, SendReport>;
-    /// When the BMC's certificate expires, in seconds since the Unix epoch; `None` if its expiry is
-    /// irrelevant.
-    fn certificate_end(&self) -> Option<i64> {
-        None
-    }
-    /// Logs out and disconnects.
-    fn close(self: Box<Self>) -> BoxFuture<'static, ()>;
-}
-
-impl BmcConnector for Providers {
-    fn open<'a>(
-        &'a self,
-        ticket: Ticket,
-        target: &'a Target,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<Box<dyn BmcSession>, BmcError>> {
-        async move { Ok(Box::new(Self::open(self, ticket, target, deadline).await?) as Box<dyn BmcSession>) }
-            .boxed()
-    }
-}
-
-impl BmcSession for ProviderSession {
-    fn certificate_end(&self) -> Option<i64> {
-        Self::certificate_end(self)
-    }
-
-    fn read(&mut self, deadline: Instant) -> BoxFuture<'_, Result<Reported, BmcError>> {
-        Self::read(self, deadline).boxed()
-    }
-
-    fn power_off<'a>(
-        &'a mut self,
-        permit: &'a SendPermit,
-        fresh: &'a Reading,
-        clock: &'a dyn Clock,
-        deadline: Instant,
-    ) -> BoxFuture<'a, SendReport> {
-        self.force_off(permit, fresh, clock, deadline).boxed()
-    }
-
-    fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
-        Self::close(*self).boxed()
-    }
-}
-
 /// A command to a session task, with its deadline.
-enum SessionCommand {
+pub(super) enum SessionCommand {
+    /// Read identity and power state.
     Read(Instant),
+    /// Send the power-off. The reading must be the latest one of this session.
     PowerOff(Box<(SendPermit, Reading)>, Instant),
 }
 
 /// The leader loop's handle to a session task. Dropping it ends the session at once.
 pub(super) struct SessionHandle {
-    target: Target,
+    pub(super) target: Target,
     commands: mpsc::UnboundedSender<SessionCommand>,
     _cancel: oneshot::Sender<()>,
 }
-
-/// The session has ended, so it takes no more commands.
-pub(super) struct SessionEnded;
 
 impl SessionHandle {
     /// Returns the handle, and the task that runs the session.
@@ -121,25 +51,10 @@ impl SessionHandle {
         (handle, task.run(deadline, received, cancelled))
     }
 
-    pub(super) const fn target(&self) -> &Target {
-        &self.target
-    }
-
-    /// Requests a reading of identity and power.
-    pub(super) fn read(&self, deadline: Instant) -> Result<(), SessionEnded> {
-        self.commands.send(SessionCommand::Read(deadline)).map_err(|_| SessionEnded)
-    }
-
-    /// Requests the power-off. If the session has ended, the permit is dropped and nothing is sent.
-    pub(super) fn power_off(
-        &self,
-        permit: SendPermit,
-        fresh: Reading,
-        deadline: Instant,
-    ) -> Result<(), SessionEnded> {
-        self.commands
-            .send(SessionCommand::PowerOff(Box::new((permit, fresh)), deadline))
-            .map_err(|_| SessionEnded)
+    /// Queues a command. Returns `false` if the session has ended: the command and any permit in it are dropped.
+    #[must_use]
+    pub(super) fn send(&self, command: SessionCommand) -> bool {
+        self.commands.send(command).is_ok()
     }
 }
 
@@ -164,12 +79,10 @@ impl SessionTask {
             opened = self.open(deadline) => opened,
         };
         let mut session = match opened {
-            Ok(session) => {
-                self.leader_loop.send(LoopMessage::BmcOpened(self.ticket, Ok(())));
-                session
-            }
+            Ok(session) => session,
             Err(error) => return self.leader_loop.send(LoopMessage::BmcOpened(self.ticket, Err(error))),
         };
+        self.leader_loop.send(LoopMessage::BmcOpened(self.ticket, Ok(())));
         loop {
             let command = tokio::select! {
                 biased;
@@ -252,9 +165,5 @@ impl SessionTask {
 }
 
 fn late() -> BmcError {
-    BmcError {
-        reason: ReasonCode::Deadline,
-        transient: true,
-        detail: "the BMC client exceeded its deadline".into(),
-    }
+    transient_error(ReasonCode::Deadline, "the BMC client exceeded its deadline")
 }

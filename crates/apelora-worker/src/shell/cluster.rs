@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::event::MemberReport;
@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::member_reports::CachedReport;
 use crate::cluster_view::{self, ClusterReading, MemberAnswer};
 use crate::config::{ClusterAccess, IncusConfig};
+use crate::sync::lock;
 
 /// Number of endpoints queried concurrently. Two answers are needed; the third request is a spare in case one
 /// hangs.
@@ -81,13 +82,12 @@ pub(crate) struct Endpoints {
     dial: Arc<dyn Dial>,
     trust: Trust,
     identity: Option<Arc<ClientIdentity>>,
-    healing_off: bool,
-    shared_pools: Vec<String>,
+    config: IncusConfig,
     /// The names of this host.
     host_names: Vec<String>,
     table: Mutex<EndpointTable>,
     /// What each member reported since it came Online.
-    reports: Mutex<BTreeMap<MemberName, CachedReport>>,
+    pub(super) reports: Mutex<BTreeMap<MemberName, CachedReport>>,
 }
 
 #[derive(Default)]
@@ -99,6 +99,7 @@ struct EndpointTable {
     socket_member: Option<MemberName>,
 }
 
+#[derive(Clone)]
 struct KnownEndpoint {
     client: Arc<Client>,
     /// Whether the endpoint comes from a member list, not from the configuration.
@@ -146,8 +147,7 @@ impl Endpoints {
         };
         let endpoints = endpoints.into_iter().map(known).collect();
         Self {
-            healing_off: config.healing_off,
-            shared_pools: config.shared_pools.clone(),
+            config: config.clone(),
             host_names,
             table: Mutex::new(EndpointTable { endpoints, ..EndpointTable::default() }),
             reports: Mutex::default(),
@@ -157,24 +157,15 @@ impl Endpoints {
         }
     }
 
-    pub(super) fn reports(&self) -> MutexGuard<'_, BTreeMap<MemberName, CachedReport>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn table(&self) -> MutexGuard<'_, EndpointTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn new_client(&self, endpoint: Endpoint) -> Client {
         Client::through(Arc::clone(&self.dial), endpoint, self.trust.clone(), self.identity.clone())
     }
 
     async fn read_members(&self, clock: &Arc<dyn Clock>) -> ClusterReading {
-        let mut queue: Vec<_> =
-            self.table().endpoints.iter().map(|known| (!known.good, Arc::clone(&known.client))).collect();
+        let mut endpoints = lock(&self.table).endpoints.clone();
         // Endpoints that answered last time are asked first.
-        queue.sort_by_key(|(is_bad, _)| *is_bad);
-        let mut queue = queue.into_iter().map(|(_, client)| client);
+        endpoints.sort_by_key(|known| !known.good);
+        let mut queue = endpoints.into_iter().map(|known| known.client);
         let mut requests = JoinSet::new();
         for client in queue.by_ref().take(CONCURRENT_REQUESTS) {
             requests.spawn(request_members(client, Arc::clone(clock)));
@@ -186,13 +177,12 @@ impl Endpoints {
             self.record_answer(&client, result.as_ref().ok().map(|(_, list)| list));
             match result {
                 Ok((requested_at, list)) => {
-                    match cluster_view::from_incus(requested_at, &list) {
-                        Ok(view) => {
-                            answers.push(MemberAnswer { view, healing: list.server.healing.clone() });
-                        }
+                    let view = match cluster_view::from_incus(requested_at, &list) {
+                        Ok(view) => view,
                         // All lists come from one database. If one contradicts itself, none is reliable.
                         Err(problem) => return ClusterReading::unreadable(problem),
-                    }
+                    };
+                    answers.push(MemberAnswer { view, healing: list.server.healing.clone() });
                     lists.push(list);
                     if cluster_view::is_enough(&answers) {
                         break;
@@ -210,7 +200,7 @@ impl Endpoints {
             false => problems.join("; "),
         };
         let (view, second) = cluster_view::choose_two(&answers, problem);
-        let healing = cluster_view::healing(&answers, self.healing_off);
+        let healing = cluster_view::healing(&answers, self.config.healing_off);
         let own_host = lists.first().and_then(|list| self.own_host(list));
         let cluster = lists.first().map(|list| ClusterId(list.server.certificate_fingerprint.clone()));
         ClusterReading { view, second, healing, cluster, own_host }
@@ -218,7 +208,7 @@ impl Endpoints {
 
     /// Records whether an endpoint answered, and which member answers there.
     fn record_answer(&self, client: &Arc<Client>, list: Option<&View>) {
-        let mut table = self.table();
+        let mut table = lock(&self.table);
         if let Some(known) = table.endpoints.iter_mut().find(|known| Arc::ptr_eq(&known.client, client)) {
             known.good = list.is_some();
             known.answered_at = list.map(|_| Instant::now()).or(known.answered_at);
@@ -238,7 +228,7 @@ impl Endpoints {
             |m: &apelora_incus::Member| Some((m.name.clone(), apelora_incus::endpoint(&m.url).ok()?));
         let listed: Vec<(String, Endpoint)> = list.members.iter().filter_map(address).collect();
         let names: BTreeSet<_> = listed.iter().map(|(_, endpoint)| endpoint.to_string()).collect();
-        let mut table = self.table();
+        let mut table = lock(&self.table);
         table.endpoints.retain(|known| !known.learnt || names.contains(&known.name()));
         for (member, endpoint) in listed {
             table.add_address(&member, &endpoint);
@@ -252,7 +242,7 @@ impl Endpoints {
     }
 
     fn own_host(&self, list: &View) -> Option<MemberName> {
-        let socket_member = self.table().socket_member.clone();
+        let socket_member = lock(&self.table).socket_member.clone();
         let members: Vec<_> =
             list.members.iter().map(|m| (m.name.as_str().into(), cluster_view::address(&m.url))).collect();
         cluster_view::own_host(socket_member.as_ref(), &members, &self.host_names, is_own_address)
@@ -264,7 +254,7 @@ impl Endpoints {
         member: &MemberName,
         limit: Duration,
     ) -> impl Future<Output = bool> + Send + use<> {
-        let addresses = self.table().addresses.get(member).cloned().unwrap_or_default();
+        let addresses = lock(&self.table).addresses.get(member).cloned().unwrap_or_default();
         let clients: Vec<_> = addresses.into_iter().map(|address| self.new_client(address)).collect();
         let member = member.clone();
         async move {
@@ -305,7 +295,7 @@ impl Cluster for Endpoints {
                 // After any other failure it is unknown which pools are shared.
                 Err(failure) => return Err(failure.to_string()),
             };
-            let shared_pools = cluster_view::shared_pools(pools.as_deref(), &self.shared_pools);
+            let shared_pools = cluster_view::shared_pools(pools.as_deref(), &self.config.shared_pools);
             Ok(ClusterInstances { instances, shared_pools })
         }
         .boxed()
@@ -321,7 +311,7 @@ impl Cluster for Endpoints {
     }
 
     fn clear_member_reports(&self) {
-        self.reports().clear();
+        lock(&self.reports).clear();
     }
 
     fn answers<'a>(&'a self, member: &'a MemberName) -> BoxFuture<'a, bool> {
@@ -329,7 +319,7 @@ impl Cluster for Endpoints {
     }
 
     fn client(&self) -> Option<Client> {
-        let table = self.table();
+        let table = lock(&self.table);
         let good = table.endpoints.iter().rev().filter(|known| known.good);
         let latest = good.max_by_key(|known| known.answered_at).or_else(|| table.endpoints.first())?;
         Some(latest.client.another())

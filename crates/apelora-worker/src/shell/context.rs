@@ -8,7 +8,7 @@ use apelora_fencing::{BootTime, Clock};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::bmc_session::BmcConnector;
+use super::bmc::BmcConnector;
 use super::cluster::Cluster;
 use super::database::DatabaseReader;
 use crate::bmc_map::MapFile;

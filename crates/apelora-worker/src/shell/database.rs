@@ -16,33 +16,40 @@ use apelora_maintenance::Entry;
 use apelora_store::{LeaderConfig, LeaderHandle, Store};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use tokio::time::timeout;
 use tracing::warn;
+
+/// Time limit for a write, as a backstop for the store's own, shorter limits.
+const WRITE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Result of a write, and the audit rows that it wrote.
 pub(crate) type AuditedWrite<T> = (Result<T, CommitError>, Vec<AuditRow>);
+/// A pending query. The error is a human-readable message.
+pub(crate) type ReadFuture<'a, T> = BoxFuture<'a, Result<T, String>>;
+/// A pending write that returns no audit rows.
+pub(crate) type WriteFuture<'a> = BoxFuture<'a, Result<(), CommitError>>;
 
-/// The database operations that any worker may use, whether or not it is the leader. Errors are
-/// human-readable messages.
+/// The database operations that any worker may use, whether or not it is the leader.
 pub(crate) trait DatabaseReader: Send + Sync {
     /// Acquires the leader's lease, if nobody holds it.
     fn campaign(
         &self,
         holder: HolderId,
         clock: Arc<dyn Clock>,
-    ) -> BoxFuture<'_, Result<Option<Arc<dyn LeaderLease>>, String>>;
+    ) -> ReadFuture<'_, Option<Arc<dyn LeaderLease>>>;
     /// Reads all fencing rows in one snapshot.
-    fn persisted(&self) -> BoxFuture<'_, Result<Persisted, String>>;
+    fn persisted(&self) -> ReadFuture<'_, Persisted>;
     /// Reads the members' power locks. Omits members whose locks cannot be read.
     fn power_locks<'a>(&'a self, stored: &'a Persisted) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>>;
     /// Reads the restarts of all members, the oldest first.
-    fn restarts(&self) -> BoxFuture<'_, Result<Vec<RecoveryRow>, String>>;
+    fn restarts(&self) -> ReadFuture<'_, Vec<RecoveryRow>>;
     /// Reads the stored instances of all members, as recorded when each member was last healthy.
-    fn inventory(&self) -> BoxFuture<'_, Result<Vec<Instance>, String>>;
+    fn inventory(&self) -> ReadFuture<'_, Vec<Instance>>;
     /// Returns the members whose nodes are in maintenance.
     fn in_maintenance<'a>(
         &'a self,
         members: &'a BTreeSet<MemberName>,
-    ) -> BoxFuture<'a, Result<BTreeSet<MemberName>, String>>;
+    ) -> ReadFuture<'a, BTreeSet<MemberName>>;
 }
 
 /// The leader's lease, with all writes that need it.
@@ -58,17 +65,28 @@ pub(crate) trait LeaderLease: Send + Sync {
     /// Renews the lease and returns its new deadline.
     fn renew(&self) -> BoxFuture<'_, Result<BootTime, CommitError>>;
     /// Publishes the status document.
-    fn publish<'a>(&'a self, status: &'a str) -> BoxFuture<'a, Result<(), CommitError>>;
+    fn publish<'a>(&'a self, status: &'a str) -> WriteFuture<'a>;
     /// Replaces the stored instances of a healthy member.
-    fn save_inventory<'a>(
-        &'a self,
-        member: &'a MemberName,
-        instances: &'a [Instance],
-    ) -> BoxFuture<'a, Result<(), CommitError>>;
+    fn save_inventory<'a>(&'a self, member: &'a MemberName, instances: &'a [Instance]) -> WriteFuture<'a>;
     /// Stores the progress of a restart.
-    fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> BoxFuture<'a, Result<(), CommitError>>;
+    fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> WriteFuture<'a>;
     /// Releases the lease, if it is still held.
     fn resign(&self) -> BoxFuture<'_, ()>;
+}
+
+/// Waits for a write for at most [`WRITE_LIMIT`]. After a timeout, the outcome of the write is unknown.
+pub(crate) async fn timed_write(write: WriteFuture<'_>) -> Result<(), CommitError> {
+    timeout(WRITE_LIMIT, write).await.unwrap_or(Err(CommitError::Unknown))
+}
+
+/// Like [`timed_write`], for a write that returns audit rows.
+pub(crate) async fn timed_commit<T>(write: BoxFuture<'_, AuditedWrite<T>>) -> AuditedWrite<T> {
+    timeout(WRITE_LIMIT, write).await.unwrap_or((Err(CommitError::Unknown), Vec::new()))
+}
+
+/// Waits for a read for at most `limit`.
+pub(crate) async fn timed_read<T>(limit: Duration, read: ReadFuture<'_, T>) -> Result<T, String> {
+    timeout(limit, read).await.unwrap_or_else(|_| Err("it took too long".into()))
 }
 
 /// A [`DatabaseReader`] backed by [`apelora_store`].
@@ -82,7 +100,7 @@ impl DatabaseReader for StoreDatabase {
         &self,
         holder: HolderId,
         clock: Arc<dyn Clock>,
-    ) -> BoxFuture<'_, Result<Option<Arc<dyn LeaderLease>>, String>> {
+    ) -> ReadFuture<'_, Option<Arc<dyn LeaderLease>>> {
         async move {
             let leader = self.store.campaign(&self.config, holder, clock).await.map_err(|e| e.to_string())?;
             Ok(leader.map(|leader| Arc::new(leader) as Arc<dyn LeaderLease>))
@@ -90,7 +108,7 @@ impl DatabaseReader for StoreDatabase {
         .boxed()
     }
 
-    fn persisted(&self) -> BoxFuture<'_, Result<Persisted, String>> {
+    fn persisted(&self) -> ReadFuture<'_, Persisted> {
         async move { self.store.persisted(&self.config).await.map_err(|e| e.to_string()) }.boxed()
     }
 
@@ -107,7 +125,7 @@ impl DatabaseReader for StoreDatabase {
         .boxed()
     }
 
-    fn restarts(&self) -> BoxFuture<'_, Result<Vec<RecoveryRow>, String>> {
+    fn restarts(&self) -> ReadFuture<'_, Vec<RecoveryRow>> {
         async move {
             let stored = self.store.recoveries(None).await.map_err(|e| e.to_string())?;
             Ok(stored.into_iter().map(|stored| stored.row).collect())
@@ -115,7 +133,7 @@ impl DatabaseReader for StoreDatabase {
         .boxed()
     }
 
-    fn inventory(&self) -> BoxFuture<'_, Result<Vec<Instance>, String>> {
+    fn inventory(&self) -> ReadFuture<'_, Vec<Instance>> {
         async move {
             let stored = self.store.inventory().await.map_err(|e| e.to_string())?;
             Ok(stored.into_iter().map(|stored| stored.instance).collect())
@@ -126,7 +144,7 @@ impl DatabaseReader for StoreDatabase {
     fn in_maintenance<'a>(
         &'a self,
         members: &'a BTreeSet<MemberName>,
-    ) -> BoxFuture<'a, Result<BTreeSet<MemberName>, String>> {
+    ) -> ReadFuture<'a, BTreeSet<MemberName>> {
         async move { self.store.members_in_maintenance(members).await.map_err(|e| e.to_string()) }.boxed()
     }
 }
@@ -167,23 +185,15 @@ impl LeaderLease for LeaderHandle {
         Self::renew(self).boxed()
     }
 
-    fn publish<'a>(&'a self, status: &'a str) -> BoxFuture<'a, Result<(), CommitError>> {
-        async move {
-            log_warnings(Self::publish(self, status).await?);
-            Ok(())
-        }
-        .boxed()
+    fn publish<'a>(&'a self, status: &'a str) -> WriteFuture<'a> {
+        async move { Self::publish(self, status).await.map(log_warnings) }.boxed()
     }
 
-    fn save_inventory<'a>(
-        &'a self,
-        member: &'a MemberName,
-        instances: &'a [Instance],
-    ) -> BoxFuture<'a, Result<(), CommitError>> {
+    fn save_inventory<'a>(&'a self, member: &'a MemberName, instances: &'a [Instance]) -> WriteFuture<'a> {
         self.note_inventory(member, instances).boxed()
     }
 
-    fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> BoxFuture<'a, Result<(), CommitError>> {
+    fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> WriteFuture<'a> {
         self.note_recovery(row).boxed()
     }
 

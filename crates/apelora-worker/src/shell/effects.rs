@@ -2,22 +2,19 @@
 //! request id) gets exactly one reply.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use apelora_fencing::event::{BmcError, Effect, ReadDone};
+use apelora_fencing::event::{Effect, ReadDone};
 use apelora_fencing::proof::{Reading, SendAnswer, SendReport};
-use apelora_fencing::write::{CommitError, Write};
+use apelora_fencing::write::Write;
 use apelora_fencing::{BootTime, ReasonCode, Ticket};
-use tokio::time::timeout;
 
-use super::bmc_session::{SessionEnded, SessionHandle};
+use super::bmc_session::{SessionCommand, SessionHandle};
+use super::database::timed_commit;
 use super::leader::LeaderLoop;
 use super::messages::LoopMessage;
 use super::pass::read_pass;
 use crate::notice::StepDownReason;
-
-/// Time limit for a write, on top of the store's own shorter limits. On timeout, the outcome is unknown.
-const COMMIT_LIMIT: Duration = Duration::from_secs(10);
+use crate::provider::transient_error;
 
 impl LeaderLoop {
     pub(super) fn execute(&mut self, effect: Effect) {
@@ -34,8 +31,7 @@ impl LeaderLoop {
             Effect::Permit(ticket, request) => {
                 let (lease, sender) = (Arc::clone(&self.lease), self.sender.clone());
                 self.tasks.spawn(async move {
-                    let written = timeout(COMMIT_LIMIT, lease.permit(request)).await;
-                    let (result, audit) = written.unwrap_or((Err(CommitError::Unknown), Vec::new()));
+                    let (result, audit) = timed_commit(lease.permit(request)).await;
                     sender.send(LoopMessage::PermitEnded(ticket, result, audit));
                 });
             }
@@ -62,22 +58,17 @@ impl LeaderLoop {
         }
         let (lease, sender) = (Arc::clone(&self.lease), self.sender.clone());
         self.tasks.spawn(async move {
-            let written = timeout(COMMIT_LIMIT, lease.commit(write.clone())).await;
-            let (result, audit) = written.unwrap_or((Err(CommitError::Unknown), Vec::new()));
+            let (result, audit) = timed_commit(lease.commit(write.clone())).await;
             sender.send(LoopMessage::WriteEnded(ticket, Box::new(write), result, audit));
         });
     }
 
     fn read(&mut self, ticket: Ticket, deadline: BootTime) {
         let deadline = self.context.instant(deadline);
-        let session = self.sessions.get(&ticket).ok_or(SessionEnded);
-        if let Err(SessionEnded) = session.and_then(|session| session.read(deadline)) {
+        if !self.sessions.get(&ticket).is_some_and(|session| session.send(SessionCommand::Read(deadline))) {
             let now = self.context.clock.boot();
-            let result = Err(BmcError {
-                reason: ReasonCode::BmcUnreachable,
-                transient: true,
-                detail: "the session with the BMC has ended".into(),
-            });
+            let result =
+                Err(transient_error(ReasonCode::BmcUnreachable, "the session with the BMC has ended"));
             self.sender.send(LoopMessage::BmcRead(ticket, ReadDone { began: now, ended: now, result }));
         }
     }
@@ -87,11 +78,11 @@ impl LeaderLoop {
         let deadline = self.context.instant(deadline);
         let record = self.supervisor.in_progress().map(|(_, record)| record);
         let session = self.sessions.get(&ticket);
-        let map = session.map(|session| session.target().map);
+        let map = session.map(|session| session.target.map);
         let permit = self.permit.take_if(|p| Some(p.record()) == record && Some(p.map()) == map);
-        self.is_sending = session
-            .zip(permit)
-            .is_some_and(|(session, permit)| session.power_off(permit, reading, deadline).is_ok());
+        self.is_sending = session.zip(permit).is_some_and(|(session, permit)| {
+            session.send(SessionCommand::PowerOff(Box::new((permit, reading)), deadline))
+        });
         if !self.is_sending {
             let now = self.context.clock.boot();
             let answer = SendAnswer::NotSent(ReasonCode::PermitExpired);

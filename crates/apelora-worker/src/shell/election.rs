@@ -14,9 +14,10 @@ use tracing::{info, warn};
 use super::cluster::read_cluster;
 use super::context::Context;
 use super::database::LeaderLease;
-use super::leader::{EndedLeadership, LeaderLoop};
+use super::leader::LeaderLoop;
 use super::reporter::Reporter;
 use crate::notice::{Notice, StepDownReason};
+use crate::status::millis;
 
 /// Time limit for one attempt to acquire the lease.
 const CAMPAIGN_LIMIT: Duration = Duration::from_secs(5);
@@ -38,11 +39,11 @@ struct Follower {
     other_cluster: bool,
     /// The latest problem with the database. It is logged once, not at each attempt.
     problem: Option<String>,
-    reporter: Reporter,
 }
 
 /// Campaigns and leads until `stop` is true.
 pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) {
+    let mut reporter = Reporter::default();
     let mut follower = Follower {
         holder: HolderId((context.new_id)()),
         // Until the cluster can be read, assume that the member with this host's name is the worker's own
@@ -52,7 +53,6 @@ pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) 
         own_host_offline: false,
         other_cluster: false,
         problem: None,
-        reporter: Reporter::default(),
         context,
     };
     while !*stop.borrow() {
@@ -65,17 +65,12 @@ pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) 
             follower.pause(&mut stop).await;
             continue;
         };
-        let leader = LeaderLoop::new(
-            Arc::clone(&follower.context),
-            lease,
-            follower.holder,
-            follower.own_host.clone(),
-            std::mem::take(&mut follower.reporter),
-        );
+        let context = Arc::clone(&follower.context);
+        let leader = LeaderLoop::new(context, lease, follower.holder, follower.own_host.clone(), reporter);
         let ended = leader.run(&mut stop).await;
-        let campaigns_at_once = ended.why == StepDownReason::OwnHostLearnt;
-        follower.leadership_ended(ended);
-        if !campaigns_at_once {
+        reporter = ended.reporter;
+        follower.leadership_ended(ended.why, ended.own_host);
+        if ended.why != StepDownReason::OwnHostLearnt {
             follower.pause(&mut stop).await;
         }
     }
@@ -149,9 +144,7 @@ impl Follower {
         }
     }
 
-    fn leadership_ended(&mut self, ended: EndedLeadership) {
-        let EndedLeadership { why, own_host, reporter } = ended;
-        self.reporter = reporter;
+    fn leadership_ended(&mut self, why: StepDownReason, own_host: Option<MemberName>) {
         if why == StepDownReason::OwnHostLearnt {
             self.set_own_host(own_host);
         }
@@ -172,7 +165,7 @@ impl Follower {
     /// Returns the campaign interval plus a random jitter.
     fn campaign_interval(&self) -> Duration {
         let intervals = &self.context.config.intervals;
-        let range = u64::try_from(intervals.jitter.as_millis()).unwrap_or(u64::MAX).saturating_add(1);
+        let range = millis(intervals.jitter).saturating_add(1);
         // The lower half of a UUID is random except for its first two bits.
         let (_, random) = (self.context.new_id)().as_u64_pair();
         intervals.campaign + Duration::from_millis((random & (u64::MAX >> 2)) % range)

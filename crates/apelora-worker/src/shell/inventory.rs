@@ -4,22 +4,24 @@
 //! (tests/data/incus/README.md section 0, fact 5).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::view::{ClusterView, ListedStatus};
 use apelora_fencing::write::CommitError;
+use futures_util::FutureExt as _;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use super::context::Context;
-use super::database::LeaderLease;
-use super::messages::{LoopMessage, LoopSender};
+use super::database::{LeaderLease, timed_read, timed_write};
+use super::messages::LoopMessage;
+use super::term::LeaderTerm;
 use crate::cluster_view;
 use crate::notice::Notice;
+use crate::sync::send_if_changed;
 
 /// Time limit for listing all instances. To build the list, Incus queries every member.
 const LIST_LIMIT: Duration = Duration::from_secs(35);
@@ -30,8 +32,6 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// How many times in a row listing the instances may fail before the worker warns. One or two failures are
 /// normal when a member goes down.
 const FAILURES_BEFORE_WARNING: u32 = 3;
-/// Time limit for storing the instances of one member.
-const SAVE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The leader loop's handle to the inventory task.
 pub(super) struct InventoryHandle {
@@ -40,38 +40,21 @@ pub(super) struct InventoryHandle {
 
 impl InventoryHandle {
     /// Returns the handle, and the task that keeps the stored inventory up to date.
-    pub(super) fn new(
-        context: Arc<Context>,
-        lease: Arc<dyn LeaderLease>,
-        leader_loop: LoopSender,
-    ) -> (Self, impl Future<Output = ()> + Send) {
+    pub(super) fn new(term: LeaderTerm) -> (Self, impl Future<Output = ()> + Send) {
         let (sender, online) = watch::channel(BTreeSet::new());
-        (Self { online: sender }, run(context, lease, online, leader_loop))
+        (Self { online: sender }, run(term, online))
     }
 
     /// Tells the inventory task which members are Online. If that set has changed, the task lists the
     /// instances again.
     pub(super) fn update(&self, view: &ClusterView) {
-        let online: BTreeSet<_> = view
-            .members()
-            .iter()
-            .filter(|l| l.status == ListedStatus::Online)
-            .map(|l| l.name.clone())
-            .collect();
-        self.online.send_if_modified(|before| {
-            let changed = *before != online;
-            *before = online;
-            changed
-        });
+        let online = view.members().iter().filter(|listed| listed.status == ListedStatus::Online);
+        send_if_changed(&self.online, online.map(|listed| listed.name.clone()).collect());
     }
 }
 
-async fn run(
-    context: Arc<Context>,
-    lease: Arc<dyn LeaderLease>,
-    mut online: watch::Receiver<BTreeSet<MemberName>>,
-    leader_loop: LoopSender,
-) {
+async fn run(term: LeaderTerm, mut online: watch::Receiver<BTreeSet<MemberName>>) {
+    let LeaderTerm { context, lease, leader_loop } = term;
     let mut stored: BTreeMap<MemberName, Vec<Instance>> = BTreeMap::new();
     let mut failures = 0;
     let mut is_first = true;
@@ -86,9 +69,8 @@ async fn run(
             },
         }
         let online_before = online.borrow_and_update().clone();
-        let listed =
-            timeout(LIST_LIMIT + SETTLE_TIME, context.cluster.instances(Instant::now() + LIST_LIMIT)).await;
-        let listed = match listed.unwrap_or_else(|_| Err("it took too long".into())) {
+        let listing = context.cluster.instances(Instant::now() + LIST_LIMIT);
+        let listed = match timed_read(LIST_LIMIT + SETTLE_TIME, listing).await {
             Ok(listed) => listed,
             Err(problem) => {
                 debug!(problem, "the instances could not be listed");
@@ -118,8 +100,7 @@ async fn run(
             }
             None => {}
         }
-        let copied = copy_moved(&context, &*lease, &listed.instances, &mut stored);
-        match timeout(SAVE_LIMIT, copied).await.unwrap_or(Err(CommitError::Unknown)) {
+        match timed_write(copy_moved(&context, &*lease, &listed.instances, &mut stored).boxed()).await {
             Ok(()) => {}
             Err(CommitError::Deposed) => return leader_loop.send(LoopMessage::LeaseLost),
             Err(failure) => {
@@ -131,8 +112,7 @@ async fn run(
             if stored.get(&member) == Some(&instances) {
                 continue;
             }
-            let saved = timeout(SAVE_LIMIT, lease.save_inventory(&member, &instances)).await;
-            match saved.unwrap_or(Err(CommitError::Unknown)) {
+            match timed_write(lease.save_inventory(&member, &instances)).await {
                 Ok(()) => drop(stored.insert(member, instances)),
                 Err(CommitError::Deposed) => return leader_loop.send(LoopMessage::LeaseLost),
                 Err(failure) => warn!(%member, ?failure, "the inventory could not be stored"),

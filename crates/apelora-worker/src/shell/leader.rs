@@ -25,9 +25,9 @@ use super::messages::{LoopMessage, LoopSender};
 use super::pass::PassReading;
 use super::reporter::Reporter;
 use super::status_publisher::StatusPublisher;
+use super::term::LeaderTerm;
 use crate::notice::{Notice, StepDownReason};
 use crate::recovery::{self, RecoveryHandle};
-use crate::status::Restarts;
 
 /// Longest sleep of the loop. It is short because timers stop during a suspend while the leader lease keeps
 /// running out.
@@ -111,19 +111,17 @@ impl LeaderLoop {
         progress.record(now);
         let renew_now = Arc::new(Notify::new());
         let mut tasks = JoinSet::new();
-        tasks.spawn(lease_renewal::run(
-            Arc::clone(&context),
-            Arc::clone(&lease),
-            Arc::clone(&progress),
-            Arc::clone(&renew_now),
-            sender.clone(),
-        ));
-        let (publisher, task) = StatusPublisher::new(Arc::clone(&lease), sender.clone());
+        let term = LeaderTerm {
+            context: Arc::clone(&context),
+            lease: Arc::clone(&lease),
+            leader_loop: sender.clone(),
+        };
+        tasks.spawn(lease_renewal::run(term.clone(), Arc::clone(&progress), Arc::clone(&renew_now)));
+        let (publisher, task) = StatusPublisher::new(term.clone());
         tasks.spawn(task);
-        let (inventory, task) =
-            InventoryHandle::new(Arc::clone(&context), Arc::clone(&lease), sender.clone());
+        let (inventory, task) = InventoryHandle::new(term.clone());
         tasks.spawn(task);
-        let (recovery, task) = RecoveryHandle::new(Arc::clone(&context), Arc::clone(&lease), sender.clone());
+        let (recovery, task) = RecoveryHandle::new(term);
         tasks.spawn(task);
         context.metrics.set_leader(Some(epoch));
         context.health.leading(epoch);
@@ -199,10 +197,7 @@ impl LeaderLoop {
         }
         let now = self.context.clock.boot();
         if self.ended.is_none() && self.publisher.is_due(now, std::mem::take(&mut self.has_news)) {
-            let instances = |member: &MemberName| self.recovery.instances(member);
-            let obstacle = |member: &MemberName| self.recovery.obstacle(member);
-            let restarts = Restarts { instances: &instances, obstacle: &obstacle };
-            let status = self.reporter.status(&self.context, &self.supervisor, &self.stored, restarts);
+            let status = self.reporter.status(&self.context, &self.supervisor, &self.stored, &self.recovery);
             self.publisher.publish(now, &status);
         }
     }
@@ -245,14 +240,14 @@ impl LeaderLoop {
                 if let Err(failure) = &result
                     && let Some(session) = self.sessions.remove(&ticket)
                 {
-                    self.reporter.bmc_read(&self.context, &self.supervisor, session.target(), Err(failure));
+                    self.reporter.bmc_read(&self.context, &self.supervisor, &session.target, Err(failure));
                 }
                 self.handle_event(Event::Done(ticket, EffectOutcome::Opened(result)));
             }
             LoopMessage::BmcRead(ticket, done) => {
                 if let Some(session) = self.sessions.get(&ticket) {
-                    let (target, result) = (session.target(), done.result.as_ref());
-                    self.reporter.bmc_read(&self.context, &self.supervisor, target, result);
+                    let result = done.result.as_ref();
+                    self.reporter.bmc_read(&self.context, &self.supervisor, &session.target, result);
                 }
                 self.handle_event(Event::Done(ticket, EffectOutcome::Read(done)));
             }
@@ -277,7 +272,7 @@ impl LeaderLoop {
 
     fn handle_power_off(&mut self, ticket: Ticket, report: SendReport) {
         if let Some(session) = self.sessions.get(&ticket) {
-            self.reporter.power_off_sent(&self.context, &session.target().member, &report);
+            self.reporter.power_off_sent(&self.context, &session.target.member, &report);
         }
         self.handle_event(Event::Done(ticket, EffectOutcome::Sent(report)));
     }

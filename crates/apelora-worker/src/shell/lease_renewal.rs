@@ -10,9 +10,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{error, warn};
 
-use super::context::Context;
-use super::database::LeaderLease;
-use super::messages::{LoopMessage, LoopSender};
+use super::messages::LoopMessage;
+use super::term::LeaderTerm;
 use crate::metrics::RenewalResult;
 use crate::status::millis;
 
@@ -43,13 +42,8 @@ impl LoopProgress {
 }
 
 /// Renews the leader lease until it is lost or the task is cancelled. `renew_now` triggers an extra renewal.
-pub(super) async fn run(
-    context: Arc<Context>,
-    lease: Arc<dyn LeaderLease>,
-    progress: Arc<LoopProgress>,
-    renew_now: Arc<Notify>,
-    leader_loop: LoopSender,
-) {
+pub(super) async fn run(term: LeaderTerm, progress: Arc<LoopProgress>, renew_now: Arc<Notify>) {
+    let LeaderTerm { context, lease, leader_loop } = term;
     let limits = &context.config.limits;
     let interval = limits.lease_renewal.saturating_sub(MARGIN);
     let mut next = Instant::now() + interval;

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::cluster::{Cluster as _, Endpoints};
+use crate::sync::lock;
 
 /// Time limit for probing the address of a member that the cluster lists as down.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
@@ -76,11 +77,11 @@ impl Endpoints {
                 Ok(ReportPart::Answers(member, answers)) => {
                     reports.entry(member).or_default().answers = Some(answers);
                 }
-                Ok(ReportPart::Report(member, report)) => drop(self.reports().insert(member, report)),
+                Ok(ReportPart::Report(member, report)) => drop(lock(&self.reports).insert(member, report)),
                 Err(_) => {}
             }
         }
-        for (member, cached) in &*self.reports() {
+        for (member, cached) in &*lock(&self.reports) {
             let report = reports.entry(member.clone()).or_default();
             report.hardware = cached.hardware;
             report.up_for = cached.up_since.map(|since| now.since(since));
@@ -90,7 +91,7 @@ impl Endpoints {
 
     /// Returns the members whose reports are missing or stale. Drops the reports of members that are down.
     fn members_to_ask(&self, alive: &BTreeSet<MemberName>, now: BootTime) -> Vec<MemberName> {
-        let mut reports = self.reports();
+        let mut reports = lock(&self.reports);
         reports.retain(|member, _| alive.contains(member));
         let stale =
             alive.iter().filter(|member| reports.get(*member).is_none_or(|report| report.is_stale(now)));

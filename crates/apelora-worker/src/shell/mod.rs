@@ -1,5 +1,6 @@
 //! The I/O around the fencing state machine [`apelora_fencing::Supervisor`]: elections, the leader loop, and its effects.
 
+mod bmc;
 mod bmc_session;
 mod cluster;
 mod context;
@@ -14,13 +15,15 @@ mod messages;
 mod pass;
 mod reporter;
 mod status_publisher;
+mod term;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub(crate) use cluster::{Cluster, Endpoints};
 pub(crate) use context::Context;
 pub use context::{IdSource, WallClock};
-pub(crate) use database::{LeaderLease, StoreDatabase};
+pub(crate) use database::{LeaderLease, StoreDatabase, timed_commit, timed_read, timed_write};
 pub(crate) use election::run;
 pub(crate) use messages::{LoopMessage, LoopSender};
 pub(crate) use pass::PassReading;
+pub(crate) use term::LeaderTerm;

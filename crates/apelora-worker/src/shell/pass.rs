@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use apelora_fencing::condition::PowerLock;
 use apelora_fencing::event::Pass;
-use apelora_fencing::map::MapState;
 use apelora_fencing::name::RecordId;
 use apelora_fencing::{MemberName, Ticket};
 use tokio::time::{Instant, timeout};
@@ -56,7 +55,8 @@ pub(super) async fn read_pass(
             BTreeMap::new()
         }
     };
-    let leases = context.storage_leases.read(&*context.clock, Instant::now() + LEASES_LIMIT).await;
+    let deadline = Instant::now() + LEASES_LIMIT;
+    let leases = context.storage_leases.read_with_problems(&*context.clock, deadline).await.readings;
     let (stored, database_problem) = match timeout(DATABASE_LIMIT, context.database.persisted()).await {
         Ok(Ok(stored)) => (Some(stored), None),
         Ok(Err(problem)) => (None, Some(problem)),
@@ -68,11 +68,9 @@ pub(super) async fn read_pass(
         }
         None => BTreeMap::new(),
     };
-    let loaded = timeout(MAP_LIMIT, context.bmc_map.load()).await.unwrap_or_else(|_| LoadedMap {
-        state: MapState::Invalid,
-        problem: Some("the file could not be read in time".into()),
-        warnings: Vec::new(),
-    });
+    let loaded = timeout(MAP_LIMIT, context.bmc_map.load())
+        .await
+        .unwrap_or_else(|_| LoadedMap::invalid("the file could not be read in time".into()));
     let LoadedMap { state: map, problem: map_problem, warnings: map_warnings } = loaded;
     let fresh_id = RecordId((context.new_id)());
     let pass = Pass { ticket, view, second, healing, cluster, reports, leases, stored, map, fresh_id };

@@ -19,7 +19,8 @@ use super::context::Context;
 use super::pass::PassReading;
 use crate::metrics::PassResult;
 use crate::notice::Notice;
-use crate::status::{LastCheck, Restarts, StatusBuilder, StatusInput};
+use crate::recovery::RecoveryHandle;
+use crate::status::{LastCheck, StatusBuilder, StatusInput};
 
 /// Remembers the last reported state, so that only changes are reported. The worker keeps this state from one
 /// term as leader to the next.
@@ -53,7 +54,7 @@ impl Reporter {
         context: &Context,
         supervisor: &Supervisor,
         stored: &Persisted,
-        restarts: Restarts<'_>,
+        recovery: &RecoveryHandle,
     ) -> status::StatusDocument {
         let input = StatusInput {
             now: context.clock.boot(),
@@ -62,13 +63,13 @@ impl Reporter {
             supervisor,
             stored,
             power_off_sent: self.power_off_sent_at.is_some(),
-            restarts,
+            recovery,
         };
         let status = self.status.build(&input);
-        for (member, condition) in
-            status.members.iter().filter_map(|m| Some((&m.member, m.condition.as_ref()?)))
-        {
-            self.report_condition(context, member, condition);
+        for member in &status.members {
+            if let Some(condition) = &member.condition {
+                self.report_condition(context, &member.member, condition);
+            }
         }
         status
     }
@@ -194,29 +195,27 @@ impl Reporter {
         if let (Some((member, kind)), Err(CommitError::Unknown)) = (proof_of(write, supervisor), result) {
             self.unanswered_proofs.insert(member, kind);
         }
-        if let Ok(committed) = result {
-            match (write, committed) {
-                (Write::Intent(intent), _) => {
-                    self.power_off_reading = None;
-                    self.power_off_sent_at = None;
-                    let (member, record) = (intent.member.clone(), intent.record);
-                    context.notices.send(Notice::Intent { member, record });
-                }
-                (Write::Adopt(record), Committed::Record(Some(status))) if status.is_open() => {
-                    self.power_off_reading = None;
-                    self.power_off_sent_at = None;
-                    if let Some((member, _)) = supervisor.in_progress() {
-                        let (member, record) = (member.clone(), *record);
-                        context.notices.send(Notice::Adopted { member, record });
-                    }
-                }
-                (Write::Refused(refusals), _) => {
-                    for refusal in refusals {
-                        report_refusal(context, supervisor, refusal);
-                    }
-                }
-                _ => {}
+        match (write, result) {
+            (Write::Intent(intent), Ok(_)) => {
+                self.power_off_reading = None;
+                self.power_off_sent_at = None;
+                let (member, record) = (intent.member.clone(), intent.record);
+                context.notices.send(Notice::Intent { member, record });
             }
+            (Write::Adopt(record), Ok(Committed::Record(Some(status)))) if status.is_open() => {
+                self.power_off_reading = None;
+                self.power_off_sent_at = None;
+                if let Some((member, _)) = supervisor.in_progress() {
+                    let (member, record) = (member.clone(), *record);
+                    context.notices.send(Notice::Adopted { member, record });
+                }
+            }
+            (Write::Refused(refusals), Ok(_)) => {
+                for refusal in refusals {
+                    report_refusal(context, supervisor, refusal);
+                }
+            }
+            _ => {}
         }
         self.report_audit(context, audit, Some(write));
     }
@@ -264,7 +263,9 @@ impl Reporter {
                 // Correct the gauge: the reading that led to the distrust was first recorded as good.
                 context.metrics.bmc_checked(&member, false, (context.wall_clock)());
                 let at = context.clock.boot();
-                let detail = row.reason.map_or_else(reads_off, |reason| reason.sentence().to_owned());
+                let detail = row
+                    .reason
+                    .map_or_else(|| power_detail(PowerState::Off), |reason| reason.sentence().to_owned());
                 let reason = row.reason.or(Some(ReasonCode::Distrusted));
                 self.status.bmc_checked(&member, LastCheck { at, reason, detail });
                 Notice::Distrusted { member }
@@ -319,7 +320,9 @@ impl Reporter {
                 let detail = "the member's own hardware UUID is not the mapped one".to_owned();
                 Err((ReasonCode::HardwareMismatch, detail))
             }
-            Ok(PowerState::Off) if is_check && is_distrusted => Err((ReasonCode::Distrusted, reads_off())),
+            Ok(PowerState::Off) if is_check && is_distrusted => {
+                Err((ReasonCode::Distrusted, power_detail(PowerState::Off)))
+            }
             Ok(PowerState::Unknown) if is_check => {
                 let detail = result.map_or_else(|_| String::new(), |reported| reported.detail.clone());
                 Err((ReasonCode::PowerStateUnknown, detail))
@@ -327,7 +330,7 @@ impl Reporter {
             matched => matched,
         };
         let (reason, detail) = match &matched {
-            Ok(power) => (None, format!("the mapped server reads {}", power.as_str())),
+            Ok(power) => (None, power_detail(*power)),
             Err((reason, detail)) => (Some(*reason), detail.clone()),
         };
         let at = context.clock.boot();
@@ -354,9 +357,9 @@ impl Reporter {
     }
 }
 
-/// The message for a BMC that reads Off while its member is Online.
-fn reads_off() -> String {
-    format!("the mapped server reads {}", PowerState::Off.as_str())
+/// Describes a power reading for the status document.
+fn power_detail(power: PowerState) -> String {
+    format!("the mapped server reads {}", power.as_str())
 }
 
 fn report_refusal(context: &Context, supervisor: &Supervisor, refusal: &AuditedRefusal) {

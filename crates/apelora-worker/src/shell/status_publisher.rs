@@ -8,17 +8,15 @@ use apelora_fencing::BootTime;
 use apelora_fencing::status::StatusDocument;
 use apelora_fencing::write::CommitError;
 use tokio::sync::watch;
-use tokio::time::timeout;
 use tracing::{error, warn};
 
-use super::database::LeaderLease;
-use super::messages::{LoopMessage, LoopSender};
+use super::database::timed_write;
+use super::messages::LoopMessage;
+use super::term::LeaderTerm;
 use crate::status::summary;
 
 /// Maximum time between two published documents.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Time limit for writing the document.
-const WRITE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The leader loop's handle to the task that writes the document.
 pub(super) struct StatusPublisher {
@@ -30,12 +28,9 @@ pub(super) struct StatusPublisher {
 
 impl StatusPublisher {
     /// Returns the handle, and the task that writes the document.
-    pub(super) fn new(
-        lease: Arc<dyn LeaderLease>,
-        leader_loop: LoopSender,
-    ) -> (Self, impl Future<Output = ()> + Send) {
+    pub(super) fn new(term: LeaderTerm) -> (Self, impl Future<Output = ()> + Send) {
         let (newest, documents) = watch::channel(None);
-        (Self { newest, last: None }, write_documents(lease, documents, leader_loop))
+        (Self { newest, last: None }, write_documents(term, documents))
     }
 
     /// Whether a new document should be made now.
@@ -59,16 +54,12 @@ impl StatusPublisher {
     }
 }
 
-async fn write_documents(
-    lease: Arc<dyn LeaderLease>,
-    mut documents: watch::Receiver<Option<Arc<str>>>,
-    leader_loop: LoopSender,
-) {
+async fn write_documents(term: LeaderTerm, mut documents: watch::Receiver<Option<Arc<str>>>) {
     while documents.changed().await.is_ok() {
         let Some(text) = documents.borrow_and_update().clone() else { continue };
-        match timeout(WRITE_LIMIT, lease.publish(&text)).await.unwrap_or(Err(CommitError::Unknown)) {
+        match timed_write(term.lease.publish(&text)).await {
             Ok(()) => {}
-            Err(CommitError::Deposed) => return leader_loop.send(LoopMessage::LeaseLost),
+            Err(CommitError::Deposed) => return term.leader_loop.send(LoopMessage::LeaseLost),
             Err(failure) => warn!(?failure, "the status document could not be published"),
         }
     }

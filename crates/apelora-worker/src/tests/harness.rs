@@ -16,9 +16,9 @@ use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_fencing::supervisor::{Leadership, Settings};
 use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::world::BmcPause;
-use apelora_fencing::write::FinalRecord;
+use apelora_fencing::write::{FinalRecord, RecordOutcome};
 use apelora_fencing::{
-    BootTime, Clock, Effect, Event, Limits, MemberName, RecordId, Supervisor, Ticket, Write,
+    BootTime, Clock, Effect, Event, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket, Write,
 };
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -59,6 +59,11 @@ pub(super) struct PowerOffEnd {
     pub(super) sends: Vec<SendReport>,
     /// The pause before the member's BMC is used again.
     pub(super) pause: Option<BmcPause>,
+}
+
+/// Returns the outcome of a power-off, its reason, and whether the request was sent.
+pub(super) fn outcome_of(end: &PowerOffEnd) -> (RecordOutcome, ReasonCode, bool) {
+    (end.last.outcome, end.last.reason, end.last.sent)
 }
 
 /// An event during a power-off, to which a test may react.

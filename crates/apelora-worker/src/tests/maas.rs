@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
-use super::harness::{PowerOffEnd, PowerOffEvent, fence, fence_with_events};
+use super::harness::{PowerOffEnd, PowerOffEvent, fence, fence_with_events, outcome_of};
 use super::simulated_bmcs::{
     API_KEY, OTHER_UUID, SECRET, SYSTEM_ID, Site, UUID, map_of, providers_with, soon, target, with,
 };
@@ -28,17 +28,13 @@ async fn fenced(entry: &Value) -> PowerOffEnd {
     ended
 }
 
-fn said(ended: &PowerOffEnd) -> (RecordOutcome, ReasonCode, bool) {
-    (ended.last.outcome, ended.last.reason, ended.last.sent)
-}
-
 #[tokio::test]
 async fn a_server_is_switched_off_and_read_back() {
     let site = Site::new();
     let lab = site.maas().await;
     lab.maas().set_delay(Duration::from_millis(20));
     let ended = fenced(&lab.entry).await;
-    assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
+    assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
     assert!(!lab.power.is_on(Instant::now()) && ended.last.proof.is_some());
     let seen: Vec<_> = ended.last.evidence.iter().map(|e| e.what).collect();
     assert_eq!(
@@ -58,7 +54,7 @@ async fn a_server_that_is_off_gets_the_power_off_too() {
     let site = Site::new();
     let lab = site.maas().await;
     lab.power.off(Instant::now(), Duration::ZERO);
-    assert_eq!(said(&fenced(&lab.entry).await), (RecordOutcome::Success, ReasonCode::AlreadyOff, true));
+    assert_eq!(outcome_of(&fenced(&lab.entry).await), (RecordOutcome::Success, ReasonCode::AlreadyOff, true));
     assert_eq!(lab.maas().power_offs_asked(), 1);
 }
 
@@ -116,7 +112,7 @@ async fn no_answer_of_maas_is_evidence() {
         lab.maas().add("000000", OTHER_UUID, std::sync::Arc::new(apelora_lab::power::Switch::new(true)));
         lab.maas().set_fault(Some(fault.clone()));
         let ended = fenced(&lab.entry).await;
-        assert_eq!(said(&ended), expected, "{fault:?}");
+        assert_eq!(outcome_of(&ended), expected, "{fault:?}");
         assert_eq!(ended.last.proof.is_some(), expected.0 == RecordOutcome::Success, "{fault:?}");
         assert_eq!(lab.maas().power_offs_asked() > 0, expected.2, "{fault:?}");
     }
@@ -132,7 +128,7 @@ async fn a_machine_that_turns_into_another_is_an_alarm() {
         assert_eq!(happened, PowerOffEvent::Sent);
         lab.maas().set_fault(Some(MaasFault::Impostor(OTHER_UUID.to_owned())));
     });
-    assert_eq!(said(&ended.await), (RecordOutcome::Failed, ReasonCode::UuidChanged, true));
+    assert_eq!(outcome_of(&ended.await), (RecordOutcome::Failed, ReasonCode::UuidChanged, true));
 }
 
 async fn row(entry: &Value, key: &str) -> CheckRow {

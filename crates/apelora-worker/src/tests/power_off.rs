@@ -9,7 +9,7 @@ use apelora_lab::{ipmi, redfish};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::harness::{PowerOffEnd, PowerOffEvent, fence, fence_with_events};
+use super::harness::{PowerOffEnd, PowerOffEvent, fence, fence_with_events, outcome_of};
 use super::simulated_bmcs::{
     OTHER_UUID, PASSWORD, SECRET, Site, account, ipmi, ipmi_like, map_of, providers, providers_with, with,
     without,
@@ -19,17 +19,13 @@ async fn fenced(entry: &Value) -> PowerOffEnd {
     fence(&providers(), &map_of([("s1", entry.clone())])).await
 }
 
-fn said(ended: &PowerOffEnd) -> (RecordOutcome, ReasonCode, bool) {
-    (ended.last.outcome, ended.last.reason, ended.last.sent)
-}
-
 #[tokio::test]
 async fn a_server_is_switched_off_and_read_back_over_redfish() {
     let site = Site::new();
     let bmc = site.redfish().await;
     bmc.bmc().set_delay(Duration::from_millis(20));
     let ended = fenced(&bmc.entry).await;
-    assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
+    assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
     assert_eq!((bmc.bmc().resets(), bmc.bmc().power(0)), (1, Some(redfish::RedfishPower::Off)));
     assert_eq!(ended.sends.len(), 1);
     assert!(ended.last.proof.is_some() && ended.pause.is_none());
@@ -55,7 +51,7 @@ async fn a_server_is_switched_off_and_read_back_over_ipmi() {
         let bmc = ipmi_like(bmc.with_suites(suites).with_byte_order(order)).await;
         bmc.bmc.set_delay(Duration::from_millis(20));
         let ended = fenced(&bmc.entry).await;
-        assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
+        assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
         assert_eq!((bmc.bmc.power_offs(), bmc.bmc.power(Instant::now())), (1, ipmi::IpmiPower::Off));
         assert_eq!(bmc.bmc.sessions(), 0, "the session was not closed");
         assert!(ended.last.evidence.last().unwrap().detail.starts_with(spoken));
@@ -71,7 +67,7 @@ async fn a_server_that_reads_off_is_switched_off_all_the_same() {
     over_ipmi.bmc.set_power(ipmi::IpmiPower::Off);
     for entry in [&over_redfish.entry, &over_ipmi.entry] {
         let ended = fenced(entry).await;
-        assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::AlreadyOff, true));
+        assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::AlreadyOff, true));
         assert!(ended.sends.len() == 1 && ended.last.proof.is_some());
     }
     assert_eq!((over_redfish.bmc().resets(), over_ipmi.bmc.power_offs_asked()), (1, 1));
@@ -86,7 +82,7 @@ async fn another_server_is_left_alone() {
     let by_path = with(&over_redfish.entry, "uuid", OTHER_UUID);
     for entry in [without(&by_path, "system"), by_path, with(&over_ipmi.entry, "uuid", OTHER_UUID)] {
         let ended = fenced(&entry).await;
-        assert_eq!(said(&ended), (RecordOutcome::Refused, ReasonCode::UuidMismatch, false), "{entry}");
+        assert_eq!(outcome_of(&ended), (RecordOutcome::Refused, ReasonCode::UuidMismatch, false), "{entry}");
         assert!(ended.sends.is_empty());
     }
     assert_eq!((over_redfish.bmc().resets(), over_ipmi.bmc.power_offs()), (0, 0));
@@ -97,7 +93,7 @@ async fn a_system_is_found_by_its_uuid() {
     let site = Site::new();
     let bmc = site.redfish().await;
     let ended = fenced(&without(&bmc.entry, "system")).await;
-    assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
+    assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
 }
 
 #[tokio::test]
@@ -111,7 +107,7 @@ async fn a_server_that_turns_into_another_is_an_alarm() {
         assert_eq!(happened, PowerOffEvent::Sent);
         bmc.bmc().set_fault(Some(redfish::RedfishFault::Impostor(OTHER_UUID.to_owned())));
     });
-    assert_eq!(said(&ended.await), (RecordOutcome::Failed, ReasonCode::UuidChanged, true));
+    assert_eq!(outcome_of(&ended.await), (RecordOutcome::Failed, ReasonCode::UuidChanged, true));
 
     let bmc = ipmi().await;
     bmc.bmc.set_fault(Some(ipmi::IpmiFault::Ignores));
@@ -120,7 +116,7 @@ async fn a_server_that_turns_into_another_is_an_alarm() {
         assert_eq!(happened, PowerOffEvent::Sent);
         bmc.bmc.set_fault(Some(ipmi::IpmiFault::Impostor(*b"0123456789abcdef")));
     });
-    assert_eq!(said(&ended.await), (RecordOutcome::Failed, ReasonCode::UuidChanged, true));
+    assert_eq!(outcome_of(&ended.await), (RecordOutcome::Failed, ReasonCode::UuidChanged, true));
 }
 
 #[tokio::test]
@@ -137,7 +133,7 @@ async fn a_wrong_password_pauses_longest() {
     ] {
         let map = map_of([("s1", entry.clone())]);
         let ended = fence(&providers_with(&[(SECRET, password)]), &map).await;
-        assert_eq!(said(&ended), (RecordOutcome::Refused, reason, false));
+        assert_eq!(outcome_of(&ended), (RecordOutcome::Refused, reason, false));
         let pause = ended.pause.unwrap();
         assert_eq!(pause.reason, reason);
         assert!(pause.left > Duration::from_secs(30), "{pause:?}");
@@ -159,7 +155,7 @@ async fn a_missing_secret_is_known_before_the_bmc_is_asked() {
         for entry in [&over_redfish.entry, &over_ipmi.entry] {
             let ended = fence(&providers_with(secrets), &map_of([("s1", entry.clone())])).await;
             assert_eq!(
-                said(&ended),
+                outcome_of(&ended),
                 (RecordOutcome::Refused, ReasonCode::SecretMissing, false),
                 "{secrets:?}"
             );
@@ -184,7 +180,11 @@ async fn a_bmc_that_is_not_there_says_nothing_about_its_server() {
         let mut providers = providers();
         providers.timers.step = Duration::from_millis(20);
         let ended = fence(&providers, &map_of([("s1", entry.clone())])).await;
-        assert_eq!(said(&ended), (RecordOutcome::Refused, ReasonCode::BmcUnreachable, false), "{entry}");
+        assert_eq!(
+            outcome_of(&ended),
+            (RecordOutcome::Refused, ReasonCode::BmcUnreachable, false),
+            "{entry}"
+        );
         assert_eq!(ended.pause.unwrap().reason, ReasonCode::BmcUnreachable);
         assert!(ended.last.evidence[0].detail.contains(remedy), "{:?}", ended.last.evidence);
     }
@@ -206,7 +206,7 @@ async fn a_bmc_that_restarts_is_read_again_when_it_is_back() {
         }
     });
     let ended = ended.await;
-    assert_eq!(said(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
+    assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
     let seen = ended.last.evidence.iter().filter(|e| matches!(e.what, EvidenceKind::Error(_))).count();
     assert_eq!((seen, bmc.bmc().resets()), (3, 1));
 }
@@ -229,7 +229,7 @@ async fn an_answer_is_no_evidence() {
         bmc.bmc().set_power(0, redfish::RedfishPower::On);
         bmc.bmc().set_fault(Some(fault.clone()));
         let ended = fenced(&bmc.entry).await;
-        assert_eq!(said(&ended), expected, "{fault:?}");
+        assert_eq!(outcome_of(&ended), expected, "{fault:?}");
         assert_eq!(ended.last.proof.is_some(), expected.0 == RecordOutcome::Success, "{fault:?}");
     }
     for (fault, expected) in [
@@ -243,7 +243,7 @@ async fn an_answer_is_no_evidence() {
         let bmc = ipmi().await;
         bmc.bmc.set_fault(Some(fault.clone()));
         let ended = fenced(&bmc.entry).await;
-        assert_eq!(said(&ended), expected, "{fault:?}");
+        assert_eq!(outcome_of(&ended), expected, "{fault:?}");
         assert_eq!(ended.last.proof, None, "{fault:?}");
     }
 }

@@ -6,13 +6,9 @@ use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_lab::incus::{InstancePlan, VolumeLocking};
 
-use super::harness::RecoveryHarness;
+use super::harness::{RecoveryHarness, plan};
 use crate::notice::Notice;
 use crate::shell::tests::harness::{Harness, wait_secs};
-
-fn plan(name: &str, member: &str) -> InstancePlan {
-    InstancePlan::new("default", name, member)
-}
 
 /// Fences `s3` and waits until one of its instances is being started.
 async fn starting(lab: &RecoveryHarness) {

@@ -3,16 +3,12 @@
 use std::time::Duration;
 
 use apelora_fencing::recovery::RestartStep;
-use apelora_lab::incus::{ApiFault, InstancePlan, VolumeLocking};
+use apelora_lab::incus::{ApiFault, VolumeLocking};
 
-use super::harness::RecoveryHarness;
+use super::harness::{RecoveryHarness, plan};
 use crate::notice::Notice;
 use crate::shell::tests::fakes::FakeBmcFault;
 use crate::shell::tests::harness::{Harness, MEMBERS, wait_secs};
-
-fn plan(name: &str, member: &str) -> InstancePlan {
-    InstancePlan::new("default", name, member)
-}
 
 #[tokio::test(start_paused = true)]
 async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {

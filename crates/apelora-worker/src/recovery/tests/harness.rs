@@ -21,6 +21,12 @@ use crate::config::{ClusterAccess, IncusConfig};
 use crate::shell::tests::harness::{Harness, MEMBERS, TestWorker, wait_secs};
 use crate::shell::{Cluster, Endpoints};
 
+/// Describes an instance of the project `default` that runs on `member`.
+pub(super) fn plan(name: &str, member: &str) -> InstancePlan {
+    InstancePlan::new("default", name, member)
+}
+
+/// A [`Harness`] whose workers use the simulated Incus cluster instead of the fake one.
 pub(super) struct RecoveryHarness {
     pub(super) harness: Harness,
     pub(super) cluster: Arc<incus::Cluster>,

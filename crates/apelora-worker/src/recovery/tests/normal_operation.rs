@@ -5,13 +5,9 @@ use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_lab::incus::InstancePlan;
 
-use super::harness::RecoveryHarness;
+use super::harness::{RecoveryHarness, plan};
 use crate::notice::Notice;
 use crate::shell::tests::harness::wait_secs;
-
-fn plan(name: &str, member: &str) -> InstancePlan {
-    InstancePlan::new("default", name, member)
-}
 
 #[tokio::test(start_paused = true)]
 async fn what_a_crashed_member_ran_runs_elsewhere_exactly_once() {

@@ -26,9 +26,9 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster_view::ClusterReading;
-use crate::shell::bmc_session::{BmcConnector, BmcSession};
+use crate::shell::bmc::{BmcConnector, BmcSession};
 use crate::shell::cluster::{Cluster, ClusterInstances};
-use crate::shell::database::{AuditedWrite, DatabaseReader, LeaderLease};
+use crate::shell::database::{AuditedWrite, DatabaseReader, LeaderLease, ReadFuture, WriteFuture};
 
 /// A boot clock on tokio's virtual time, plus the time spent suspended.
 pub(crate) struct VirtualClock {
@@ -130,7 +130,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
         &self,
         holder: HolderId,
         clock: Arc<dyn Clock>,
-    ) -> BoxFuture<'_, Result<Option<Arc<dyn LeaderLease>>, String>> {
+    ) -> ReadFuture<'_, Option<Arc<dyn LeaderLease>>> {
         async move {
             let before = clock.boot();
             self.answer().await?;
@@ -143,7 +143,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
         .boxed()
     }
 
-    fn persisted(&self) -> BoxFuture<'_, Result<Persisted, String>> {
+    fn persisted(&self) -> ReadFuture<'_, Persisted> {
         async move {
             self.answer().await?;
             Ok(self.store.lock().unwrap().read(self.now()))
@@ -155,7 +155,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
         async move { BTreeMap::new() }.boxed()
     }
 
-    fn restarts(&self) -> BoxFuture<'_, Result<Vec<RecoveryRow>, String>> {
+    fn restarts(&self) -> ReadFuture<'_, Vec<RecoveryRow>> {
         async move {
             self.answer().await?;
             Ok(self.restarts.lock().unwrap().clone())
@@ -163,7 +163,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
         .boxed()
     }
 
-    fn inventory(&self) -> BoxFuture<'_, Result<Vec<Instance>, String>> {
+    fn inventory(&self) -> ReadFuture<'_, Vec<Instance>> {
         async move {
             self.answer().await?;
             Ok(self.inventory.lock().unwrap().values().flatten().cloned().collect())
@@ -174,7 +174,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
     fn in_maintenance<'a>(
         &'a self,
         members: &'a BTreeSet<MemberName>,
-    ) -> BoxFuture<'a, Result<BTreeSet<MemberName>, String>> {
+    ) -> ReadFuture<'a, BTreeSet<MemberName>> {
         async move {
             self.answer().await?;
             Ok(self.in_maintenance.lock().unwrap().intersection(members).cloned().collect())
@@ -252,7 +252,7 @@ impl LeaderLease for FakeLease {
         .boxed()
     }
 
-    fn publish<'a>(&'a self, status: &'a str) -> BoxFuture<'a, Result<(), CommitError>> {
+    fn publish<'a>(&'a self, status: &'a str) -> WriteFuture<'a> {
         async move {
             self.database.answer_write().await?;
             self.database.statuses.lock().unwrap().push(status.to_owned());
@@ -261,11 +261,7 @@ impl LeaderLease for FakeLease {
         .boxed()
     }
 
-    fn save_inventory<'a>(
-        &'a self,
-        member: &'a MemberName,
-        instances: &'a [Instance],
-    ) -> BoxFuture<'a, Result<(), CommitError>> {
+    fn save_inventory<'a>(&'a self, member: &'a MemberName, instances: &'a [Instance]) -> WriteFuture<'a> {
         async move {
             self.database.answer_write().await?;
             self.database.inventory.lock().unwrap().insert(member.clone(), instances.to_vec());
@@ -274,7 +270,7 @@ impl LeaderLease for FakeLease {
         .boxed()
     }
 
-    fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> BoxFuture<'a, Result<(), CommitError>> {
+    fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> WriteFuture<'a> {
         async move {
             self.database.answer_write().await?;
             let lease = self.database.store.lock().unwrap().lease;

@@ -1,0 +1,78 @@
+//! BMC access: the traits through which the leader uses the providers.
+
+use apelora_fencing::event::{BmcError, Target};
+use apelora_fencing::proof::{Reading, Reported, SendPermit, SendReport};
+use apelora_fencing::{Clock, Ticket};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::provider::{ProviderSession, Providers};
+
+/// Opens sessions with BMCs.
+pub(crate) trait BmcConnector: Send + Sync {
+    /// Opens a session with the BMC of `target`. `ticket` identifies the session in its readings.
+    fn open<'a>(
+        &'a self,
+        ticket: Ticket,
+        target: &'a Target,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Box<dyn BmcSession>, BmcError>>;
+}
+
+/// An open session with one BMC.
+pub(crate) trait BmcSession: Send {
+    /// Reads identity and power state.
+    fn read(&mut self, deadline: Instant) -> BoxFuture<'_, Result<Reported, BmcError>>;
+    /// Sends the power-off, if the permit is valid. `fresh` must be the latest reading of this session.
+    fn power_off<'a>(
+        &'a mut self,
+        permit: &'a SendPermit,
+        fresh: &'a Reading,
+        clock: &'a dyn Clock,
+        deadline: Instant,
+    ) -> BoxFuture<'a, SendReport>;
+    /// When the BMC's certificate expires, in seconds since the Unix epoch; `None` if its expiry is
+    /// irrelevant.
+    fn certificate_end(&self) -> Option<i64> {
+        None
+    }
+    /// Logs out and disconnects.
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()>;
+}
+
+impl BmcConnector for Providers {
+    fn open<'a>(
+        &'a self,
+        ticket: Ticket,
+        target: &'a Target,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Box<dyn BmcSession>, BmcError>> {
+        async move { Ok(Box::new(Self::open(self, ticket, target, deadline).await?) as Box<dyn BmcSession>) }
+            .boxed()
+    }
+}
+
+impl BmcSession for ProviderSession {
+    fn certificate_end(&self) -> Option<i64> {
+        Self::certificate_end(self)
+    }
+
+    fn read(&mut self, deadline: Instant) -> BoxFuture<'_, Result<Reported, BmcError>> {
+        Self::read(self, deadline).boxed()
+    }
+
+    fn power_off<'a>(
+        &'a mut self,
+        permit: &'a SendPermit,
+        fresh: &'a Reading,
+        clock: &'a dyn Clock,
+        deadline: Instant,
+    ) -> BoxFuture<'a, SendReport> {
+        self.force_off(permit, fresh, clock, deadline).boxed()
+    }
+
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
+        Self::close(*self).boxed()
+    }
+}
