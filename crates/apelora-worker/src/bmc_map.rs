@@ -15,9 +15,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of bytes to read: the map's size limit plus one, so that an oversized file is detected.
-const READ_BYTES: u64 = (4 << 20) + 1;
+const MAX_READ_BYTES: u64 = (4 << 20) + 1;
 /// Time limit for reading the file.
-const READ_LIMIT: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Permission bit: all users may write.
 const WORLD_WRITABLE: u32 = 0o002;
 
@@ -54,9 +54,9 @@ struct MapCache {
     /// The bytes parsed last, and the result.
     last: Option<(Vec<u8>, ParsedMap)>,
     /// How many times the file was parsed.
-    parsed: u64,
+    parse_count: u64,
     /// A read of the file that is still in progress. No second read is started while this one hangs.
-    reading: Option<JoinHandle<io::Result<FileContent>>>,
+    pending_read: Option<JoinHandle<io::Result<FileContent>>>,
 }
 
 struct FileContent {
@@ -78,17 +78,17 @@ impl MapFile {
         let Some(path) = &self.path else {
             return LoadedMap { state: MapState::Absent, problem: None, warnings: Vec::new() };
         };
-        let invalid = |why: String| {
+        let invalid = |err: String| {
             let path = path.display();
-            LoadedMap::invalid(format!("the BMC map {path}: {why}; nothing is switched off until then"))
+            LoadedMap::invalid(format!("the BMC map {path}: {err}; nothing is switched off until then"))
         };
         let mut cache = self.cache.lock().await;
-        let content = match cache.read(path, Instant::now() + READ_LIMIT).await {
+        let content = match cache.read(path, Instant::now() + READ_TIMEOUT).await {
             Ok(content) => content,
-            Err(why) => {
+            Err(err) => {
                 cache.last = None;
                 return invalid(format!(
-                    "it cannot be read: {why}; correct APELORA_BMC_MAP or make the file readable for the worker"
+                    "it cannot be read: {err}; correct APELORA_BMC_MAP or make the file readable for the worker"
                 ));
             }
         };
@@ -98,7 +98,7 @@ impl MapFile {
                 problem: None,
                 warnings: content.world_writable.then(|| world_writable_warning(path)).into_iter().collect(),
             },
-            Err(why) => invalid(format!("{why}; correct the file")),
+            Err(err) => invalid(format!("{err}; correct the file")),
         }
     }
 }
@@ -113,16 +113,16 @@ fn world_writable_warning(path: &Path) -> String {
 
 impl MapCache {
     async fn read(&mut self, path: &Path, deadline: Instant) -> io::Result<FileContent> {
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the file system does not answer");
-        if let Some(earlier) = &mut self.reading {
+        let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the file system does not answer");
+        if let Some(earlier) = &mut self.pending_read {
             // An earlier pass started this attempt, so its content is too old to use.
-            drop(timeout_at(deadline, &mut *earlier).await.map_err(late)?);
-            self.reading = None;
+            drop(timeout_at(deadline, &mut *earlier).await.map_err(timed_out)?);
+            self.pending_read = None;
         }
         let path = path.to_owned();
-        let reading = self.reading.insert(tokio::task::spawn_blocking(move || read_file(&path)));
-        let read = timeout_at(deadline, &mut *reading).await.map_err(late)?;
-        self.reading = None;
+        let pending_read = self.pending_read.insert(tokio::task::spawn_blocking(move || read_file(&path)));
+        let read = timeout_at(deadline, &mut *pending_read).await.map_err(timed_out)?;
+        self.pending_read = None;
         read.map_err(|_| io::Error::other("the read was cancelled"))?
     }
 
@@ -132,8 +132,8 @@ impl MapCache {
         {
             return parsed.clone();
         }
-        self.parsed += 1;
-        let parsed = BmcMap::parse(&bytes, never_stop).map(Arc::new).map_err(|why| why.to_string());
+        self.parse_count += 1;
+        let parsed = BmcMap::parse(&bytes, never_stop).map(Arc::new).map_err(|err| err.to_string());
         self.last = Some((bytes, parsed.clone()));
         parsed
     }
@@ -141,17 +141,17 @@ impl MapCache {
 
 /// Reads a regular file. Checks the file type first, because opening a pipe would wait for its writer.
 fn read_file(path: &Path) -> io::Result<FileContent> {
-    let regular = |kind: fs::FileType| {
+    let require_regular = |kind: fs::FileType| {
         let other = || io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file");
         if kind.is_file() { Ok(()) } else { Err(other()) }
     };
-    regular(fs::metadata(path)?.file_type())?;
+    require_regular(fs::metadata(path)?.file_type())?;
     let file = File::open(path)?;
-    let about = file.metadata()?;
-    regular(about.file_type())?;
+    let metadata = file.metadata()?;
+    require_regular(metadata.file_type())?;
     let mut bytes = Vec::new();
-    file.take(READ_BYTES).read_to_end(&mut bytes)?;
-    Ok(FileContent { bytes, world_writable: about.permissions().mode() & WORLD_WRITABLE != 0 })
+    file.take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
+    Ok(FileContent { bytes, world_writable: metadata.permissions().mode() & WORLD_WRITABLE != 0 })
 }
 
 #[cfg(test)]
@@ -160,21 +160,21 @@ mod tests {
 
     use super::*;
 
-    const GOOD: &str = r#"{"members": {"s3": {"provider": "lima", "address": "apelora-s3"}}}"#;
+    const VALID_MAP: &str = r#"{"members": {"s3": {"provider": "lima", "address": "apelora-s3"}}}"#;
 
     fn folder() -> tempfile::TempDir {
         tempfile::tempdir().unwrap()
     }
 
-    async fn of(path: &Path) -> LoadedMap {
+    async fn load(path: &Path) -> LoadedMap {
         MapFile::new(Some(path.to_owned()), vec!["apelora-san".to_owned()]).load().await
     }
 
-    async fn refused(path: &Path, with: &str) {
-        let loaded = of(path).await;
-        assert_eq!(loaded.state, MapState::Invalid, "{with}");
+    async fn assert_invalid(path: &Path, expected: &str) {
+        let loaded = load(path).await;
+        assert_eq!(loaded.state, MapState::Invalid, "{expected}");
         let problem = loaded.problem.unwrap();
-        assert!(problem.contains(with) && problem.contains(&path.display().to_string()), "{problem}");
+        assert!(problem.contains(expected) && problem.contains(&path.display().to_string()), "{problem}");
         assert!(problem.ends_with("nothing is switched off until then"), "{problem}");
     }
 
@@ -188,7 +188,7 @@ mod tests {
     async fn a_map_is_read_anew_and_parsed_when_its_bytes_change() {
         let folder = folder();
         let path = folder.path().join("map.json");
-        fs::write(&path, GOOD).unwrap();
+        fs::write(&path, VALID_MAP).unwrap();
         let file = MapFile::new(Some(path.clone()), Vec::new());
         let first = file.load().await;
         assert_eq!((&first.problem, first.warnings.len()), (&None, 0));
@@ -198,7 +198,7 @@ mod tests {
         };
         assert!(Arc::ptr_eq(a, b));
         // The new content has the same length and, if timestamps are coarse, the same modification time.
-        fs::write(&path, GOOD.replace("\"s3\"", "\"s4\"")).unwrap();
+        fs::write(&path, VALID_MAP.replace("\"s3\"", "\"s4\"")).unwrap();
         let changed = file.load().await;
         assert_ne!(changed.state.sha(), first.state.sha());
         assert!(changed.state.entry(&"s4".into()).is_some());
@@ -206,16 +206,16 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(file.load().await.state, MapState::Invalid);
         }
-        fs::write(&path, GOOD).unwrap();
+        fs::write(&path, VALID_MAP).unwrap();
         assert_eq!(file.load().await.state, first.state);
-        assert_eq!(file.cache.lock().await.parsed, 4);
+        assert_eq!(file.cache.lock().await.parse_count, 4);
     }
 
     #[tokio::test]
     async fn one_wrong_entry_refuses_the_whole_file_by_name() {
         let folder = folder();
         let path = folder.path().join("map.json");
-        for (text, with) in [
+        for (text, expected) in [
             ("", "EOF"),
             (r#"{"members": {}, "members": {}}"#, "duplicate field `members`"),
             (
@@ -225,7 +225,7 @@ mod tests {
             (r#"{"members": {"s3": {"provider": "lima", "address": "apelora-san"}}}"#, "never stopped"),
         ] {
             fs::write(&path, text).unwrap();
-            refused(&path, with).await;
+            assert_invalid(&path, expected).await;
         }
     }
 
@@ -233,15 +233,15 @@ mod tests {
     async fn what_is_no_regular_file_of_sensible_size_is_not_read() {
         let folder = folder();
         let path = folder.path().join("map.json");
-        refused(&path, "APELORA_BMC_MAP").await;
-        refused(folder.path(), "not a regular file").await;
-        refused(Path::new("/dev/zero"), "not a regular file").await;
+        assert_invalid(&path, "APELORA_BMC_MAP").await;
+        assert_invalid(folder.path(), "not a regular file").await;
+        assert_invalid(Path::new("/dev/zero"), "not a regular file").await;
         let pipe = folder.path().join("pipe");
         assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-        refused(&pipe, "not a regular file").await;
+        assert_invalid(&pipe, "not a regular file").await;
         // A sparse file of 5 GiB.
         File::create(&path).unwrap().set_len(5 << 30).unwrap();
-        refused(&path, "the limit is 4 MiB").await;
+        assert_invalid(&path, "the limit is 4 MiB").await;
     }
 
     #[tokio::test]
@@ -249,18 +249,18 @@ mod tests {
         let folder = folder();
         let (link, path) = (folder.path().join("link"), folder.path().join("map.json"));
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        refused(&link, "No such file").await;
-        fs::write(&path, GOOD).unwrap();
-        assert!(matches!(of(&link).await.state, MapState::Valid(_)));
+        assert_invalid(&link, "No such file").await;
+        fs::write(&path, VALID_MAP).unwrap();
+        assert!(matches!(load(&link).await.state, MapState::Valid(_)));
     }
 
     #[tokio::test]
     async fn a_map_that_anybody_may_change_is_warned_of() {
         let folder = folder();
         let path = folder.path().join("map.json");
-        fs::write(&path, GOOD).unwrap();
+        fs::write(&path, VALID_MAP).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o666)).unwrap();
-        let loaded = of(&path).await;
+        let loaded = load(&path).await;
         assert!(matches!(loaded.state, MapState::Valid(_)));
         assert!(loaded.warnings[0].contains("chmod o-w"), "{loaded:?}");
     }
@@ -270,23 +270,23 @@ mod tests {
     async fn a_reading_that_hangs_is_not_waited_for_nor_repeated() {
         let folder = folder();
         let path = folder.path().join("map.json");
-        fs::write(&path, GOOD).unwrap();
-        let (answers, hangs) = std::sync::mpsc::channel::<()>();
+        fs::write(&path, VALID_MAP).unwrap();
+        let (unblock, blocked) = std::sync::mpsc::channel::<()>();
         let mut cache = MapCache {
-            reading: Some(tokio::task::spawn_blocking(move || {
+            pending_read: Some(tokio::task::spawn_blocking(move || {
                 // Blocks until the sender is dropped.
-                assert!(hangs.recv().is_err());
+                assert!(blocked.recv().is_err());
                 Ok(FileContent { bytes: b"stale".to_vec(), world_writable: false })
             })),
             ..MapCache::default()
         };
         for _ in 0..2 {
-            let late = cache.read(&path, Instant::now() + Duration::from_millis(5)).await.err().unwrap();
-            assert_eq!(late.kind(), io::ErrorKind::TimedOut);
-            assert!(!cache.reading.as_ref().unwrap().is_finished());
+            let timed_out = cache.read(&path, Instant::now() + Duration::from_millis(5)).await.err().unwrap();
+            assert_eq!(timed_out.kind(), io::ErrorKind::TimedOut);
+            assert!(!cache.pending_read.as_ref().unwrap().is_finished());
         }
-        drop(answers);
+        drop(unblock);
         let content = cache.read(&path, Instant::now() + Duration::from_secs(60)).await.unwrap();
-        assert_eq!(content.bytes, GOOD.as_bytes(), "what was read for an earlier pass is not used");
+        assert_eq!(content.bytes, VALID_MAP.as_bytes(), "what was read for an earlier pass is not used");
     }
 }

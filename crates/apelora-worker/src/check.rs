@@ -59,7 +59,8 @@ pub struct CheckRow {
     /// The byte order in which `reported` matches the BMC map, if it does.
     pub byte_order: Option<ByteOrder>,
     /// The hardware UUID that the member itself reports, if it was asked and answered.
-    pub own: Option<String>,
+    #[serde(rename = "own")]
+    pub own_uuid: Option<String>,
     /// The power state; absent if it was not read.
     ///
     /// The value is `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
@@ -124,6 +125,7 @@ impl From<BmcError> for CheckFailure {
 impl CheckRow {
     /// Whether the check succeeded.
     #[must_use]
+    // RENAME passed
     pub const fn is_good(&self) -> bool {
         self.failure.is_none()
     }
@@ -138,7 +140,7 @@ impl CheckRow {
             vendor: None,
             system: None,
             reported: None,
-            own: None,
+            own_uuid: None,
             byte_order: None,
             power: None,
             certificate: None,
@@ -150,49 +152,50 @@ impl CheckRow {
     }
 }
 
-/// Checks the BMCs of the members in `only`, or of all members if `only` is empty.
+/// Checks the BMCs of the members in `selected`, or of all members if `selected` is empty.
 ///
-/// The check never changes a power state. `each` is the time limit per member, and `now` is used to check
+/// The check never changes a power state. `timeout` is the time limit per member, and `now` is used to check
 /// certificate expiry. The returned rows are sorted by member.
 ///
 /// # Errors
-/// Fails if a member in `only` is not in `map`. The error lists all such members.
+/// Fails if a member in `selected` is not in `map`. The error lists all such members.
 pub async fn check(
     providers: &Providers,
     map: &BmcMap,
-    only: &[MemberName],
-    each: Duration,
+    selected: &[MemberName],
+    timeout: Duration,
     now: OffsetDateTime,
 ) -> Result<Vec<CheckRow>, NotMapped> {
-    let rows = stream::iter(targets(map, only)?)
-        .map(|target| async move { check_one(providers, &target, Instant::now() + each, now).await });
+    let rows = stream::iter(targets(map, selected)?)
+        .map(|target| async move { check_one(providers, &target, Instant::now() + timeout, now).await });
     let mut rows: Vec<_> = rows.buffered(CONCURRENT_CHECKS).collect().await;
     refuse_shared_keys(&mut rows);
     Ok(rows)
 }
 
-/// Returns one check target for each provider of each member in `only`. An empty `only` selects all members.
+/// Returns one check target for each provider of each member in `selected`. An empty `selected` selects all members.
 ///
 /// # Errors
-/// Fails if a member in `only` is not in `map`. The error lists all such members.
-pub fn targets(map: &BmcMap, only: &[MemberName]) -> Result<Vec<Target>, NotMapped> {
+/// Fails if a member in `selected` is not in `map`. The error lists all such members.
+pub fn targets(map: &BmcMap, selected: &[MemberName]) -> Result<Vec<Target>, NotMapped> {
     let missing: Vec<_> =
-        only.iter().filter(|name| map.get(name).is_none()).map(ToString::to_string).collect();
+        selected.iter().filter(|name| map.get(name).is_none()).map(ToString::to_string).collect();
     if !missing.is_empty() {
         return Err(NotMapped(missing));
     }
-    let members = map.iter().filter(|(member, _)| only.is_empty() || only.contains(member));
-    let way = |member: &MemberName, entry: &Arc<MapEntry>| {
+    let members = map.iter().filter(|(member, _)| selected.is_empty() || selected.contains(member));
+    let to_target = |member: &MemberName, entry: &Arc<MapEntry>| {
         // Remove the second provider, so that each provider is checked on its own.
         let entry = Arc::new(MapEntry { second: None, ..MapEntry::clone(entry) });
         Target { member: member.clone(), entry, map: map.sha() }
     };
-    Ok(members.flat_map(|(member, entry)| entry.ways().map(|entry| way(member, entry))).collect())
+    Ok(members.flat_map(|(member, entry)| entry.ways().map(|entry| to_target(member, entry))).collect())
 }
 
 /// Marks a BMC's check as failed if its pinned certificate shares its key with a BMC at another address.
 ///
 /// A shared key is a factory default. Other devices have it too, so the pin does not identify the BMC.
+// RENAME fail_shared_keys
 pub fn refuse_shared_keys(rows: &mut [CheckRow]) {
     let key = |row: &CheckRow| {
         let certificate = row.certificate.as_ref().filter(|certificate| certificate.pinned)?;
@@ -200,12 +203,12 @@ pub fn refuse_shared_keys(rows: &mut [CheckRow]) {
         Some((row.member.clone(), address, certificate.key_sha256.clone()?))
     };
     let keys: Vec<_> = rows.iter().map(key).collect();
-    for (row, own) in rows.iter_mut().zip(&keys) {
-        let Some((member, address, key)) = own else { continue };
+    for (row, row_key) in rows.iter_mut().zip(&keys) {
+        let Some((member, address, key)) = row_key else { continue };
         let mut others = keys.iter().flatten();
-        let twin = others.find(|(other, at, shared)| other != member && at != address && shared == key);
-        if let (Some((twin, ..)), None) = (twin, &row.failure) {
-            let detail = format_args!("the BMC of {twin} has the same key");
+        let duplicate = others.find(|(other, at, shared)| other != member && at != address && shared == key);
+        if let (Some((duplicate, ..)), None) = (duplicate, &row.failure) {
+            let detail = format_args!("the BMC of {duplicate} has the same key");
             row.failure = Some(CheckFailure::new(ReasonCode::TlsSharedKey, detail));
         }
     }
@@ -219,6 +222,7 @@ pub struct NotMapped(pub Vec<String>);
 /// Checks the BMC of one member without changing the power state.
 ///
 /// Closing the session may take up to two seconds beyond `deadline`.
+// RENAME check_target
 pub async fn check_one(
     providers: &Providers,
     target: &Target,
@@ -227,10 +231,10 @@ pub async fn check_one(
 ) -> CheckRow {
     let began = Instant::now();
     let mut row = CheckRow::new(target);
-    let late = |what| CheckFailure::new(ReasonCode::Deadline, format_args!("{what} took too long"));
+    let timed_out = |step| CheckFailure::new(ReasonCode::Deadline, format_args!("{step} took too long"));
     // The ticket only matters for a power-off.
     match timeout_at(deadline, providers.open(Ticket(0), target, deadline)).await {
-        Err(_) => row.failure = Some(late("opening the session")),
+        Err(_) => row.failure = Some(timed_out("opening the session")),
         Ok(Err(error)) => row.failure = Some(error.into()),
         Ok(Ok(mut session)) => {
             let read_began = Instant::now();
@@ -239,11 +243,11 @@ pub async fn check_one(
             row.round_trip_ms =
                 matches!(read, Ok(Ok(_))).then(|| millis(read_began.elapsed() / details.requests.max(1)));
             match read {
-                Err(_) => row.failure = Some(late("reading the BMC")),
+                Err(_) => row.failure = Some(timed_out("reading the BMC")),
                 Ok(Err(error)) => row.failure = Some(error.into()),
-                Ok(Ok(reported)) => judge(&mut row, target, &reported, details.obstacle.clone()),
+                Ok(Ok(reported)) => evaluate_reading(&mut row, target, &reported, details.obstacle.clone()),
             }
-            describe(&mut row, target, details, now);
+            add_details(&mut row, target, details, now);
             session.close().await;
         }
     }
@@ -262,14 +266,19 @@ pub async fn check_one(
 }
 
 /// Evaluates a reading. Checks the identity first, so that the wrong server's power state is never shown.
-fn judge(row: &mut CheckRow, target: &Target, reported: &Reported, obstacle: Option<(ReasonCode, String)>) {
+fn evaluate_reading(
+    row: &mut CheckRow,
+    target: &Target,
+    reported: &Reported,
+    obstacle: Option<(ReasonCode, String)>,
+) {
     row.reported = match &reported.identity {
         RawIdentity::Text(text) | RawIdentity::LabName(text) => Some(text.clone()),
         RawIdentity::Guid(bytes) => Some(bytes.iter().map(|byte| format!("{byte:02x}")).collect()),
         RawIdentity::Missing => None,
     };
     match target.entry.identity.check(&reported.identity) {
-        Err(why) => return row.failure = Some(CheckFailure::new(why.reason(), why)),
+        Err(err) => return row.failure = Some(CheckFailure::new(err.reason(), err)),
         Ok(IdentityMatch::Uuid(_, order)) => row.byte_order = Some(order),
         Ok(IdentityMatch::LabName(_)) => {}
     }
@@ -284,7 +293,7 @@ fn judge(row: &mut CheckRow, target: &Target, reported: &Reported, obstacle: Opt
 }
 
 /// Adds session details and advice to the row.
-fn describe(row: &mut CheckRow, target: &Target, details: SessionDetails, now: OffsetDateTime) {
+fn add_details(row: &mut CheckRow, target: &Target, details: SessionDetails, now: OffsetDateTime) {
     row.vendor = details.vendor.map(str::to_owned);
     row.suite = details.suite;
     row.privilege = details.privilege.map(str::to_owned);
@@ -292,12 +301,12 @@ fn describe(row: &mut CheckRow, target: &Target, details: SessionDetails, now: O
         Access::Redfish { certificate_sha256, .. } => certificate_sha256,
         _ => &[],
     };
-    row.certificate = details.certificate.as_ref().map(|of| CertificateRow {
-        sha256: of.fingerprint(),
-        key_sha256: of.key_sha256.as_ref().map(CertificateSummary::format_fingerprint),
-        pinned: pins.contains(&of.sha256),
-        not_after: of.not_after.map(|end| iso(PrimitiveDateTime::new(end.date(), end.time()))),
-        days_left: of.not_after.map(|end| (end - now).whole_days()),
+    row.certificate = details.certificate.as_ref().map(|certificate| CertificateRow {
+        sha256: certificate.fingerprint(),
+        key_sha256: certificate.key_sha256.as_ref().map(CertificateSummary::format_fingerprint),
+        pinned: pins.contains(&certificate.sha256),
+        not_after: certificate.not_after.map(|end| iso(PrimitiveDateTime::new(end.date(), end.time()))),
+        days_left: certificate.not_after.map(|end| (end - now).whole_days()),
     });
     if let Some(CertificateRow { pinned: false, days_left: Some(days), .. }) = row.certificate
         && days < EXPIRES_SOON_DAYS
@@ -311,10 +320,10 @@ fn describe(row: &mut CheckRow, target: &Target, details: SessionDetails, now: O
             time.as_secs()
         ));
     }
-    if let ([_, _], Some(of)) = (pins, &details.certificate) {
+    if let ([_, _], Some(certificate)) = (pins, &details.certificate) {
         row.advice.push(format!(
             "the map pins two certificates, and the BMC uses {}: remove the other one when the change is over",
-            of.fingerprint()
+            certificate.fingerprint()
         ));
     }
     match (&target.entry.access, &details.system) {

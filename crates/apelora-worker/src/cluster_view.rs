@@ -43,7 +43,7 @@ impl ClusterReading {
 
 /// One member's response to the request for the member list.
 #[derive(Clone, Debug)]
-pub(crate) struct MemberAnswer {
+pub(crate) struct MemberListResponse {
     pub(crate) view: ClusterView,
     pub(crate) healing: HealingSetting,
 }
@@ -57,8 +57,8 @@ pub(crate) fn from_incus(
     answer: &apelora_incus::View,
 ) -> Result<ClusterView, ViewError> {
     let listed = |member: &Member| {
-        if let Some(why) = invalid_name(&member.name) {
-            return Err(ViewError::Unreadable(format!("a member is listed whose name {why}")));
+        if let Some(problem) = name_problem(&member.name) {
+            return Err(ViewError::Unreadable(format!("a member is listed whose name {problem}")));
         }
         Ok(ListedMember {
             name: member.name.as_str().into(),
@@ -80,7 +80,7 @@ pub(crate) fn from_incus(
 }
 
 /// Returns why `name` cannot be the name of an Incus member; `None` if it is valid.
-fn invalid_name(name: &str) -> Option<&'static str> {
+fn name_problem(name: &str) -> Option<&'static str> {
     if name.is_empty() {
         Some("is empty")
     } else if name.chars().nth(MAX_NAME_LENGTH).is_some() {
@@ -93,7 +93,7 @@ fn invalid_name(name: &str) -> Option<&'static str> {
 }
 
 /// Whether enough members have answered: two that list themselves as Online.
-pub(crate) fn is_enough(answers: &[MemberAnswer]) -> bool {
+pub(crate) fn has_two_live_responders(answers: &[MemberListResponse]) -> bool {
     let alive: BTreeSet<_> =
         answers.iter().filter(|a| a.view.responder_is_alive()).map(|a| a.view.responder()).collect();
     alive.len() >= 2
@@ -102,8 +102,8 @@ pub(crate) fn is_enough(answers: &[MemberAnswer]) -> bool {
 /// Chooses the member lists of two different members, whether or not the lists agree.
 ///
 /// Members that list themselves as Online are preferred. Among those, the earliest answers win.
-pub(crate) fn choose_two(
-    answers: &[MemberAnswer],
+pub(crate) fn choose_two_views(
+    answers: &[MemberListResponse],
     problem: impl FnOnce() -> String,
 ) -> (Result<ClusterView, ViewError>, SecondView) {
     let mut views: Vec<_> = answers.iter().map(|a| &a.view).collect();
@@ -117,8 +117,8 @@ pub(crate) fn choose_two(
 }
 
 /// Determines whether Incus' own healing is on. If any member reports it as on, `attested_off` is ignored.
-pub(crate) fn healing(answers: &[MemberAnswer], attested_off: bool) -> Healing {
-    let any = |wanted: fn(&HealingSetting) -> bool| answers.iter().any(|a| wanted(&a.healing));
+pub(crate) fn healing(answers: &[MemberListResponse], attested_off: bool) -> Healing {
+    let any = |predicate: fn(&HealingSetting) -> bool| answers.iter().any(|a| predicate(&a.healing));
     if any(|healing| matches!(healing, HealingSetting::On(_))) {
         Healing::On
     } else if attested_off || any(|healing| *healing == HealingSetting::Off) {
@@ -143,13 +143,13 @@ pub(crate) fn own_host(
     if let Some(member) = socket_member {
         return Some(member.clone());
     }
-    let is_here =
+    let is_local =
         |address: IpAddr| !address.is_loopback() && !address.is_unspecified() && is_own_address(address);
-    let mut here = members.iter().filter(|(_, address)| address.is_some_and(is_here));
-    if let (Some((member, _)), None) = (here.next(), here.next()) {
+    let mut local = members.iter().filter(|(_, address)| address.is_some_and(is_local));
+    if let (Some((member, _)), None) = (local.next(), local.next()) {
         return Some(member.clone());
     }
-    let short = |name: &str| name.split('.').next().unwrap_or_default().to_owned();
+    let short_name = |name: &str| name.split('.').next().unwrap_or_default().to_owned();
     let find = |is_match: &dyn Fn(&str, &str) -> bool| {
         let members = members.iter().map(|(member, _)| member);
         // Take the alphabetically first match, so that the result does not depend on the order of the list.
@@ -157,7 +157,7 @@ pub(crate) fn own_host(
     };
     find(&|own, member| own == member)
         .or_else(|| find(&|own, member| own.eq_ignore_ascii_case(member)))
-        .or_else(|| find(&|own, member| short(own).eq_ignore_ascii_case(&short(member))))
+        .or_else(|| find(&|own, member| short_name(own).eq_ignore_ascii_case(&short_name(member))))
 }
 
 /// Returns the IP address in a member's URL. Returns `None` if the URL has a host name instead.
@@ -231,11 +231,8 @@ fn instance_from_incus(
 
 /// Returns the storage pools that every member can access. The operator's list, `attested`, is used only if
 /// the pools' drivers cannot be read.
-pub(crate) fn shared_pools(
-    readable: Option<&[apelora_incus::Pool]>,
-    attested: &[String],
-) -> BTreeSet<String> {
-    match readable {
+pub(crate) fn shared_pools(pools: Option<&[apelora_incus::Pool]>, attested: &[String]) -> BTreeSet<String> {
+    match pools {
         Some(pools) => pools.iter().filter(|p| p.is_shared()).map(|p| p.name.clone()).collect(),
         None => attested.iter().cloned().collect(),
     }

@@ -42,6 +42,7 @@ pub struct WorkerConfig {
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,
     /// The settings in effect, to be shown in the status document. Secrets are listed by name only.
+    // RENAME effective_settings
     pub effective: Vec<SettingStatus>,
     /// Intervals that are not part of the fencing protocol.
     pub intervals: Intervals,
@@ -277,14 +278,14 @@ mod tests {
         let incus = IncusConfig::default();
         assert_eq!(incus.access().unwrap().endpoints.len(), 1);
         let none = IncusConfig { urls: vec![], ..incus.clone() };
-        let bare = IncusConfig { urls: vec!["https://10.0.0.1".into()], ..incus.clone() };
-        let half = IncusConfig { client_cert: Some("c.pem".into()), ..incus.clone() };
-        let word = IncusConfig { urls: vec!["incus1:8443".into()], ..incus };
+        let no_certificate = IncusConfig { urls: vec!["https://10.0.0.1".into()], ..incus.clone() };
+        let no_key = IncusConfig { client_cert: Some("c.pem".into()), ..incus.clone() };
+        let no_scheme = IncusConfig { urls: vec!["incus1:8443".into()], ..incus };
         for (config, setting) in [
             (none, "APELORA_INCUS_URL"),
-            (bare, "APELORA_INCUS_CLIENT_CERT"),
-            (half, "APELORA_INCUS_CLIENT_KEY"),
-            (word, "APELORA_INCUS_URL"),
+            (no_certificate, "APELORA_INCUS_CLIENT_CERT"),
+            (no_key, "APELORA_INCUS_CLIENT_KEY"),
+            (no_scheme, "APELORA_INCUS_URL"),
         ] {
             let refused = config.access().err().unwrap().to_string();
             assert!(refused.starts_with(setting), "{refused}");

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 use crate::config::{IncusConfig, WorkerError};
 
 /// Time limit for reading the member list.
-const VIEW_LIMIT: Duration = Duration::from_secs(7);
+const VIEW_TIMEOUT: Duration = Duration::from_secs(7);
 /// Time limit for the cluster to accept a request.
-const ACCEPT_LIMIT: Duration = Duration::from_secs(30);
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
-const INSTANCES_LIMIT: Duration = Duration::from_secs(45);
+const INSTANCES_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Whether to evacuate or to restore a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,11 +30,12 @@ pub enum Evacuation {
 
 /// Result of an evacuation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME EvacuationOutcome
 pub enum Evacuated {
     /// The cluster carried out the request.
     Done,
     /// The member was already in the desired state, so no request was sent.
-    Already,
+    Unchanged,
 }
 
 /// Why a member was not evacuated or restored. The message says how to fix the problem.
@@ -83,33 +84,37 @@ pub enum EvacuationError {
 pub async fn evacuate(
     incus: &IncusConfig,
     member: &MemberName,
-    what: Evacuation,
+    action: Evacuation,
     deadline: Instant,
 ) -> Result<Evacuated, EvacuationError> {
     let mut first_error = None;
     for client in incus.access()?.into_clients() {
-        match status(&client, member, deadline).await {
-            Ok(status) => return change(&client, member, what, &status, deadline).await,
+        match member_status(&client, member, deadline).await {
+            Ok(status) => return apply(&client, member, action, &status, deadline).await,
             // Another endpoint may answer.
-            Err(EvacuationError::Incus(why)) => first_error = first_error.or(Some(why)),
+            Err(EvacuationError::Incus(err)) => first_error = first_error.or(Some(err)),
             Err(other) => return Err(other),
         }
     }
-    first_error.map_or(Err(EvacuationError::Unknown), |why| Err(why.into()))
+    first_error.map_or(Err(EvacuationError::Unknown), |err| Err(err.into()))
 }
 
 /// Returns the member's status as the cluster reports it.
-async fn status(client: &Client, member: &MemberName, deadline: Instant) -> Result<String, EvacuationError> {
-    let view = client.view(deadline.min(Instant::now() + VIEW_LIMIT)).await?;
+async fn member_status(
+    client: &Client,
+    member: &MemberName,
+    deadline: Instant,
+) -> Result<String, EvacuationError> {
+    let view = client.view(deadline.min(Instant::now() + VIEW_TIMEOUT)).await?;
     let listed = view.members.into_iter().find(|listed| listed.name == member.as_str());
     listed.map(|listed| listed.status).ok_or_else(|| EvacuationError::NoMember(member.clone()))
 }
 
 /// Evacuates or restores a member, given its current status.
-async fn change(
+async fn apply(
     client: &Client,
     member: &MemberName,
-    what: Evacuation,
+    action: Evacuation,
     status: &str,
     deadline: Instant,
 ) -> Result<Evacuated, EvacuationError> {
@@ -118,41 +123,41 @@ async fn change(
         ListedStatus::Moved(EvacuationStatus::Evacuated) => true,
         _ => return Err(EvacuationError::Status(member.clone(), status.to_owned())),
     };
-    let needs_request = if what == Evacuation::Begin { !is_evacuated } else { is_evacuated };
+    let needs_request = if action == Evacuation::Begin { !is_evacuated } else { is_evacuated };
     if needs_request {
-        request(client, member, what, deadline).await?;
+        request(client, member, action, deadline).await?;
     }
-    if what == Evacuation::Begin {
+    if action == Evacuation::Begin {
         // Incus sets the status to Evacuated before the instances have stopped.
-        let instances = client.instances(deadline.min(Instant::now() + INSTANCES_LIMIT)).await?;
+        let instances = client.instances(deadline.min(Instant::now() + INSTANCES_TIMEOUT)).await?;
         let running = instances.iter().filter(|i| i.location == member.as_str() && i.status != "Stopped");
         let names: Vec<_> = running.map(|i| format!("{}/{}", i.project, i.name)).collect();
         if !names.is_empty() {
             return Err(EvacuationError::NotEmpty(member.clone(), names.join(", ")));
         }
     }
-    Ok(if needs_request { Evacuated::Done } else { Evacuated::Already })
+    Ok(if needs_request { Evacuated::Done } else { Evacuated::Unchanged })
 }
 
 /// Sends the request to the cluster and waits for its result.
 async fn request(
     client: &Client,
     member: &MemberName,
-    what: Evacuation,
+    action: Evacuation,
     deadline: Instant,
 ) -> Result<(), EvacuationError> {
-    let accept_by = deadline.min(Instant::now() + ACCEPT_LIMIT);
+    let accept_deadline = deadline.min(Instant::now() + ACCEPT_TIMEOUT);
     #[expect(clippy::disallowed_methods, reason = "a person asked for it; this is the one place")]
-    let accepted = match what {
-        Evacuation::Begin => client.evacuate(member.as_str(), accept_by).await,
-        Evacuation::End => client.restore(member.as_str(), accept_by).await,
+    let accepted = match action {
+        Evacuation::Begin => client.evacuate(member.as_str(), accept_deadline).await,
+        Evacuation::End => client.restore(member.as_str(), accept_deadline).await,
     };
-    let operation = accepted.map_err(|why| match why.refusal() {
+    let operation = accepted.map_err(|err| match err.refusal() {
         Some(Refusal::Restricted) => {
-            let verb = if what == Evacuation::Begin { "evacuate" } else { "restore" };
+            let verb = if action == Evacuation::Begin { "evacuate" } else { "restore" };
             EvacuationError::Restricted(format!("{verb} {member}"))
         }
-        _ => why.into(),
+        _ => err.into(),
     })?;
     match client.wait(&operation, deadline).await? {
         OperationOutcome::Success => Ok(()),

@@ -17,23 +17,23 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
+use crate::leadership::WorkerContext;
 use crate::metrics;
-use crate::shell::Context;
 use crate::sync::lock;
 
 /// Maximum size of a request's headers, in bytes.
-const MAX_HEADERS: usize = 16 << 10;
+const MAX_HEADER_BYTES: usize = 16 << 10;
 /// Time limit for receiving the headers of a request.
-const HEADERS_LIMIT: Duration = Duration::from_secs(5);
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a connection. Each connection serves one request.
-const CONNECTION_LIMIT: Duration = Duration::from_secs(15);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of open connections.
 const MAX_CONNECTIONS: usize = 64;
 /// Pause after a connection could not be accepted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long the database may be unresponsive before a worker that is not the leader reports itself as not
 /// ready.
-const DATABASE_SILENCE: Duration = Duration::from_secs(30);
+const MAX_DATABASE_SILENCE: Duration = Duration::from_secs(30);
 
 /// The role of the worker, for the readiness check.
 #[derive(Debug, Default)]
@@ -53,27 +53,27 @@ enum WorkerRole {
 
 impl Health {
     /// Sets the role to leader.
-    pub(crate) fn leading(&self, epoch: Epoch) {
+    pub(crate) fn set_leading(&self, epoch: Epoch) {
         *lock(&self.0) = WorkerRole::Leading(epoch);
     }
 
     /// Sets the role to follower, after the database answered.
-    pub(crate) fn following(&self, now: BootTime) {
+    pub(crate) fn set_following(&self, now: BootTime) {
         *lock(&self.0) = WorkerRole::Following(now);
     }
 
     /// Sets the role to a follower that cannot lead at the moment.
-    pub(crate) fn not_ready(&self, problem: String) {
+    pub(crate) fn set_not_ready(&self, problem: String) {
         *lock(&self.0) = WorkerRole::NotReady(problem);
     }
 
     /// Returns the role of the worker, or why it is not ready.
-    pub(crate) fn ready(&self, now: BootTime) -> Result<String, String> {
+    pub(crate) fn readiness(&self, now: BootTime) -> Result<String, String> {
         match &*lock(&self.0) {
             WorkerRole::Leading(epoch) => Ok(format!("leading, epoch {}", epoch.0)),
             WorkerRole::NotReady(problem) => Err(problem.clone()),
             WorkerRole::Starting => Err("the database has not answered yet".into()),
-            WorkerRole::Following(at) if now.since(*at) > DATABASE_SILENCE => {
+            WorkerRole::Following(at) if now.since(*at) > MAX_DATABASE_SILENCE => {
                 Err(format!("the database has not answered for {} s", now.since(*at).as_secs()))
             }
             WorkerRole::Following(_) => Ok("following".into()),
@@ -81,27 +81,27 @@ impl Health {
     }
 }
 
-fn router(context: Arc<Context>) -> Router {
+fn router(context: Arc<WorkerContext>) -> Router {
     Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
-        .route("/readyz", get(ready))
+        .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_page))
         .with_state(context)
 }
 
-async fn ready(State(context): State<Arc<Context>>) -> Response {
-    match context.health.ready(context.clock.boot()) {
+async fn readyz(State(context): State<Arc<WorkerContext>>) -> Response {
+    match context.health.readiness(context.clock.boot()) {
         Ok(role) => format!("{role}\n").into_response(),
         Err(problem) => (axum::http::StatusCode::SERVICE_UNAVAILABLE, format!("{problem}\n")).into_response(),
     }
 }
 
-async fn metrics_page(State(context): State<Arc<Context>>) -> Response {
+async fn metrics_page(State(context): State<Arc<WorkerContext>>) -> Response {
     ([(axum::http::header::CONTENT_TYPE, metrics::CONTENT_TYPE)], context.metrics.text()).into_response()
 }
 
 /// Serves requests until the future is cancelled.
-pub(crate) async fn serve(listener: TcpListener, context: Arc<Context>) {
+pub(crate) async fn serve(listener: TcpListener, context: Arc<WorkerContext>) {
     let router = router(context);
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
@@ -116,14 +116,14 @@ pub(crate) async fn serve(listener: TcpListener, context: Arc<Context>) {
                     let router = router.clone();
                     connections.spawn(async move {
                         let _slot = slot;
-                        if timeout(CONNECTION_LIMIT, connection(stream, router)).await.is_err() {
+                        if timeout(CONNECTION_TIMEOUT, serve_connection(stream, router)).await.is_err() {
                             debug!("a connection took too long and was closed");
                         }
                     });
                 }
                 Err(error) => {
                     warn!(%error, "a connection could not be accepted");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             },
             Some(_) = connections.join_next() => {}
@@ -131,13 +131,13 @@ pub(crate) async fn serve(listener: TcpListener, context: Arc<Context>) {
     }
 }
 
-async fn connection(stream: TcpStream, router: Router) {
+async fn serve_connection(stream: TcpStream, router: Router) {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEADERS_LIMIT)
-        .max_buf_size(MAX_HEADERS)
+        .header_read_timeout(HEADERS_TIMEOUT)
+        .max_buf_size(MAX_HEADER_BYTES)
         .keep_alive(false)
         .half_close(true);
     let served = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
@@ -157,13 +157,13 @@ mod tests {
     #[test]
     fn readiness_says_why_not() {
         let health = Health::default();
-        assert_eq!(health.ready(at(1)), Err("the database has not answered yet".into()));
-        health.following(at(1));
-        assert_eq!(health.ready(at(31)), Ok("following".into()));
-        assert_eq!(health.ready(at(40)), Err("the database has not answered for 39 s".into()));
-        health.not_ready("no route".into());
-        assert_eq!(health.ready(at(2)), Err("no route".into()));
-        health.leading(Epoch(7));
-        assert_eq!(health.ready(at(99)), Ok("leading, epoch 7".into()));
+        assert_eq!(health.readiness(at(1)), Err("the database has not answered yet".into()));
+        health.set_following(at(1));
+        assert_eq!(health.readiness(at(31)), Ok("following".into()));
+        assert_eq!(health.readiness(at(40)), Err("the database has not answered for 39 s".into()));
+        health.set_not_ready("no route".into());
+        assert_eq!(health.readiness(at(2)), Err("no route".into()));
+        health.set_leading(Epoch(7));
+        assert_eq!(health.readiness(at(99)), Ok("leading, epoch 7".into()));
     }
 }

@@ -11,7 +11,7 @@ use apelora_sanlock::{Daemon, DaemonStatus, Lockspace, Membership, SanlockError}
 use tokio::time::Instant;
 
 /// Maximum size of the file `APELORA_SANLOCK_HOSTS`, in bytes.
-const MAX_FILE: u64 = 4 << 20;
+const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// The source of storage leases.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl LeaseSource {
             read_at,
             daemon: daemon_run_id(&daemon, &lockspace),
             observer: observer(&daemon, &lockspace),
-            hosts: lockspace.hosts.into_iter().map(host).collect(),
+            hosts: lockspace.hosts.into_iter().map(host_row).collect(),
             lockspace: lockspace.name,
         });
         LeaseReadings { readings: readings.collect(), problems }
@@ -70,10 +70,11 @@ impl LeaseSource {
 
 impl LeaseReadings {
     /// Returns the problem of each configured lockspace that could not be read.
+    // RENAME problems_by_lockspace
     pub fn problems_of(&self, config: &LeaseConfig) -> BTreeMap<String, String> {
         let problem = |lockspace: &String| {
-            let of_all = |p: &&LeaseProblem| p.lockspace.as_ref().is_none_or(|l| l == lockspace);
-            self.problems.iter().find(of_all).map(|p| p.error.to_string())
+            let applies = |p: &&LeaseProblem| p.lockspace.as_ref().is_none_or(|l| l == lockspace);
+            self.problems.iter().find(applies).map(|p| p.error.to_string())
         };
         config.lockspaces.iter().filter_map(|l| Some((l.clone(), problem(l)?))).collect()
     }
@@ -107,7 +108,7 @@ fn observer(daemon: &DaemonStatus, lockspace: &Lockspace) -> Observer {
     }
 }
 
-fn host(host: apelora_sanlock::LockspaceHost) -> HostRow {
+fn host_row(host: apelora_sanlock::LockspaceHost) -> HostRow {
     HostRow {
         host_id: host.host_id,
         state: host.state.map(|state| match state {
@@ -167,14 +168,14 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
     }
     let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_FILE + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_FILE {
+    File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it is larger than 4 MiB"));
     }
     Ok(bytes)
 }
 
 #[cfg(test)]
-mod real;
+mod sanlock_daemon_tests;
 #[cfg(test)]
 mod tests;

@@ -11,13 +11,13 @@ mod cluster_view;
 mod config;
 pub mod evacuation;
 mod health;
+mod leadership;
 pub mod leases;
 mod metrics;
 mod notice;
 mod provider;
 mod recovery;
 pub mod secret;
-mod shell;
 mod status;
 mod sync;
 #[cfg(test)]
@@ -29,7 +29,7 @@ pub use apelora_http::CertificateSummary;
 /// Parses an endpoint of `APELORA_INCUS_URL`.
 pub use apelora_incus::endpoint as incus_endpoint;
 pub use config::{IncusConfig, Intervals, WorkerConfig, WorkerError};
+pub use leadership::{IdSource, WallClock};
 pub use notice::{Notice, StepDownReason};
 pub use provider::{ProviderSettings, Providers, shown_certificate};
-pub use shell::{IdSource, WallClock};
 pub use worker::{Dependencies, Worker, bind};

@@ -56,7 +56,7 @@ pub(crate) struct Metrics {
     mapping_valid: Gauge,
     check_success: Family<NameLabel, Gauge>,
     check_time: Family<NameLabel, Gauge>,
-    certificate_end: Family<NameLabel, Gauge>,
+    certificate_expiry: Family<NameLabel, Gauge>,
     leader: Gauge,
     epoch: Gauge,
     renewals: Family<Labels<1>, Counter>,
@@ -145,7 +145,7 @@ impl Metrics {
                 "When the member's BMC was last read in idle time, as Unix time",
                 Family::default(),
             ),
-            certificate_end: register_seconds(
+            certificate_expiry: register_seconds(
                 r,
                 "bmc_certificate_end_timestamp",
                 "When the certificate of the member's BMC expires, as Unix time; absent if it is pinned",
@@ -205,7 +205,7 @@ impl Metrics {
     }
 
     /// Counts a committed audit row. `proof` is the kind of the proof that the row records.
-    pub(crate) fn audited(&self, row: &AuditRow, proof: Option<ProofKind>) {
+    pub(crate) fn record_audit_row(&self, row: &AuditRow, proof: Option<ProofKind>) {
         match (row.action, row.outcome) {
             (AuditAction::PowerOff, Some(outcome)) => {
                 self.power_offs.get_or_create(&[("outcome", outcome.as_str())]).inc();
@@ -228,22 +228,22 @@ impl Metrics {
     }
 
     /// Counts a BMC request and its duration. `failure` is `None` if it succeeded.
-    pub(crate) fn bmc_request(
+    pub(crate) fn record_bmc_request(
         &self,
         provider: Provider,
         operation: BmcOperation,
         failure: Option<ReasonCode>,
-        time: Duration,
+        duration: Duration,
     ) {
         let (provider, operation) = (("provider", provider.as_str()), ("operation", operation.as_str()));
         let result = ("result", failure.map_or("ok", ReasonCode::as_str));
         self.requests.get_or_create(&[provider, operation, result]).inc();
-        self.request_seconds.get_or_create(&[provider, operation]).observe(time.as_secs_f64());
+        self.request_seconds.get_or_create(&[provider, operation]).observe(duration.as_secs_f64());
     }
 
     /// Records the time from a power-off request to its proof.
-    pub(crate) fn power_off_proven(&self, time: Duration) {
-        self.off_seconds.observe(time.as_secs_f64());
+    pub(crate) fn observe_power_off_duration(&self, duration: Duration) {
+        self.off_seconds.observe(duration.as_secs_f64());
     }
 
     /// Sets the gauge of power-offs in progress.
@@ -267,40 +267,40 @@ impl Metrics {
         }
     }
 
-    /// Removes the BMC check gauges of members for which `is_kept` is false. Stale gauges would raise false
+    /// Removes the BMC check gauges of members for which `should_keep` is false. Stale gauges would raise false
     /// alerts.
-    fn retain_checks(&self, is_kept: impl Fn(&str) -> bool) {
+    fn retain_checks(&self, should_keep: impl Fn(&str) -> bool) {
         lock(&self.labels).members.retain(|member| {
-            let kept = is_kept(member);
-            if !kept {
+            let keep = should_keep(member);
+            if !keep {
                 let label = [("member", member.clone())];
                 self.check_success.remove(&label);
                 self.check_time.remove(&label);
-                self.certificate_end.remove(&label);
+                self.certificate_expiry.remove(&label);
             }
-            kept
+            keep
         });
     }
 
     /// Sets the gauges of a BMC check. `at` is the time since the Unix epoch.
-    pub(crate) fn bmc_checked(&self, member: &MemberName, good: bool, at: Duration) {
+    pub(crate) fn record_bmc_check(&self, member: &MemberName, passed: bool, at: Duration) {
         let label = [("member", member.as_str().to_owned())];
         lock(&self.labels).members.insert(member.as_str().to_owned());
-        self.check_success.get_or_create(&label).set(i64::from(good));
+        self.check_success.get_or_create(&label).set(i64::from(passed));
         set_gauge(&self.check_time.get_or_create(&label), at.as_secs());
     }
 
     /// Sets when the certificate of a member's BMC expires, in seconds since the Unix epoch. `None` removes
     /// the gauge.
-    pub(crate) fn bmc_certificate(&self, member: &MemberName, end: Option<i64>) {
+    pub(crate) fn set_certificate_expiry(&self, member: &MemberName, expiry: Option<i64>) {
         let label = [("member", member.as_str().to_owned())];
-        match end {
-            Some(end) => {
+        match expiry {
+            Some(expiry) => {
                 let mut labels = lock(&self.labels);
                 labels.members.insert(member.as_str().to_owned());
-                self.certificate_end.get_or_create(&label).set(end);
+                self.certificate_expiry.get_or_create(&label).set(expiry);
             }
-            None => _ = self.certificate_end.remove(&label),
+            None => _ = self.certificate_expiry.remove(&label),
         }
     }
 
@@ -318,12 +318,12 @@ impl Metrics {
     }
 
     /// Counts a renewal of the leader's lease.
-    pub(crate) fn renewal(&self, result: RenewalResult) {
+    pub(crate) fn record_renewal(&self, result: RenewalResult) {
         self.renewals.get_or_create(&[("result", result.as_str())]).inc();
     }
 
     /// Counts a pass.
-    pub(crate) fn pass_ended(&self, result: PassResult) {
+    pub(crate) fn record_pass(&self, result: PassResult) {
         self.passes.get_or_create(&[("result", result.as_str())]).inc();
     }
 
@@ -331,12 +331,12 @@ impl Metrics {
     ///
     /// Removes the gauges of lockspaces that are not in `readings`.
     pub(crate) fn set_leases(&self, readings: &[LeaseReading]) {
-        let read: BTreeSet<_> = readings.iter().map(|reading| reading.lockspace.clone()).collect();
+        let lockspaces: BTreeSet<_> = readings.iter().map(|reading| reading.lockspace.clone()).collect();
         let mut labels = lock(&self.labels);
-        for lockspace in labels.lockspaces.difference(&read) {
+        for lockspace in labels.lockspaces.difference(&lockspaces) {
             self.observer_age.remove(&[("lockspace", lockspace.clone())]);
         }
-        labels.lockspaces = read;
+        labels.lockspaces = lockspaces;
         drop(labels);
         for reading in readings {
             let observer = &reading.observer;
@@ -347,18 +347,18 @@ impl Metrics {
     }
 
     /// Counts a warning that instances may run on two servers at once.
-    pub(crate) fn may_run_twice(&self) {
+    pub(crate) fn record_may_run_twice(&self) {
         self.may_run_twice.inc();
     }
 
     /// Counts the end of an instance's restart.
-    pub(crate) fn restart_ended(&self, outcome: RestartOutcome) {
+    pub(crate) fn record_restart(&self, outcome: RestartOutcome) {
         self.recoveries.get_or_create(&[("outcome", outcome.as_str())]).inc();
     }
 
     /// Records the time from a proof until an instance runs again.
-    pub(crate) fn instance_restarted(&self, time: Duration) {
-        self.restart_seconds.observe(time.as_secs_f64());
+    pub(crate) fn observe_restart_duration(&self, duration: Duration) {
+        self.restart_seconds.observe(duration.as_secs_f64());
     }
 
     /// Encodes all metrics as text.
@@ -414,18 +414,18 @@ mod tests {
         let metrics = Metrics::new();
         metrics.set_leader(Some(Epoch(7)));
         metrics.set_map(&map(&["s1", "s2"]));
-        metrics.bmc_checked(&"s1".into(), true, Duration::from_secs(9));
-        metrics.bmc_checked(&"s2".into(), false, Duration::from_secs(9));
-        metrics.bmc_certificate(&"s1".into(), Some(99));
-        metrics.bmc_certificate(&"s2".into(), Some(99));
+        metrics.record_bmc_check(&"s1".into(), true, Duration::from_secs(9));
+        metrics.record_bmc_check(&"s2".into(), false, Duration::from_secs(9));
+        metrics.set_certificate_expiry(&"s1".into(), Some(99));
+        metrics.set_certificate_expiry(&"s2".into(), Some(99));
         metrics.set_open_records(1);
-        let has = |word: &str| metrics.text().contains(word);
+        let has = |text: &str| metrics.text().contains(text);
         assert!(has(r#"check_success{member="s1"} 1"#) && has(r#"check_success{member="s2"} 0"#));
         metrics.set_map(&MapState::Invalid);
         assert!(has(r#"member="s2""#) && has("apelora_fence_mapping_valid 0"));
         metrics.set_map(&map(&["s1"]));
         assert!(has(r#"certificate_end_timestamp_seconds{member="s1"} 99"#));
-        metrics.bmc_certificate(&"s1".into(), None);
+        metrics.set_certificate_expiry(&"s1".into(), None);
         assert!(!has("certificate_end_timestamp_seconds{"));
         assert!(has(r#"check_success{member="s1"} 1"#) && !has(r#"member="s2""#));
         metrics.set_map(&MapState::Invalid);
@@ -445,7 +445,7 @@ mod tests {
             row(AuditAction::PowerOff, Some(RecordOutcome::Refused), Some(ReasonCode::NotMinority)),
             row(AuditAction::Returned, None, None),
         ];
-        rows.iter().for_each(|row| metrics.audited(row, Some(ProofKind::PowerOff)));
+        rows.iter().for_each(|row| metrics.record_audit_row(row, Some(ProofKind::PowerOff)));
         let text = metrics.text();
         for line in [
             "apelora_bmc_power_offs_total{outcome=\"success\"} 1",

@@ -27,41 +27,41 @@ pub enum Notice {
         own_host: Option<MemberName>,
     },
     /// This worker no longer leads.
-    SteppedDown { why: StepDownReason },
+    SteppedDown { reason: StepDownReason },
     /// The condition of a member has changed.
-    State { member: MemberName, condition: Condition },
+    ConditionChanged { member: MemberName, condition: Condition },
     /// A member's status in the cluster has changed to something other than Offline. For Offline, see
-    /// [`Self::Grace`].
-    Seen {
+    /// [`Self::GraceStarted`].
+    StatusChanged {
         member: MemberName,
         /// The member's new status; absent if it is not listed any more.
         status: Option<ListedStatus>,
     },
     /// A member is Offline. The worker may switch it off after the grace period.
-    Grace { member: MemberName, needed: Duration },
+    GraceStarted { member: MemberName, grace_period: Duration },
     /// A member is not switched off although its grace period is over.
-    Refused {
+    PowerOffRefused {
         member: MemberName,
         reasons: Vec<ReasonCode>,
         /// The first reason for the refusal, as a sentence that includes the measured values.
         sentence: String,
     },
     /// The decision to switch a member off was stored.
-    Intent {
+    IntentStored {
         member: MemberName,
         /// The record of this power-off.
         record: RecordId,
     },
     /// This leader has taken over a power-off that an earlier leader left unfinished.
-    Adopted {
+    PowerOffAdopted {
         member: MemberName,
         /// The record of that power-off.
         record: RecordId,
     },
     /// The permit for a power-off was stored.
-    Permitted { member: MemberName },
+    PermitStored { member: MemberName },
     /// An attempt to send the power-off request to a member's BMC has finished.
-    Sent {
+    PowerOffSent {
         member: MemberName,
         /// The BMC's answer, or why nothing was sent.
         answer: SendAnswer,
@@ -69,7 +69,7 @@ pub enum Notice {
     /// A BMC was read during a power-off.
     PowerRead { member: MemberName, power: PowerState },
     /// A BMC could not be reached or read.
-    BmcTrouble {
+    BmcFailed {
         member: MemberName,
         provider: Provider,
         reason: ReasonCode,
@@ -83,7 +83,7 @@ pub enum Notice {
         kind: Option<ProofKind>,
     },
     /// A power-off ended.
-    Ended {
+    PowerOffEnded {
         member: MemberName,
         outcome: RecordOutcome,
         /// The reason for the outcome.
@@ -93,7 +93,7 @@ pub enum Notice {
     Returned { member: MemberName },
     /// The leader withdrew the proof that a member is off, because the BMC reads On or another member fell
     /// silent right after the power-off.
-    Withdrawn {
+    ProofWithdrawn {
         member: MemberName,
         /// What contradicts the proof.
         reason: Option<ReasonCode>,
@@ -128,13 +128,13 @@ pub enum Notice {
     /// The worker has determined which member it runs on.
     OwnHost { member: MemberName },
     /// An instance was moved to another member.
-    Moved { project: String, instance: String, to: MemberName },
+    Moved { project: String, instance: String, target: MemberName },
     /// An instance runs again.
     Started {
         project: String,
         instance: String,
         /// The member that runs the instance.
-        on: MemberName,
+        target: MemberName,
     },
     /// An instance could not be moved or started.
     StartRefused {
@@ -144,15 +144,15 @@ pub enum Notice {
         problem: String,
     },
     /// Restarts that have begun cannot continue at the moment.
-    RecoveryWaits {
+    RecoveryBlocked {
         member: MemberName,
         /// Number of instances that wait.
         instances: usize,
         /// Why the restarts are waiting, worded to fit into the notice's sentence.
-        why: String,
+        reason: String,
     },
     /// An instance of a fenced member is not restarted elsewhere.
-    Stays {
+    NotRestarted {
         project: String,
         instance: String,
         member: MemberName,
@@ -164,10 +164,10 @@ pub enum Notice {
         project: String,
         instance: String,
         member: MemberName,
-        why: String,
+        reason: String,
         /// Whether the instance may still run on its old member. Starting it elsewhere would then damage its
         /// data.
-        doubtful: bool,
+        may_run_twice: bool,
     },
     /// All restarts of a fenced member's instances have ended.
     Recovered {
@@ -187,7 +187,7 @@ pub enum Notice {
         /// The instances, as `project/name`.
         instances: Vec<String>,
         /// Why the instances are suspected of running twice.
-        because: String,
+        reason: String,
     },
 }
 
@@ -200,7 +200,7 @@ pub enum StepDownReason {
     Stopped,
     /// The worker has learned which member it runs on, and must restart its state machine with that
     /// information.
-    OwnHostLearnt,
+    OwnHostDiscovered,
     /// A task panicked.
     TaskFailed,
 }
@@ -222,28 +222,28 @@ impl Notice {
         let warn_if = |is_bad| if is_bad { Level::WARN } else { Level::INFO };
         match self {
             Self::Elected { .. } => ("elected", Level::INFO),
-            Self::SteppedDown { why } => (
+            Self::SteppedDown { reason } => (
                 "stepped_down",
-                warn_if(!matches!(why, StepDownReason::Stopped | StepDownReason::OwnHostLearnt)),
+                warn_if(!matches!(reason, StepDownReason::Stopped | StepDownReason::OwnHostDiscovered)),
             ),
-            Self::State { condition, .. } => ("state", warn_if(condition.needs_person)),
-            Self::Seen { status, .. } => {
+            Self::ConditionChanged { condition, .. } => ("state", warn_if(condition.needs_person)),
+            Self::StatusChanged { status, .. } => {
                 ("seen", warn_if(!status.as_ref().is_some_and(ListedStatus::is_alive)))
             }
-            // Debug level, because the `State` notice reports the same more briefly.
-            Self::Grace { .. } => ("grace", Level::DEBUG),
-            Self::Refused { .. } => ("refused", Level::DEBUG),
-            Self::Intent { .. } => ("intent", Level::WARN),
-            Self::Adopted { .. } => ("adopted", Level::INFO),
-            Self::Permitted { .. } => ("permitted", Level::INFO),
-            Self::Sent { .. } => ("sent", Level::WARN),
+            // Debug level, because the `ConditionChanged` notice reports the same more briefly.
+            Self::GraceStarted { .. } => ("grace", Level::DEBUG),
+            Self::PowerOffRefused { .. } => ("refused", Level::DEBUG),
+            Self::IntentStored { .. } => ("intent", Level::WARN),
+            Self::PowerOffAdopted { .. } => ("adopted", Level::INFO),
+            Self::PermitStored { .. } => ("permitted", Level::INFO),
+            Self::PowerOffSent { .. } => ("sent", Level::WARN),
             Self::PowerRead { .. } => ("power_read", Level::INFO),
-            Self::BmcTrouble { .. } => ("bmc_trouble", Level::WARN),
+            Self::BmcFailed { .. } => ("bmc_trouble", Level::WARN),
             Self::Fenced { .. } => ("fenced", Level::WARN),
-            Self::Ended { outcome: RecordOutcome::Failed, .. } => ("ended", Level::ERROR),
-            Self::Ended { outcome, .. } => ("ended", warn_if(*outcome == RecordOutcome::Refused)),
+            Self::PowerOffEnded { outcome: RecordOutcome::Failed, .. } => ("ended", Level::ERROR),
+            Self::PowerOffEnded { outcome, .. } => ("ended", warn_if(*outcome == RecordOutcome::Refused)),
             Self::Returned { .. } => ("returned", Level::INFO),
-            Self::Withdrawn { .. } => ("withdrawn", Level::ERROR),
+            Self::ProofWithdrawn { .. } => ("withdrawn", Level::ERROR),
             Self::MapInvalid { .. } => ("map_invalid", Level::ERROR),
             Self::MapValid { .. } => ("map_valid", Level::INFO),
             Self::Distrusted { .. } => ("distrusted", Level::ERROR),
@@ -257,9 +257,9 @@ impl Notice {
             Self::Moved { .. } => ("moved", Level::INFO),
             Self::Started { .. } => ("started", Level::INFO),
             Self::StartRefused { .. } => ("start_refused", Level::WARN),
-            Self::RecoveryWaits { .. } => ("recovery_waits", Level::WARN),
-            Self::Stays { .. } => ("stays", Level::WARN),
-            Self::GaveUp { doubtful: true, .. } => ("gave_up", Level::ERROR),
+            Self::RecoveryBlocked { .. } => ("recovery_waits", Level::WARN),
+            Self::NotRestarted { .. } => ("stays", Level::WARN),
+            Self::GaveUp { may_run_twice: true, .. } => ("gave_up", Level::ERROR),
             Self::GaveUp { .. } => ("gave_up", Level::WARN),
             Self::Recovered { gave_up, .. } => ("recovered", warn_if(*gave_up > 0)),
             Self::MayRunTwice { .. } => ("may_run_twice", Level::ERROR),

@@ -82,12 +82,12 @@ impl EnvironmentSecrets {
 
 impl SecretSource for EnvironmentSecrets {
     fn reveal(&self, name: &SecretName) -> Result<SecretString, SecretError> {
-        let asked = name.as_str();
-        let found = if asked.starts_with(SECRET_PREFIX) { (self.0)(asked) } else { None };
+        let variable = name.as_str();
+        let found = if variable.starts_with(SECRET_PREFIX) { (self.0)(variable) } else { None };
         found
             .ok_or(SecretProblem::Missing)
-            .and_then(usable)
-            .map_err(|problem| SecretError { name: asked.to_owned(), problem })
+            .and_then(validate)
+            .map_err(|problem| SecretError { name: variable.to_owned(), problem })
     }
 }
 
@@ -98,7 +98,7 @@ impl fmt::Debug for EnvironmentSecrets {
 }
 
 /// Checks the value of a secret.
-fn usable(value: OsString) -> Result<SecretString, SecretProblem> {
+fn validate(value: OsString) -> Result<SecretString, SecretProblem> {
     let text = value.into_string().map(Zeroizing::new).map_err(|value| {
         value.into_encoded_bytes().zeroize();
         SecretProblem::NotText
@@ -135,16 +135,17 @@ mod tests {
         }
     }
 
-    fn both(pairs: Vec<(&'static str, OsString)>) -> [EnvironmentSecrets; 2] {
+    fn both_sources(pairs: Vec<(&'static str, OsString)>) -> [EnvironmentSecrets; 2] {
         let lookup = pairs.clone();
-        let lookup =
-            move |asked: &str| lookup.iter().find(|(name, _)| *name == asked).map(|(_, value)| value.clone());
+        let lookup = move |variable: &str| {
+            lookup.iter().find(|(name, _)| *name == variable).map(|(_, value)| value.clone())
+        };
         [EnvironmentSecrets::new(pairs), EnvironmentSecrets::from_lookup(lookup)]
     }
 
     #[test]
     fn a_secret_is_given_by_its_name() {
-        for source in both(vec![("APELORA_BMC_SECRET_S1", VALUE.into()), ("PATH", "/bin".into())]) {
+        for source in both_sources(vec![("APELORA_BMC_SECRET_S1", VALUE.into()), ("PATH", "/bin".into())]) {
             let secret = source.reveal(&name("APELORA_BMC_SECRET_S1")).unwrap();
             assert_eq!(secret.expose_secret(), VALUE);
             assert!(!format!("{source:?} {secret:?}").contains(VALUE));
@@ -169,14 +170,14 @@ mod tests {
             ("BINARY", SecretProblem::NotText, "UTF-8"),
             ("NUL", SecretProblem::NotText, "UTF-8"),
         ];
-        for source in both(values) {
+        for source in both_sources(values) {
             for (tail, problem, text) in cases {
-                let asked = format!("{SECRET_PREFIX}{tail}");
-                let error = source.reveal(&name(&asked)).unwrap_err();
-                assert_eq!((&error.name, error.problem), (&asked, problem));
-                let said = format!("{error} {error:?}");
-                assert!(said.contains(text) && said.contains("the BMC map names"), "{said}");
-                assert!(!said.contains(VALUE), "{said}");
+                let variable = format!("{SECRET_PREFIX}{tail}");
+                let error = source.reveal(&name(&variable)).unwrap_err();
+                assert_eq!((&error.name, error.problem), (&variable, problem));
+                let message = format!("{error} {error:?}");
+                assert!(message.contains(text) && message.contains("the BMC map names"), "{message}");
+                assert!(!message.contains(VALUE), "{message}");
             }
         }
     }

@@ -16,8 +16,8 @@ use apelora_fencing::view::{ClusterView, SecondView};
 use apelora_fencing::{BootTime, MemberName, ReasonCode, Supervisor, World};
 
 use crate::config::WorkerConfig;
+use crate::leadership::PassReading;
 use crate::recovery::RecoveryHandle;
-use crate::shell::PassReading;
 
 /// Result of the latest check of a BMC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub(crate) struct StatusInput<'a> {
 
 impl StatusBuilder {
     /// Records the results of a pass.
-    pub(crate) fn pass_read(&mut self, reading: &PassReading) {
+    pub(crate) fn record_pass(&mut self, reading: &PassReading) {
         let pass = &reading.pass;
         self.problem = pass.view.as_ref().err().map(ToString::to_string);
         self.view = pass.view.as_ref().ok().cloned();
@@ -87,14 +87,14 @@ impl StatusBuilder {
 
     /// Records the result of a BMC check. Returns whether its failure reason differs from that of the
     /// previous check.
-    pub(crate) fn bmc_checked(&mut self, member: &MemberName, check: LastCheck) -> bool {
+    pub(crate) fn record_bmc_check(&mut self, member: &MemberName, check: LastCheck) -> bool {
         let reason = check.reason;
-        let before = self.checks.insert(member.clone(), check);
-        before.is_none_or(|before| before.reason != reason)
+        let previous = self.checks.insert(member.clone(), check);
+        previous.is_none_or(|previous| previous.reason != reason)
     }
 
     /// Records the power state of a member; `None` if it could not be read.
-    pub(crate) fn power_read(&mut self, at: BootTime, member: &MemberName, power: Option<PowerState>) {
+    pub(crate) fn record_power(&mut self, at: BootTime, member: &MemberName, power: Option<PowerState>) {
         match power {
             Some(power) => drop(self.powers.insert(member.clone(), (at, power))),
             None => drop(self.powers.remove(member)),
@@ -102,7 +102,7 @@ impl StatusBuilder {
     }
 
     /// Records the end of a power-off; `failure` is `None` if the member is proven off.
-    pub(crate) fn power_off_ended(&mut self, member: &MemberName, failure: Option<ReasonCode>) {
+    pub(crate) fn record_power_off(&mut self, member: &MemberName, failure: Option<ReasonCode>) {
         match failure {
             Some(reason) => drop(self.failures.insert(member.clone(), reason)),
             None => drop(self.failures.remove(member)),
@@ -127,7 +127,10 @@ impl StatusBuilder {
         StatusDocument {
             worker: config.host.clone(),
             dry_run: config.dry_run,
-            pass: supervisor.world().zip(supervisor.judged_at()).map(|(world, at)| self.pass(now, at, world)),
+            pass: supervisor
+                .world()
+                .zip(supervisor.judged_at())
+                .map(|(world, at)| self.pass_status(now, at, world)),
             in_progress: in_progress.map(|(member, record)| InProgress { member: member.clone(), record }),
             map: self.map_status(),
             members,
@@ -140,7 +143,7 @@ impl StatusBuilder {
         let StatusInput { now, supervisor, .. } = *input;
         let member = &status.member;
         let world = supervisor.world()?;
-        let power_off = supervisor.in_progress().filter(|(busy, _)| *busy == member).map(|_| {
+        let power_off = supervisor.in_progress().filter(|(target, _)| *target == member).map(|_| {
             let open = input.stored.open.as_ref().filter(|open| open.member == *member);
             let is_sent = input.power_off_sent || open.is_some_and(|open| open.status == RecordStatus::Sent);
             if is_sent { RecordStatus::Sent } else { RecordStatus::Intent }
@@ -165,7 +168,7 @@ impl StatusBuilder {
         Some(situation.condition())
     }
 
-    fn pass(&self, now: BootTime, judged_at: BootTime, world: &World) -> PassStatus {
+    fn pass_status(&self, now: BootTime, judged_at: BootTime, world: &World) -> PassStatus {
         PassStatus {
             age_ms: millis(now.since(judged_at)),
             responder: self.view.as_ref().map(|view| view.responder().clone()),
@@ -198,7 +201,7 @@ impl StatusBuilder {
             sha256: map.map(|map| map.sha().to_string()),
             problem: self.map_problem.clone(),
             warnings,
-            members: entries.map(|(member, entry)| mapped(member, entry)).collect(),
+            members: entries.map(|(member, entry)| mapped_status(member, entry)).collect(),
         }
     }
 }
@@ -213,7 +216,7 @@ impl LastCheck {
     }
 }
 
-fn mapped(member: &MemberName, entry: &MapEntry) -> MappedStatus {
+fn mapped_status(member: &MemberName, entry: &MapEntry) -> MappedStatus {
     MappedStatus {
         member: member.clone(),
         provider: entry.provider().as_str().to_owned(),
@@ -230,15 +233,15 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 
 /// Summarizes `status` without its ages, so that comparing two summaries reveals a real change. The leader
 /// publishes a changed document at once.
-pub(crate) fn summary(status: &StatusDocument) -> String {
-    let mut summary = String::new();
+pub(crate) fn change_key(status: &StatusDocument) -> String {
+    let mut change_key = String::new();
     if let Some(pass) = &status.pass {
-        let _ = write!(summary, "{:?} {:?};", pass.problem, pass.world.open);
+        let _ = write!(change_key, "{:?} {:?};", pass.problem, pass.world.open);
         for member in &pass.world.members {
-            let _ = write!(summary, "{} {:?} {:?};", member.name, member.status, member.proof);
+            let _ = write!(change_key, "{} {:?} {:?};", member.name, member.status, member.proof);
         }
     }
-    let _ = write!(summary, "{:?};{:?};", status.in_progress, status.map);
+    let _ = write!(change_key, "{:?};{:?};", status.in_progress, status.map);
     for member in &status.members {
         let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();
         let check = member.check.as_ref().map(|check| (&check.reason, &check.detail));
@@ -246,10 +249,10 @@ pub(crate) fn summary(status: &StatusDocument) -> String {
         // While something is in progress, the sentence includes elapsed seconds, so every pass is published.
         let condition = member.condition.as_ref().map(|condition| &condition.sentence);
         let _ = write!(
-            summary,
+            change_key,
             "{} {} {reasons:?} {check:?} {power:?} {condition:?} {:?};",
             member.member, member.action, member.instances
         );
     }
-    summary
+    change_key
 }

@@ -12,12 +12,12 @@ use tracing::info;
 use crate::bmc_map::MapFile;
 use crate::config::{WorkerConfig, WorkerError};
 use crate::health::{self, Health};
+use crate::leadership::{self, IdSource, IncusCluster, StoreDatabase, WallClock, WorkerContext};
 use crate::leases::LeaseSource;
 use crate::metrics::Metrics;
 use crate::notice::{Notice, NoticeSender};
 use crate::provider::Providers;
 use crate::secret::SecretSource;
-use crate::shell::{self, Context, Endpoints, IdSource, StoreDatabase, WallClock};
 
 /// External dependencies of a worker.
 pub struct Dependencies {
@@ -40,7 +40,7 @@ pub struct Dependencies {
 pub struct Worker {
     listener: TcpListener,
     address: SocketAddr,
-    context: Arc<Context>,
+    context: Arc<WorkerContext>,
 }
 
 /// Checks the configuration, loads the certificates, and listens on the configured address.
@@ -55,9 +55,9 @@ pub async fn bind(config: WorkerConfig, dependencies: Dependencies) -> Result<Wo
     let listener = TcpListener::bind(config.listen).await.map_err(listen_error)?;
     let address = listener.local_addr().map_err(listen_error)?;
     let leader = LeaderConfig::new(config.limits.clone(), config.host.clone());
-    let cluster = Endpoints::new(&config.incus, access, config.host_names());
+    let cluster = IncusCluster::new(&config.incus, access, config.host_names());
     let bmc_map = MapFile::new(config.bmc_map.clone(), config.providers.lab_san_vms.clone());
-    let context = Context {
+    let context = WorkerContext {
         clock: dependencies.clock,
         wall_clock: dependencies.wall_clock,
         new_id: dependencies.new_id,
@@ -95,7 +95,7 @@ impl Worker {
             stop.await;
             sender.send_replace(true);
         };
-        let elections = shell::run(Arc::clone(&context), stopped);
+        let elections = leadership::run(Arc::clone(&context), stopped);
         // The HTTP endpoints answer until the leadership has ended.
         tokio::select! {
             ((), ()) = async { tokio::join!(elections, stop) } => {}

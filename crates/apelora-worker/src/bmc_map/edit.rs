@@ -9,7 +9,7 @@ use std::path::Path;
 use apelora_fencing::MemberName;
 use serde_json::value::RawValue;
 
-const PIN: &str = "certificate_sha256";
+const PIN_KEY: &str = "certificate_sha256";
 
 /// Returns the map text with `fingerprint` pinned in the entry of `member`. If `in_second` is set, the pin
 /// goes into the entry's second provider.
@@ -18,13 +18,13 @@ const PIN: &str = "certificate_sha256";
 /// be a valid BMC map, which has no duplicate keys.
 #[must_use]
 pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &str) -> Option<String> {
-    let mut entry = value_of(value_of(map, "members")?, member.as_str())?;
+    let mut entry = field_value(field_value(map, "members")?, member.as_str())?;
     if in_second {
-        entry = value_of(entry, "second")?;
+        entry = field_value(entry, "second")?;
     }
     let fields = fields(entry)?;
-    let pin = format!("\"{PIN}\": \"{fingerprint}\"");
-    let (at, length, new) = match fields.iter().find(|(name, _)| name == PIN || name == "ca_file") {
+    let pin = format!("\"{PIN_KEY}\": \"{fingerprint}\"");
+    let (at, length, new) = match fields.iter().find(|(name, _)| name == PIN_KEY || name == "ca_file") {
         Some((name, value)) => {
             // The JSON key and its value are replaced together.
             let end = offset(map, value) + value.len();
@@ -50,18 +50,19 @@ pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &s
 /// # Errors
 /// Fails if `change` fails, if the file cannot be written, or if another program modifies the file in the
 /// meantime.
+// RENAME update_file
 pub fn change_file<E: From<io::Error>>(
     path: &Path,
     change: impl FnOnce(&[u8]) -> Result<Vec<u8>, E>,
 ) -> Result<(), E> {
-    let wrong =
-        |why: io::Error| io::Error::new(why.kind(), format!("{} cannot be written: {why}", path.display()));
+    let with_path =
+        |err: io::Error| io::Error::new(err.kind(), format!("{} cannot be written: {err}", path.display()));
     // Resolve symlinks, so that the target is replaced and not the link.
-    let target = path.canonicalize().map_err(wrong)?;
-    let old = lock(&target).map_err(wrong)?;
-    let before = fs::read(&target).map_err(wrong)?;
+    let target = path.canonicalize().map_err(with_path)?;
+    let old = open_locked(&target).map_err(with_path)?;
+    let before = fs::read(&target).map_err(with_path)?;
     let after = change(&before)?;
-    Ok(replace(&target, &old, &before, &after).map_err(wrong)?)
+    Ok(replace(&target, &old, &before, &after).map_err(with_path)?)
 }
 
 /// Replaces the file's content `before` with `after`. `old` is the open, locked file.
@@ -83,13 +84,13 @@ fn replace(path: &Path, old: &File, before: &[u8], after: &[u8]) -> io::Result<(
 }
 
 /// Opens a file and locks it, waiting for any other holder of the lock.
-fn lock(path: &Path) -> io::Result<File> {
+fn open_locked(path: &Path) -> io::Result<File> {
     loop {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         file.lock()?;
-        let (locked, present) = (file.metadata()?, fs::metadata(path)?);
+        let (locked, current) = (file.metadata()?, fs::metadata(path)?);
         // The previous holder of the lock may have replaced the file.
-        if (locked.dev(), locked.ino()) == (present.dev(), present.ino()) {
+        if (locked.dev(), locked.ino()) == (current.dev(), current.ino()) {
             return Ok(file);
         }
     }
@@ -99,12 +100,12 @@ fn lock(path: &Path) -> io::Result<File> {
 fn write_new(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<()> {
     // Remove any temporary file that a killed process left behind.
     match fs::remove_file(path) {
-        Err(why) if why.kind() != io::ErrorKind::NotFound => return Err(why),
+        Err(err) if err.kind() != io::ErrorKind::NotFound => return Err(err),
         _ => {}
     }
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    let made = file.metadata()?;
-    if (made.uid(), made.gid()) != (old.uid(), old.gid()) {
+    let metadata = file.metadata()?;
+    if (metadata.uid(), metadata.gid()) != (old.uid(), old.gid()) {
         fchown(&file, Some(old.uid()), Some(old.gid()))?;
     }
     file.set_permissions(old.permissions())?;
@@ -120,7 +121,7 @@ fn fields(object: &str) -> Option<Vec<(String, &str)>> {
     Some(fields)
 }
 
-fn value_of<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+fn field_value<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     fields(object)?.into_iter().find(|(field, _)| field == name).map(|(_, value)| value)
 }
 

@@ -16,7 +16,7 @@ use super::{CONCURRENT_CHECKS, CheckFailure, CheckRow};
 use crate::config::IncusConfig;
 
 /// Time limit for reading the member list, and for the request to each member.
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The hardware UUID that each cluster member reports, if it reports one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,24 +28,24 @@ impl ReportedHardware {
     /// # Errors
     /// Fails if the member list cannot be read. The error is a human-readable sentence.
     pub async fn read(incus: &IncusConfig) -> Result<Self, String> {
-        let access = incus.access().map_err(|why| why.to_string())?;
+        let access = incus.access().map_err(|err| err.to_string())?;
         let clients = access.into_clients().map(|client| async move {
-            client.view(Instant::now() + REQUEST_LIMIT).await.map(|view| (client, view))
+            client.view(Instant::now() + REQUEST_TIMEOUT).await.map(|view| (client, view))
         });
-        let mut asked = stream::iter(clients).buffer_unordered(CONCURRENT_CHECKS);
+        let mut responses = stream::iter(clients).buffer_unordered(CONCURRENT_CHECKS);
         let mut problem = "there is no endpoint".to_owned();
-        while let Some(answer) = asked.next().await {
+        while let Some(answer) = responses.next().await {
             match answer {
-                Ok((client, view)) => return Ok(Self::of(&client, view.members).await),
-                Err(why) => problem = why.to_string(),
+                Ok((client, view)) => return Ok(Self::query_members(&client, view.members).await),
+                Err(err) => problem = err.to_string(),
             }
         }
         Err(problem)
     }
 
-    async fn of(client: &Client, members: Vec<apelora_incus::Member>) -> Self {
+    async fn query_members(client: &Client, members: Vec<apelora_incus::Member>) -> Self {
         let reports = stream::iter(members).map(|member| async move {
-            let uuid = client.another().hardware_uuid(&member.name, Instant::now() + REQUEST_LIMIT).await;
+            let uuid = client.another().hardware_uuid(&member.name, Instant::now() + REQUEST_TIMEOUT).await;
             let uuid = uuid.ok().flatten().and_then(|uuid| uuid.parse().ok());
             (MemberName::from(member.name.as_str()), uuid.filter(|uuid: &SystemUuid| !uuid.is_placeholder()))
         });
@@ -71,8 +71,8 @@ impl ReportedHardware {
                         .to_owned(),
                 ),
                 Some(Some(own)) => {
-                    row.own = Some(own.to_string());
-                    match (self.failure(map, &row.member, *own, mapped), &row.failure) {
+                    row.own_uuid = Some(own.to_string());
+                    match (self.mismatch(map, &row.member, *own, mapped), &row.failure) {
                         (Some(failure), Some(_)) => row.advice.push(failure.detail),
                         (failure @ Some(_), None) => row.failure = failure,
                         (None, _) => {}
@@ -83,19 +83,19 @@ impl ReportedHardware {
     }
 
     /// Explains why a member's own UUID differs from the mapped one. Returns `None` if they match.
-    fn failure(
+    fn mismatch(
         &self,
         map: &BmcMap,
         member: &MemberName,
         own: SystemUuid,
         mapped: SystemUuid,
     ) -> Option<CheckFailure> {
-        if let Some(twin) = self.other_member_with(own, member) {
+        if let Some(duplicate) = self.other_member_with(own, member) {
             return Some(CheckFailure {
                 reason: ReasonCode::HardwareUnverified,
                 sentence: "Two members report the same hardware UUID, so their BMCs cannot be distinguished."
                     .to_owned(),
-                detail: format!("{member} and {twin} both report {own}"),
+                detail: format!("{member} and {duplicate} both report {own}"),
                 remedy: "Give each board a UUID of its own with the vendor's tool.".to_owned(),
             });
         }
@@ -105,7 +105,7 @@ impl ReportedHardware {
         let entry =
             map.iter().find(|(_, entry)| entry.identity.uuid().is_some_and(|uuid| uuid.could_be(own)));
         let (owner, entry) = (self.other_member_with(mapped, member), entry.map(|(name, _)| name));
-        let why = match (owner, entry) {
+        let explanation = match (owner, entry) {
             (Some(owner), Some(entry)) if owner == entry => {
                 format!("which is {owner}: the entries of {member} and {owner} are exchanged")
             }
@@ -118,7 +118,7 @@ impl ReportedHardware {
             }
             (None, None) => "which is not a member".to_owned(),
         };
-        let detail = format!("{member} itself reports {own}, and the map names {mapped}, {why}");
+        let detail = format!("{member} itself reports {own}, and the map names {mapped}, {explanation}");
         Some(CheckFailure::new(ReasonCode::HardwareMismatch, detail))
     }
 
@@ -153,23 +153,23 @@ mod tests {
 
     /// Returns the failure, if any, for each map entry. `own` lists the server number that each member
     /// reports.
-    fn found(own: &[(&str, Option<u8>)], entries: &[(&str, u8)]) -> Vec<Option<String>> {
+    fn mismatches(own: &[(&str, Option<u8>)], entries: &[(&str, u8)]) -> Vec<Option<String>> {
         let own = own.iter().map(|(member, server)| (MemberName::from(*member), server.map(uuid)));
         let own = ReportedHardware(own.collect());
         let map = map(entries);
         let details = map.iter().map(|(member, entry)| {
-            let (mine, mapped) = (own.0.get(member).copied()??, entry.identity.uuid()?);
-            own.failure(&map, member, mine, mapped).map(|failure| failure.detail)
+            let (reported, mapped) = (own.0.get(member).copied()??, entry.identity.uuid()?);
+            own.mismatch(&map, member, reported, mapped).map(|failure| failure.detail)
         });
         details.collect()
     }
 
-    const OWN: [(&str, Option<u8>); 3] = [("s1", Some(1)), ("s2", Some(2)), ("s3", Some(3))];
+    const REPORTED: [(&str, Option<u8>); 3] = [("s1", Some(1)), ("s2", Some(2)), ("s3", Some(3))];
 
     #[test]
     fn entries_that_were_mixed_up_are_told_apart() {
-        assert_eq!(found(&OWN, &[("s1", 1), ("s2", 2), ("s3", 3)]), [None, None, None]);
-        let exchanged = found(&OWN, &[("s1", 2), ("s2", 1), ("s3", 3)]);
+        assert_eq!(mismatches(&REPORTED, &[("s1", 1), ("s2", 2), ("s3", 3)]), [None, None, None]);
+        let exchanged = mismatches(&REPORTED, &[("s1", 2), ("s2", 1), ("s3", 3)]);
         assert_eq!(
             exchanged[0].as_deref(),
             Some(
@@ -178,8 +178,8 @@ mod tests {
             )
         );
         assert!(exchanged[1].is_some() && exchanged[2].is_none(), "{exchanged:?}");
-        let rotated = found(&OWN, &[("s1", 2), ("s2", 3), ("s3", 1)]);
-        for (i, words) in [
+        let rotated = mismatches(&REPORTED, &[("s1", 2), ("s2", 3), ("s3", 1)]);
+        for (i, expected) in [
             "which is s2; the entry of s3 is",
             "which is s3; the entry of s1 is",
             "which is s1; the entry of s2 is",
@@ -187,18 +187,18 @@ mod tests {
         .into_iter()
         .enumerate()
         {
-            assert!(rotated[i].as_ref().unwrap().contains(words), "{rotated:?}");
+            assert!(rotated[i].as_ref().unwrap().contains(expected), "{rotated:?}");
         }
-        let stranger = found(&OWN, &[("s1", 9), ("s2", 2), ("s3", 3)]);
+        let stranger = mismatches(&REPORTED, &[("s1", 9), ("s2", 2), ("s3", 3)]);
         assert!(stranger[0].as_ref().unwrap().ends_with("which is not a member"), "{stranger:?}");
     }
 
     #[test]
     fn boards_with_the_same_uuid_and_silent_ones() {
-        let twins = found(&[("s1", Some(1)), ("s2", Some(1))], &[("s1", 1), ("s2", 2)]);
-        for (i, words) in ["s1 and s2 both report", "s2 and s1 both report"].into_iter().enumerate() {
-            assert!(twins[i].as_ref().unwrap().contains(words), "{twins:?}");
+        let twins = mismatches(&[("s1", Some(1)), ("s2", Some(1))], &[("s1", 1), ("s2", 2)]);
+        for (i, expected) in ["s1 and s2 both report", "s2 and s1 both report"].into_iter().enumerate() {
+            assert!(twins[i].as_ref().unwrap().contains(expected), "{twins:?}");
         }
-        assert_eq!(found(&[("s1", None)], &[("s1", 1), ("s2", 2)]), [None, None]);
+        assert_eq!(mismatches(&[("s1", None)], &[("s1", 1), ("s2", 2)]), [None, None]);
     }
 }

@@ -28,9 +28,9 @@ fn answer(responder: &str, members: Vec<Member>) -> View {
     View { server, members }
 }
 
-fn answered(responder: &str, members: &[(&str, &str)]) -> MemberAnswer {
+fn response(responder: &str, members: &[(&str, &str)]) -> MemberListResponse {
     let members = members.iter().map(|(n, s)| member(n, s, &[], "default")).collect();
-    MemberAnswer {
+    MemberListResponse {
         view: from_incus(BootTime::default(), &answer(responder, members)).unwrap(),
         healing: HealingSetting::Off,
     }
@@ -43,12 +43,12 @@ fn the_answering_member_is_the_one_that_says_so_and_words_are_exact() {
         member("s2", "OFFLINE", &[], "rack-2"),
         member("s3", "Evacuating", &[], ""),
     ];
-    let seen = from_incus(BootTime::default(), &answer("s1", list)).unwrap();
-    assert_eq!(seen.responder().as_str(), "s1");
-    assert_eq!(seen.leader().map(MemberName::as_str), Some("s1"));
-    assert_eq!(seen.status(&"s2".into()), Some(&ListedStatus::Unknown("OFFLINE".into())));
-    assert!(seen.status(&"s2".into()).is_some_and(ListedStatus::counts_offline));
-    let domains: Vec<_> = seen.members().iter().map(|l| l.failure_domain.as_deref()).collect();
+    let converted = from_incus(BootTime::default(), &answer("s1", list)).unwrap();
+    assert_eq!(converted.responder().as_str(), "s1");
+    assert_eq!(converted.leader().map(MemberName::as_str), Some("s1"));
+    assert_eq!(converted.status(&"s2".into()), Some(&ListedStatus::Unknown("OFFLINE".into())));
+    assert!(converted.status(&"s2".into()).is_some_and(ListedStatus::counts_offline));
+    let domains: Vec<_> = converted.members().iter().map(|l| l.failure_domain.as_deref()).collect();
     assert_eq!(domains, [None, Some("rack-2"), None], "an unset failure domain is none");
 }
 
@@ -57,12 +57,12 @@ fn lists_that_contradict_themselves_are_no_view() {
     let now = BootTime::default();
     assert_eq!(from_incus(now, &answer("s1", vec![])), Err(ViewError::Empty));
     let long = "x".repeat(256);
-    for (name, why) in
+    for (name, problem) in
         [("", "is empty"), (long.as_str(), "longer than 255"), ("s2\0", "control"), ("s\u{1b}[2J", "control")]
     {
         let list = vec![member("s1", "Online", &[], ""), member(name, "Online", &[], "")];
         let refused = from_incus(now, &answer("s1", list)).unwrap_err().to_string();
-        assert!(refused.contains(why) && !refused.contains('\u{1b}') && refused.len() < 200, "{refused}");
+        assert!(refused.contains(problem) && !refused.contains('\u{1b}') && refused.len() < 200, "{refused}");
     }
     let longest = "ä".repeat(255);
     let list = vec![member(&longest, "Online", &[], "")];
@@ -82,40 +82,40 @@ fn lists_that_contradict_themselves_are_no_view() {
 fn the_second_view_is_another_members_and_agreement_plays_no_part() {
     let list = [("s1", "Offline"), ("s2", "Online"), ("s3", "Online")];
     let other = [("s1", "Online"), ("s2", "Online"), ("s3", "Online")];
-    let answers = [answered("s2", &list), answered("s2", &list), answered("s3", &other)];
-    assert!(!is_enough(&answers[..2]), "one member twice is one");
-    assert!(is_enough(&answers));
-    let (first, second) = choose_two(&answers, || unreachable!());
+    let answers = [response("s2", &list), response("s2", &list), response("s3", &other)];
+    assert!(!has_two_live_responders(&answers[..2]), "one member twice is one");
+    assert!(has_two_live_responders(&answers));
+    let (first, second) = choose_two_views(&answers, || unreachable!());
     assert_eq!(first.unwrap().responder().as_str(), "s2");
     assert!(matches!(second, SecondView::Seen(v) if v.responder().as_str() == "s3"));
-    let (first, second) = choose_two(&answers[..1], || unreachable!());
+    let (first, second) = choose_two_views(&answers[..1], || unreachable!());
     assert!(first.is_ok());
     assert_eq!(second, SecondView::Missing);
-    let (none, _) = choose_two(&[], || "nobody answers".into());
+    let (none, _) = choose_two_views(&[], || "nobody answers".into());
     assert_eq!(none, Err(ViewError::Unreadable("nobody answers".into())));
 }
 
 #[test]
 fn a_member_that_does_not_list_itself_online_is_asked_last() {
     let list = [("s1", "Evacuated"), ("s2", "Online"), ("s3", "Online")];
-    let answers = [answered("s1", &list), answered("s3", &list)];
-    assert!(!is_enough(&answers));
-    assert_eq!(choose_two(&answers, String::new).0.unwrap().responder().as_str(), "s3");
+    let answers = [response("s1", &list), response("s3", &list)];
+    assert!(!has_two_live_responders(&answers));
+    assert_eq!(choose_two_views(&answers, String::new).0.unwrap().responder().as_str(), "s3");
 }
 
 #[test]
 fn healing_that_reads_on_is_on_whatever_is_attested() {
-    let of = |settings: &[HealingSetting]| -> Vec<MemberAnswer> {
-        let base = answered("s1", &[("s1", "Online")]);
-        settings.iter().map(|h| MemberAnswer { healing: h.clone(), ..base.clone() }).collect()
+    let build = |settings: &[HealingSetting]| -> Vec<MemberListResponse> {
+        let base = response("s1", &[("s1", "Online")]);
+        settings.iter().map(|h| MemberListResponse { healing: h.clone(), ..base.clone() }).collect()
     };
     let (off, on, hidden) = (HealingSetting::Off, HealingSetting::On("30".into()), HealingSetting::Hidden);
-    assert_eq!(healing(&of(&[off.clone(), on.clone()]), true), Healing::On);
-    assert_eq!(healing(&of(&[hidden.clone(), off]), false), Healing::Off);
-    assert_eq!(healing(&of(std::slice::from_ref(&hidden)), true), Healing::Off);
-    assert_eq!(healing(&of(std::slice::from_ref(&hidden)), false), Healing::Unknown);
+    assert_eq!(healing(&build(&[off.clone(), on.clone()]), true), Healing::On);
+    assert_eq!(healing(&build(&[hidden.clone(), off]), false), Healing::Off);
+    assert_eq!(healing(&build(std::slice::from_ref(&hidden)), true), Healing::Off);
+    assert_eq!(healing(&build(std::slice::from_ref(&hidden)), false), Healing::Unknown);
     assert_eq!(healing(&[], false), Healing::Unknown);
-    assert_eq!(healing(&of(&[hidden, on]), true), Healing::On);
+    assert_eq!(healing(&build(&[hidden, on]), true), Healing::On);
 }
 
 #[test]
@@ -206,10 +206,10 @@ fn only_what_is_known_whole_and_of_an_online_member_is_kept() {
     let shared = BTreeSet::from(["shared".to_owned()]);
     let unknown = apelora_incus::Instance { config: None, ..instance("b", "s2") };
     let list = [instance("c", "s2"), unknown, instance("a", "s3"), instance("d", "s1")];
-    let kept = inventory(&list, &online, &shared);
-    assert_eq!(kept.keys().map(MemberName::as_str).collect::<Vec<_>>(), ["s1"]);
-    assert_eq!(kept[&"s1".into()][0].name, "d");
-    assert!(kept[&"s1".into()][0].shared_storage && kept[&"s1".into()][0].was_running);
+    let by_member = inventory(&list, &online, &shared);
+    assert_eq!(by_member.keys().map(MemberName::as_str).collect::<Vec<_>>(), ["s1"]);
+    assert_eq!(by_member[&"s1".into()][0].name, "d");
+    assert!(by_member[&"s1".into()][0].shared_storage && by_member[&"s1".into()][0].was_running);
     let none = inventory(&[], &online, &shared);
     assert_eq!(none.len(), 2, "a member that runs nothing is known to run nothing");
 }
@@ -217,22 +217,23 @@ fn only_what_is_known_whole_and_of_an_online_member_is_kept() {
 #[test]
 fn a_pool_or_a_device_that_is_not_known_to_be_elsewhere_ties() {
     let online: BTreeSet<MemberName> = ["s1".into()].into();
-    let of = |change: fn(&mut InstanceConfig)| {
-        let mut is = instance("a", "s1");
-        is.config.as_mut().map(change);
-        inventory(&[is], &online, &BTreeSet::from(["shared".to_owned()]))
+    let build = |change: fn(&mut InstanceConfig)| {
+        let mut listed = instance("a", "s1");
+        listed.config.as_mut().map(change);
+        inventory(&[listed], &online, &BTreeSet::from(["shared".to_owned()]))
             .remove(&"s1".into())
             .unwrap()
             .remove(0)
     };
     assert!(
-        !of(|c| c.devices.push(Device { name: "data".into(), path: None, ..disk("local") })).shared_storage
+        !build(|c| c.devices.push(Device { name: "data".into(), path: None, ..disk("local") }))
+            .shared_storage
     );
-    assert!(!of(|c| c.devices.clear()).shared_storage, "without a root disk nothing is known");
+    assert!(!build(|c| c.devices.clear()).shared_storage, "without a root disk nothing is known");
     let gpu = |c: &mut InstanceConfig| {
         c.devices.push(Device { name: "gpu".into(), kind: "gpu".into(), pool: None, ..disk("x") });
     };
-    assert!(of(gpu).local_device);
+    assert!(build(gpu).local_device);
     let bridged = |c: &mut InstanceConfig| {
         c.devices.push(Device {
             name: "eth0".into(),
@@ -242,8 +243,8 @@ fn a_pool_or_a_device_that_is_not_known_to_be_elsewhere_ties() {
             ..disk("x")
         });
     };
-    assert!(of(bridged).local_device);
-    assert!(!of(|_| {}).local_device);
+    assert!(build(bridged).local_device);
+    assert!(!build(|_| {}).local_device);
 }
 
 #[test]
@@ -261,12 +262,12 @@ fn a_readable_driver_overrules_the_attestation() {
 
 #[test]
 fn a_virtual_machine_without_a_limit_needs_what_incus_gives_it() {
-    let of = |kind: &str, memory: Option<&str>| {
-        let mut is = apelora_incus::Instance { kind: kind.into(), ..instance("a", "s1") };
-        is.config.as_mut().unwrap().memory = memory.map(Into::into);
-        inventory(&[is], &["s1".into()].into(), &BTreeSet::new()).remove(&"s1".into()).unwrap()[0].memory
+    let build = |kind: &str, memory: Option<&str>| {
+        let mut listed = apelora_incus::Instance { kind: kind.into(), ..instance("a", "s1") };
+        listed.config.as_mut().unwrap().memory = memory.map(Into::into);
+        inventory(&[listed], &["s1".into()].into(), &BTreeSet::new()).remove(&"s1".into()).unwrap()[0].memory
     };
-    assert_eq!(of("virtual-machine", None), Some(1 << 30));
-    assert_eq!(of("virtual-machine", Some("2GiB")), Some(2 << 30));
-    assert_eq!(of("container", None), None);
+    assert_eq!(build("virtual-machine", None), Some(1 << 30));
+    assert_eq!(build("virtual-machine", Some("2GiB")), Some(2 << 30));
+    assert_eq!(build("container", None), None);
 }

@@ -41,17 +41,18 @@ async fn contract_sanlock_recordings() {
             let host: u64 = host.parse().unwrap();
             let answers = recorded::Answers::of(&commands, run);
             let peer = Peer::start(move |command, _| Act::Say(answers.get(command)));
-            let look = LeaseSource::Sanlock(peer.socket()).read_with_problems(&FixedClock(7), soon()).await;
-            let [reading] = &look.readings[..] else {
-                assert_eq!(expect["why"], json!(["unreadable"]), "{at}: {:?}", look.problems);
+            let leases = LeaseSource::Sanlock(peer.socket()).read_with_problems(&FixedClock(7), soon()).await;
+            let [reading] = &leases.readings[..] else {
+                assert_eq!(expect["why"], json!(["unreadable"]), "{at}: {:?}", leases.problems);
                 continue;
             };
             assert_eq!(reading.read_at, BootTime::new(Duration::from_secs(7)));
             let doubts = reading.doubts(host);
-            let words: Vec<_> = doubts.iter().map(|d| d.as_str()).collect();
-            let why = expect["why"].as_array().unwrap().iter();
-            let why: Vec<_> = why.map(|w| w.as_str().unwrap().split('=').next().unwrap()).collect();
-            assert_eq!(words, why, "{at}");
+            let reasons: Vec<_> = doubts.iter().map(|d| d.as_str()).collect();
+            let expected_reasons = expect["why"].as_array().unwrap().iter();
+            let expected_reasons: Vec<_> =
+                expected_reasons.map(|w| w.as_str().unwrap().split('=').next().unwrap()).collect();
+            assert_eq!(reasons, expected_reasons, "{at}");
             assert_eq!(doubts.is_empty(), expect["fresh"].as_bool().unwrap(), "{at}");
             let row = reading.host(host);
             assert_eq!(json!(row.and_then(|r| r.state)), expect["state"], "{at}");
@@ -72,9 +73,9 @@ async fn without_a_source_or_a_daemon_there_is_no_reading() {
     let folder = tempfile::tempdir().unwrap();
     let source = LeaseSource::Sanlock(folder.path().join("sanlock.sock"));
     assert!(source.read_with_problems(&FixedClock(0), soon()).await.readings.is_empty());
-    let look = source.read_with_problems(&FixedClock(0), soon()).await;
+    let leases = source.read_with_problems(&FixedClock(0), soon()).await;
     let config = LeaseConfig { lockspaces: vec!["vg".into()], members: BTreeMap::new() };
-    let problems = look.problems_of(&config);
+    let problems = leases.problems_of(&config);
     assert!(problems["vg"].contains("systemctl start sanlock"), "{problems:?}");
 }
 

@@ -2,11 +2,14 @@ use super::*;
 
 #[test]
 fn a_notice_is_a_sentence_that_names_the_member_and_the_remedy() {
-    let ended =
-        Notice::Ended { member: "s3".into(), outcome: RecordOutcome::Failed, reason: ReasonCode::NeverOff };
+    let ended = Notice::PowerOffEnded {
+        member: "s3".into(),
+        outcome: RecordOutcome::Failed,
+        reason: ReasonCode::NeverOff,
+    };
     let text = ended.to_string();
     assert!(text.contains("s3") && text.contains("confirm it by hand"), "{text}");
-    let refused = Notice::Refused {
+    let refused = Notice::PowerOffRefused {
         member: "s2".into(),
         reasons: vec![ReasonCode::NotMinority, ReasonCode::LeaseTooShort],
         sentence: "Half of them.".into(),
@@ -19,10 +22,10 @@ fn a_notice_is_a_sentence_that_names_the_member_and_the_remedy() {
 
 #[test]
 fn it_is_as_loud_as_it_matters() {
-    let seen = |status| Notice::Seen { member: "s1".into(), status };
-    assert_eq!(seen(Some(ListedStatus::Online)).kind_and_level().1, Level::INFO);
-    assert_eq!(seen(Some(ListedStatus::Offline)).kind_and_level().1, Level::WARN);
-    assert_eq!(seen(None).kind_and_level().1, Level::WARN);
+    let changed = |status| Notice::StatusChanged { member: "s1".into(), status };
+    assert_eq!(changed(Some(ListedStatus::Online)).kind_and_level().1, Level::INFO);
+    assert_eq!(changed(Some(ListedStatus::Offline)).kind_and_level().1, Level::WARN);
+    assert_eq!(changed(None).kind_and_level().1, Level::WARN);
     assert_eq!(Notice::Distrusted { member: "s1".into() }.kind_and_level().1, Level::ERROR);
 }
 
@@ -37,7 +40,7 @@ fn a_listener_that_went_away_does_no_harm() {
 #[test]
 fn a_name_makes_no_line_of_its_own() {
     let project = "a\nDANGER:\u{1b}[31m".to_owned();
-    let line = Notice::Started { project, instance: "db".into(), on: "s2".into() }.line();
+    let line = Notice::Started { project, instance: "db".into(), target: "s2".into() }.line();
     assert_eq!(line, "Instance db (project a\\nDANGER:\\u{1b}[31m) runs again on s2.");
 }
 

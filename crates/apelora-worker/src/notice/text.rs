@@ -23,7 +23,7 @@ impl fmt::Display for StepDownReason {
             }
             Self::Stopped => "it was stopped",
             Self::TaskFailed => "one of its tasks failed; it rejoins the election, and the next leader finishes open power-offs",
-            Self::OwnHostLearnt => "it has learned which member it runs on; it rejoins the leader election",
+            Self::OwnHostDiscovered => "it has learned which member it runs on; it rejoins the leader election",
         })
     }
 }
@@ -38,37 +38,39 @@ impl fmt::Display for Notice {
                     None => f.write_str("it runs on no member of the cluster."),
                 }
             }
-            Self::SteppedDown { why } => write!(f, "This worker no longer leads: {why}."),
-            Self::State { member, condition } => write!(f, "{member}: {}.", condition.sentence),
-            Self::Seen { member, status: Some(status) } => {
+            Self::SteppedDown { reason } => write!(f, "This worker no longer leads: {reason}."),
+            Self::ConditionChanged { member, condition } => write!(f, "{member}: {}.", condition.sentence),
+            Self::StatusChanged { member, status: Some(status) } => {
                 write!(f, "The cluster reports {member} as {}.", status.as_str())
             }
-            Self::Seen { member, status: None } => write!(f, "The cluster no longer lists {member}."),
-            Self::Grace { member, needed } => write!(
+            Self::StatusChanged { member, status: None } => {
+                write!(f, "The cluster no longer lists {member}.")
+            }
+            Self::GraceStarted { member, grace_period } => write!(
                 f,
                 "The cluster reports {member} as Offline; if it stays Offline for {} s, it may be switched off.",
-                needed.as_secs()
+                grace_period.as_secs()
             ),
-            Self::Refused { member, reasons, sentence } => {
+            Self::PowerOffRefused { member, reasons, sentence } => {
                 write!(f, "{member} is not switched off: {sentence}")?;
                 if reasons.len() > 1 {
-                    let words: Vec<_> = reasons.iter().map(|r| r.as_str()).collect();
-                    write!(f, " All reasons: {}.", words.join(", "))?;
+                    let names: Vec<_> = reasons.iter().map(|r| r.as_str()).collect();
+                    write!(f, " All reasons: {}.", names.join(", "))?;
                 }
                 Ok(())
             }
-            Self::Intent { member, record: RecordId(record) } => {
+            Self::IntentStored { member, record: RecordId(record) } => {
                 write!(
                     f,
                     "All guards allow it: the decision to switch {member} off is stored (record {record})."
                 )
             }
-            Self::Adopted { member, record: RecordId(record) } => write!(
+            Self::PowerOffAdopted { member, record: RecordId(record) } => write!(
                 f,
                 "Another leader began to switch {member} off: its power is read, and nothing is sent (record {record})."
             ),
-            Self::Permitted { member } => write!(f, "The power-off of {member} is permitted."),
-            Self::Sent { member, answer } => match answer {
+            Self::PermitStored { member } => write!(f, "The power-off of {member} is permitted."),
+            Self::PowerOffSent { member, answer } => match answer {
                 SendAnswer::Accepted => {
                     write!(f, "{member}'s BMC accepted the power-off; its power is read now.")
                 }
@@ -86,7 +88,7 @@ impl fmt::Display for Notice {
                 }
             },
             Self::PowerRead { member, power } => write!(f, "{member}'s BMC reads {}.", power.as_str()),
-            Self::BmcTrouble { member, provider, reason, detail } => {
+            Self::BmcFailed { member, provider, reason, detail } => {
                 write!(f, "{member}'s BMC ({}): {}", provider.as_str(), reason.sentence())?;
                 if !detail.is_empty() {
                     write!(f, " ({detail})")?;
@@ -94,18 +96,18 @@ impl fmt::Display for Notice {
                 write!(f, " {}", reason.remedy())
             }
             Self::Fenced { member, kind } => {
-                let by = match kind {
+                let source = match kind {
                     Some(ProofKind::PowerOff) => " by its power",
                     Some(ProofKind::LeaseDead) => " by its storage lease",
                     Some(ProofKind::Person) => " by a person's confirmation",
                     None => "",
                 };
-                write!(f, "{member} is proven off{by}: its instances may start elsewhere.")
+                write!(f, "{member} is proven off{source}: its instances may start elsewhere.")
             }
-            Self::Ended { member, outcome: RecordOutcome::Success, reason } => {
+            Self::PowerOffEnded { member, outcome: RecordOutcome::Success, reason } => {
                 write!(f, "The power-off of {member} succeeded. {}", reason.sentence())
             }
-            Self::Ended { member, outcome, reason } => write!(
+            Self::PowerOffEnded { member, outcome, reason } => write!(
                 f,
                 "The power-off of {member} ended: {}. {} {}",
                 outcome.as_str(),
@@ -113,13 +115,13 @@ impl fmt::Display for Notice {
                 reason.remedy()
             ),
             Self::Returned { member } => write!(f, "{member} is back: it no longer counts as proven off."),
-            Self::Withdrawn { member, reason: Some(reason @ ReasonCode::AnotherFellSilent) } => write!(
+            Self::ProofWithdrawn { member, reason: Some(reason @ ReasonCode::AnotherFellSilent) } => write!(
                 f,
                 "DANGER: no instance of {member} is restarted. {} {}",
                 reason.sentence(),
                 reason.remedy()
             ),
-            Self::Withdrawn { member, .. } => write!(
+            Self::ProofWithdrawn { member, .. } => write!(
                 f,
                 "{member} was switched on again: it no longer counts as proven off, and instances that were not moved yet start there."
             ),
@@ -127,7 +129,7 @@ impl fmt::Display for Notice {
                 write!(f, "The BMC map is invalid, so nothing is switched off: {problem}.")
             }
             Self::MapValid { members } => {
-                write!(f, "The BMC map is valid and names {}.", counted(*members, "member"))
+                write!(f, "The BMC map is valid and names {}.", pluralize(*members, "member"))
             }
             Self::Distrusted { member } => write!(
                 f,
@@ -137,7 +139,7 @@ impl fmt::Display for Notice {
                 write!(f, "The cluster's answer cannot be used, so nothing is decided: {problem}.")
             }
             Self::ClusterReadable { members } => {
-                write!(f, "The cluster answers and lists {}.", counted(*members, "member"))
+                write!(f, "The cluster answers and lists {}.", pluralize(*members, "member"))
             }
             Self::StoreUnreadable { problem } => {
                 write!(f, "The database cannot be read, so nothing is decided: {problem}.")
@@ -150,39 +152,39 @@ impl fmt::Display for Notice {
             ),
             Self::InstancesReadable => f.write_str("The instances of the cluster can be listed again."),
             Self::OwnHost { member } => write!(f, "This worker runs on {member}."),
-            Self::Moved { project, instance, to } => {
-                write!(f, "Instance {instance} (project {project}) was moved to {to}.")
+            Self::Moved { project, instance, target } => {
+                write!(f, "Instance {instance} (project {project}) was moved to {target}.")
             }
-            Self::Started { project, instance, on } => {
-                write!(f, "Instance {instance} (project {project}) runs again on {on}.")
+            Self::Started { project, instance, target } => {
+                write!(f, "Instance {instance} (project {project}) runs again on {target}.")
             }
             Self::StartRefused { project, instance, problem } => {
                 write!(f, "Instance {instance} (project {project}) does not run: {problem}.")
             }
-            Self::RecoveryWaits { member, instances, why } => {
-                write!(f, "The restart of {} of {member} waits: {why}.", counted(*instances, "instance"))
+            Self::RecoveryBlocked { member, instances, reason } => {
+                write!(f, "The restart of {} of {member} waits: {reason}.", pluralize(*instances, "instance"))
             }
-            Self::Stays { project, instance, member, sentence } => {
+            Self::NotRestarted { project, instance, member, sentence } => {
                 write!(f, "Instance {instance} (project {project}) of {member} is not restarted: {sentence}")
             }
-            Self::GaveUp { project, instance, why, doubtful, .. } => {
-                if *doubtful {
+            Self::GaveUp { project, instance, reason, may_run_twice, .. } => {
+                if *may_run_twice {
                     f.write_str("DANGER: ")?;
                 }
-                write!(f, "The restart of instance {instance} (project {project}) was given up: {why}.")
+                write!(f, "The restart of instance {instance} (project {project}) was given up: {reason}.")
             }
             Self::Recovered { member, restarted, moved, stayed, gave_up } => {
-                let restarted = counted(*restarted, "instance");
+                let restarted = pluralize(*restarted, "instance");
                 write!(f, "The recovery of {member} is complete: {restarted} restarted elsewhere")?;
                 let others = [(moved, "moved and not started"), (stayed, "stay"), (gave_up, "given up")];
-                for (count, words) in others.into_iter().filter(|(count, _)| **count > 0) {
-                    write!(f, ", {count} {words}")?;
+                for (count, label) in others.into_iter().filter(|(count, _)| **count > 0) {
+                    write!(f, ", {count} {label}")?;
                 }
                 f.write_str(".")
             }
-            Self::MayRunTwice { member, instances, because } => write!(
+            Self::MayRunTwice { member, instances, reason } => write!(
                 f,
-                "DANGER: {member} is back, and {because}: it may still run instances that were started elsewhere, which destroys their data. Check it now, and stop its copies of these instances: {}.",
+                "DANGER: {member} is back, and {reason}: it may still run instances that were started elsewhere, which destroys their data. Check it now, and stop its copies of these instances: {}.",
                 instances.join(", ")
             ),
         }
@@ -190,6 +192,6 @@ impl fmt::Display for Notice {
 }
 
 /// Formats a count with its noun: "1 member", "2 members".
-fn counted(count: usize, noun: &str) -> String {
+fn pluralize(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -34,19 +34,20 @@ impl Providers {
         deadline: Instant,
     ) -> Result<(ProtocolSession, Option<Fallback>), BmcError> {
         let now = Instant::now();
-        let half = now + deadline.saturating_duration_since(now) / 2;
-        let silence = match timeout_at(half, self.open_and_probe(target, half)).await {
-            Ok(Err(why)) if why.transient => why.detail,
+        let first_deadline = now + deadline.saturating_duration_since(now) / 2;
+        let first_error = match timeout_at(first_deadline, self.open_and_probe(target, first_deadline)).await
+        {
+            Ok(Err(err)) if err.transient => err.detail,
             Ok(opened) => return opened.map(|session| (session, None)),
             Err(_) => "it did not answer in time".to_owned(),
         };
-        let first = format!("{} did not answer: {silence}", describe(&target.entry));
-        let other = Target { entry: Arc::clone(second), ..target.clone() };
-        match self.open_protocol(&other, deadline).await {
+        let first = format!("{} did not answer: {first_error}", describe(&target.entry));
+        let second_target = Target { entry: Arc::clone(second), ..target.clone() };
+        match self.open_protocol(&second_target, deadline).await {
             Ok(session) => Ok((session, Some(Fallback { entry: Arc::clone(second), reason: first }))),
-            Err(why) => Err(BmcError {
-                detail: format!("{}: {}; before that, {first}", second.provider().as_str(), why.detail),
-                ..why
+            Err(err) => Err(BmcError {
+                detail: format!("{}: {}; before that, {first}", second.provider().as_str(), err.detail),
+                ..err
             }),
         }
     }
@@ -55,7 +56,7 @@ impl Providers {
     async fn open_and_probe(&self, target: &Target, deadline: Instant) -> Result<ProtocolSession, BmcError> {
         let mut session = self.open_protocol(target, deadline).await?;
         match session.read(&target.entry.identity, deadline).await {
-            Err(why) if why.transient => Err(why),
+            Err(err) if err.transient => Err(err),
             // The BMC answered. The caller reads again and evaluates that result.
             _ => Ok(session),
         }
@@ -70,8 +71,8 @@ impl Fallback {
     /// providers report identities differently: Redfish as text, IPMI as bytes in one of three orders.
     pub(super) fn translate(&self, first: &MappedIdentity, reported: Reported) -> Result<Reported, BmcError> {
         let second = describe(&self.entry);
-        if let Err(why) = self.entry.identity.check(&reported.identity) {
-            return Err(permanent_error(why.reason(), format!("{second}: {why}")));
+        if let Err(err) = self.entry.identity.check(&reported.identity) {
+            return Err(permanent_error(err.reason(), format!("{second}: {err}")));
         }
         let identity = match first {
             MappedIdentity::Exact(uuid) => RawIdentity::Text(uuid.to_string()),

@@ -42,30 +42,33 @@ impl IpmiSession {
         let reveal = |name| providers.secrets.reveal(name).map_err(invalid_secret);
         let password = reveal(secret)?;
         let key = kg_secret.as_ref().map(reveal).transpose()?;
-        let mut redactor = Redactor::default().redact(&password);
+        let mut redactor = Redactor::default().with_secret(&password);
         if let Some(key) = &key {
-            redactor = redactor.redact(key);
+            redactor = redactor.with_secret(key);
         }
-        let credentials = Credentials::new(user, &password, key.as_ref()).map_err(|why| {
-            let key_is_wrong = matches!(why, CredentialsError::NoBmcKey | CredentialsError::BmcKeyTooLong(_));
-            match (why, kg_secret) {
+        let credentials = Credentials::new(user, &password, key.as_ref()).map_err(|err| {
+            let key_is_wrong = matches!(err, CredentialsError::NoBmcKey | CredentialsError::BmcKeyTooLong(_));
+            match (err, kg_secret) {
                 (CredentialsError::NoUser | CredentialsError::UserTooLong(_), _) => {
-                    invalid_entry(format!("member `{}`, `user`: {why}", target.member))
+                    invalid_entry(format!("member `{}`, `user`: {err}", target.member))
                 }
-                (_, Some(name)) if key_is_wrong => invalid_secret(format!("{}: {why}", name.as_str())),
-                _ => invalid_secret(format!("{}: {why}", secret.as_str())),
+                (_, Some(name)) if key_is_wrong => invalid_secret(format!("{}: {err}", name.as_str())),
+                _ => invalid_secret(format!("{}: {err}", secret.as_str())),
             }
         })?;
 
-        let asked = suites(cipher_suites)?;
-        let narrowed = lock(&providers.used_suite_17).contains(&target.member);
-        let allowed =
-            if narrowed { asked.after_negotiating(apelora_ipmi::CipherSuite::Seventeen) } else { asked };
+        let configured = suites(cipher_suites)?;
+        let used_suite_17 = lock(&providers.used_suite_17).contains(&target.member);
+        let allowed = if used_suite_17 {
+            configured.after_negotiating(apelora_ipmi::CipherSuite::Seventeen)
+        } else {
+            configured
+        };
         let addresses = resolve(address, deadline).await?;
         let opened = open_any(&addresses, credentials, allowed, providers.timers, deadline).await;
-        let client = opened.map_err(|why| {
-            let mut error = bmc_error(&why, &redactor);
-            if error.reason == ReasonCode::CipherSuite && allowed != asked {
+        let client = opened.map_err(|err| {
+            let mut error = bmc_error(&err, &redactor);
+            if error.reason == ReasonCode::CipherSuite && allowed != configured {
                 error.detail.push_str(
                     "; it used cipher suite 17 before, so 3 is not accepted from it: if the BMC was replaced, restart \
                      the worker",
@@ -87,12 +90,12 @@ impl IpmiSession {
         self.has_power_fault = false;
         let is_mapped = |guid: apelora_ipmi::SystemGuid| mapped.check(&RawIdentity::Guid(guid.0)).is_ok();
         match self.client.read(is_mapped, deadline).await {
-            Ok(seen) => {
-                self.has_power_fault = seen.power == Power::OffWithControlFault;
+            Ok(reading) => {
+                self.has_power_fault = reading.power == Power::OffWithControlFault;
                 Ok(Reported {
-                    identity: RawIdentity::Guid(seen.guid.0),
-                    power: power(seen.power),
-                    detail: self.redactor.text(seen),
+                    identity: RawIdentity::Guid(reading.guid.0),
+                    power: power_state(reading.power),
+                    detail: self.redactor.text(reading),
                 })
             }
             // The GUID still matches in another byte order: the firmware changed during the session.
@@ -106,7 +109,7 @@ impl IpmiSession {
                 power: PowerState::Unknown,
                 detail: format!("{}, system GUID {guid}", self.client.suite()),
             }),
-            Err(why) => Err(bmc_error(&why, &self.redactor)),
+            Err(err) => Err(bmc_error(&err, &self.redactor)),
         }
     }
 
@@ -119,8 +122,8 @@ impl IpmiSession {
         let Some(until) = gate.closes_at() else {
             return (SendAnswer::NotSent(ReasonCode::PermitExpired), String::new());
         };
-        let sent = self.client.force_off(until.min(deadline), deadline).await;
-        (answer(sent), self.redactor.answer(sent))
+        let report = self.client.force_off(until.min(deadline), deadline).await;
+        (send_answer(report), self.redactor.answer(report))
     }
 
     pub(super) fn details(&self) -> SessionDetails {
@@ -149,15 +152,19 @@ fn suites(list: &[CipherSuite]) -> Result<Suites, BmcError> {
 
 async fn resolve(address: &Address, deadline: Instant) -> Result<Vec<SocketAddr>, BmcError> {
     let unreachable = |detail| transient_error(ReasonCode::BmcUnreachable, Redactor::default().text(detail));
-    let late = |detail| transient_error(ReasonCode::Deadline, detail);
+    let timed_out = |detail| transient_error(ReasonCode::Deadline, detail);
     let remedy = "check the name and the resolver of this host";
-    let found = timeout_at(deadline, lookup_host((address.host(), address.port()))).await;
-    let found: Vec<_> = match found {
-        Err(_) => return Err(late(format!("{address} was not resolved in time: {remedy}"))),
-        Ok(Err(why)) => return Err(unreachable(format!("{address} cannot be resolved: {why}; {remedy}"))),
-        Ok(Ok(found)) => found.take(MAX_ADDRESSES).collect(),
+    let addresses = timeout_at(deadline, lookup_host((address.host(), address.port()))).await;
+    let addresses: Vec<_> = match addresses {
+        Err(_) => return Err(timed_out(format!("{address} was not resolved in time: {remedy}"))),
+        Ok(Err(err)) => return Err(unreachable(format!("{address} cannot be resolved: {err}; {remedy}"))),
+        Ok(Ok(addresses)) => addresses.take(MAX_ADDRESSES).collect(),
     };
-    if found.is_empty() { Err(unreachable(format!("{address} has no address: {remedy}"))) } else { Ok(found) }
+    if addresses.is_empty() {
+        Err(unreachable(format!("{address} has no address: {remedy}")))
+    } else {
+        Ok(addresses)
+    }
 }
 
 /// Tries the addresses in turn until one answers. Each gets an equal share of the time.
@@ -168,24 +175,24 @@ async fn open_any(
     timers: Timers,
     deadline: Instant,
 ) -> Result<Conversation, IpmiError> {
-    let mut last = IpmiError::Socket(std::io::ErrorKind::AddrNotAvailable);
+    let mut last_error = IpmiError::Socket(std::io::ErrorKind::AddrNotAvailable);
     for (tried, &address) in addresses.iter().enumerate() {
         let now = Instant::now();
-        let left = u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
-        let until = now + deadline.saturating_duration_since(now) / left;
+        let remaining = u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
+        let until = now + deadline.saturating_duration_since(now) / remaining;
         let target = apelora_ipmi::Target { address, credentials: credentials.clone(), suites };
         match Conversation::open(&target, timers, until).await {
-            Err(why @ (IpmiError::Socket(_) | IpmiError::Silent { .. } | IpmiError::Deadline { .. })) => {
-                last = why;
+            Err(err @ (IpmiError::Socket(_) | IpmiError::Silent { .. } | IpmiError::Deadline { .. })) => {
+                last_error = err;
             }
-            ended => return ended,
+            result => return result,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-fn power(seen: Power) -> PowerState {
-    match seen {
+fn power_state(reading: Power) -> PowerState {
+    match reading {
         Power::On => PowerState::On,
         Power::Off => PowerState::Off,
         // The BMC tried to switch the power and does not know the result.
@@ -196,11 +203,11 @@ fn power(seen: Power) -> PowerState {
 /// Completion code for insufficient privilege (IPMI 2.0, table 5-2).
 const INSUFFICIENT_PRIVILEGE: Completion = Completion(0xd4);
 
-fn bmc_error(why: &IpmiError, redactor: &Redactor) -> BmcError {
+fn bmc_error(err: &IpmiError, redactor: &Redactor) -> BmcError {
     use ReasonCode::{
         BmcUnreachable, CipherSuite, Deadline, IpmiAuth, IpmiPrivilege, Protocol, UuidMismatch, UuidMissing,
     };
-    let (reason, transient) = match why {
+    let (reason, transient) = match err {
         IpmiError::Socket(_)
         | IpmiError::NoEntropy
         | IpmiError::Silent { .. }
@@ -230,11 +237,11 @@ fn bmc_error(why: &IpmiError, redactor: &Redactor) -> BmcError {
         IpmiError::Failed { completion, .. } => (Protocol, matches!(completion.0, 0xc0 | 0xc3 | 0xff)),
         IpmiError::OtherSystem { .. } => (UuidMismatch, false),
     };
-    BmcError { reason, transient, detail: redactor.text(why) }
+    BmcError { reason, transient, detail: redactor.text(err) }
 }
 
-fn answer(sent: SendReport) -> SendAnswer {
-    match sent {
+fn send_answer(report: SendReport) -> SendAnswer {
+    match report {
         SendReport::NotSent(NotSent::NoFreshReading | NotSent::TooLate) => {
             SendAnswer::NotSent(ReasonCode::PermitExpired)
         }
@@ -260,21 +267,21 @@ mod tests {
 
         use crate::tests::simulated_bmcs::{self as bmcs, PASSWORD, USER};
 
-        let deaf = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let silent_socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let bmc = bmcs::ipmi().await;
-        let silent = deaf.local_addr().unwrap();
+        let silent = silent_socket.local_addr().unwrap();
         let good: SocketAddr = bmc.entry["address"].as_str().unwrap().parse().unwrap();
         let open = async |password: &str, addresses: &[SocketAddr], timers: Timers| {
             let credentials = Credentials::new(USER, &password.into(), None).unwrap();
             open_any(addresses, credentials, Suites::Only17, timers, bmcs::soon()).await
         };
         // Use the default timeouts where an answer is expected, because the test machine may be busy.
-        let usual = Timers::DEFAULT;
-        open(PASSWORD, &[silent, good], usual).await.unwrap().close(bmcs::soon()).await;
-        let short = Timers { step: Duration::from_millis(20), ..usual };
+        let defaults = Timers::DEFAULT;
+        open(PASSWORD, &[silent, good], defaults).await.unwrap().close(bmcs::soon()).await;
+        let short = Timers { step: Duration::from_millis(20), ..defaults };
         assert!(matches!(open(PASSWORD, &[silent, silent], short).await, Err(IpmiError::Silent { .. })));
         // The first address that answers is final: a rejected login is not retried at the next one.
-        assert_eq!(open("another", &[good, silent], usual).await.unwrap_err(), IpmiError::Password);
+        assert_eq!(open("another", &[good, silent], defaults).await.unwrap_err(), IpmiError::Password);
     }
 
     #[tokio::test]
@@ -289,8 +296,8 @@ mod tests {
 
     #[test]
     fn off_with_a_control_fault_is_not_off() {
-        assert_eq!(power(Power::OffWithControlFault), PowerState::Unknown);
-        assert_eq!((power(Power::Off), power(Power::On)), (PowerState::Off, PowerState::On));
+        assert_eq!(power_state(Power::OffWithControlFault), PowerState::Unknown);
+        assert_eq!((power_state(Power::Off), power_state(Power::On)), (PowerState::Off, PowerState::On));
     }
 
     #[test]
@@ -313,7 +320,7 @@ mod tests {
             .map(SendReport::NotSent),
         );
         for report in reports {
-            let answer = answer(report);
+            let answer = send_answer(report);
             assert_eq!(report.may_have_been_sent(), !matches!(answer, SendAnswer::NotSent(_)), "{report:?}");
             assert_eq!(
                 answer == SendAnswer::Accepted,
@@ -321,9 +328,9 @@ mod tests {
                 "only success is acceptance"
             );
         }
-        assert_eq!(answer(SendReport::Answered(Completion(0xd5))), SendAnswer::Declined);
+        assert_eq!(send_answer(SendReport::Answered(Completion(0xd5))), SendAnswer::Declined);
         assert_eq!(
-            answer(SendReport::Answered(Completion(0xd4))),
+            send_answer(SendReport::Answered(Completion(0xd4))),
             SendAnswer::Rejected(ReasonCode::IpmiPrivilege)
         );
     }
@@ -346,12 +353,12 @@ mod tests {
             (0..=u8::MAX)
                 .map(|status| IpmiError::Setup { message: SetupMessage::Rakp2, status: SetupStatus(status) }),
         );
-        for why in errors {
-            let error = bmc_error(&why, &Redactor::default());
-            if why.concerns_credentials() {
-                assert!(account.contains(&error.reason), "{why}");
+        for err in errors {
+            let error = bmc_error(&err, &Redactor::default());
+            if err.concerns_credentials() {
+                assert!(account.contains(&error.reason), "{err}");
             }
-            assert!(!(account.contains(&error.reason) && error.transient), "{why}");
+            assert!(!(account.contains(&error.reason) && error.transient), "{err}");
         }
     }
 }

@@ -21,9 +21,9 @@ use super::error::permanent_error;
 use super::{ProviderSettings, Redactor, SendGate};
 
 /// Maximum size of the list of VMs, in bytes.
-const MAX_OUTPUT: usize = 1 << 20;
+const MAX_STDOUT_BYTES: usize = 1 << 20;
 /// Maximum size of an error message that is kept, in bytes.
-const MAX_ERROR: usize = 4 << 10;
+const MAX_STDERR_BYTES: usize = 4 << 10;
 
 /// The names of all lab VMs begin with this.
 const PREFIX: &str = "apelora-";
@@ -52,7 +52,7 @@ enum CommandError {
     #[error("it did not end in time and was killed")]
     Deadline,
     /// The command printed too much.
-    #[error("it prints more than {MAX_OUTPUT} bytes")]
+    #[error("it prints more than {MAX_STDOUT_BYTES} bytes")]
     TooMuchOutput,
     /// The output could not be read.
     #[error("its output cannot be read: {0}")]
@@ -61,13 +61,13 @@ enum CommandError {
 
 struct CommandOutput {
     status: ExitStatus,
-    output: Vec<u8>,
-    error: Vec<u8>,
+    stdout: Vec<u8>,
+    stderr: Vec<u8>,
 }
 
 impl fmt::Display for CommandOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.status, String::from_utf8_lossy(&self.error).trim())
+        write!(f, "{}: {}", self.status, String::from_utf8_lossy(&self.stderr).trim())
     }
 }
 
@@ -82,15 +82,15 @@ impl LimaSession {
             let detail = "the lab provider is not enabled: APELORA_BMC_ALLOW_LAB is not 1";
             return Err(permanent_error(ReasonCode::LabNotAllowed, detail));
         }
-        is_lab_vm(vm, &settings.lab_san_vms)
-            .map_err(|why| permanent_error(ReasonCode::LabNotAllowed, Redactor::default().text(why)))?;
+        check_lab_vm(vm, &settings.lab_san_vms)
+            .map_err(|err| permanent_error(ReasonCode::LabNotAllowed, Redactor::default().text(err)))?;
         let session = Self { vm: vm.to_owned(), settings: settings.clone() };
-        session.status(deadline).await?;
+        session.find_vm(deadline).await?;
         Ok(session)
     }
 
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
-        let ListedVm { name, status } = self.status(deadline).await?;
+        let ListedVm { name, status } = self.find_vm(deadline).await?;
         let power = match status.as_str() {
             "Running" => PowerState::On,
             "Stopped" => PowerState::Off,
@@ -108,41 +108,42 @@ impl LimaSession {
         if !gate.is_open() {
             return (SendAnswer::NotSent(ReasonCode::PermitExpired), String::new());
         }
-        let said = |what: &dyn fmt::Display| Redactor::default().answer(format_args!("limactl stop: {what}"));
+        let detail =
+            |result: &dyn fmt::Display| Redactor::default().answer(format_args!("limactl stop: {result}"));
         match self.run(&["stop", "--force", "--", &self.vm], deadline).await {
-            Err(why @ CommandError::Start(_)) => (SendAnswer::NotSent(ReasonCode::LabCommand), said(&why)),
-            Err(why) => (SendAnswer::Unanswered, said(&why)),
-            Ok(ended) if ended.status.success() => (SendAnswer::Accepted, said(&ended)),
-            Ok(ended) => (SendAnswer::Declined, said(&ended)),
+            Err(err @ CommandError::Start(_)) => (SendAnswer::NotSent(ReasonCode::LabCommand), detail(&err)),
+            Err(err) => (SendAnswer::Unanswered, detail(&err)),
+            Ok(output) if output.status.success() => (SendAnswer::Accepted, detail(&output)),
+            Ok(output) => (SendAnswer::Declined, detail(&output)),
         }
     }
 
     /// Finds the VM by its exact name.
-    async fn status(&self, deadline: Instant) -> Result<ListedVm, BmcError> {
-        let wrong = |detail: String| {
+    async fn find_vm(&self, deadline: Instant) -> Result<ListedVm, BmcError> {
+        let list_error = |detail: String| {
             let detail = Redactor::default().text(format_args!("limactl list: {detail}"));
             permanent_error(ReasonCode::LabCommand, detail)
         };
-        let ended = self.run(&["list", "--json"], deadline).await.map_err(|failed| match failed {
+        let output = self.run(&["list", "--json"], deadline).await.map_err(|err| match err {
             CommandError::Deadline => {
-                BmcError { reason: ReasonCode::Deadline, transient: true, ..wrong(failed.to_string()) }
+                BmcError { reason: ReasonCode::Deadline, transient: true, ..list_error(err.to_string()) }
             }
-            CommandError::Start(why) => {
-                wrong(format!("{} cannot be started: {why}", self.settings.limactl.display()))
+            CommandError::Start(err) => {
+                list_error(format!("{} cannot be started: {err}", self.settings.limactl.display()))
             }
-            failed => wrong(failed.to_string()),
+            err => list_error(err.to_string()),
         })?;
-        if !ended.status.success() {
-            return Err(wrong(ended.to_string()));
+        if !output.status.success() {
+            return Err(list_error(output.to_string()));
         }
         let mut found = None;
-        for line in serde_json::Deserializer::from_slice(&ended.output).into_iter::<ListedVm>() {
-            let listed = line.map_err(|why| wrong(format!("its output is not understood: {why}")))?;
+        for line in serde_json::Deserializer::from_slice(&output.stdout).into_iter::<ListedVm>() {
+            let listed = line.map_err(|err| list_error(format!("its output is not understood: {err}")))?;
             if listed.name == self.vm && found.replace(listed).is_some() {
-                return Err(wrong(format!("there are two VMs {}", self.vm)));
+                return Err(list_error(format!("there are two VMs {}", self.vm)));
             }
         }
-        found.ok_or_else(|| wrong(format!("there is no VM {}", self.vm)))
+        found.ok_or_else(|| list_error(format!("there is no VM {}", self.vm)))
     }
 
     /// Runs `limactl`. Kills it at the deadline, or if it prints too much.
@@ -153,47 +154,47 @@ impl LimaSession {
         let variables = [("PATH", &self.settings.path), ("HOME", &self.settings.home)];
         command.envs(variables.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));
         let mut child = command.spawn().map_err(CommandError::Start)?;
-        let (output, error) = (child.stdout.take(), child.stderr.take());
+        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let collected = async {
             tokio::try_join!(
                 async { child.wait().await.map_err(CommandError::Io) },
-                read_all(output, MAX_OUTPUT),
-                async { Ok(read_start(error, MAX_ERROR).await) },
+                read_all(stdout, MAX_STDOUT_BYTES),
+                async { Ok(read_prefix(stderr, MAX_STDERR_BYTES).await) },
             )
         };
         let result = timeout_at(deadline, collected).await.unwrap_or(Err(CommandError::Deadline));
         if result.is_err() {
             drop(child.kill().await);
         }
-        result.map(|(status, output, error)| CommandOutput { status, output, error })
+        result.map(|(status, stdout, stderr)| CommandOutput { status, stdout, stderr })
     }
 }
 
 /// Reads the whole output. Fails if it is longer than `max` bytes.
-async fn read_all(from: Option<impl AsyncRead + Unpin>, max: usize) -> Result<Vec<u8>, CommandError> {
+async fn read_all(reader: Option<impl AsyncRead + Unpin>, max: usize) -> Result<Vec<u8>, CommandError> {
     let mut read = Vec::new();
-    if let Some(from) = from {
-        from.take(max as u64 + 1).read_to_end(&mut read).await.map_err(CommandError::Io)?;
+    if let Some(reader) = reader {
+        reader.take(max as u64 + 1).read_to_end(&mut read).await.map_err(CommandError::Io)?;
     }
     if read.len() > max { Err(CommandError::TooMuchOutput) } else { Ok(read) }
 }
 
 /// Reads the first `max` bytes. Discards the rest, so that the command is not blocked.
-async fn read_start(from: Option<impl AsyncRead + Unpin>, max: usize) -> Vec<u8> {
+async fn read_prefix(reader: Option<impl AsyncRead + Unpin>, max: usize) -> Vec<u8> {
     let mut read = Vec::new();
-    if let Some(mut from) = from {
+    if let Some(mut reader) = reader {
         // Ignore read errors: the text is only displayed, so partial output will do.
-        drop((&mut from).take(max as u64).read_to_end(&mut read).await);
-        drop(tokio::io::copy(&mut from, &mut tokio::io::sink()).await);
+        drop((&mut reader).take(max as u64).read_to_end(&mut read).await);
+        drop(tokio::io::copy(&mut reader, &mut tokio::io::sink()).await);
     }
     read
 }
 
 /// Checks that `vm` is a lab VM that may be stopped. This repeats a check made when the BMC map was loaded.
-fn is_lab_vm(vm: &str, never_stop: &[String]) -> Result<(), String> {
+fn check_lab_vm(vm: &str, never_stop: &[String]) -> Result<(), String> {
     let tail = vm.strip_prefix(PREFIX).unwrap_or_default();
-    let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-    if tail.is_empty() || vm.len() > 64 || vm.contains("..") || !tail.bytes().all(plain) {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+    if tail.is_empty() || vm.len() > 64 || vm.contains("..") || !tail.bytes().all(is_allowed) {
         return Err(format!("`{vm}` is not the name of a lab VM: {PREFIX} and then letters, digits, - _ ."));
     }
     // On some file systems, names with different case are the same VM.

@@ -28,9 +28,9 @@ pub(super) struct MaasSession {
     ///
     /// A power-off must begin within seconds of reading the cluster, and MAAS may take just as long to query
     /// the BMC. Caching On is harmless, because On never proves anything. Off is never cached.
-    on_at: Option<Instant>,
+    read_on_at: Option<Instant>,
     /// Whether a power-off may have been sent. From then on, readings are not cached.
-    has_sent: bool,
+    power_off_sent: bool,
     /// How long the latest BMC query through MAAS took.
     query_time: Duration,
     redactor: Redactor,
@@ -43,31 +43,37 @@ impl MaasSession {
         secrets: &dyn SecretSource,
         deadline: Instant,
     ) -> Result<Self, BmcError> {
-        let (to, key) = resolve(target, secrets)?;
-        let mut redactor = Redactor::default().redact(&key);
+        let (maas, key) = client_target(target, secrets)?;
+        let mut redactor = Redactor::default().with_secret(&key);
         for part in key.expose_secret().split(':') {
-            redactor = redactor.redact(&part.into());
+            redactor = redactor.with_secret(&part.into());
         }
         let client =
-            Conversation::open(&to, &key, deadline).await.map_err(|why| bmc_error(&why, &redactor))?;
+            Conversation::open(&maas, &key, deadline).await.map_err(|err| bmc_error(&err, &redactor))?;
         let certificate = client.certificate().map(CertificateSummary::of);
-        let mut session =
-            Self { client, on_at: None, has_sent: false, query_time: Duration::ZERO, redactor, certificate };
+        let mut session = Self {
+            client,
+            read_on_at: None,
+            power_off_sent: false,
+            query_time: Duration::ZERO,
+            redactor,
+            certificate,
+        };
         // Read once now, to detect early if MAAS is too slow to verify a power-off.
         session.read(deadline.min(Instant::now() + Limits::PRODUCTION.read_deadline)).await?;
         Ok(session)
     }
 
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
-        let uuid = self.client.identity(deadline).await.map_err(|why| bmc_error(&why, &self.redactor))?;
-        let age = self.on_at.map(|at| at.elapsed()).filter(|age| *age < ON_CACHE_LIFETIME);
-        let (power, word) = if let Some(age) = age {
+        let uuid = self.client.identity(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
+        let age = self.read_on_at.map(|at| at.elapsed()).filter(|age| *age < ON_CACHE_LIFETIME);
+        let (power, raw_state) = if let Some(age) = age {
             (Power::On, format!("on {} s ago", age.as_secs()))
         } else {
             let began = Instant::now();
-            let read = self.client.power(deadline).await.map_err(|why| bmc_error(&why, &self.redactor))?;
+            let read = self.client.power(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
             self.query_time = began.elapsed();
-            self.on_at = (read.0 == Power::On && !self.has_sent).then_some(began);
+            self.read_on_at = (read.0 == Power::On && !self.power_off_sent).then_some(began);
             read
         };
         Ok(Reported {
@@ -78,7 +84,7 @@ impl MaasSession {
                 Power::Unknown => PowerState::Unknown,
             },
             detail: self.redactor.text(format_args!(
-                "MAAS {}, power state {word}, certificate sha256 {}",
+                "MAAS {}, power state {raw_state}, certificate sha256 {}",
                 self.client.version(),
                 self.certificate.as_ref().map(CertificateSummary::fingerprint).unwrap_or_default()
             )),
@@ -91,11 +97,11 @@ impl MaasSession {
         gate: &mut SendGate<'_>,
         deadline: Instant,
     ) -> (SendAnswer, String) {
-        self.on_at = None;
-        self.has_sent = true;
+        self.read_on_at = None;
+        self.power_off_sent = true;
         let record = gate.permit.record().0;
-        let sent = self.client.power_off(record, &mut || gate.is_open(), deadline).await;
-        (answer(&sent), self.redactor.answer(&sent))
+        let report = self.client.power_off(record, &mut || gate.is_open(), deadline).await;
+        (send_answer(&report), self.redactor.answer(&report))
     }
 
     pub(super) fn details(&self) -> SessionDetails {
@@ -119,7 +125,7 @@ impl fmt::Debug for MaasSession {
 }
 
 /// Returns the target for the MAAS client, and the API key.
-fn resolve(
+fn client_target(
     target: &Target,
     secrets: &dyn SecretSource,
 ) -> Result<(apelora_maas::Target, SecretString), BmcError> {
@@ -127,15 +133,15 @@ fn resolve(
         return Err(invalid_entry(format!("`{}` is not mapped to a MAAS", target.member)));
     };
     let endpoint = Endpoint::https(&address.to_string())
-        .map_err(|why| invalid_entry(format!("member `{}`, `address`: {why}", target.member)))?;
+        .map_err(|err| invalid_entry(format!("member `{}`, `address`: {err}", target.member)))?;
     let key = secrets.reveal(secret).map_err(invalid_secret)?;
     let ca_file = ca_file.as_ref().map(Into::into);
     Ok((apelora_maas::Target { endpoint, ca_file, system: system.clone() }, key))
 }
 
-fn reason(why: &MaasError) -> ReasonCode {
-    match why {
-        MaasError::Http(why) => super::redfish::reason(apelora_redfish::http_reason(why)),
+fn reason_code(err: &MaasError) -> ReasonCode {
+    match err {
+        MaasError::Http(err) => super::redfish::reason_code(apelora_redfish::http_reason(err)),
         MaasError::Key => ReasonCode::SecretMissing,
         MaasError::NotMaas | MaasError::BadJson(_) => ReasonCode::BadJson,
         MaasError::Denied | MaasError::Forbidden => ReasonCode::Credential,
@@ -148,16 +154,16 @@ fn reason(why: &MaasError) -> ReasonCode {
     }
 }
 
-fn bmc_error(why: &MaasError, redactor: &Redactor) -> BmcError {
-    BmcError { reason: reason(why), transient: why.is_transient(), detail: redactor.text(why) }
+fn bmc_error(err: &MaasError, redactor: &Redactor) -> BmcError {
+    BmcError { reason: reason_code(err), transient: err.is_transient(), detail: redactor.text(err) }
 }
 
-fn answer(sent: &SendReport) -> SendAnswer {
-    match sent {
+fn send_answer(report: &SendReport) -> SendAnswer {
+    match report {
         SendReport::NotSent(NotSent::NotRead | NotSent::Withdrawn) => {
             SendAnswer::NotSent(ReasonCode::PermitExpired)
         }
-        SendReport::NotSent(NotSent::Failed(why)) => SendAnswer::NotSent(reason(why)),
+        SendReport::NotSent(NotSent::Failed(err)) => SendAnswer::NotSent(reason_code(err)),
         SendReport::MaybeSent(answer) => match answer {
             PowerOffAnswer::Accepted => SendAnswer::Accepted,
             PowerOffAnswer::Nothing | PowerOffAnswer::Failed { .. } => SendAnswer::Declined,

@@ -41,7 +41,7 @@ pub(crate) use redact::Redactor;
 pub use redfish::shown_certificate;
 
 /// Time limit for closing a session.
-const CLOSE_LIMIT: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Settings of the BMC providers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,9 +204,9 @@ impl ProviderSession {
         Ok(reported)
     }
 
-    /// Sends one power-off request, if `permit` and the reading `fresh` are valid.
+    /// Sends one power-off request, if `permit` and the reading `reading` are valid.
     ///
-    /// `permit` must belong to the BMC map from which this session was opened. `fresh` must be the latest
+    /// `permit` must belong to the BMC map from which this session was opened. `reading` must be the latest
     /// reading of this session, with the power state On or Off; it can be used once. The boot clock is
     /// checked directly before the first byte is sent, after any reconnect. If the permit has expired by
     /// then, nothing is sent.
@@ -215,14 +215,14 @@ impl ProviderSession {
     pub(crate) async fn force_off(
         &mut self,
         permit: &SendPermit,
-        fresh: &Reading,
+        reading: &Reading,
         clock: &dyn Clock,
         deadline: Instant,
     ) -> SendReport {
         let called_at = clock.boot();
         let latest = self.latest.take();
         let mut gate = SendGate { permit, clock, checked_at: None };
-        let (answer, detail) = match self.check(permit, fresh, latest.as_ref(), called_at) {
+        let (answer, detail) = match self.check_permit(permit, reading, latest.as_ref(), called_at) {
             Err(reason) => (SendAnswer::NotSent(reason), String::new()),
             Ok(()) => match &mut self.session {
                 ProtocolSession::Redfish(session) => session.force_off(&mut gate, deadline).await,
@@ -235,10 +235,10 @@ impl ProviderSession {
     }
 
     /// Checks that permit and reading are valid for this session.
-    fn check(
+    fn check_permit(
         &self,
         permit: &SendPermit,
-        fresh: &Reading,
+        reading: &Reading,
         latest: Option<&Reported>,
         now: BootTime,
     ) -> Result<(), ReasonCode> {
@@ -247,14 +247,14 @@ impl ProviderSession {
         }
         let is_latest = latest.is_some_and(|latest| {
             let matched = self.target.entry.identity.check(&latest.identity);
-            latest.power == fresh.power() && matched.as_ref() == Ok(fresh.matched())
+            latest.power == reading.power() && matched.as_ref() == Ok(reading.matched())
         });
         // A reading that was already used, or comes from another session, is treated like an expired permit.
-        if fresh.session() != self.id || !is_latest || !permit.allows(now) {
+        if reading.session() != self.id || !is_latest || !permit.allows(now) {
             return Err(ReasonCode::PermitExpired);
         }
         // The power-off is also sent if the BMC reads Off: after a restart, a BMC may read Off although its server runs.
-        if fresh.power() == PowerState::Unknown { Err(ReasonCode::PowerStateUnknown) } else { Ok(()) }
+        if reading.power() == PowerState::Unknown { Err(ReasonCode::PowerStateUnknown) } else { Ok(()) }
     }
 
     /// Returns details for `apelora bmc check`.
@@ -269,16 +269,16 @@ impl ProviderSession {
 
     /// Returns when the BMC's certificate expires, in seconds since the Unix epoch; `None` if the certificate
     /// is pinned.
-    pub(crate) fn certificate_end(&self) -> Option<i64> {
+    pub(crate) fn certificate_expiry(&self) -> Option<i64> {
         let certificate = self.details().certificate?;
-        let way = self.second.as_ref().map_or(&self.target.entry, |second| &second.entry);
-        let is_pinned = matches!(&way.access, Access::Redfish { certificate_sha256, .. } if !certificate_sha256.is_empty());
+        let entry = self.second.as_ref().map_or(&self.target.entry, |second| &second.entry);
+        let is_pinned = matches!(&entry.access, Access::Redfish { certificate_sha256, .. } if !certificate_sha256.is_empty());
         certificate.not_after.filter(|_| !is_pinned).map(OffsetDateTime::unix_timestamp)
     }
 
     /// Logs out and disconnects, within two seconds.
     pub(crate) async fn close(self) {
-        let deadline = Instant::now() + CLOSE_LIMIT;
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
         match self.session {
             ProtocolSession::Redfish(session) => session.close(deadline).await,
             ProtocolSession::Ipmi(session) => session.close(deadline).await,
@@ -313,8 +313,8 @@ impl SendGate<'_> {
         if !self.is_open() {
             return None;
         }
-        let left = self.permit.until().since(self.checked_at?);
+        let remaining = self.permit.until().since(self.checked_at?);
         // Subtract 1 ns, because the permit's deadline is exclusive.
-        Some(now + left.saturating_sub(Duration::from_nanos(1)))
+        Some(now + remaining.saturating_sub(Duration::from_nanos(1)))
     }
 }

@@ -14,7 +14,7 @@ const MAX_DETAIL: usize = 400;
 const MAX_ANSWER: usize = 200;
 
 /// Minimum length of a secret to redact, in bytes. Shorter ones would match parts of ordinary words.
-const MIN_SECRET: usize = 4;
+const MIN_SECRET_BYTES: usize = 4;
 
 /// Removes secrets from text that may contain data from a BMC.
 ///
@@ -29,14 +29,14 @@ pub(crate) struct Redactor {
 impl Redactor {
     /// Adds a secret to redact, along with its base64 and hexadecimal encodings.
     #[must_use]
-    pub(crate) fn redact(mut self, secret: &SecretString) -> Self {
+    pub(crate) fn with_secret(mut self, secret: &SecretString) -> Self {
         self.add(secret.expose_secret());
         self
     }
 
     /// Adds credentials to redact, encoded as for HTTP basic authentication.
     #[must_use]
-    pub(crate) fn redact_basic_auth(mut self, user: &str, password: &SecretString) -> Self {
+    pub(crate) fn with_basic_auth(mut self, user: &str, password: &SecretString) -> Self {
         let password = password.expose_secret();
         let mut pair = Zeroizing::new(String::with_capacity(user.len() + 1 + password.len()));
         pair.push_str(user);
@@ -47,7 +47,7 @@ impl Redactor {
     }
 
     fn add(&mut self, secret: &str) {
-        if secret.len() < MIN_SECRET {
+        if secret.len() < MIN_SECRET_BYTES {
             return;
         }
         let hex = |upper: bool| {
@@ -83,11 +83,11 @@ impl Redactor {
                 text = Zeroizing::new(text.replace(secret, "(secret)"));
             }
         }
-        let shown = |c: char| if c.is_control() { ' ' } else { c };
+        let printable = |c: char| if c.is_control() { ' ' } else { c };
         if text.chars().nth(max).is_none() {
-            return text.chars().map(shown).collect();
+            return text.chars().map(printable).collect();
         }
-        text.chars().take(max - 1).map(shown).chain(['…']).collect()
+        text.chars().take(max - 1).map(printable).chain(['…']).collect()
     }
 }
 
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn a_secret_is_taken_out_in_every_form() {
         let password = SecretString::from("p\"4ss?>word");
-        let redactor = Redactor::default().redact(&password).redact_basic_auth("apelora", &password);
+        let redactor = Redactor::default().with_secret(&password).with_basic_auth("apelora", &password);
         let pair = format!("apelora:{}", password.expose_secret());
         let hex = |text: &str| text.bytes().map(|b| format!("{b:02x}")).collect::<String>();
         for text in [password.expose_secret(), &pair] {
@@ -115,8 +115,8 @@ mod tests {
                 hex(text),
                 hex(text).to_uppercase(),
             ] {
-                let said = redactor.text(format!("at /redfish/v1/Systems/{form}=, twice {form}"));
-                assert!(!said.contains(&form) && said.contains("(secret)"), "{said}");
+                let message = redactor.text(format!("at /redfish/v1/Systems/{form}=, twice {form}"));
+                assert!(!message.contains(&form) && message.contains("(secret)"), "{message}");
             }
         }
         assert!(!format!("{redactor:?}").contains("word"));
@@ -124,15 +124,16 @@ mod tests {
 
     #[test]
     fn a_detail_is_one_bounded_line() {
-        let redactor = Redactor::default().redact(&"abc".into());
+        let redactor = Redactor::default().with_secret(&"abc".into());
         assert_eq!(redactor.text("abc\r\n\u{1b}[31mred"), "abc   [31mred");
         let long = redactor.text("ä".repeat(10_000));
         assert_eq!(long.chars().count(), MAX_DETAIL);
         assert_eq!(redactor.answer(long).chars().count(), MAX_ANSWER);
         // Redaction comes before truncation, so a secret that spans the cut does not leak in part.
         let secret = SecretString::from("secret-marker");
-        let said =
-            Redactor::default().redact(&secret).text(format!("{}secret-marker", "x".repeat(MAX_DETAIL - 4)));
-        assert!(!said.contains("secr") || said.contains("(sec"), "{said}");
+        let message = Redactor::default()
+            .with_secret(&secret)
+            .text(format!("{}secret-marker", "x".repeat(MAX_DETAIL - 4)));
+        assert!(!message.contains("secr") || message.contains("(sec"), "{message}");
     }
 }

@@ -35,28 +35,28 @@ impl RedfishSession {
         secrets: &dyn SecretSource,
         deadline: Instant,
     ) -> Result<Self, BmcError> {
-        let (to, password) = resolve(target, secrets)?;
-        let redactor = Redactor::default().redact(&password).redact_basic_auth(&to.user, &password);
+        let (bmc, password) = client_target(target, secrets)?;
+        let redactor = Redactor::default().with_secret(&password).with_basic_auth(&bmc.user, &password);
         let client =
-            Conversation::open(&to, &password, deadline).await.map_err(|why| bmc_error(&why, &redactor))?;
+            Conversation::open(&bmc, &password, deadline).await.map_err(|err| bmc_error(&err, &redactor))?;
         let certificate = client.certificate().map(CertificateSummary::of);
         Ok(Self { client, latest: None, redactor, certificate })
     }
 
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
         self.latest = None;
-        let seen = self.client.read(deadline).await.map_err(|why| bmc_error(&why, &self.redactor))?;
+        let reading = self.client.read(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
         let reported = Reported {
-            identity: identity(&seen.uuid, &self.redactor),
-            power: PowerState::from_redfish(seen.power.word()),
+            identity: identity(&reading.uuid, &self.redactor),
+            power: PowerState::from_redfish(reading.power.word()),
             detail: self.redactor.text(format_args!(
                 "{}, PowerState {}, certificate sha256 {}",
-                seen.system,
-                seen.power_state,
+                reading.system,
+                reading.power_state,
                 self.certificate.as_ref().map(CertificateSummary::fingerprint).unwrap_or_default()
             )),
         };
-        self.latest = Some(seen);
+        self.latest = Some(reading);
         Ok(reported)
     }
 
@@ -69,18 +69,18 @@ impl RedfishSession {
         let Some(latest) = self.latest.take() else {
             return (SendAnswer::NotSent(ReasonCode::PermitExpired), String::new());
         };
-        let sent = self.client.force_off(&latest, &mut || gate.is_open(), deadline).await;
-        (answer(&sent), self.redactor.answer(&sent))
+        let report = self.client.force_off(&latest, &mut || gate.is_open(), deadline).await;
+        (send_answer(&report), self.redactor.answer(&report))
     }
 
     pub(super) fn details(&self) -> SessionDetails {
         let reset = self.latest.as_ref().map(apelora_redfish::Reported::reset_offered);
-        let obstacle = reset.and_then(Result::err).map(|why| {
-            let reason = match why {
+        let obstacle = reset.and_then(Result::err).map(|err| {
+            let reason = match err {
                 NoReset::Foreign => ReasonCode::TargetForeign,
                 NoReset::NotOffered | NoReset::NotAllowed => ReasonCode::ResetNotOffered,
             };
-            (reason, why.to_string())
+            (reason, err.to_string())
         });
         SessionDetails {
             vendor: self.client.vendor(),
@@ -108,18 +108,19 @@ impl fmt::Debug for RedfishSession {
 /// # Errors
 /// Fails if the BMC cannot be reached or its certificate can never be trusted. The message says how to fix
 /// the problem.
+// RENAME fetch_certificate
 pub async fn shown_certificate(entry: &MapEntry, timeout: Duration) -> Result<CertificateSummary, String> {
     let Access::Redfish { address, .. } = &entry.access else {
         return Err("only a Redfish BMC has a certificate".to_owned());
     };
-    let endpoint = Endpoint::https(&address.to_string()).map_err(|why| why.to_string())?;
+    let endpoint = Endpoint::https(&address.to_string()).map_err(|err| err.to_string())?;
     apelora_redfish::shown_certificate(&endpoint, Instant::now() + timeout)
         .await
-        .map_err(|why| why.to_string())
+        .map_err(|err| err.to_string())
 }
 
 /// Returns the target for the Redfish client, and the password.
-fn resolve(
+fn client_target(
     target: &Target,
     secrets: &dyn SecretSource,
 ) -> Result<(apelora_redfish::Target, SecretString), BmcError> {
@@ -127,14 +128,16 @@ fn resolve(
     else {
         return Err(invalid_entry(format!("`{}` is not mapped to a Redfish BMC", target.member)));
     };
-    let wrong = |key: &str, why: &dyn fmt::Display| {
-        invalid_entry(format!("member `{}`, `{key}`: {why}", target.member))
+    let invalid_key = |key: &str, err: &dyn fmt::Display| {
+        invalid_entry(format!("member `{}`, `{key}`: {err}", target.member))
     };
-    let endpoint = Endpoint::https(&address.to_string()).map_err(|why| wrong("address", &why))?;
+    let endpoint = Endpoint::https(&address.to_string()).map_err(|err| invalid_key("address", &err))?;
     let system = match (system, target.entry.identity.uuid()) {
-        (Some(path), _) => SystemChoice::Path(SystemPath::parse(path).map_err(|why| wrong("system", &why))?),
+        (Some(path), _) => {
+            SystemChoice::Path(SystemPath::parse(path).map_err(|err| invalid_key("system", &err))?)
+        }
         (None, Some(uuid)) => SystemChoice::Carrying(Uuid::from_bytes(uuid.encoded(ByteOrder::Rfc4122))),
-        (None, None) => return Err(wrong("uuid", &"is missing")),
+        (None, None) => return Err(invalid_key("uuid", &"is missing")),
     };
     let password = secrets.reveal(secret).map_err(invalid_secret)?;
     let trust = match ca_file {
@@ -147,17 +150,17 @@ fn resolve(
 
 /// Converts a reason string of the Redfish client to the reason code of that name. A test checks that every
 /// such string has a code.
-pub(super) fn reason(word: &str) -> ReasonCode {
-    word.parse().unwrap_or(ReasonCode::Protocol)
+pub(super) fn reason_code(name: &str) -> ReasonCode {
+    name.parse().unwrap_or(ReasonCode::Protocol)
 }
 
-fn bmc_error(why: &RedfishError, redactor: &Redactor) -> BmcError {
-    let reason = match why {
+fn bmc_error(err: &RedfishError, redactor: &Redactor) -> BmcError {
+    let reason = match err {
         // The password has characters that HTTP cannot transfer.
         RedfishError::Password => ReasonCode::SecretMissing,
-        why => reason(why.reason()),
+        err => reason_code(err.reason()),
     };
-    BmcError { reason, transient: why.is_transient(), detail: redactor.text(why) }
+    BmcError { reason, transient: err.is_transient(), detail: redactor.text(err) }
 }
 
 fn identity(uuid: &ReportedUuid, redactor: &Redactor) -> RawIdentity {
@@ -168,9 +171,9 @@ fn identity(uuid: &ReportedUuid, redactor: &Redactor) -> RawIdentity {
     }
 }
 
-fn answer(sent: &SendReport) -> SendAnswer {
-    match sent {
-        SendReport::NotSent(why) => SendAnswer::NotSent(reason(why.reason())),
+fn send_answer(report: &SendReport) -> SendAnswer {
+    match report {
+        SendReport::NotSent(err) => SendAnswer::NotSent(reason_code(err.reason())),
         SendReport::MaybeSent(ResetAnswer::Accepted { .. }) => SendAnswer::Accepted,
         SendReport::MaybeSent(ResetAnswer::Rejected { .. }) => SendAnswer::Declined,
         SendReport::MaybeSent(ResetAnswer::Denied { .. }) => SendAnswer::Rejected(ReasonCode::Credential),
@@ -202,13 +205,13 @@ mod tests {
             RedfishError::Ambiguous(Uuid::nil()),
             RedfishError::User,
         ];
-        for why in &errors {
-            let error = bmc_error(why, &Redactor::default());
-            assert_eq!(error.reason.as_str(), why.reason());
+        for err in &errors {
+            let error = bmc_error(err, &Redactor::default());
+            assert_eq!(error.reason.as_str(), err.reason());
         }
         let password = bmc_error(&RedfishError::Password, &Redactor::default());
         assert_eq!(password.reason, ReasonCode::SecretMissing);
-        for why in [
+        for err in [
             NotSent::NotFresh,
             NotSent::Withdrawn,
             NotSent::UnknownPower("Error".to_owned()),
@@ -216,7 +219,7 @@ mod tests {
             NotSent::NoReset(NoReset::NotAllowed),
             NotSent::NoReset(NoReset::NotOffered),
         ] {
-            assert_eq!(reason(why.reason()).as_str(), why.reason());
+            assert_eq!(reason_code(err.reason()).as_str(), err.reason());
         }
     }
 
@@ -239,7 +242,7 @@ mod tests {
             ),
         ];
         for (report, expected) in &reports {
-            assert_eq!(answer(report), *expected);
+            assert_eq!(send_answer(report), *expected);
             let not_sent = matches!(expected, SendAnswer::NotSent(_));
             assert_eq!(report.may_have_been_sent(), !not_sent, "{report:?}");
         }

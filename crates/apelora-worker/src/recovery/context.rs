@@ -14,8 +14,10 @@ use tokio::sync::{Semaphore, watch};
 use tracing::warn;
 
 use super::probes::{InstanceLocator, LivenessProbe};
+use crate::leadership::{
+    LeaderLease, LeaderTerm, LoopMessage, LoopSender, WorkerContext, timed_commit, timed_write,
+};
 use crate::notice::Notice;
-use crate::shell::{Context, LeaderLease, LeaderTerm, LoopMessage, LoopSender, timed_commit, timed_write};
 use crate::sync::lock;
 
 /// Number of instances that are moved or started at the same time.
@@ -26,7 +28,7 @@ pub(super) type MemberIncarnation = (MemberName, Incarnation);
 
 /// Dependencies and state of all restart tasks.
 pub(super) struct RecoveryContext {
-    pub(super) worker: Arc<Context>,
+    pub(super) worker: Arc<WorkerContext>,
     pub(super) lease: Arc<dyn LeaderLease>,
     pub(super) leader_loop: LoopSender,
     pub(super) locator: InstanceLocator,
@@ -41,7 +43,7 @@ pub(super) struct RecoveryContext {
     /// The latest restart plans, by member.
     pub(super) plans: Mutex<BTreeMap<MemberName, Vec<InstanceStatus>>>,
     /// Fenced members that have shown signs of life despite their proof.
-    alive: Mutex<BTreeMap<MemberIncarnation, Obstacle>>,
+    liveness_obstacles: Mutex<BTreeMap<MemberIncarnation, Obstacle>>,
     /// Wait reasons that were already reported.
     reported_waits: Mutex<BTreeSet<(MemberIncarnation, String)>>,
 }
@@ -69,7 +71,7 @@ impl RecoveryContext {
             ready: watch::Sender::default(),
             latest: Mutex::default(),
             plans: Mutex::default(),
-            alive: Mutex::default(),
+            liveness_obstacles: Mutex::default(),
             reported_waits: Mutex::default(),
         }
     }
@@ -91,8 +93,8 @@ impl RecoveryContext {
     pub(super) async fn unproven_origin(&self, key: &RestartKey) -> Option<MemberName> {
         for (member, incarnation) in self.rows.origins(key) {
             let permission = self.leader_loop.may_recover(&member, incarnation).await;
-            let is_back = lock(&self.latest).incarnations.get(&member) != Some(&incarnation);
-            if permission == Permission::Over && !is_back {
+            let has_returned = lock(&self.latest).incarnations.get(&member) != Some(&incarnation);
+            if permission == Permission::Over && !has_returned {
                 return Some(member);
             }
         }
@@ -100,11 +102,11 @@ impl RecoveryContext {
     }
 
     /// Records whether the latest probe of a fenced member found signs of life.
-    pub(super) fn set_alive(&self, fenced: &MemberIncarnation, obstacle: Option<Obstacle>) {
-        let mut alive = lock(&self.alive);
+    pub(super) fn set_liveness_obstacle(&self, fenced: &MemberIncarnation, obstacle: Option<Obstacle>) {
+        let mut liveness_obstacles = lock(&self.liveness_obstacles);
         match obstacle {
-            Some(obstacle) => drop(alive.insert(fenced.clone(), obstacle)),
-            None => drop(alive.remove(fenced)),
+            Some(obstacle) => drop(liveness_obstacles.insert(fenced.clone(), obstacle)),
+            None => drop(liveness_obstacles.remove(fenced)),
         }
     }
 
@@ -133,9 +135,9 @@ impl RecoveryContext {
     }
 
     /// Returns the sign of life, if any, that blocks a fenced member's restarts despite its proof.
-    pub(super) fn alive(&self, member: &MemberName) -> Option<Obstacle> {
+    pub(super) fn liveness_obstacle(&self, member: &MemberName) -> Option<Obstacle> {
         let fenced = (member.clone(), self.proof(member)?.incarnation);
-        lock(&self.alive).get(&fenced).cloned()
+        lock(&self.liveness_obstacles).get(&fenced).cloned()
     }
 
     /// Whether the instance has a newer restart, because its target was fenced too.
@@ -148,12 +150,12 @@ impl RecoveryContext {
 
     /// Reports why a member's instance restarts are waiting. Each reason is reported once, however many tasks
     /// hit it.
-    pub(super) fn report_wait(&self, fenced: &MemberIncarnation, why: &str) {
+    pub(super) fn report_wait(&self, fenced: &MemberIncarnation, reason: &str) {
         let mut reported = lock(&self.reported_waits);
-        if reported.insert((fenced.clone(), why.to_owned())) {
-            let instances = self.rows.unfinished().iter().filter(|row| is_of(row, fenced)).count();
-            let (member, why) = (fenced.0.clone(), why.to_owned());
-            self.worker.notices.send(Notice::RecoveryWaits { member, instances, why });
+        if reported.insert((fenced.clone(), reason.to_owned())) {
+            let instances = self.rows.unfinished().iter().filter(|row| belongs_to(row, fenced)).count();
+            let (member, reason) = (fenced.0.clone(), reason.to_owned());
+            self.worker.notices.send(Notice::RecoveryBlocked { member, instances, reason });
         }
     }
 
@@ -175,7 +177,7 @@ impl RecoveryContext {
 }
 
 /// Whether the restart `row` belongs to the member and incarnation in `fenced`.
-pub(super) fn is_of(row: &RecoveryRow, fenced: &MemberIncarnation) -> bool {
+pub(super) fn belongs_to(row: &RecoveryRow, fenced: &MemberIncarnation) -> bool {
     (&row.member, row.incarnation) == (&fenced.0, fenced.1)
 }
 
@@ -193,7 +195,7 @@ impl RestartKey {
         Self { fenced: fenced.clone(), project: project.to_owned(), name: name.to_owned() }
     }
 
-    pub(super) fn of(row: &RecoveryRow) -> Self {
+    pub(super) fn from_row(row: &RecoveryRow) -> Self {
         Self::new(&(row.member.clone(), row.incarnation), &row.project, &row.instance)
     }
 
@@ -210,7 +212,7 @@ pub(super) struct RestartRows(Mutex<BTreeMap<RestartKey, RecoveryRow>>);
 impl RestartRows {
     /// Inserts or replaces a row. Returns the step of the row that it replaced.
     pub(super) fn insert(&self, row: RecoveryRow) -> Option<RestartStep> {
-        lock(&self.0).insert(RestartKey::of(&row), row).map(|before| before.step)
+        lock(&self.0).insert(RestartKey::from_row(&row), row).map(|before| before.step)
     }
 
     pub(super) fn get(&self, key: &RestartKey) -> Option<RecoveryRow> {
@@ -218,7 +220,7 @@ impl RestartRows {
     }
 
     /// Returns all rows of one fenced member.
-    pub(super) fn of_member(&self, fenced: &MemberIncarnation) -> Vec<RecoveryRow> {
+    pub(super) fn for_member(&self, fenced: &MemberIncarnation) -> Vec<RecoveryRow> {
         lock(&self.0).iter().filter(|(key, _)| key.fenced == *fenced).map(|(_, row)| row.clone()).collect()
     }
 
@@ -323,14 +325,14 @@ impl PassSnapshot {
             let Some(proof) = &row.proof else { continue };
             let proven_at = at.earlier(proof.age);
             if row.is_fenced() {
-                let standing = ValidProof {
+                let valid = ValidProof {
                     incarnation: row.incarnation,
                     kind: proof.kind,
                     proven_at,
                     recovery_started: proof.recovery_started,
                     seen_alive: proof.seen_alive,
                 };
-                snapshot.fenced.insert(member.clone(), standing);
+                snapshot.fenced.insert(member.clone(), valid);
                 match supervisor.recovery_obstacle(at, member) {
                     None => drop(snapshot.ready.insert(member.clone())),
                     Some(obstacle) => drop(snapshot.obstacles.insert(member.clone(), obstacle)),

@@ -13,22 +13,22 @@ use tokio::task::{JoinError, JoinSet};
 use tracing::{debug, warn};
 
 use super::context::{
-    MemberIncarnation, PassSnapshot, RecoveryContext, RestartKey, SaveOutcome, ValidProof, is_of,
+    MemberIncarnation, PassSnapshot, RecoveryContext, RestartKey, SaveOutcome, ValidProof, belongs_to,
 };
-use super::instance::RestartTask;
 use super::probes::ListedInstance;
 use super::report::{self, ReturnedMembers, StalledRestarts};
+use super::restart_task::RestartTask;
 use super::targets::TargetPlanner;
+use crate::leadership::{LoopMessage, timed_commit, timed_read};
 use crate::metrics::RestartOutcome;
 use crate::notice::Notice;
-use crate::shell::{LoopMessage, timed_commit, timed_read};
 use crate::sync::{lock, send_if_changed};
 
 /// Interval for listing the instances on a fenced member again, in case somebody has moved an instance onto
 /// it.
 const LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// Time limit for reading the stored restarts.
-const LOAD_LIMIT: Duration = Duration::from_secs(5);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The explanation shown for an instance that is not restarted because it is missing from the stored
 /// inventory.
 const UNKNOWN_INSTANCE: &str = "Its server failed before its settings could be read, so it is unknown whether it may run \
@@ -48,14 +48,14 @@ struct Coordinator {
     /// Members for which the database records that a recovery has started.
     started: BTreeSet<MemberIncarnation>,
     /// When the instances on each fenced member were last listed.
-    listed: BTreeMap<MemberIncarnation, BootTime>,
+    listed_at: BTreeMap<MemberIncarnation, BootTime>,
     /// Members whose instances could not be listed, kept so that the failure is logged only once.
-    unlistable: BTreeSet<MemberIncarnation>,
+    listing_failed: BTreeSet<MemberIncarnation>,
     /// Whether the worker has already logged that restarts are waiting because it cannot read the cluster or
     /// the inventory.
     lacks_data: bool,
     /// Members whose instances are being restarted and whose final summary notice has not been sent yet.
-    unsummarized: BTreeSet<MemberIncarnation>,
+    pending_summaries: BTreeSet<MemberIncarnation>,
 }
 
 /// Manages restarts until the leader loop drops its sender.
@@ -70,7 +70,7 @@ pub(super) async fn run(context: Arc<RecoveryContext>, mut snapshots: watch::Rec
                 let snapshot = snapshots.borrow_and_update().clone();
                 coordinator.handle_pass(&snapshot).await;
             }
-            Some(ended) = coordinator.tasks.join_next() => coordinator.task_ended(ended),
+            Some(joined) = coordinator.tasks.join_next() => coordinator.on_task_ended(joined),
         }
         coordinator.send_summaries();
     }
@@ -87,10 +87,10 @@ impl Coordinator {
             tasks: JoinSet::new(),
             running: BTreeMap::new(),
             started: BTreeSet::new(),
-            listed: BTreeMap::new(),
-            unlistable: BTreeSet::new(),
+            listed_at: BTreeMap::new(),
+            listing_failed: BTreeSet::new(),
             lacks_data: false,
-            unsummarized: BTreeSet::new(),
+            pending_summaries: BTreeSet::new(),
         }
     }
 
@@ -125,7 +125,7 @@ impl Coordinator {
         let is_fenced =
             |(member, incarnation): &MemberIncarnation| snapshot.proof(member, *incarnation).is_some();
         self.started.retain(is_fenced);
-        for (_, listed_at) in self.listed.iter_mut().filter(|(fenced, _)| !is_fenced(fenced)) {
+        for (_, listed_at) in self.listed_at.iter_mut().filter(|(fenced, _)| !is_fenced(fenced)) {
             *listed_at = BootTime::default();
         }
     }
@@ -136,7 +136,7 @@ impl Coordinator {
         if self.loaded {
             return true;
         }
-        match timed_read(LOAD_LIMIT, self.context.worker.database.restarts()).await {
+        match timed_read(LOAD_TIMEOUT, self.context.worker.database.restarts()).await {
             Ok(rows) => {
                 for row in rows {
                     self.context.rows.insert(row);
@@ -151,7 +151,7 @@ impl Coordinator {
     /// Returns how recent the cached data must be; `None` if any age will do.
     fn data_needed_since(&self, snapshot: &PassSnapshot) -> Option<BootTime> {
         let unfinished = self.context.rows.unfinished();
-        let needs_target = |row: &RecoveryRow| !self.has_task(row) || self.lost_target(snapshot, row);
+        let needs_target = |row: &RecoveryRow| !self.has_task(row) || self.has_lost_target(snapshot, row);
         if unfinished.iter().any(needs_target) {
             return Some(snapshot.at);
         }
@@ -159,7 +159,7 @@ impl Coordinator {
         let new = snapshot.ready.iter().filter_map(|member| {
             let proof = snapshot.fenced.get(member)?;
             let fenced = (member.clone(), proof.incarnation);
-            (!self.listed.contains_key(&fenced)).then_some(proof.proven_at)
+            (!self.listed_at.contains_key(&fenced)).then_some(proof.proven_at)
         });
         new.max()
     }
@@ -167,7 +167,7 @@ impl Coordinator {
     /// Continues restarts of an earlier leader, and ends those that are no longer permitted.
     async fn resume(&mut self, snapshot: &PassSnapshot) {
         for row in self.context.rows.unfinished() {
-            let key = RestartKey::of(&row);
+            let key = RestartKey::from_row(&row);
             if self.running.contains_key(&key) {
                 continue;
             }
@@ -196,7 +196,7 @@ impl Coordinator {
         let write = Write::RecoveryStarted { member, incarnation };
         let (result, audit) = timed_commit(self.context.lease.commit(write)).await;
         for row in &audit {
-            self.context.worker.metrics.audited(row, None);
+            self.context.worker.metrics.record_audit_row(row, None);
         }
         match &result {
             Ok(_) => drop(self.started.insert(fenced.clone())),
@@ -210,14 +210,14 @@ impl Coordinator {
 
     /// Whether a task is working on the restart `row`.
     fn has_task(&self, row: &RecoveryRow) -> bool {
-        self.running.contains_key(&RestartKey::of(row))
+        self.running.contains_key(&RestartKey::from_row(row))
     }
 
     /// Starts the task of one restart.
     fn spawn(&mut self, restart: Restart, proven_at: Option<BootTime>) {
-        let key = RestartKey::of(restart.row());
+        let key = RestartKey::from_row(restart.row());
         let (sender, target) = watch::channel(restart.row().target.clone());
-        self.unsummarized.insert(key.fenced.clone());
+        self.pending_summaries.insert(key.fenced.clone());
         self.running.insert(key.clone(), sender);
         let task = RestartTask::new(Arc::clone(&self.context), restart, target, proven_at);
         self.tasks.spawn(async move {
@@ -226,8 +226,8 @@ impl Coordinator {
         });
     }
 
-    fn task_ended(&mut self, ended: Result<RestartKey, JoinError>) {
-        match ended {
+    fn on_task_ended(&mut self, joined: Result<RestartKey, JoinError>) {
+        match joined {
             Ok(key) => drop(self.running.remove(&key)),
             // A panic ends the leadership. The next leader continues from the stored rows.
             Err(failure) if failure.is_panic() => std::panic::resume_unwind(failure.into_panic()),
@@ -240,36 +240,36 @@ impl Coordinator {
         let fenced = (member.clone(), proof.incarnation);
         let mut instances = Vec::new();
         let now = self.context.worker.clock.boot();
-        if self.listed.get(&fenced).is_none_or(|at| now.since(*at) >= LIST_INTERVAL) {
+        if self.listed_at.get(&fenced).is_none_or(|at| now.since(*at) >= LIST_INTERVAL) {
             // This entry is removed again if a restart cannot be stored.
-            self.listed.insert(fenced.clone(), now);
+            self.listed_at.insert(fenced.clone(), now);
             match self.find_new_instances(&fenced, proof).await {
                 Ok(new) => {
-                    self.unlistable.remove(&fenced);
+                    self.listing_failed.remove(&fenced);
                     instances = new;
                 }
                 Err(problem) => {
-                    self.listed.remove(&fenced);
-                    if self.unlistable.insert(fenced.clone()) {
+                    self.listed_at.remove(&fenced);
+                    if self.listing_failed.insert(fenced.clone()) {
                         warn!(%member, problem, "its instances cannot be listed; they are not restarted until they can");
                     }
                 }
             }
         }
         // This must follow the listing, which starts tasks for instances that are no longer on this member.
-        instances.extend(self.without_target(&fenced));
+        instances.extend(self.instances_without_target(&fenced));
         sort(&mut instances);
         let unfinished = self.context.rows.unfinished();
         let plans = self.planner.plan(snapshot, &instances, member, &unfinished);
         for (instance, plan) in instances.iter().zip(plans) {
-            self.carry_out(&fenced, proof, instance, plan).await;
+            self.apply_plan(&fenced, proof, instance, plan).await;
         }
         self.replace_lost_targets(snapshot, &fenced, &unfinished);
     }
 
     /// Returns the fenced member's instances that are still waiting for a target member.
-    fn without_target(&self, fenced: &MemberIncarnation) -> Vec<Instance> {
-        let rows = self.context.rows.of_member(fenced).into_iter();
+    fn instances_without_target(&self, fenced: &MemberIncarnation) -> Vec<Instance> {
+        let rows = self.context.rows.for_member(fenced).into_iter();
         let rows = rows.filter(|row| !row.step.is_end() && !self.has_task(row));
         rows.filter_map(|row| self.planner.instance_at(&(row.project, row.instance), &fenced.0)).collect()
     }
@@ -281,20 +281,20 @@ impl Coordinator {
         proof: &ValidProof,
     ) -> Result<Vec<Instance>, String> {
         let list = self.context.locator.list(&*self.context.worker.cluster).await?;
-        let is_here = |listed: &ListedInstance| matches!(&listed.place, InstanceLocation::At { member, .. } if *member == fenced.0);
-        for row in self.context.rows.of_member(fenced) {
+        let is_on_member = |listed: &ListedInstance| matches!(&listed.location, InstanceLocation::At { member, .. } if *member == fenced.0);
+        for row in self.context.rows.for_member(fenced) {
             let name = (row.project.clone(), row.instance.clone());
             let has_no_task = !row.step.is_end() && row.target.is_none() && !self.has_task(&row);
             // Somebody moved or deleted the instance while it had no target. Its task will notice and end.
-            if has_no_task && list.get(&name).is_none_or(|listed| !is_here(listed)) {
+            if has_no_task && list.get(&name).is_none_or(|listed| !is_on_member(listed)) {
                 self.spawn(Restart::resumed(row), None);
             }
         }
         let mut new = Vec::new();
         for (name, listed) in list.iter() {
             let key = RestartKey::new(fenced, &name.0, &name.1);
-            if let Some(row) = self.left_at_target(&key, listed) {
-                self.begin(fenced, proof, row).await;
+            if let Some(row) = self.restart_for_stranded(&key, listed) {
+                self.begin_restart(fenced, proof, row).await;
                 continue;
             }
             // A restart that ended because an earlier proof was withdrawn begins again with the next proof.
@@ -302,12 +302,12 @@ impl Coordinator {
                 row.step == RestartStep::ProofLost
                     || (row.step == RestartStep::GaveUp && row.target.is_none())
             });
-            if !is_here(listed) || !is_new {
+            if !is_on_member(listed) || !is_new {
                 continue;
             }
             match self.planner.instance_at(name, &fenced.0) {
                 Some(instance) => new.push(instance),
-                None => self.leave(&key, UNKNOWN_INSTANCE).await,
+                None => self.record_not_restarted(&key, UNKNOWN_INSTANCE).await,
             }
         }
         Ok(new)
@@ -317,21 +317,21 @@ impl Coordinator {
     ///
     /// The earlier restart was abandoned when the member lost its proof, because the instance might still
     /// have been running on that member.
-    fn left_at_target(&self, key: &RestartKey, listed: &ListedInstance) -> Option<RecoveryRow> {
-        let InstanceLocation::At { member: at, running: false } = &listed.place else { return None };
-        let is_left = |row: &RecoveryRow| {
+    fn restart_for_stranded(&self, key: &RestartKey, listed: &ListedInstance) -> Option<RecoveryRow> {
+        let InstanceLocation::At { member: at, running: false } = &listed.location else { return None };
+        let is_stranded = |row: &RecoveryRow| {
             row.step == RestartStep::ProofLost
                 && row.start
                 && row.target.as_ref() == Some(at)
                 && *at != row.member
         };
-        let left = self.context.rows.latest(key).filter(is_left)?;
+        let stranded = self.context.rows.latest(key).filter(is_stranded)?;
         // An instance that somebody has stopped since then stays stopped.
-        let is_wanted = listed.was_running && self.context.proof(at).is_none();
+        let should_run = listed.was_running && self.context.proof(at).is_none();
         // The instance may have run on another member since. This member's proof does not cover that member.
-        let may_start = is_wanted && !self.context.rows.may_run_elsewhere(key);
+        let may_start = should_run && !self.context.rows.may_run_elsewhere(key);
         may_start.then(|| RecoveryRow {
-            target: left.target,
+            target: stranded.target,
             start: true,
             step: RestartStep::Moved,
             ..new_row(key)
@@ -339,7 +339,7 @@ impl Coordinator {
     }
 
     /// Carries out the plan for one instance.
-    async fn carry_out(
+    async fn apply_plan(
         &mut self,
         fenced: &MemberIncarnation,
         proof: &ValidProof,
@@ -352,22 +352,22 @@ impl Coordinator {
             RestartPlan::Move(target) => (target, false),
             RestartPlan::Stay(StayReason::NotFenced) => return,
             RestartPlan::Stay(
-                stays @ (StayReason::Architecture | StayReason::NoTarget | StayReason::NoRoom),
+                stay @ (StayReason::Architecture | StayReason::NoTarget | StayReason::NoRoom),
             ) => {
-                return self.wait(&key, instance, stays.sentence()).await;
+                return self.record_waiting(&key, instance, stay.sentence()).await;
             }
-            RestartPlan::Stay(stays) => return self.leave(&key, stays.sentence()).await,
+            RestartPlan::Stay(stay) => return self.record_not_restarted(&key, stay.sentence()).await,
         };
         if let Some(origin) = self.context.unproven_origin(&key).await {
-            let why = format!("It may still run on {origin}, which is neither Online nor proven off.");
-            return self.wait(&key, instance, &why).await;
+            let reason = format!("It may still run on {origin}, which is neither Online nor proven off.");
+            return self.record_waiting(&key, instance, &reason).await;
         }
         // All plans are stored first. Then a few instances at a time are restarted.
-        self.begin(fenced, proof, RecoveryRow { target: Some(target), start, ..new_row(&key) }).await;
+        self.begin_restart(fenced, proof, RecoveryRow { target: Some(target), start, ..new_row(&key) }).await;
     }
 
     /// Stores a new restart and starts its task.
-    async fn begin(&mut self, fenced: &MemberIncarnation, proof: &ValidProof, row: RecoveryRow) {
+    async fn begin_restart(&mut self, fenced: &MemberIncarnation, proof: &ValidProof, row: RecoveryRow) {
         // The task of an earlier proof may not have been joined yet. Two tasks must never share a restart.
         if !self.has_task(&row)
             && self.record_start(fenced, proof).await
@@ -376,32 +376,32 @@ impl Coordinator {
             self.spawn(Restart::resumed(row), Some(proof.proven_at));
         } else {
             // Make the next pass list the member's instances again.
-            self.listed.remove(fenced);
+            self.listed_at.remove(fenced);
         }
     }
 
     /// Records that an instance is not restarted elsewhere.
-    async fn leave(&mut self, key: &RestartKey, sentence: &str) {
+    async fn record_not_restarted(&mut self, key: &RestartKey, sentence: &str) {
         let row = RecoveryRow { step: RestartStep::Stays, detail: sentence.to_owned(), ..new_row(key) };
         let SaveOutcome::Saved(_) = self.context.save(&row).await else {
-            self.listed.remove(&key.fenced);
+            self.listed_at.remove(&key.fenced);
             return;
         };
-        self.unsummarized.insert(key.fenced.clone());
-        self.context.worker.metrics.restart_ended(RestartOutcome::Stayed);
+        self.pending_summaries.insert(key.fenced.clone());
+        self.context.worker.metrics.record_restart(RestartOutcome::Stayed);
         let RecoveryRow { project, instance, member, detail: sentence, .. } = row;
-        self.context.worker.notices.send(Notice::Stays { project, instance, member, sentence });
+        self.context.worker.notices.send(Notice::NotRestarted { project, instance, member, sentence });
     }
 
     /// Records why an instance cannot be moved at the moment.
-    async fn wait(&mut self, key: &RestartKey, instance: &Instance, why: &str) {
+    async fn record_waiting(&mut self, key: &RestartKey, instance: &Instance, reason: &str) {
         let start = instance.autostart.unwrap_or(instance.was_running);
-        let row = RecoveryRow { start, detail: why.to_owned(), ..new_row(key) };
+        let row = RecoveryRow { start, detail: reason.to_owned(), ..new_row(key) };
         if self.context.rows.get(key).as_ref() == Some(&row) {
             return;
         }
         let SaveOutcome::Saved(_) = self.context.save(&row).await else {
-            self.listed.remove(&key.fenced);
+            self.listed_at.remove(&key.fenced);
             return;
         };
         let (project, instance) = (row.project, row.instance);
@@ -410,7 +410,7 @@ impl Coordinator {
     }
 
     /// Whether the target of a restart cannot take the instance any more.
-    fn lost_target(&self, snapshot: &PassSnapshot, row: &RecoveryRow) -> bool {
+    fn has_lost_target(&self, snapshot: &PassSnapshot, row: &RecoveryRow) -> bool {
         let Some(target) = &row.target else { return false };
         match row.step {
             RestartStep::Planned => !self.planner.is_usable(snapshot, target),
@@ -427,9 +427,9 @@ impl Coordinator {
         fenced: &MemberIncarnation,
         unfinished: &[RecoveryRow],
     ) {
-        for row in unfinished.iter().filter(|row| is_of(row, fenced)) {
-            let Some(sender) = self.running.get(&RestartKey::of(row)) else { continue };
-            if !self.lost_target(snapshot, row) {
+        for row in unfinished.iter().filter(|row| belongs_to(row, fenced)) {
+            let Some(sender) = self.running.get(&RestartKey::from_row(row)) else { continue };
+            if !self.has_lost_target(snapshot, row) {
                 continue;
             }
             let name = (row.project.clone(), row.instance.clone());
@@ -450,7 +450,7 @@ impl Coordinator {
             let instances = self.planner.instances_on(&listed.name);
             let plans = self.planner.plan(snapshot, instances, &listed.name, &unfinished);
             let statuses =
-                instances.iter().zip(&plans).map(|(instance, plan)| report::planned(instance, plan));
+                instances.iter().zip(&plans).map(|(instance, plan)| report::plan_status(instance, plan));
             planned.insert(listed.name.clone(), statuses.collect());
         }
         *lock(&self.context.plans) = planned;
@@ -460,15 +460,16 @@ impl Coordinator {
     fn send_summaries(&mut self) {
         let is_complete = |fenced: &MemberIncarnation| {
             let is_running = self.running.keys().any(|key| key.fenced == *fenced);
-            let rows = self.context.rows.of_member(fenced);
-            self.listed.contains_key(fenced) && !is_running && rows.iter().all(|row| row.step.is_end())
+            let rows = self.context.rows.for_member(fenced);
+            self.listed_at.contains_key(fenced) && !is_running && rows.iter().all(|row| row.step.is_end())
         };
         let complete: Vec<_> =
-            self.unsummarized.iter().filter(|fenced| is_complete(fenced)).cloned().collect();
+            self.pending_summaries.iter().filter(|fenced| is_complete(fenced)).cloned().collect();
         for fenced in complete {
-            let rows = self.context.rows.of_member(&fenced);
-            let count = |is: fn(&RecoveryRow) -> bool| rows.iter().filter(|row| is(row)).count();
-            self.unsummarized.remove(&fenced);
+            let rows = self.context.rows.for_member(&fenced);
+            let count =
+                |predicate: fn(&RecoveryRow) -> bool| rows.iter().filter(|row| predicate(row)).count();
+            self.pending_summaries.remove(&fenced);
             self.context.worker.notices.send(Notice::Recovered {
                 member: fenced.0,
                 restarted: count(|row| row.step == RestartStep::Done && row.start),
@@ -502,8 +503,8 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::shell::tests::harness::Harness;
-    use crate::shell::{LeaderTerm, LoopSender};
+    use crate::leadership::tests::harness::Harness;
+    use crate::leadership::{LeaderTerm, LoopSender};
 
     /// A restart task that began under a withdrawn proof may still be finishing when the next proof is
     /// stored.
@@ -514,7 +515,7 @@ mod tests {
         let clock = Arc::clone(&harness.clock) as Arc<dyn Clock>;
         let lease = worker.database.campaign(HolderId(Uuid::from_u128(1)), clock).await.unwrap().unwrap();
         // No leader loop answers the tasks' requests for permission, so they keep waiting.
-        let (leader_loop, _questions) = LoopSender::channel();
+        let (leader_loop, _messages) = LoopSender::channel();
         let term = LeaderTerm { context: worker, lease, leader_loop };
         let mut coordinator = Coordinator::new(Arc::new(RecoveryContext::new(term)));
         let fenced = (MemberName::from("s3"), Incarnation(1));
@@ -528,10 +529,10 @@ mod tests {
         let key = RestartKey { fenced: fenced.clone(), project: "default".into(), name: "db".into() };
         let row = RecoveryRow { target: Some("s4".into()), start: true, ..new_row(&key) };
         for _ in 0..2 {
-            coordinator.listed.insert(fenced.clone(), BootTime::default());
-            coordinator.begin(&fenced, &proof, row.clone()).await;
+            coordinator.listed_at.insert(fenced.clone(), BootTime::default());
+            coordinator.begin_restart(&fenced, &proof, row.clone()).await;
             assert_eq!((coordinator.tasks.len(), coordinator.running.len()), (1, 1));
         }
-        assert!(!coordinator.listed.contains_key(&fenced), "the next pass lists it again");
+        assert!(!coordinator.listed_at.contains_key(&fenced), "the next pass lists it again");
     }
 }

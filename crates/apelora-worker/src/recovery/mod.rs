@@ -1,13 +1,13 @@
 //! Restarts the instances of fenced members on other members.
 //!
 //! [`apelora_fencing::recovery`] decides each step of a restart; this module carries the steps out. Before each move and each
-//! start it asks the leader loop for permission ([`crate::shell::LoopSender::may_recover`]).
+//! start it asks the leader loop for permission ([`crate::leadership::LoopSender::may_recover`]).
 
 mod context;
 mod coordinator;
-mod instance;
 mod probes;
 mod report;
+mod restart_task;
 mod targets;
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use apelora_fencing::{BootTime, Incarnation, MemberName, Supervisor};
 use tokio::sync::watch;
 
 use self::context::{PassSnapshot, RecoveryContext};
-use crate::shell::LeaderTerm;
+use crate::leadership::LeaderTerm;
 
 /// The leader loop's handle to the recovery task of one leadership.
 pub(crate) struct RecoveryHandle {
@@ -66,7 +66,7 @@ impl RecoveryHandle {
     /// Returns what is blocking the restart of a fenced member's instances, even though the member has a
     /// valid proof.
     pub(crate) fn obstacle(&self, member: &MemberName) -> Option<Obstacle> {
-        self.context.alive(member)
+        self.context.liveness_obstacle(member)
     }
 
     /// Tells the recovery task to stop.
@@ -77,17 +77,17 @@ impl RecoveryHandle {
 
 /// Decides whether a restart may continue.
 ///
-/// `may` is the supervisor's answer, and `stored` holds the database rows that the latest pass read. The
+/// `allowed` is the supervisor's answer, and `stored` holds the database rows that the latest pass read. The
 /// permission ends permanently when the member has a newer incarnation or has lost its proof.
 pub(crate) fn permission(
-    may: bool,
+    allowed: bool,
     stored: &Persisted,
     member: &MemberName,
     incarnation: Incarnation,
 ) -> Permission {
     let row = stored.members.get(member);
     let is_proven = row.is_some_and(|row| row.incarnation == incarnation && row.is_fenced());
-    match (may && is_proven, row) {
+    match (allowed && is_proven, row) {
         (true, _) => Permission::Granted,
         (false, Some(_)) if !is_proven => Permission::Over,
         // No database rows were read yet, or the supervisor forbids restarts for now.

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::context::ValidProof;
-use crate::shell::Cluster;
+use crate::leadership::ClusterSource;
 use crate::sync::lock;
 
 /// Time limit for asking Incus about one instance.
@@ -22,22 +22,22 @@ use crate::sync::lock;
 /// Incus forwards this request to the instance's member. If that member is down, the request hangs for 10 s,
 /// even up to half a minute after Incus lists the member as Offline. The worker therefore gives up early and
 /// lists all instances instead, which returns immediately during that time.
-const INSTANCE_LIMIT: Duration = Duration::from_secs(2);
+const INSTANCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for listing all instances (tests/data/incus/README.md section 6).
-const LIST_LIMIT: Duration = Duration::from_secs(35);
+const LIST_TIMEOUT: Duration = Duration::from_secs(35);
 /// How long the result of probing a member is cached, so that concurrent restart tasks share it.
-const SHARED_ANSWER: Duration = Duration::from_millis(500);
+const PROBE_CACHE_LIFETIME: Duration = Duration::from_millis(500);
 /// Time window for the first probe after a person has confirmed that a member is off.
 ///
 /// If the member answers that probe within the window, it is assumed to have been answering ever since the
 /// confirmation.
-const ANSWERED_AT_CONFIRMATION: Duration = Duration::from_secs(60);
+const FIRST_PROBE_WINDOW: Duration = Duration::from_secs(60);
 /// How much later than a member's last sign of life a proof must be in order to overrule that sign.
 ///
 /// The margin is needed because a proof's time is only accurate to a few seconds.
-const NEW_PROOF: Duration = Duration::from_secs(20);
+const PROOF_TIME_MARGIN: Duration = Duration::from_secs(20);
 /// Two confirmation times that differ by at most this much belong to the same confirmation.
-const SAME_CONFIRMATION: Duration = Duration::from_secs(2);
+const CONFIRMATION_TIME_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// Project and name of an instance.
 pub(super) type InstanceName = (String, String);
@@ -47,7 +47,7 @@ pub(super) type InstanceList = BTreeMap<InstanceName, ListedInstance>;
 
 /// One instance, as it appears in the cluster's list of all instances.
 pub(super) struct ListedInstance {
-    pub(super) place: InstanceLocation,
+    pub(super) location: InstanceLocation,
     /// Whether the instance's configuration in Incus gives "running" as its last power state.
     ///
     /// Incus omits the configuration if the instance's member is unreachable, so the field is `false` in that
@@ -68,11 +68,11 @@ pub(super) struct InstanceLocator {
 
 impl InstanceLocator {
     /// Returns a fresh list of all instances, read after this call began. The error text is human-readable.
-    pub(super) async fn list(&self, cluster: &dyn Cluster) -> Result<Arc<InstanceList>, String> {
-        let deadline = Instant::now() + LIST_LIMIT;
+    pub(super) async fn list(&self, cluster: &dyn ClusterSource) -> Result<Arc<InstanceList>, String> {
+        let deadline = Instant::now() + LIST_TIMEOUT;
         let request = self.requests.fetch_add(1, Ordering::SeqCst);
-        let late = |_| "the list of all instances could not be requested in time".to_owned();
-        let mut latest = timeout_at(deadline, self.latest.lock()).await.map_err(late)?;
+        let timed_out = |_| "the list of all instances could not be requested in time".to_owned();
+        let mut latest = timeout_at(deadline, self.latest.lock()).await.map_err(timed_out)?;
         if let Some((covered, list)) = &*latest
             && *covered > request
         {
@@ -80,10 +80,10 @@ impl InstanceLocator {
         }
         let covered = self.requests.load(Ordering::SeqCst);
         let Some(client) = cluster.client() else { return Err("there is no endpoint".into()) };
-        let instances = client.instances(deadline).await.map_err(|failure| failure.to_string())?;
+        let instances = client.instances(deadline).await.map_err(|err| err.to_string())?;
         let listed = |instance: apelora_incus::Instance| {
             let was_running = instance.config.as_ref().is_some_and(InstanceConfig::was_running);
-            let listed = ListedInstance { place: place(&instance), was_running };
+            let listed = ListedInstance { location: location(&instance), was_running };
             ((instance.project, instance.name), listed)
         };
         let list = Arc::new(instances.into_iter().map(listed).collect::<InstanceList>());
@@ -95,29 +95,29 @@ impl InstanceLocator {
     /// list omits it too.
     pub(super) async fn locate(
         &self,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterSource,
         client: &Client,
         project: &str,
         name: &str,
     ) -> ActionResult {
-        let failure = match client.instance(project, name, Instant::now() + INSTANCE_LIMIT).await {
-            Ok(instance) => return ActionResult::Located(place(&instance)),
-            Err(failure) => failure,
+        let err = match client.instance(project, name, Instant::now() + INSTANCE_TIMEOUT).await {
+            Ok(instance) => return ActionResult::Located(location(&instance)),
+            Err(err) => err,
         };
         match self.list(cluster).await {
             Err(problem) => ActionResult::Unreadable(problem),
             Ok(list) => match list.get(&(project.to_owned(), name.to_owned())) {
-                Some(listed) => ActionResult::Located(listed.place.clone()),
-                None if failure.refusal() == Some(Refusal::NotFound) => {
+                Some(listed) => ActionResult::Located(listed.location.clone()),
+                None if err.refusal() == Some(Refusal::NotFound) => {
                     ActionResult::Located(InstanceLocation::Gone)
                 }
-                None => ActionResult::Unreadable(failure.to_string()),
+                None => ActionResult::Unreadable(err.to_string()),
             },
         }
     }
 }
 
-fn place(instance: &apelora_incus::Instance) -> InstanceLocation {
+fn location(instance: &apelora_incus::Instance) -> InstanceLocation {
     let member = MemberName::from(instance.location.as_str());
     // A frozen instance counts as running, because it has its storage open. "Ready" is a running instance
     // that reported itself ready.
@@ -168,7 +168,7 @@ struct ProbeHistory {
 
 impl ProbeHistory {
     /// Returns the probe history of `incarnation`, discarding that of an older incarnation.
-    fn of(&mut self, incarnation: Incarnation) -> &mut Self {
+    fn for_incarnation(&mut self, incarnation: Incarnation) -> &mut Self {
         if self.incarnation != incarnation {
             *self = Self { incarnation, ..Self::default() };
         }
@@ -182,13 +182,14 @@ impl ProbeHistory {
         }
         let confirmed_at = proof.proven_at;
         let is_same = |at: BootTime| {
-            at.since(confirmed_at) <= SAME_CONFIRMATION && confirmed_at.since(at) <= SAME_CONFIRMATION
+            at.since(confirmed_at) <= CONFIRMATION_TIME_TOLERANCE
+                && confirmed_at.since(at) <= CONFIRMATION_TIME_TOLERANCE
         };
-        let so_far = match self.confirmation {
-            Some((at, so_far)) if is_same(at) => so_far,
-            _ => !proof.seen_alive && now.since(confirmed_at) <= ANSWERED_AT_CONFIRMATION,
+        let answered_so_far = match self.confirmation {
+            Some((at, answered_so_far)) if is_same(at) => answered_so_far,
+            _ => !proof.seen_alive && now.since(confirmed_at) <= FIRST_PROBE_WINDOW,
         };
-        let always_answered = so_far && answers;
+        let always_answered = answered_so_far && answers;
         self.confirmation = Some((confirmed_at, always_answered));
         always_answered
     }
@@ -196,14 +197,14 @@ impl ProbeHistory {
 
 impl LivenessProbe {
     fn history(&self, member: &MemberName) -> Arc<Mutex<ProbeHistory>> {
-        let mut all = lock(&self.0);
-        Arc::clone(all.entry(member.clone()).or_default())
+        let mut histories = lock(&self.0);
+        Arc::clone(histories.entry(member.clone()).or_default())
     }
 
     /// Probes a member that is proven off for signs of life.
     pub(super) async fn check(
         &self,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterSource,
         clock: &dyn Clock,
         member: &MemberName,
         proof: &ValidProof,
@@ -211,10 +212,12 @@ impl LivenessProbe {
         let history = self.history(member);
         let requested_at = clock.boot();
         let mut history = history.lock().await;
-        let history = history.of(proof.incarnation);
+        let history = history.for_incarnation(proof.incarnation);
         let answers = match history.latest {
             // Another task asked while this one waited for the lock.
-            Some((at, answered)) if at >= requested_at || clock.boot().since(at) < SHARED_ANSWER => answered,
+            Some((at, answered)) if at >= requested_at || clock.boot().since(at) < PROBE_CACHE_LIFETIME => {
+                answered
+            }
             _ => {
                 let at = clock.boot();
                 let answered = cluster.answers(member).await;
@@ -229,19 +232,19 @@ impl LivenessProbe {
             history.alive_at = Some(clock.boot());
             return Liveness::Answers;
         }
-        let proven_by = match proof.kind {
+        let earliest_proof_time = match proof.kind {
             ProofKind::Person => proof.proven_at,
-            ProofKind::PowerOff | ProofKind::LeaseDead => proof.proven_at.earlier(NEW_PROOF),
+            ProofKind::PowerOff | ProofKind::LeaseDead => proof.proven_at.earlier(PROOF_TIME_MARGIN),
         };
-        if proof.seen_alive || history.alive_at.is_some_and(|alive_at| proven_by <= alive_at) {
+        if proof.seen_alive || history.alive_at.is_some_and(|alive_at| earliest_proof_time <= alive_at) {
             return Liveness::WasAlive;
         }
         Liveness::Silent
     }
 
     /// Records that the member was seen alive by something other than a probe.
-    pub(super) async fn saw_alive(&self, member: &MemberName, incarnation: Incarnation, at: BootTime) {
-        self.history(member).lock().await.of(incarnation).alive_at = Some(at);
+    pub(super) async fn record_alive(&self, member: &MemberName, incarnation: Incarnation, at: BootTime) {
+        self.history(member).lock().await.for_incarnation(incarnation).alive_at = Some(at);
     }
 }
 
@@ -251,7 +254,7 @@ mod tests {
 
     #[test]
     fn running_ready_and_frozen_instances_run() {
-        for (status, is) in [
+        for (status, expected) in [
             ("Running", true),
             ("Ready", true),
             ("Frozen", true),
@@ -269,8 +272,8 @@ mod tests {
                 has_backups: None,
             };
             assert_eq!(
-                place(&instance),
-                InstanceLocation::At { member: "s2".into(), running: is },
+                location(&instance),
+                InstanceLocation::At { member: "s2".into(), running: expected },
                 "{status}"
             );
         }

@@ -15,11 +15,11 @@ use crate::notice::Notice;
 use crate::sync::lock;
 
 /// How long restarts may be blocked before a warning is sent.
-const WAIT_LIMIT: Duration = Duration::from_secs(60);
-/// Replaces `WAIT_LIMIT` when the wrong server may have been switched off.
-const WAIT_LIMIT_IN_DANGER: Duration = Duration::from_secs(10);
+const WARNING_DELAY: Duration = Duration::from_secs(60);
+/// Replaces `WARNING_DELAY` when the wrong server may have been switched off.
+const URGENT_WARNING_DELAY: Duration = Duration::from_secs(10);
 /// Time limit for asking a member for its uptime.
-const UPTIME_LIMIT: Duration = Duration::from_secs(5);
+const UPTIME_TIMEOUT: Duration = Duration::from_secs(5);
 /// Attempts to read a member's uptime before a warning is sent without it.
 const UPTIME_ATTEMPTS: u32 = 3;
 
@@ -28,28 +28,28 @@ const UPTIME_ATTEMPTS: u32 = 3;
 pub(super) fn instances(context: &RecoveryContext, member: &MemberName) -> Vec<InstanceStatus> {
     let planned = lock(&context.plans).get(member).cloned();
     let fenced = context.proof(member).map(|proof| (member.clone(), proof.incarnation));
-    let restarts = fenced.map(|fenced| context.rows.of_member(&fenced)).unwrap_or_default();
+    let restarts = fenced.map(|fenced| context.rows.for_member(&fenced)).unwrap_or_default();
     // A restart replaces the plan of the same instance.
-    let all = planned.into_iter().flatten().chain(restarts.iter().map(progress));
-    let all = all.map(|status| ((status.project.clone(), status.name.clone()), status));
-    all.collect::<BTreeMap<_, _>>().into_values().collect()
+    let statuses = planned.into_iter().flatten().chain(restarts.iter().map(restart_status));
+    let statuses = statuses.map(|status| ((status.project.clone(), status.name.clone()), status));
+    statuses.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
 /// Describes what would happen to an instance if its member were fenced.
-pub(super) fn planned(instance: &Instance, plan: &RestartPlan) -> InstanceStatus {
-    let (word, target, sentence) = match plan {
-        RestartPlan::Restart(to) => {
-            ("restart", Some(to), format!("It would be moved to {to} and started there."))
+pub(super) fn plan_status(instance: &Instance, plan: &RestartPlan) -> InstanceStatus {
+    let (action, target, sentence) = match plan {
+        RestartPlan::Restart(target) => {
+            ("restart", Some(target), format!("It would be moved to {target} and started there."))
         }
-        RestartPlan::Move(to) => {
-            ("move", Some(to), format!("It would be moved to {to} and left stopped, as configured."))
+        RestartPlan::Move(target) => {
+            ("move", Some(target), format!("It would be moved to {target} and left stopped, as configured."))
         }
-        RestartPlan::Stay(stays) => ("stay", None, stays.sentence().to_owned()),
+        RestartPlan::Stay(reason) => ("stay", None, reason.sentence().to_owned()),
     };
     InstanceStatus {
         project: instance.project.clone(),
         name: instance.name.clone(),
-        plan: word.to_owned(),
+        plan: action.to_owned(),
         target: target.cloned(),
         step: None,
         sentence,
@@ -57,14 +57,14 @@ pub(super) fn planned(instance: &Instance, plan: &RestartPlan) -> InstanceStatus
 }
 
 /// Describes the progress of a restart.
-fn progress(row: &RecoveryRow) -> InstanceStatus {
-    let to = row.target.as_ref().map_or("another member", MemberName::as_str);
-    let word = match (row.step, row.start) {
+fn restart_status(row: &RecoveryRow) -> InstanceStatus {
+    let target = row.target.as_ref().map_or("another member", MemberName::as_str);
+    let action = match (row.step, row.start) {
         (RestartStep::Stays, _) => "stay",
         (_, true) => "restart",
         (_, false) => "move",
     };
-    let trouble = match (row.attempts, row.detail.as_str()) {
+    let last_error = match (row.attempts, row.detail.as_str()) {
         (_, "") => String::new(),
         (0, detail) => format!(" Last heard: {detail}."),
         (attempts, detail) => format!(" Failed attempts: {attempts}; the last one: {detail}."),
@@ -72,10 +72,10 @@ fn progress(row: &RecoveryRow) -> InstanceStatus {
     let sentence = match row.step {
         // Here the detail is a whole sentence.
         RestartStep::Planned if row.target.is_none() => format!("It waits. {}", row.detail),
-        RestartStep::Planned => format!("It is going to be moved to {to}.{trouble}"),
-        RestartStep::Moving => format!("It is being moved to {to}.{trouble}"),
-        RestartStep::Moved => format!("It was moved to {to} and is going to be started.{trouble}"),
-        RestartStep::Starting => format!("It is on {to} and is being started.{trouble}"),
+        RestartStep::Planned => format!("It is going to be moved to {target}.{last_error}"),
+        RestartStep::Moving => format!("It is being moved to {target}.{last_error}"),
+        RestartStep::Moved => format!("It was moved to {target} and is going to be started.{last_error}"),
+        RestartStep::Starting => format!("It is on {target} and is being started.{last_error}"),
         RestartStep::Done => format!("It {}.", row.detail),
         RestartStep::Stays => row.detail.clone(),
         RestartStep::GaveUp | RestartStep::ProofLost => format!("Given up: {}.", row.detail),
@@ -83,7 +83,7 @@ fn progress(row: &RecoveryRow) -> InstanceStatus {
     InstanceStatus {
         project: row.project.clone(),
         name: row.instance.clone(),
-        plan: word.to_owned(),
+        plan: action.to_owned(),
         target: row.target.clone(),
         step: Some(row.step.as_str().to_owned()),
         sentence,
@@ -112,11 +112,11 @@ impl StalledRestarts {
         for (fenced, instances) in waiting {
             let stall = self.0.entry(fenced.clone()).or_insert(Stall { since: snapshot.at, reported: false });
             let in_danger = matches!(snapshot.obstacles.get(&fenced.0), Some(Obstacle::FellSilent(_)));
-            let limit = if in_danger { WAIT_LIMIT_IN_DANGER } else { WAIT_LIMIT };
+            let limit = if in_danger { URGENT_WARNING_DELAY } else { WARNING_DELAY };
             if !stall.reported && snapshot.at.since(stall.since) >= limit {
                 stall.reported = true;
-                let why = snapshot.wait_reason(&fenced.0, context.worker.config.dry_run);
-                context.worker.notices.send(Notice::RecoveryWaits { member: fenced.0, instances, why });
+                let reason = snapshot.wait_reason(&fenced.0, context.worker.config.dry_run);
+                context.worker.notices.send(Notice::RecoveryBlocked { member: fenced.0, instances, reason });
             }
         }
     }
@@ -144,7 +144,7 @@ impl ReturnedMembers {
             }
             let restarted: Vec<_> = context
                 .rows
-                .of_member(&fenced)
+                .for_member(&fenced)
                 .into_iter()
                 .filter(|row| row.step == RestartStep::Done)
                 .map(|row| format!("{}/{}", row.project, row.instance))
@@ -152,12 +152,12 @@ impl ReturnedMembers {
             if restarted.is_empty() {
                 continue;
             }
-            let because = match uptime(context, member).await {
+            let reason = match uptime(context, member).await {
                 Some(uptime) => {
                     self.0.insert(fenced, UPTIME_ATTEMPTS);
                     let proof_age = context.worker.clock.boot().since(proof.proven_at);
-                    let Some(because) = not_rebooted(uptime, proof_age) else { continue };
-                    because
+                    let Some(reason) = missed_reboot_reason(uptime, proof_age) else { continue };
+                    reason
                 }
                 None => {
                     self.0.insert(fenced, attempts + 1);
@@ -167,11 +167,11 @@ impl ReturnedMembers {
                     "it does not say whether it was restarted meanwhile".to_owned()
                 }
             };
-            context.worker.metrics.may_run_twice();
+            context.worker.metrics.record_may_run_twice();
             context.worker.notices.send(Notice::MayRunTwice {
                 member: member.clone(),
                 instances: restarted,
-                because,
+                reason,
             });
         }
     }
@@ -179,13 +179,13 @@ impl ReturnedMembers {
 
 async fn uptime(context: &RecoveryContext, member: &MemberName) -> Option<Duration> {
     let client = context.worker.cluster.client()?;
-    let state = client.member_state(member.as_str(), Instant::now() + UPTIME_LIMIT).await.ok()?;
+    let state = client.member_state(member.as_str(), Instant::now() + UPTIME_TIMEOUT).await.ok()?;
     u64::try_from(state.uptime).ok().map(Duration::from_secs)
 }
 
 /// Returns an explanation if `uptime` shows that the server has not rebooted since its proof, otherwise
 /// `None`.
-fn not_rebooted(uptime: Duration, proof_age: Duration) -> Option<String> {
+fn missed_reboot_reason(uptime: Duration, proof_age: Duration) -> Option<String> {
     (uptime >= proof_age).then(|| {
         format!(
             "it has been up for {} s, longer than it was said to be off ({} s ago)",
@@ -202,8 +202,8 @@ mod tests {
     #[test]
     fn a_rebooted_server_runs_no_old_instances() {
         let secs = Duration::from_secs;
-        assert_eq!(not_rebooted(secs(20), secs(300)), None);
-        assert!(not_rebooted(secs(9_000), secs(300)).is_some_and(|why| why.contains("9000 s")));
-        assert!(not_rebooted(secs(300), secs(300)).is_some(), "equal ages count as not rebooted");
+        assert_eq!(missed_reboot_reason(secs(20), secs(300)), None);
+        assert!(missed_reboot_reason(secs(9_000), secs(300)).is_some_and(|reason| reason.contains("9000 s")));
+        assert!(missed_reboot_reason(secs(300), secs(300)).is_some(), "equal ages count as not rebooted");
     }
 }

@@ -15,22 +15,22 @@ use tracing::debug;
 
 use super::context::PassSnapshot;
 use super::probes::InstanceName;
-use crate::shell::{Context, timed_read};
+use crate::leadership::{WorkerContext, timed_read};
 use crate::sync::lock;
 
 /// Maximum age of the cached inventory and capacities while nothing has to be restarted.
 const CACHE_LIFETIME: Duration = Duration::from_secs(30);
 /// Time limit for reading the stored inventory.
-const INVENTORY_LIMIT: Duration = Duration::from_secs(5);
+const INVENTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for reading the member list.
-const MEMBERS_LIMIT: Duration = Duration::from_secs(5);
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for asking one member for its free memory. Members that do not answer are the last choice as
 /// restart targets.
-const MEMORY_LIMIT: Duration = Duration::from_secs(3);
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for asking all members for their free memory.
-const ALL_MEMORY_LIMIT: Duration = Duration::from_secs(20);
+const ALL_MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for reading which nodes are in maintenance.
-const MAINTENANCE_LIMIT: Duration = Duration::from_secs(5);
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of members that are asked at the same time.
 const CONCURRENT_REQUESTS: usize = 8;
 
@@ -69,7 +69,7 @@ impl TargetPlanner {
     /// Data read before `since` is stale, even if it is younger than the usual lifetime.
     pub(super) async fn refresh(
         &mut self,
-        context: &Context,
+        context: &WorkerContext,
         snapshot: &PassSnapshot,
         since: Option<BootTime>,
     ) -> bool {
@@ -78,7 +78,7 @@ impl TargetPlanner {
             |at: BootTime| now.since(at) >= CACHE_LIFETIME || since.is_some_and(|since| at < since);
         // A new leader may not have stored the inventory yet, so an empty one is reread in every pass.
         if self.inventory.as_ref().is_none_or(|(at, all)| all.by_name.is_empty() || is_stale(*at)) {
-            match timed_read(INVENTORY_LIMIT, context.database.inventory()).await {
+            match timed_read(INVENTORY_TIMEOUT, context.database.inventory()).await {
                 Ok(instances) => self.inventory = Some((now, Inventory::new(instances))),
                 Err(problem) => debug!(problem, "the stored inventory could not be read"),
             }
@@ -156,17 +156,16 @@ impl TargetPlanner {
 ///
 /// `view` is the member list of the leader's latest pass. A member counts as online only if it is Online both
 /// there and in the list read here.
-async fn read_capacities(context: &Context, view: &ClusterView) -> Result<Vec<MemberCapacity>, String> {
+async fn read_capacities(context: &WorkerContext, view: &ClusterView) -> Result<Vec<MemberCapacity>, String> {
     let client = context.cluster.client().ok_or("there is no endpoint of the cluster")?;
-    let listed =
-        client.members(Instant::now() + MEMBERS_LIMIT).await.map_err(|failure| failure.to_string())?;
+    let listed = client.members(Instant::now() + MEMBERS_TIMEOUT).await.map_err(|err| err.to_string())?;
     let is_online = |member: &Member| {
-        let judged = view.status(&member.name.as_str().into());
-        member.status == ListedStatus::Online.as_str() && judged == Some(&ListedStatus::Online)
+        let pass_status = view.status(&member.name.as_str().into());
+        member.status == ListedStatus::Online.as_str() && pass_status == Some(&ListedStatus::Online)
     };
     let online: BTreeSet<MemberName> =
         listed.iter().filter(|m| is_online(m)).map(|m| m.name.as_str().into()).collect();
-    let in_maintenance = timeout(MAINTENANCE_LIMIT, context.database.in_maintenance(&online)).await;
+    let in_maintenance = timeout(MAINTENANCE_TIMEOUT, context.database.in_maintenance(&online)).await;
     let in_maintenance = in_maintenance.map_err(|_| "the nodes could not be read in time")??;
     let candidates = online.iter().filter(|member| !in_maintenance.contains(*member)).cloned().collect();
     let free_memory = read_free_memory(&client, candidates).await;
@@ -185,8 +184,8 @@ async fn read_capacities(context: &Context, view: &ClusterView) -> Result<Vec<Me
 }
 
 /// Returns the instance architectures that a server can run. A 64-bit x86 server also runs 32-bit instances.
-fn supported_architectures(own: String) -> Vec<String> {
-    if own == "x86_64" { vec![own, "i686".to_owned()] } else { vec![own] }
+fn supported_architectures(native: String) -> Vec<String> {
+    if native == "x86_64" { vec![native, "i686".to_owned()] } else { vec![native] }
 }
 
 /// Returns the free memory of each member that answers in time, in bytes.
@@ -200,7 +199,8 @@ async fn read_free_memory(client: &Client, members: Vec<MemberName>) -> BTreeMap
             let next = || lock(&queue).next();
             let mut found = Vec::new();
             while let Some(member) = next() {
-                if let Ok(state) = client.member_state(member.as_str(), Instant::now() + MEMORY_LIMIT).await {
+                if let Ok(state) = client.member_state(member.as_str(), Instant::now() + MEMORY_TIMEOUT).await
+                {
                     // Buffers count as free, because the kernel releases them when memory is needed.
                     found.push((member, state.free_memory.saturating_add(state.buffered_memory)));
                 }
@@ -214,7 +214,7 @@ async fn read_free_memory(client: &Client, members: Vec<MemberName>) -> BTreeMap
             free_memory.extend(found.into_iter().flatten());
         }
     };
-    let _ = timeout(ALL_MEMORY_LIMIT, all).await;
+    let _ = timeout(ALL_MEMORY_TIMEOUT, all).await;
     free_memory
 }
 

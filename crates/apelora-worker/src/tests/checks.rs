@@ -15,18 +15,18 @@ use time::OffsetDateTime;
 use time::macros::datetime;
 
 use super::simulated_bmcs::{
-    OTHER_UUID, PASSWORD, Redfish, SECRET, Site, USER, UUID, account, ipmi, ipmi_like, map_of, providers,
-    providers_with, target, with, without,
+    BmcFactory, OTHER_UUID, PASSWORD, Redfish, SECRET, USER, UUID, account, ipmi, map_of, providers,
+    providers_with, serve_ipmi, target, with_key, without_key,
 };
 use crate::check::{CONCURRENT_CHECKS, CheckRow, check, check_one};
 use crate::secret::{SecretError, SecretSource};
 use crate::{ProviderSettings, Providers};
 
 const NOW: OffsetDateTime = datetime!(2026-11-30 9:00 UTC);
-const CHECK_LIMIT: Duration = Duration::from_secs(20);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn row(entry: &Value) -> CheckRow {
-    let by = tokio::time::Instant::now() + CHECK_LIMIT;
+    let by = tokio::time::Instant::now() + CHECK_TIMEOUT;
     let row = check_one(&providers(), &target(entry), by, NOW).await;
     let json = serde_json::to_string(&row).unwrap();
     assert_eq!(serde_json::from_str::<CheckRow>(&json).unwrap(), row);
@@ -34,10 +34,10 @@ async fn row(entry: &Value) -> CheckRow {
     row
 }
 
-fn failed(row: &CheckRow, reason: ReasonCode, with: &str) {
+fn assert_failure(row: &CheckRow, reason: ReasonCode, expected: &str) {
     let failure = row.failure.as_ref().unwrap();
     assert_eq!(failure.reason, reason, "{row:?}");
-    assert!(failure.detail.contains(with), "{failure:?}");
+    assert!(failure.detail.contains(expected), "{failure:?}");
     let remedy = reason.remedy().replace("MEMBER", row.member.as_str());
     assert_eq!((&*failure.sentence, failure.remedy.as_str()), (reason.sentence(), remedy.as_str()));
     assert!(!row.is_good());
@@ -45,8 +45,8 @@ fn failed(row: &CheckRow, reason: ReasonCode, with: &str) {
 
 #[tokio::test]
 async fn a_good_redfish_bmc() {
-    let site = Site::new();
-    let bmc = site.redfish().await;
+    let factory = BmcFactory::new();
+    let bmc = factory.redfish().await;
     let row = row(&bmc.entry).await;
     assert!(row.is_good() && row.advice.is_empty(), "{row:?}");
     assert_eq!((row.provider.as_str(), row.vendor.as_deref()), ("redfish", Some("Dell")));
@@ -69,7 +69,7 @@ async fn a_good_ipmi_bmc() {
         (&[ipmi::Suite::Seventeen], ipmi::ByteOrder::Rfc4122, ByteOrder::Rfc4122),
     ] {
         let bmc = ipmi::IpmiBmc::new(super::simulated_bmcs::UUID_BYTES, account(), [7; 32]);
-        let bmc = ipmi_like(bmc.with_suites(suites).with_byte_order(order)).await;
+        let bmc = serve_ipmi(bmc.with_suites(suites).with_byte_order(order)).await;
         let row = row(&bmc.entry).await;
         assert!(row.is_good(), "{row:?}");
         assert_eq!((row.byte_order, row.privilege.as_deref()), (Some(matched), Some("operator")));
@@ -78,35 +78,39 @@ async fn a_good_ipmi_bmc() {
         assert_eq!(row.suite, Some(suite));
         assert!(row.advice[0].contains(advice), "{:?}", row.advice);
         assert_eq!((bmc.bmc.power_offs(), bmc.bmc.sessions()), (0, 0));
-        let pinned = super::checks::row(&with(&bmc.entry, "cipher_suites", vec![suite])).await;
+        let pinned = super::checks::row(&with_key(&bmc.entry, "cipher_suites", vec![suite])).await;
         assert!(pinned.is_good() && pinned.advice.is_empty(), "{pinned:?}");
     }
 }
 
 #[tokio::test]
 async fn what_would_stop_a_power_off_is_found_without_one() {
-    let site = Site::new();
-    let bmc = site.redfish().await;
-    let uuid_not_here = with(&bmc.entry, "uuid", OTHER_UUID);
-    let swapped = with(&bmc.entry, "uuid", "6e0f1c5d-7a3b-024c-9a41-0c4de99a1b27");
-    failed(&row(&uuid_not_here).await, ReasonCode::UuidMismatch, UUID);
-    failed(
-        &row(&without(&uuid_not_here, "system")).await,
+    let factory = BmcFactory::new();
+    let bmc = factory.redfish().await;
+    let uuid_not_here = with_key(&bmc.entry, "uuid", OTHER_UUID);
+    let swapped = with_key(&bmc.entry, "uuid", "6e0f1c5d-7a3b-024c-9a41-0c4de99a1b27");
+    assert_failure(&row(&uuid_not_here).await, ReasonCode::UuidMismatch, UUID);
+    assert_failure(
+        &row(&without_key(&uuid_not_here, "system")).await,
         ReasonCode::UuidMismatch,
         "none of the BMC's systems",
     );
-    failed(&row(&swapped).await, ReasonCode::UuidMismatch, &format!("configure {UUID}"));
-    failed(&row(&with(&bmc.entry, "system", "/redfish/v1/Systems/7")).await, ReasonCode::HttpStatus, "404");
-    failed(
-        &row(&with(&bmc.entry, "ca_file", "/nowhere/ca.pem")).await,
+    assert_failure(&row(&swapped).await, ReasonCode::UuidMismatch, &format!("configure {UUID}"));
+    assert_failure(
+        &row(&with_key(&bmc.entry, "system", "/redfish/v1/Systems/7")).await,
+        ReasonCode::HttpStatus,
+        "404",
+    );
+    assert_failure(
+        &row(&with_key(&bmc.entry, "ca_file", "/nowhere/ca.pem")).await,
         ReasonCode::TlsCaFile,
         "/nowhere/ca.pem",
     );
-    let nobody = row(&with(&bmc.entry, "user", "nobody")).await;
-    failed(&nobody, ReasonCode::Credential, "Operator role");
-    let by_uuid = row(&without(&bmc.entry, "system")).await;
+    let nobody = row(&with_key(&bmc.entry, "user", "nobody")).await;
+    assert_failure(&nobody, ReasonCode::Credential, "Operator role");
+    let by_uuid = row(&without_key(&bmc.entry, "system")).await;
     assert!(by_uuid.is_good() && by_uuid.advice[0].contains("\"/redfish/v1/Systems/System.Embedded.1\""));
-    for (fault, reason, said) in [
+    for (fault, reason, text) in [
         (
             redfish::RedfishFault::Target("/redfish/v1/other".to_owned()),
             ReasonCode::TargetForeign,
@@ -120,11 +124,11 @@ async fn what_would_stop_a_power_off_is_found_without_one() {
         (redfish::RedfishFault::HeaderBomb, ReasonCode::BodyTooLarge, "larger than"),
     ] {
         bmc.bmc().set_fault(Some(fault));
-        failed(&row(&bmc.entry).await, reason, said);
+        assert_failure(&row(&bmc.entry).await, reason, text);
     }
     assert_eq!(bmc.bmc().resets(), 0);
 
-    for (fault, reason, said) in [
+    for (fault, reason, text) in [
         (ipmi::IpmiFault::ControlFault, ReasonCode::PowerFault, "power control fault"),
         (ipmi::IpmiFault::Impostor(*b"0123456789abcdef"), ReasonCode::UuidMismatch, "the map says"),
         (ipmi::IpmiFault::NoGuid, ReasonCode::UuidMissing, "no system GUID"),
@@ -134,7 +138,7 @@ async fn what_would_stop_a_power_off_is_found_without_one() {
         let bmc = ipmi().await;
         bmc.bmc.set_fault(Some(fault));
         let row = row(&bmc.entry).await;
-        failed(&row, reason, said);
+        assert_failure(&row, reason, text);
         assert!(row.power.is_none() || reason == ReasonCode::PowerFault, "a stranger's power is not read");
         assert_eq!(bmc.bmc.power_offs(), 0);
     }
@@ -142,7 +146,7 @@ async fn what_would_stop_a_power_off_is_found_without_one() {
 
 #[tokio::test]
 async fn certificates_are_judged_and_their_end_is_told() {
-    let site = Site::new();
+    let factory = BmcFactory::new();
     let good = CertificatePlan::for_address([127, 0, 0, 1].into());
     let bmc = || RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
     for (plan, reason) in [
@@ -151,45 +155,47 @@ async fn certificates_are_judged_and_their_end_is_told() {
         (CertificatePlan::for_address([192, 0, 2, 1].into()), ReasonCode::TlsName),
         (CertificatePlan { is_authority: true, ..good.clone() }, ReasonCode::TlsIssuer),
     ] {
-        let served = site.serve(bmc(), "/redfish/v1/Systems/1", &plan).await;
-        failed(&row(&served.entry).await, reason, "certificate");
+        let served = factory.serve(bmc(), "/redfish/v1/Systems/1", &plan).await;
+        assert_failure(&row(&served.entry).await, reason, "certificate");
         assert_eq!(served.server.stats().requests(), 0, "no credential left");
     }
-    let stranger = Site::of("Another authority").redfish().await;
-    let entry = with(&stranger.entry, "ca_file", site.redfish().await.entry["ca_file"].clone());
-    failed(&row(&entry).await, ReasonCode::TlsIssuer, "trusted authority");
+    let stranger = BmcFactory::with_authority("Another authority").redfish().await;
+    let entry = with_key(&stranger.entry, "ca_file", factory.redfish().await.entry["ca_file"].clone());
+    assert_failure(&row(&entry).await, ReasonCode::TlsIssuer, "trusted authority");
 
-    let served = site.redfish().await;
-    let by = tokio::time::Instant::now() + CHECK_LIMIT;
+    let served = factory.redfish().await;
+    let by = tokio::time::Instant::now() + CHECK_TIMEOUT;
     let near = check_one(&providers(), &target(&served.entry), by, datetime!(2119-12-20 0:00 UTC)).await;
     assert!(near.is_good() && near.advice[0].contains("expires in 12 days"), "{near:?}");
 }
 
 /// Starts a simulated Dell BMC with the given UUID and certificate. Also returns a map entry that pins the
 /// certificate.
-async fn pinned(site: &Site, uuid: &str, identity: &TlsIdentity) -> (Redfish, Value) {
+async fn pinned_bmc(factory: &BmcFactory, uuid: &str, identity: &TlsIdentity) -> (Redfish, Value) {
     let bmc = RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
     bmc.set_uuid(0, uuid);
     let path = bmc.path(0).unwrap();
-    let served = site.serve_as(bmc, &path, identity).await;
-    let entry = with(&without(&served.entry, "ca_file"), "certificate_sha256", identity.sha256());
-    let entry = with(&entry, "uuid", uuid);
+    let served = factory.serve_as(bmc, &path, identity).await;
+    let entry = with_key(&without_key(&served.entry, "ca_file"), "certificate_sha256", identity.sha256());
+    let entry = with_key(&entry, "uuid", uuid);
     (served, entry)
 }
 
 #[tokio::test]
 async fn two_pinned_bmcs_with_one_key_are_refused() {
-    let site = Site::new();
+    let factory = BmcFactory::new();
     let plan = CertificatePlan::factory();
     let first = TlsIdentity::self_signed(&plan).unwrap();
     for (second, reason) in [
         (TlsIdentity::self_signed(&plan).unwrap(), None),
         (first.with_same_key(&plan).unwrap(), Some(ReasonCode::TlsSharedKey)),
     ] {
-        let (one, two) = (pinned(&site, UUID, &first).await, pinned(&site, OTHER_UUID, &second).await);
+        let (one, two) =
+            (pinned_bmc(&factory, UUID, &first).await, pinned_bmc(&factory, OTHER_UUID, &second).await);
         let map = map_of([("s1", one.1), ("s2", two.1)]);
-        let rows = check(&providers(), &map, &[], CHECK_LIMIT, NOW).await.unwrap();
-        let found: Vec<_> = rows.iter().map(|row| row.failure.as_ref().map(|why| why.reason)).collect();
+        let rows = check(&providers(), &map, &[], CHECK_TIMEOUT, NOW).await.unwrap();
+        let found: Vec<_> =
+            rows.iter().map(|row| row.failure.as_ref().map(|failure| failure.reason)).collect();
         assert_eq!(found, [reason, reason], "{rows:?}");
         // The dates of a pinned certificate do not matter, so there is no advice about them.
         assert!(rows.iter().all(|row| row.advice.is_empty()), "{rows:?}");
@@ -202,18 +208,18 @@ async fn members_are_checked_by_name_or_all_of_them() {
     for n in 0..12 {
         let mut uuid = super::simulated_bmcs::UUID_BYTES;
         uuid[15] = n;
-        let bmc = ipmi_like(ipmi::IpmiBmc::new(uuid, account(), [n; 32])).await;
-        let entry = with(&bmc.entry, "uuid", uuid::Uuid::from_bytes(uuid).to_string());
+        let bmc = serve_ipmi(ipmi::IpmiBmc::new(uuid, account(), [n; 32])).await;
+        let entry = with_key(&bmc.entry, "uuid", uuid::Uuid::from_bytes(uuid).to_string());
         bmcs.push((format!("s{n:02}"), entry, bmc));
     }
     let map = map_of(bmcs.iter().map(|(name, entry, _)| (name.as_str(), entry.clone())));
-    let rows = check(&providers(), &map, &[], CHECK_LIMIT, NOW).await.unwrap();
+    let rows = check(&providers(), &map, &[], CHECK_TIMEOUT, NOW).await.unwrap();
     assert_eq!(rows.len(), 12);
     assert!(rows.iter().all(CheckRow::is_good) && rows.is_sorted_by_key(|row| row.member.clone()));
-    let one = check(&providers(), &map, &["s03".into()], CHECK_LIMIT, NOW).await.unwrap();
+    let one = check(&providers(), &map, &["s03".into()], CHECK_TIMEOUT, NOW).await.unwrap();
     assert_eq!(one.iter().map(|row| row.member.as_str()).collect::<Vec<_>>(), ["s03"]);
     let missing =
-        check(&providers(), &map, &["s03".into(), "s99".into()], CHECK_LIMIT, NOW).await.unwrap_err();
+        check(&providers(), &map, &["s03".into(), "s99".into()], CHECK_TIMEOUT, NOW).await.unwrap_err();
     assert!(missing.to_string().contains("does not name s99"), "{missing}");
     assert!(bmcs.iter().all(|(_, _, bmc)| bmc.bmc.power_offs() == 0));
 }
@@ -231,14 +237,14 @@ impl SecretSource for CountingSecrets {
 
 #[tokio::test]
 async fn eight_are_checked_at_once_and_each_within_its_time() {
-    let site = Site::new();
-    let slow = site.redfish().await;
+    let factory = BmcFactory::new();
+    let slow = factory.redfish().await;
     slow.bmc().set_fault(Some(redfish::RedfishFault::Slow(Duration::from_secs(600))));
     let entries: Vec<_> = (0..12)
         .map(|n| {
             let uuid = uuid::Uuid::from_u128(0x5d1c_0f6e_3b7a_4c02_9a41_0000_0000_0000 + n).to_string();
-            let entry = with(&slow.entry, "system", format!("/redfish/v1/Systems/{n}"));
-            (format!("s{n:02}"), with(&entry, "uuid", uuid))
+            let entry = with_key(&slow.entry, "system", format!("/redfish/v1/Systems/{n}"));
+            (format!("s{n:02}"), with_key(&entry, "uuid", uuid))
         })
         .collect();
     let map = map_of(entries.iter().map(|(name, entry)| (name.as_str(), entry.clone())));
@@ -261,14 +267,14 @@ async fn eight_are_checked_at_once_and_each_within_its_time() {
     assert_eq!(counting.0.load(Ordering::SeqCst), CONCURRENT_CHECKS);
 
     let rows = check(&providers, &map, &["s01".into()], Duration::from_millis(200), NOW).await.unwrap();
-    failed(&rows[0], ReasonCode::Deadline, "");
+    assert_failure(&rows[0], ReasonCode::Deadline, "");
     assert_eq!(slow.bmc().resets(), 0);
 }
 
 /// Runs the BMC check against nine simulated BMCs, based on recordings from different vendors.
 #[tokio::test]
 async fn contract_redfish_personalities_are_checked() {
-    let site = Site::new();
+    let factory = BmcFactory::new();
     let plan = CertificatePlan::for_address([127, 0, 0, 1].into());
     let mut vendors = Vec::new();
     for name in Personality::names() {
@@ -276,7 +282,7 @@ async fn contract_redfish_personalities_are_checked() {
         bmc.set_uuid(0, UUID);
         bmc.set_power(0, redfish::RedfishPower::On);
         let path = bmc.path(0).unwrap();
-        let served = site.serve(bmc, &path, &plan).await;
+        let served = factory.serve(bmc, &path, &plan).await;
         let row = row(&served.entry).await;
         assert!(row.is_good(), "{name}: {row:?}");
         assert_eq!(row.power.as_deref(), Some("On"), "{name}");
@@ -294,12 +300,16 @@ async fn contract_redfish_personalities_are_checked() {
 #[tokio::test]
 async fn a_secret_that_is_missing_and_a_lab_that_is_not_allowed_are_told() {
     let bmc = ipmi().await;
-    let by = tokio::time::Instant::now() + CHECK_LIMIT;
+    let by = tokio::time::Instant::now() + CHECK_TIMEOUT;
     let none = check_one(&providers_with(&[]), &target(&bmc.entry), by, NOW).await;
-    failed(&none, ReasonCode::SecretMissing, SECRET);
+    assert_failure(&none, ReasonCode::SecretMissing, SECRET);
     let providers = providers_with(&[(SECRET, "123456789012345678901")]);
     let long = check_one(&providers, &target(&bmc.entry), by, NOW).await;
-    failed(&long, ReasonCode::SecretMissing, "APELORA_BMC_SECRET_S1: the BMC password is 21 bytes long");
+    assert_failure(
+        &long,
+        ReasonCode::SecretMissing,
+        "APELORA_BMC_SECRET_S1: the BMC password is 21 bytes long",
+    );
     let lab = row(&json!({"provider": "lima", "address": "apelora-s1"})).await;
-    failed(&lab, ReasonCode::LabNotAllowed, "APELORA_BMC_ALLOW_LAB");
+    assert_failure(&lab, ReasonCode::LabNotAllowed, "APELORA_BMC_ALLOW_LAB");
 }

@@ -42,8 +42,8 @@ impl ManualClock {
         self.0.store(u64::try_from(to.since_boot().as_nanos()).unwrap(), Ordering::SeqCst);
     }
 
-    pub(super) fn advance(&self, by: Duration) {
-        self.set(self.boot() + by);
+    pub(super) fn advance(&self, duration: Duration) {
+        self.set(self.boot() + duration);
     }
 }
 
@@ -54,16 +54,16 @@ impl Clock for ManualClock {
 }
 
 /// Result of a power-off.
-pub(super) struct PowerOffEnd {
-    pub(super) last: FinalRecord,
+pub(super) struct PowerOffResult {
+    pub(super) record: FinalRecord,
     pub(super) sends: Vec<SendReport>,
     /// The pause before the member's BMC is used again.
     pub(super) pause: Option<BmcPause>,
 }
 
 /// Returns the outcome of a power-off, its reason, and whether the request was sent.
-pub(super) fn outcome_of(end: &PowerOffEnd) -> (RecordOutcome, ReasonCode, bool) {
-    (end.last.outcome, end.last.reason, end.last.sent)
+pub(super) fn outcome_of(end: &PowerOffResult) -> (RecordOutcome, ReasonCode, bool) {
+    (end.record.outcome, end.record.reason, end.record.sent)
 }
 
 /// An event during a power-off, to which a test may react.
@@ -72,7 +72,7 @@ pub(super) enum PowerOffEvent {
     /// A power-off was sent.
     Sent,
     /// A session could not be opened or read.
-    Trouble,
+    BmcFailed,
 }
 
 struct PowerOffRun<'a> {
@@ -82,22 +82,22 @@ struct PowerOffRun<'a> {
     supervisor: Supervisor,
     limits: Limits,
     store: MemoryStore,
-    me: Leadership,
+    leadership: Leadership,
     map: Arc<BmcMap>,
     sessions: BTreeMap<Ticket, ProviderSession>,
     permit: Option<SendPermit>,
-    wake: BootTime,
+    wake_at: BootTime,
     passes: u32,
     events: VecDeque<Event>,
     sends: Vec<SendReport>,
-    last: Option<FinalRecord>,
+    record: Option<FinalRecord>,
     on_event: Box<dyn FnMut(PowerOffEvent) + 'a>,
     /// Real time to sleep for each jump of the simulated clock after the power-off.
     pace: Duration,
 }
 
 /// Switches off `s1` and runs one more pass.
-pub(super) async fn fence(providers: &Providers, map: &Arc<BmcMap>) -> PowerOffEnd {
+pub(super) async fn fence(providers: &Providers, map: &Arc<BmcMap>) -> PowerOffResult {
     fence_with_events(providers, map, |_| ()).await
 }
 
@@ -106,7 +106,7 @@ pub(super) async fn fence_with_events<'a>(
     providers: &'a Providers,
     map: &Arc<BmcMap>,
     on_event: impl FnMut(PowerOffEvent) + 'a,
-) -> PowerOffEnd {
+) -> PowerOffResult {
     PowerOffRun { on_event: Box::new(on_event), ..PowerOffRun::new(Some(providers), map, Arc::default()) }
         .run()
         .await
@@ -117,7 +117,7 @@ pub(super) async fn fence_in_real_time(
     providers: &Providers,
     map: &Arc<BmcMap>,
     pace: Duration,
-) -> PowerOffEnd {
+) -> PowerOffResult {
     PowerOffRun { pace, ..PowerOffRun::new(Some(providers), map, Arc::default()) }.run().await
 }
 
@@ -139,30 +139,30 @@ impl<'a> PowerOffRun<'a> {
         let mut store = MemoryStore::new(&limits);
         let holder = HolderId(Uuid::from_u128(1));
         let epoch = store.campaign(clock.boot().since_boot(), holder).unwrap();
-        let me = Leadership { epoch, holder, deadline: clock.boot() + limits.lease_ttl };
+        let leadership = Leadership { epoch, holder, deadline: clock.boot() + limits.lease_ttl };
         let settings = Settings { allow_lab: true, ..Settings::default() };
         Self {
             providers,
-            supervisor: Supervisor::elected(clock.boot(), me, limits.clone(), settings),
-            wake: clock.boot(),
+            supervisor: Supervisor::elected(clock.boot(), leadership, limits.clone(), settings),
+            wake_at: clock.boot(),
             clock,
             limits,
             store,
-            me,
+            leadership,
             map: Arc::clone(map),
             sessions: BTreeMap::new(),
             permit: None,
             passes: 0,
             events: VecDeque::new(),
             sends: Vec::new(),
-            last: None,
+            record: None,
             on_event: Box::new(|_| ()),
             pace: Duration::ZERO,
         }
     }
 
-    async fn run(mut self) -> PowerOffEnd {
-        while self.last.is_none() {
+    async fn run(mut self) -> PowerOffResult {
+        while self.record.is_none() {
             self.step().await;
         }
         let ended_in = self.passes;
@@ -171,10 +171,10 @@ impl<'a> PowerOffRun<'a> {
         }
         let members = &self.supervisor.world().unwrap().members;
         let pause = members.iter().find(|m| m.name == MemberName::from(VICTIM)).unwrap().bmc_pause;
-        PowerOffEnd { last: self.last.unwrap(), sends: self.sends, pause }
+        PowerOffResult { record: self.record.unwrap(), sends: self.sends, pause }
     }
 
-    fn at(&self, time: BootTime) -> Instant {
+    fn instant(&self, time: BootTime) -> Instant {
         Instant::now() + time.since(self.clock.boot())
     }
 
@@ -186,21 +186,21 @@ impl<'a> PowerOffRun<'a> {
                 if !self.sends.is_empty() {
                     tokio::time::sleep(self.pace).await;
                 }
-                self.clock.set(self.wake.max(self.clock.boot()));
+                self.clock.set(self.wake_at.max(self.clock.boot()));
                 Event::Woke
             }
         };
         let now = self.clock.boot();
-        self.store.renew(now.since_boot(), self.me.epoch, self.me.holder).unwrap();
+        self.store.renew(now.since_boot(), self.leadership.epoch, self.leadership.holder).unwrap();
         let deadline = now + (self.limits.lease_ttl - self.limits.lease_margin);
         let mut effects = self.supervisor.on(now, Event::Renewed(deadline));
         effects.extend(self.supervisor.on(now, event));
         for effect in effects {
-            self.carry_out(effect).await;
+            self.execute(effect).await;
         }
     }
 
-    async fn carry_out(&mut self, effect: Effect) {
+    async fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::StartPass(ticket) => {
                 let pass = self.pass(ticket);
@@ -213,37 +213,41 @@ impl<'a> PowerOffRun<'a> {
                 let permit = request.committed();
                 self.permit = Some(permit);
             }
-            Effect::Open(ticket, target, by) => {
-                let by = self.at(by);
+            Effect::Open(ticket, target, deadline) => {
+                let deadline = self.instant(deadline);
                 let opened = match self.providers {
                     None => Ok(()),
-                    Some(providers) => providers.open(ticket, &target, by).await.map(|session| {
+                    Some(providers) => providers.open(ticket, &target, deadline).await.map(|session| {
                         self.sessions.insert(ticket, session);
                     }),
                 };
                 if opened.is_err() {
-                    (self.on_event)(PowerOffEvent::Trouble);
+                    (self.on_event)(PowerOffEvent::BmcFailed);
                 }
                 self.done(ticket, EffectOutcome::Opened(opened));
             }
-            Effect::Read(ticket, by) => {
-                let by = self.at(by);
+            Effect::Read(ticket, deadline) => {
+                let deadline = self.instant(deadline);
                 // There is no session in a run that stops at the permit.
                 let Some(session) = self.sessions.get_mut(&ticket) else { return };
                 let began = self.clock.boot();
-                let result = session.read(by).await;
+                let result = session.read(deadline).await;
                 if result.is_err() {
-                    (self.on_event)(PowerOffEvent::Trouble);
+                    (self.on_event)(PowerOffEvent::BmcFailed);
                 }
                 self.clock.advance(Duration::from_millis(1));
                 let ended = self.clock.boot();
                 self.done(ticket, EffectOutcome::Read(ReadDone { began, ended, result }));
             }
-            Effect::SendOff(ticket, fresh, by) => {
-                let by = self.at(by);
+            Effect::SendOff(ticket, reading, deadline) => {
+                let deadline = self.instant(deadline);
                 let (permit, clock) = (self.permit.as_ref().unwrap(), &*self.clock);
-                let report =
-                    self.sessions.get_mut(&ticket).unwrap().force_off(permit, &fresh, clock, by).await;
+                let report = self
+                    .sessions
+                    .get_mut(&ticket)
+                    .unwrap()
+                    .force_off(permit, &reading, clock, deadline)
+                    .await;
                 self.sends.push(report.clone());
                 (self.on_event)(PowerOffEvent::Sent);
                 self.done(ticket, EffectOutcome::Sent(report));
@@ -254,8 +258,8 @@ impl<'a> PowerOffRun<'a> {
                 }
             }
             Effect::Renew => {}
-            Effect::Wake(at) => self.wake = at,
-            Effect::StepDown(why) => panic!("{why:?}"),
+            Effect::Wake(instant) => self.wake_at = instant,
+            Effect::StepDown(cause) => panic!("{cause:?}"),
         }
     }
 
@@ -265,9 +269,9 @@ impl<'a> PowerOffRun<'a> {
 
     fn commit(&mut self, ticket: Ticket, write: &Write) {
         let now = self.clock.boot().since_boot();
-        let (answer, _) = self.store.commit(now, (self.me.epoch, self.me.holder), write);
-        if let (Write::Final(last), Ok(_)) = (write, &answer) {
-            self.last = Some(last.clone());
+        let (answer, _) = self.store.commit(now, (self.leadership.epoch, self.leadership.holder), write);
+        if let (Write::Final(record), Ok(_)) = (write, &answer) {
+            self.record = Some(record.clone());
         }
         self.done(ticket, EffectOutcome::Committed(answer));
     }
@@ -279,7 +283,7 @@ impl<'a> PowerOffRun<'a> {
         let view = |responder: &str| {
             let members = [(VICTIM, victim), ("s2", "Online"), ("s3", "Online")];
             let listed =
-                members.map(|(name, word)| ListedMember::new(name.into(), ListedStatus::from_word(word)));
+                members.map(|(name, status)| ListedMember::new(name.into(), ListedStatus::from_word(status)));
             ClusterView::new(now, responder.into(), Some("s2".into()), listed.into()).unwrap()
         };
         let grace = self.limits.fence_after.as_secs_f64() / self.limits.pass_interval.as_secs_f64();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::harness::fence_in_real_time;
-use super::simulated_bmcs::{OTHER_UUID, SECRET, map_of, providers_with, with};
+use super::simulated_bmcs::{OTHER_UUID, SECRET, map_of, providers_with, with_key};
 use crate::Providers;
 use crate::check::{CheckRow, check};
 
@@ -34,7 +34,7 @@ fn providers() -> Providers {
     ])
 }
 
-async fn checked(entry: Value) -> CheckRow {
+async fn check_entry(entry: Value) -> CheckRow {
     let map = map_of([("s1", entry)]);
     let now = OffsetDateTime::UNIX_EPOCH;
     check(&providers(), &map, &[], Duration::from_secs(20), now).await.unwrap().remove(0)
@@ -45,7 +45,7 @@ async fn checked(entry: Value) -> CheckRow {
 async fn a_server_is_checked_and_fenced_through_the_provider() {
     for (kind, suite) in ALL.into_iter().zip([3, 3, 17]) {
         let bmc = Bmc::start(kind).await;
-        let row = checked(entry(&bmc)).await;
+        let row = check_entry(entry(&bmc)).await;
         assert!(row.is_good(), "{kind:?}: {row:?}");
         assert_eq!((row.suite, row.privilege.as_deref()), (Some(suite), Some("operator")), "{kind:?}");
         assert_eq!(row.power.as_deref(), Some("On"));
@@ -55,7 +55,7 @@ async fn a_server_is_checked_and_fenced_through_the_provider() {
 
         let map = map_of([("s1", entry(&bmc))]);
         let ended = fence_in_real_time(&providers(), &map, Duration::from_millis(20)).await;
-        let last = &ended.last;
+        let last = &ended.record;
         assert_eq!((last.outcome, last.reason), (RecordOutcome::Success, ReasonCode::PoweredOff), "{kind:?}");
         assert_eq!((bmc.power_offs(), bmc.is_on()), (1, false), "{kind:?}");
     }
@@ -66,20 +66,20 @@ async fn a_server_is_checked_and_fenced_through_the_provider() {
 async fn common_mistakes_are_told_apart_by_the_check() {
     let bmc = Bmc::start(Kind::Suite17).await;
     let good = entry(&bmc);
-    let user = with(&with(&good, "user", USER.0), "secret", "APELORA_BMC_SECRET_USER");
+    let user = with_key(&with_key(&good, "user", USER.0), "secret", "APELORA_BMC_SECRET_USER");
     for (entry, reason) in [
-        (with(&good, "uuid", OTHER_UUID), ReasonCode::UuidMismatch),
-        (with(&good, "secret", "APELORA_BMC_SECRET_WRONG"), ReasonCode::IpmiAuth),
-        (with(&good, "secret", "APELORA_BMC_SECRET_NONE"), ReasonCode::SecretMissing),
-        (with(&good, "user", "nobody"), ReasonCode::IpmiAuth),
+        (with_key(&good, "uuid", OTHER_UUID), ReasonCode::UuidMismatch),
+        (with_key(&good, "secret", "APELORA_BMC_SECRET_WRONG"), ReasonCode::IpmiAuth),
+        (with_key(&good, "secret", "APELORA_BMC_SECRET_NONE"), ReasonCode::SecretMissing),
+        (with_key(&good, "user", "nobody"), ReasonCode::IpmiAuth),
         (user, ReasonCode::IpmiPrivilege),
     ] {
-        let row = checked(entry).await;
+        let row = check_entry(entry).await;
         assert_eq!(row.failure.as_ref().map(|failure| failure.reason), Some(reason), "{row:?}");
     }
     assert_eq!(bmc.power_offs(), 0);
     let old = Bmc::start(Kind::IpmiSim).await;
-    let row = checked(with(&entry(&old), "cipher_suites", vec![17])).await;
+    let row = check_entry(with_key(&entry(&old), "cipher_suites", vec![17])).await;
     assert_eq!(row.failure.map(|failure| failure.reason), Some(ReasonCode::CipherSuite));
 }
 
@@ -89,6 +89,6 @@ async fn a_power_off_that_is_ignored_proves_nothing() {
     let bmc = Bmc::faulty("off_ignored").await;
     let map = map_of([("s1", entry(&bmc))]);
     let ended = fence_in_real_time(&providers(), &map, Duration::ZERO).await;
-    assert_eq!((ended.last.outcome, ended.last.reason), (RecordOutcome::Failed, ReasonCode::NeverOff));
-    assert!(ended.last.proof.is_none() && bmc.is_on());
+    assert_eq!((ended.record.outcome, ended.record.reason), (RecordOutcome::Failed, ReasonCode::NeverOff));
+    assert!(ended.record.proof.is_none() && bmc.is_on());
 }

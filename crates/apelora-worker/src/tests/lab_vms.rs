@@ -25,7 +25,7 @@ struct FakeLimactl {
 }
 
 impl FakeLimactl {
-    fn with(vms: &str) -> Self {
+    fn with_vms(vms: &str) -> Self {
         let lab = Self { home: tempfile::tempdir().unwrap() };
         fs::write(lab.file("vms"), vms).unwrap();
         lab
@@ -35,18 +35,18 @@ impl FakeLimactl {
         self.home.path().join(name)
     }
 
-    fn mood(&self, mood: &str) {
-        fs::write(self.file("mood"), format!("{mood}\n")).unwrap();
+    fn set_fault(&self, fault: &str) {
+        fs::write(self.file("fault"), format!("{fault}\n")).unwrap();
     }
 
     /// Returns the arguments of each `limactl` call so far.
-    fn asked(&self) -> Vec<String> {
-        let text = fs::read_to_string(self.file("asked")).unwrap_or_default();
+    fn calls(&self) -> Vec<String> {
+        let text = fs::read_to_string(self.file("calls")).unwrap_or_default();
         text.lines().map(str::to_owned).collect()
     }
 
     fn stops(&self) -> usize {
-        self.asked().iter().filter(|asked| asked.starts_with("stop")).count()
+        self.calls().iter().filter(|call| call.starts_with("stop")).count()
     }
 
     fn settings(&self) -> ProviderSettings {
@@ -60,7 +60,7 @@ impl FakeLimactl {
     }
 
     fn providers(&self) -> Providers {
-        of(self.settings())
+        providers_from(self.settings())
     }
 
     /// Opens a session for `vm` and reads the VM's power state.
@@ -73,7 +73,7 @@ impl FakeLimactl {
     }
 }
 
-fn of(settings: ProviderSettings) -> Providers {
+fn providers_from(settings: ProviderSettings) -> Providers {
     Providers::new(settings, Arc::new(EnvironmentSecrets::new::<&str, &str>([])))
 }
 
@@ -90,10 +90,10 @@ fn target(vm: &str) -> Target {
 
 #[tokio::test]
 async fn a_vm_is_stopped_and_read_back() {
-    let lab = FakeLimactl::with("apelora-s1 Running\napelora-s11 Running\napelora-san Running\n");
+    let lab = FakeLimactl::with_vms("apelora-s1 Running\napelora-s11 Running\napelora-san Running\n");
     let map = map_of([("s1", json!({"provider": "lima", "address": "apelora-s1"}))]);
     let ended = fence(&lab.providers(), &map).await;
-    let last = &ended.last;
+    let last = &ended.record;
     assert_eq!(
         (last.outcome, last.reason, last.sent),
         (RecordOutcome::Success, ReasonCode::PoweredOff, true)
@@ -101,7 +101,7 @@ async fn a_vm_is_stopped_and_read_back() {
     let vms = fs::read_to_string(lab.file("vms")).unwrap();
     assert_eq!(vms, "apelora-s1 Stopped\napelora-s11 Running\napelora-san Running\n");
     assert_eq!(lab.stops(), 1);
-    assert!(lab.asked().contains(&"stop --force -- apelora-s1".to_owned()));
+    assert!(lab.calls().contains(&"stop --force -- apelora-s1".to_owned()));
     // The command sees only `PATH` and `HOME`, plus the variables that a shell sets itself.
     let environment = fs::read_to_string(lab.file("environment")).unwrap();
     let names: Vec<_> = environment.lines().filter_map(|line| Some(line.split_once('=')?.0)).collect();
@@ -111,8 +111,9 @@ async fn a_vm_is_stopped_and_read_back() {
 
 #[tokio::test]
 async fn states_are_read_by_exact_words() {
-    let lab =
-        FakeLimactl::with("apelora-s1 Running\napelora-s2 Stopped\napelora-s3 Broken\napelora-s4 stopped\n");
+    let lab = FakeLimactl::with_vms(
+        "apelora-s1 Running\napelora-s2 Stopped\napelora-s3 Broken\napelora-s4 stopped\n",
+    );
     assert_eq!(lab.read("apelora-s1").await, Ok(PowerState::On));
     assert_eq!(lab.read("apelora-s2").await, Ok(PowerState::Off));
     assert_eq!(lab.read("apelora-s3").await, Ok(PowerState::Unknown));
@@ -121,7 +122,7 @@ async fn states_are_read_by_exact_words() {
 
 #[tokio::test]
 async fn what_is_not_a_clear_answer_is_none() {
-    for (mood, vms, said) in [
+    for (fault, vms, text) in [
         ("good", "apelora-s2 Stopped", "there is no VM apelora-s1"),
         ("good", "", "there is no VM apelora-s1"),
         ("good", "apelora-s1 Stopped\napelora-s1 Running\n", "two VMs"),
@@ -129,16 +130,16 @@ async fn what_is_not_a_clear_answer_is_none() {
         ("huge", "", "more than 1048576 bytes"),
         ("fails", "", "exit status: 1: level=fatal  [31mmsg=\"it broke\""),
     ] {
-        let lab = FakeLimactl::with(vms);
-        lab.mood(mood);
+        let lab = FakeLimactl::with_vms(vms);
+        lab.set_fault(fault);
         let error = lab.read("apelora-s1").await.unwrap_err();
-        assert_eq!((error.reason, error.transient), (ReasonCode::LabCommand, false), "{mood}");
-        assert!(error.detail.contains(said) && error.detail.len() < 1000, "{error:?}");
+        assert_eq!((error.reason, error.transient), (ReasonCode::LabCommand, false), "{fault}");
+        assert!(error.detail.contains(text) && error.detail.len() < 1000, "{error:?}");
     }
-    let lab = FakeLimactl::with("apelora-s1 Stopped\n");
-    lab.mood("noisy");
+    let lab = FakeLimactl::with_vms("apelora-s1 Stopped\n");
+    lab.set_fault("noisy");
     assert_eq!(lab.read("apelora-s1").await, Ok(PowerState::Off), "noise beside the answer is no trouble");
-    let nowhere = of(ProviderSettings { limactl: "/nowhere/limactl".into(), ..lab.settings() });
+    let nowhere = providers_from(ProviderSettings { limactl: "/nowhere/limactl".into(), ..lab.settings() });
     let error = nowhere.open(Ticket(1), &target("apelora-s1"), soon()).await.unwrap_err();
     assert!(error.detail.contains("/nowhere/limactl cannot be started"), "{error:?}");
 }
@@ -150,8 +151,8 @@ fn is_gone(pid: &str) -> bool {
 
 #[tokio::test]
 async fn a_command_that_hangs_is_killed_at_the_deadline_and_collected() {
-    let lab = FakeLimactl::with("apelora-s1 Running\n");
-    lab.mood("hang");
+    let lab = FakeLimactl::with_vms("apelora-s1 Running\n");
+    lab.set_fault("hang");
     let providers = lab.providers();
     let mut by = Instant::now() + Duration::from_millis(300);
     let pid = loop {
@@ -168,13 +169,13 @@ async fn a_command_that_hangs_is_killed_at_the_deadline_and_collected() {
 
 #[tokio::test]
 async fn a_stop_is_reported_as_what_became_of_it() {
-    for (mood, answer) in [
+    for (fault, answer) in [
         ("good", SendAnswer::Accepted),
         ("fails-stop", SendAnswer::Declined),
         ("hang-stop", SendAnswer::Unanswered),
     ] {
-        let lab = FakeLimactl::with("apelora-s1 Running\n");
-        lab.mood(mood);
+        let lab = FakeLimactl::with_vms("apelora-s1 Running\n");
+        lab.set_fault(fault);
         let map = map_of([("s1", json!({"provider": "lima", "address": "apelora-s1"}))]);
         let target = Target { map: map.sha(), ..target("apelora-s1") };
         let clock = Arc::<ManualClock>::default();
@@ -183,11 +184,11 @@ async fn a_stop_is_reported_as_what_became_of_it() {
         let reported = session.read(soon()).await.unwrap();
         let now = clock.boot();
         let reading = Reading::verify(&reported, &target.entry.identity, Ticket(1), (now, now)).unwrap();
-        let by = if mood == "hang-stop" { Instant::now() + Duration::from_millis(300) } else { soon() };
+        let by = if fault == "hang-stop" { Instant::now() + Duration::from_millis(300) } else { soon() };
         let report = session.force_off(&permit, &reading, &*clock, by).await;
-        assert_eq!((report.answer, report.may_have_been_sent()), (answer, true), "{mood}");
+        assert_eq!((report.answer, report.may_have_been_sent()), (answer, true), "{fault}");
     }
-    let lab = FakeLimactl::with("apelora-s1 Running\n");
+    let lab = FakeLimactl::with_vms("apelora-s1 Running\n");
     let map = map_of([("s1", json!({"provider": "lima", "address": "apelora-s1"}))]);
     let target = Target { map: map.sha(), ..target("apelora-s1") };
     let clock = Arc::<ManualClock>::default();
@@ -204,7 +205,7 @@ async fn a_stop_is_reported_as_what_became_of_it() {
 
 #[tokio::test]
 async fn nothing_but_a_lab_vm_can_be_named() {
-    let lab = FakeLimactl::with("apelora-s1 Running\napelora-san Running\nproduction Running\n");
+    let lab = FakeLimactl::with_vms("apelora-s1 Running\napelora-san Running\nproduction Running\n");
     let long = format!("apelora-{}", "x".repeat(60));
     for vm in [
         "production",
@@ -229,9 +230,9 @@ async fn nothing_but_a_lab_vm_can_be_named() {
         assert_eq!(error.reason, ReasonCode::LabNotAllowed, "{vm:?}");
         assert!(!error.detail.contains('\n'), "{error:?}");
     }
-    let forbidden = of(ProviderSettings { allow_lab: false, ..lab.settings() });
+    let forbidden = providers_from(ProviderSettings { allow_lab: false, ..lab.settings() });
     let error = forbidden.open(Ticket(1), &target("apelora-s1"), soon()).await.unwrap_err();
     assert_eq!(error.reason, ReasonCode::LabNotAllowed);
     assert!(error.detail.contains("APELORA_BMC_ALLOW_LAB"), "{error:?}");
-    assert_eq!(lab.asked(), [""; 0], "the command was not even started");
+    assert_eq!(lab.calls(), [""; 0], "the command was not even started");
 }

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
-use super::harness::{PowerOffEnd, PowerOffEvent, fence, fence_with_events, outcome_of};
+use super::harness::{PowerOffEvent, PowerOffResult, fence, fence_with_events, outcome_of};
 use super::simulated_bmcs::{
-    API_KEY, OTHER_UUID, SECRET, SYSTEM_ID, Site, UUID, map_of, providers_with, soon, target, with,
+    API_KEY, BmcFactory, OTHER_UUID, SECRET, SYSTEM_ID, UUID, map_of, providers_with, soon, target, with_key,
 };
 use crate::Providers;
 use crate::check::{CheckRow, check_one};
@@ -21,28 +21,28 @@ fn providers() -> Providers {
     providers_with(&[(SECRET, API_KEY)])
 }
 
-async fn fenced(entry: &Value) -> PowerOffEnd {
+async fn fence_entry(entry: &Value) -> PowerOffResult {
     let ended = fence(&providers(), &map_of([("s1", entry.clone())])).await;
-    let said = format!("{:?} {:?}", ended.last, ended.sends);
-    assert!(!said.contains("tokensecret") && !said.contains("tokenkey"), "{said}");
+    let text = format!("{:?} {:?}", ended.record, ended.sends);
+    assert!(!text.contains("tokensecret") && !text.contains("tokenkey"), "{text}");
     ended
 }
 
 #[tokio::test]
 async fn a_server_is_switched_off_and_read_back() {
-    let site = Site::new();
-    let lab = site.maas().await;
+    let factory = BmcFactory::new();
+    let lab = factory.maas().await;
     lab.maas().set_delay(Duration::from_millis(20));
-    let ended = fenced(&lab.entry).await;
+    let ended = fence_entry(&lab.entry).await;
     assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
-    assert!(!lab.power.is_on(Instant::now()) && ended.last.proof.is_some());
-    let seen: Vec<_> = ended.last.evidence.iter().map(|e| e.what).collect();
+    assert!(!lab.power.is_on(Instant::now()) && ended.record.proof.is_some());
+    let evidence_kinds: Vec<_> = ended.record.evidence.iter().map(|e| e.what).collect();
     assert_eq!(
-        seen[..3],
+        evidence_kinds[..3],
         [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On), EvidenceKind::Sent(SendAnswer::Accepted)]
     );
-    assert_eq!(seen.last(), Some(&EvidenceKind::Power(PowerState::Off)));
-    let detail = &ended.last.evidence.last().unwrap().detail;
+    assert_eq!(evidence_kinds.last(), Some(&EvidenceKind::Power(PowerState::Off)));
+    let detail = &ended.record.evidence.last().unwrap().detail;
     assert!(detail.starts_with("MAAS 3.5.4, power state off, certificate sha256 "), "{detail}");
     // MAAS shows who switched the machine off, and why.
     assert_eq!(lab.maas().comments().len(), 1);
@@ -51,10 +51,13 @@ async fn a_server_is_switched_off_and_read_back() {
 
 #[tokio::test]
 async fn a_server_that_is_off_gets_the_power_off_too() {
-    let site = Site::new();
-    let lab = site.maas().await;
+    let factory = BmcFactory::new();
+    let lab = factory.maas().await;
     lab.power.off(Instant::now(), Duration::ZERO);
-    assert_eq!(outcome_of(&fenced(&lab.entry).await), (RecordOutcome::Success, ReasonCode::AlreadyOff, true));
+    assert_eq!(
+        outcome_of(&fence_entry(&lab.entry).await),
+        (RecordOutcome::Success, ReasonCode::AlreadyOff, true)
+    );
     assert_eq!(lab.maas().power_offs_asked(), 1);
 }
 
@@ -62,8 +65,8 @@ async fn a_server_that_is_off_gets_the_power_off_too() {
 /// and caches an On reading. An Off reading is never cached, because it can be part of a proof.
 #[tokio::test]
 async fn an_on_may_come_from_the_opening_and_no_off_does() {
-    let site = Site::new();
-    let lab = site.maas().await;
+    let factory = BmcFactory::new();
+    let lab = factory.maas().await;
     let target = target(&lab.entry);
     let providers = providers();
     let ticket = apelora_fencing::Ticket(1);
@@ -81,7 +84,7 @@ async fn an_on_may_come_from_the_opening_and_no_off_does() {
 
 #[tokio::test]
 async fn no_answer_of_maas_is_evidence() {
-    let refuses = |status, why: &str| MaasFault::Refuses(status, why.to_owned());
+    let refuses = |status, message: &str| MaasFault::Refuses(status, message.to_owned());
     for (fault, expected) in [
         (MaasFault::Ignores, (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
         (
@@ -107,21 +110,21 @@ async fn no_answer_of_maas_is_evidence() {
             (RecordOutcome::Refused, ReasonCode::UuidMismatch, false),
         ),
     ] {
-        let site = Site::new();
-        let lab = site.maas().await;
+        let factory = BmcFactory::new();
+        let lab = factory.maas().await;
         lab.maas().add("000000", OTHER_UUID, std::sync::Arc::new(apelora_lab::power::Switch::new(true)));
         lab.maas().set_fault(Some(fault.clone()));
-        let ended = fenced(&lab.entry).await;
+        let ended = fence_entry(&lab.entry).await;
         assert_eq!(outcome_of(&ended), expected, "{fault:?}");
-        assert_eq!(ended.last.proof.is_some(), expected.0 == RecordOutcome::Success, "{fault:?}");
+        assert_eq!(ended.record.proof.is_some(), expected.0 == RecordOutcome::Success, "{fault:?}");
         assert_eq!(lab.maas().power_offs_asked() > 0, expected.2, "{fault:?}");
     }
 }
 
 #[tokio::test]
 async fn a_machine_that_turns_into_another_is_an_alarm() {
-    let site = Site::new();
-    let lab = site.maas().await;
+    let factory = BmcFactory::new();
+    let lab = factory.maas().await;
     lab.maas().set_fault(Some(MaasFault::Ignores));
     let (providers, map) = (providers(), map_of([("s1", lab.entry.clone())]));
     let ended = fence_with_events(&providers, &map, |happened| {
@@ -140,8 +143,8 @@ async fn row(entry: &Value, key: &str) -> CheckRow {
 
 #[tokio::test]
 async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
-    let site = Site::new();
-    let lab = site.maas().await;
+    let factory = BmcFactory::new();
+    let lab = factory.maas().await;
     let good = row(&lab.entry, API_KEY).await;
     assert!(good.is_good() && good.advice.is_empty(), "{good:?}");
     assert_eq!((good.provider.as_str(), good.power.as_deref()), ("maas", Some("On")));
@@ -157,7 +160,7 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
                 || reason == ReasonCode::UuidMismatch
         );
     };
-    let (uuid, system) = (with(&lab.entry, "uuid", OTHER_UUID), with(&lab.entry, "system", "zzzzzz"));
+    let (uuid, system) = (with_key(&lab.entry, "uuid", OTHER_UUID), with_key(&lab.entry, "system", "zzzzzz"));
     failed(row(&lab.entry, "consumerkey:tokenkey:wrong").await, ReasonCode::Credential, "HTTP 401");
     failed(row(&lab.entry, "not-a-key").await, ReasonCode::SecretMissing, "not a MAAS API key");
     failed(row(&uuid, API_KEY).await, ReasonCode::UuidMismatch, UUID);
@@ -181,8 +184,8 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
 
 #[tokio::test]
 async fn a_slow_maas_is_found_by_day() {
-    let site = Site::new();
-    let lab = site.maas().await;
+    let factory = BmcFactory::new();
+    let lab = factory.maas().await;
     lab.maas().set_fault(Some(MaasFault::Slow(Duration::from_millis(3200))));
     let slow = row(&lab.entry, API_KEY).await;
     assert!(slow.is_good() && slow.advice[0].contains("MAAS needed 3 s"), "{slow:?}");

@@ -8,7 +8,7 @@ mod lab_vms;
 mod maas;
 mod permit_checks;
 mod power_off;
-mod real;
+mod real_hardware;
 mod real_ipmi;
 mod real_redfish;
 mod second_provider;

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::harness::{ManualClock, permit};
 use super::simulated_bmcs::{
-    Ipmi, Redfish, Site, UUID_BYTES, account, ipmi, ipmi_like, map_of, providers, soon, with,
+    BmcFactory, Ipmi, Redfish, UUID_BYTES, account, ipmi, map_of, providers, serve_ipmi, soon, with_key,
 };
 use crate::provider::ProviderSession;
 
@@ -20,13 +20,13 @@ use crate::provider::ProviderSession;
 struct BmcPair {
     redfish: Redfish,
     ipmi: Ipmi,
-    _site: Site,
+    _site: BmcFactory,
 }
 
 impl BmcPair {
     async fn new() -> Self {
-        let site = Site::new();
-        Self { redfish: site.redfish().await, ipmi: ipmi().await, _site: site }
+        let factory = BmcFactory::new();
+        Self { redfish: factory.redfish().await, ipmi: ipmi().await, _site: factory }
     }
 
     fn entries(&self) -> [&Value; 2] {
@@ -57,7 +57,7 @@ async fn read(session: &mut ProviderSession, id: Ticket, target: &Target, clock:
     Reading::verify(&reported, &target.entry.identity, id, (now, now)).unwrap()
 }
 
-async fn ready(entry: &Value) -> ReadySession {
+async fn ready_session(entry: &Value) -> ReadySession {
     let map = map_of([("s1", entry.clone())]);
     let clock = Arc::default();
     let permit = permit(&map, &clock).await;
@@ -81,7 +81,7 @@ fn not_sent(report: &SendReport, reason: ReasonCode) -> bool {
 async fn a_permit_that_has_ended_sends_nothing() {
     let both = BmcPair::new().await;
     for entry in both.entries() {
-        let mut ready = ready(entry).await;
+        let mut ready = ready_session(entry).await;
         ready.clock.set(ready.permit.until());
         let report = ready.send().await;
         assert!(not_sent(&report, ReasonCode::PermitExpired), "{report:?}");
@@ -108,7 +108,7 @@ impl Clock for JumpingClock {
 async fn the_clock_is_looked_at_directly_before_the_first_byte() {
     let both = BmcPair::new().await;
     for entry in both.entries() {
-        let mut ready = ready(entry).await;
+        let mut ready = ready_session(entry).await;
         let jumping =
             JumpingClock { before: ready.clock.boot(), to: ready.permit.until(), looks: Default::default() };
         let report = ready.session.force_off(&ready.permit, &ready.reading, &jumping, soon()).await;
@@ -122,7 +122,7 @@ async fn the_clock_is_looked_at_directly_before_the_first_byte() {
 async fn a_reading_of_another_conversation_sends_nothing() {
     let both = BmcPair::new().await;
     for entry in both.entries() {
-        let mut ready = ready(entry).await;
+        let mut ready = ready_session(entry).await;
         let target = target(&map_of([("s1", entry.clone())]));
         let mut second = providers().open(Ticket(6), &target, soon()).await.unwrap();
         let other = read(&mut second, Ticket(6), &target, &ready.clock).await;
@@ -139,7 +139,7 @@ async fn a_reading_of_another_conversation_sends_nothing() {
 async fn a_permit_for_another_map_sends_nothing() {
     let both = BmcPair::new().await;
     for entry in both.entries() {
-        let mut ready = ready(entry).await;
+        let mut ready = ready_session(entry).await;
         let more = serde_json::json!({"provider": "lima", "address": "apelora-s3"});
         let other = map_of([("s1", entry.clone()), ("s3", more)]);
         ready.permit = permit(&other, &Arc::default()).await;
@@ -155,7 +155,7 @@ async fn a_reading_permits_one_request() {
     both.redfish.bmc().set_fault(Some(apelora_lab::redfish::RedfishFault::Ignores));
     both.ipmi.bmc.set_fault(Some(apelora_lab::ipmi::IpmiFault::Rejects(0xc0)));
     for (entry, answer) in both.entries().into_iter().zip([SendAnswer::Accepted, SendAnswer::Declined]) {
-        let mut ready = ready(entry).await;
+        let mut ready = ready_session(entry).await;
         let before = ready.clock.boot();
         ready.clock.advance(Duration::from_millis(3));
         let report = ready.send().await;
@@ -171,7 +171,7 @@ async fn a_reading_permits_one_request() {
 async fn a_reading_that_is_not_the_latest_sends_nothing() {
     let both = BmcPair::new().await;
     for entry in both.entries() {
-        let mut ready = ready(entry).await;
+        let mut ready = ready_session(entry).await;
         both.redfish.bmc().set_power(0, apelora_lab::redfish::RedfishPower::Off);
         both.ipmi.bmc.set_power(apelora_lab::ipmi::IpmiPower::Off);
         // A newer reading (Off) makes the earlier one (On) stale.
@@ -200,14 +200,14 @@ async fn suite_3_is_not_accepted_from_a_bmc_that_spoke_17() {
             Err(error) => Err(error),
         }
     };
-    let old = ipmi_like(IpmiBmc::new(UUID_BYTES, account(), [9; 32]).with_suites(&[Suite::Three])).await;
+    let old = serve_ipmi(IpmiBmc::new(UUID_BYTES, account(), [9; 32]).with_suites(&[Suite::Three])).await;
     assert_eq!(open(&old.entry).await, Ok(Some(3)), "never spoken 17: 3 is what there is");
     assert_eq!(open(&modern.entry).await, Ok(Some(17)));
     let refused = open(&old.entry).await.unwrap_err();
     assert_eq!(refused.reason, ReasonCode::CipherSuite);
     assert!(refused.detail.contains("used cipher suite 17 before"), "{refused:?}");
     // A map that only allows suite 3 is accepted, and so is suite 3 from another member.
-    assert_eq!(open(&with(&old.entry, "cipher_suites", vec![3])).await, Ok(Some(3)));
+    assert_eq!(open(&with_key(&old.entry, "cipher_suites", vec![3])).await, Ok(Some(3)));
     let map = map_of([("s2", old.entry.clone())]);
     let other =
         Target { member: "s2".into(), entry: Arc::clone(map.get(&"s2".into()).unwrap()), map: map.sha() };
@@ -221,7 +221,7 @@ async fn a_reading_of_off_permits_one_request() {
     both.redfish.bmc().set_power(0, apelora_lab::redfish::RedfishPower::Off);
     both.ipmi.bmc.set_power(apelora_lab::ipmi::IpmiPower::Off);
     for entry in both.entries() {
-        let mut ready = ready(entry).await;
+        let mut ready = ready_session(entry).await;
         assert!(ready.send().await.may_have_been_sent());
         assert!(not_sent(&ready.send().await, ReasonCode::PermitExpired));
     }

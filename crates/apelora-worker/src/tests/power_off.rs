@@ -9,36 +9,36 @@ use apelora_lab::{ipmi, redfish};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::harness::{PowerOffEnd, PowerOffEvent, fence, fence_with_events, outcome_of};
+use super::harness::{PowerOffEvent, PowerOffResult, fence, fence_with_events, outcome_of};
 use super::simulated_bmcs::{
-    OTHER_UUID, PASSWORD, SECRET, Site, account, ipmi, ipmi_like, map_of, providers, providers_with, with,
-    without,
+    BmcFactory, OTHER_UUID, PASSWORD, SECRET, account, ipmi, map_of, providers, providers_with, serve_ipmi,
+    with_key, without_key,
 };
 
-async fn fenced(entry: &Value) -> PowerOffEnd {
+async fn fence_entry(entry: &Value) -> PowerOffResult {
     fence(&providers(), &map_of([("s1", entry.clone())])).await
 }
 
 #[tokio::test]
 async fn a_server_is_switched_off_and_read_back_over_redfish() {
-    let site = Site::new();
-    let bmc = site.redfish().await;
+    let factory = BmcFactory::new();
+    let bmc = factory.redfish().await;
     bmc.bmc().set_delay(Duration::from_millis(20));
-    let ended = fenced(&bmc.entry).await;
+    let ended = fence_entry(&bmc.entry).await;
     assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
     assert_eq!((bmc.bmc().resets(), bmc.bmc().power(0)), (1, Some(redfish::RedfishPower::Off)));
     assert_eq!(ended.sends.len(), 1);
-    assert!(ended.last.proof.is_some() && ended.pause.is_none());
-    let seen: Vec<_> = ended.last.evidence.iter().map(|e| e.what).collect();
+    assert!(ended.record.proof.is_some() && ended.pause.is_none());
+    let evidence_kinds: Vec<_> = ended.record.evidence.iter().map(|e| e.what).collect();
     assert_eq!(
-        seen[..3],
+        evidence_kinds[..3],
         [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On), EvidenceKind::Sent(SendAnswer::Accepted)]
     );
-    assert_eq!(seen.last(), Some(&EvidenceKind::Power(PowerState::Off)));
-    let detail = &ended.last.evidence.last().unwrap().detail;
+    assert_eq!(evidence_kinds.last(), Some(&EvidenceKind::Power(PowerState::Off)));
+    let detail = &ended.record.evidence.last().unwrap().detail;
     assert!(detail.contains("PowerState Off, certificate sha256 "), "{detail}");
     // One session for the whole power-off.
-    assert_eq!(seen.iter().filter(|what| **what == EvidenceKind::Opened).count(), 1);
+    assert_eq!(evidence_kinds.iter().filter(|kind| **kind == EvidenceKind::Opened).count(), 1);
 }
 
 #[tokio::test]
@@ -48,40 +48,40 @@ async fn a_server_is_switched_off_and_read_back_over_ipmi() {
         (&[ipmi::Suite::Three], ipmi::ByteOrder::Ipmi, "cipher suite 3"),
     ] {
         let bmc = ipmi::IpmiBmc::new(super::simulated_bmcs::UUID_BYTES, account(), [7; 32]);
-        let bmc = ipmi_like(bmc.with_suites(suites).with_byte_order(order)).await;
+        let bmc = serve_ipmi(bmc.with_suites(suites).with_byte_order(order)).await;
         bmc.bmc.set_delay(Duration::from_millis(20));
-        let ended = fenced(&bmc.entry).await;
+        let ended = fence_entry(&bmc.entry).await;
         assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
         assert_eq!((bmc.bmc.power_offs(), bmc.bmc.power(Instant::now())), (1, ipmi::IpmiPower::Off));
         assert_eq!(bmc.bmc.sessions(), 0, "the session was not closed");
-        assert!(ended.last.evidence.last().unwrap().detail.starts_with(spoken));
+        assert!(ended.record.evidence.last().unwrap().detail.starts_with(spoken));
     }
 }
 
 #[tokio::test]
 async fn a_server_that_reads_off_is_switched_off_all_the_same() {
-    let site = Site::new();
-    let over_redfish = site.redfish().await;
+    let factory = BmcFactory::new();
+    let over_redfish = factory.redfish().await;
     over_redfish.bmc().set_power(0, redfish::RedfishPower::Off);
     let over_ipmi = ipmi().await;
     over_ipmi.bmc.set_power(ipmi::IpmiPower::Off);
     for entry in [&over_redfish.entry, &over_ipmi.entry] {
-        let ended = fenced(entry).await;
+        let ended = fence_entry(entry).await;
         assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::AlreadyOff, true));
-        assert!(ended.sends.len() == 1 && ended.last.proof.is_some());
+        assert!(ended.sends.len() == 1 && ended.record.proof.is_some());
     }
     assert_eq!((over_redfish.bmc().resets(), over_ipmi.bmc.power_offs_asked()), (1, 1));
 }
 
 #[tokio::test]
 async fn another_server_is_left_alone() {
-    let site = Site::new();
-    let over_redfish = site.redfish().await;
+    let factory = BmcFactory::new();
+    let over_redfish = factory.redfish().await;
     let over_ipmi = ipmi().await;
     // Redfish with the system's path, Redfish with a search for the UUID, and IPMI.
-    let by_path = with(&over_redfish.entry, "uuid", OTHER_UUID);
-    for entry in [without(&by_path, "system"), by_path, with(&over_ipmi.entry, "uuid", OTHER_UUID)] {
-        let ended = fenced(&entry).await;
+    let by_path = with_key(&over_redfish.entry, "uuid", OTHER_UUID);
+    for entry in [without_key(&by_path, "system"), by_path, with_key(&over_ipmi.entry, "uuid", OTHER_UUID)] {
+        let ended = fence_entry(&entry).await;
         assert_eq!(outcome_of(&ended), (RecordOutcome::Refused, ReasonCode::UuidMismatch, false), "{entry}");
         assert!(ended.sends.is_empty());
     }
@@ -90,17 +90,17 @@ async fn another_server_is_left_alone() {
 
 #[tokio::test]
 async fn a_system_is_found_by_its_uuid() {
-    let site = Site::new();
-    let bmc = site.redfish().await;
-    let ended = fenced(&without(&bmc.entry, "system")).await;
+    let factory = BmcFactory::new();
+    let bmc = factory.redfish().await;
+    let ended = fence_entry(&without_key(&bmc.entry, "system")).await;
     assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
 }
 
 #[tokio::test]
 async fn a_server_that_turns_into_another_is_an_alarm() {
-    let site = Site::new();
+    let factory = BmcFactory::new();
     let providers = providers();
-    let bmc = site.redfish().await;
+    let bmc = factory.redfish().await;
     bmc.bmc().set_fault(Some(redfish::RedfishFault::Ignores));
     let map = map_of([("s1", bmc.entry.clone())]);
     let ended = fence_with_events(&providers, &map, |happened| {
@@ -121,11 +121,11 @@ async fn a_server_that_turns_into_another_is_an_alarm() {
 
 #[tokio::test]
 async fn a_wrong_password_pauses_longest() {
-    let site = Site::new();
-    let over_redfish = site.redfish().await;
+    let factory = BmcFactory::new();
+    let over_redfish = factory.redfish().await;
     let over_ipmi = ipmi().await;
     let user = ipmi::Account { level: ipmi::Level::User, ..account() };
-    let low = ipmi_like(ipmi::IpmiBmc::new(super::simulated_bmcs::UUID_BYTES, user, [8; 32])).await;
+    let low = serve_ipmi(ipmi::IpmiBmc::new(super::simulated_bmcs::UUID_BYTES, user, [8; 32])).await;
     for (entry, password, reason) in [
         (&over_redfish.entry, "not-the-password", ReasonCode::Credential),
         (&over_ipmi.entry, "not-the-password", ReasonCode::IpmiAuth),
@@ -144,8 +144,8 @@ async fn a_wrong_password_pauses_longest() {
 
 #[tokio::test]
 async fn a_missing_secret_is_known_before_the_bmc_is_asked() {
-    let site = Site::new();
-    let over_redfish = site.redfish().await;
+    let factory = BmcFactory::new();
+    let over_redfish = factory.redfish().await;
     let over_ipmi = ipmi().await;
     for (secrets, said_of_it) in [
         (&[][..], "APELORA_BMC_SECRET_S1, which the BMC map names, is not set"),
@@ -159,7 +159,7 @@ async fn a_missing_secret_is_known_before_the_bmc_is_asked() {
                 (RecordOutcome::Refused, ReasonCode::SecretMissing, false),
                 "{secrets:?}"
             );
-            let detail = &ended.last.evidence[0].detail;
+            let detail = &ended.record.evidence[0].detail;
             assert!(detail.contains(said_of_it) && !detail.contains("feed"), "{detail}");
         }
     }
@@ -168,14 +168,14 @@ async fn a_missing_secret_is_known_before_the_bmc_is_asked() {
 
 #[tokio::test]
 async fn a_bmc_that_is_not_there_says_nothing_about_its_server() {
-    let site = Site::new();
-    let (over_redfish, over_ipmi) = (site.redfish().await, ipmi().await);
+    let factory = BmcFactory::new();
+    let (over_redfish, over_ipmi) = (factory.redfish().await, ipmi().await);
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let deaf = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let silent = deaf.local_addr().unwrap().to_string();
     for (entry, remedy) in [
-        (with(&over_redfish.entry, "address", closed), "check address, port, routes"),
-        (with(&over_ipmi.entry, "address", silent), "UDP port 623"),
+        (with_key(&over_redfish.entry, "address", closed), "check address, port, routes"),
+        (with_key(&over_ipmi.entry, "address", silent), "UDP port 623"),
     ] {
         let mut providers = providers();
         providers.timers.step = Duration::from_millis(20);
@@ -186,35 +186,35 @@ async fn a_bmc_that_is_not_there_says_nothing_about_its_server() {
             "{entry}"
         );
         assert_eq!(ended.pause.unwrap().reason, ReasonCode::BmcUnreachable);
-        assert!(ended.last.evidence[0].detail.contains(remedy), "{:?}", ended.last.evidence);
+        assert!(ended.record.evidence[0].detail.contains(remedy), "{:?}", ended.record.evidence);
     }
 }
 
 #[tokio::test]
 async fn a_bmc_that_restarts_is_read_again_when_it_is_back() {
-    let site = Site::new();
-    let bmc = site.redfish().await;
+    let factory = BmcFactory::new();
+    let bmc = factory.redfish().await;
     // The BMC stops answering when the power-off is sent, and answers again after three attempts.
     bmc.bmc().set_fault(Some(redfish::RedfishFault::Restarts(Duration::from_secs(3600))));
     let mut troubles = 0;
     let providers = providers();
     let map = map_of([("s1", bmc.entry.clone())]);
     let ended = fence_with_events(&providers, &map, |happened| {
-        troubles += u32::from(happened == PowerOffEvent::Trouble);
+        troubles += u32::from(happened == PowerOffEvent::BmcFailed);
         if troubles == 3 {
             bmc.bmc().set_fault(None);
         }
     });
     let ended = ended.await;
     assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
-    let seen = ended.last.evidence.iter().filter(|e| matches!(e.what, EvidenceKind::Error(_))).count();
-    assert_eq!((seen, bmc.bmc().resets()), (3, 1));
+    let errors = ended.record.evidence.iter().filter(|e| matches!(e.what, EvidenceKind::Error(_))).count();
+    assert_eq!((errors, bmc.bmc().resets()), (3, 1));
 }
 
 #[tokio::test]
 async fn an_answer_is_no_evidence() {
-    let site = Site::new();
-    let bmc = site.redfish().await;
+    let factory = BmcFactory::new();
+    let bmc = factory.redfish().await;
     for (fault, expected) in [
         (redfish::RedfishFault::Ignores, (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
         (redfish::RedfishFault::Rejects(409), (RecordOutcome::Failed, ReasonCode::ResetRejected, true)),
@@ -228,9 +228,9 @@ async fn an_answer_is_no_evidence() {
     ] {
         bmc.bmc().set_power(0, redfish::RedfishPower::On);
         bmc.bmc().set_fault(Some(fault.clone()));
-        let ended = fenced(&bmc.entry).await;
+        let ended = fence_entry(&bmc.entry).await;
         assert_eq!(outcome_of(&ended), expected, "{fault:?}");
-        assert_eq!(ended.last.proof.is_some(), expected.0 == RecordOutcome::Success, "{fault:?}");
+        assert_eq!(ended.record.proof.is_some(), expected.0 == RecordOutcome::Success, "{fault:?}");
     }
     for (fault, expected) in [
         (ipmi::IpmiFault::Ignores, (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
@@ -242,8 +242,8 @@ async fn an_answer_is_no_evidence() {
     ] {
         let bmc = ipmi().await;
         bmc.bmc.set_fault(Some(fault.clone()));
-        let ended = fenced(&bmc.entry).await;
+        let ended = fence_entry(&bmc.entry).await;
         assert_eq!(outcome_of(&ended), expected, "{fault:?}");
-        assert_eq!(ended.last.proof, None, "{fault:?}");
+        assert_eq!(ended.record.proof, None, "{fault:?}");
     }
 }

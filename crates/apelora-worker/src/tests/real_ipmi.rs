@@ -1,11 +1,11 @@
-//! Tests with real IPMI BMCs; see [`super::real`].
+//! Tests with real IPMI BMCs; see [`super::real_hardware`].
 
-use super::real::Hardware;
+use super::real_hardware::Hardware;
 
 #[tokio::test]
 #[ignore = "needs real hardware: scripts/suites/real-bmc"]
 async fn every_mapped_bmc_could_be_used() {
-    let rows = Hardware::given().read_all("ipmi").await;
+    let rows = Hardware::from_env().read_all("ipmi").await;
     println!("{} BMCs can be used", rows.len());
 }
 
@@ -13,5 +13,5 @@ async fn every_mapped_bmc_could_be_used() {
 #[tokio::test]
 #[ignore = "needs real hardware, of which one server may be switched off: scripts/suites/real-bmc"]
 async fn the_server_whose_uuid_is_repeated_is_switched_off() {
-    Hardware::given().switch_off("ipmi").await;
+    Hardware::from_env().switch_off("ipmi").await;
 }

@@ -1,11 +1,11 @@
-//! Tests with real Redfish BMCs; see [`super::real`].
+//! Tests with real Redfish BMCs; see [`super::real_hardware`].
 
-use super::real::Hardware;
+use super::real_hardware::Hardware;
 
 #[tokio::test]
 #[ignore = "needs real hardware: scripts/suites/real-bmc"]
 async fn every_mapped_bmc_could_be_used() {
-    let rows = Hardware::given().read_all("redfish").await;
+    let rows = Hardware::from_env().read_all("redfish").await;
     println!("{} BMCs can be used", rows.len());
 }
 
@@ -13,5 +13,5 @@ async fn every_mapped_bmc_could_be_used() {
 #[tokio::test]
 #[ignore = "needs real hardware, of which one server may be switched off: scripts/suites/real-bmc"]
 async fn the_server_whose_uuid_is_repeated_is_switched_off() {
-    Hardware::given().switch_off("redfish").await;
+    Hardware::from_env().switch_off("redfish").await;
 }

@@ -10,17 +10,17 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::simulated_bmcs::{
-    Ipmi, OTHER_UUID, PASSWORD, Redfish, SECRET, Site, providers, target, with, without,
+    BmcFactory, Ipmi, OTHER_UUID, PASSWORD, Redfish, SECRET, providers, target, with_key, without_key,
 };
 use crate::check::{check, targets};
 
 /// Starts a Redfish and an IPMI BMC for one server. Also returns a map entry with one as the other's
 /// fallback.
-async fn both(site: &Site, redfish_first: bool) -> (Redfish, Ipmi, Value) {
-    let (redfish, ipmi) = (site.redfish().await, super::simulated_bmcs::ipmi().await);
+async fn bmcs_with_fallback(factory: &BmcFactory, redfish_first: bool) -> (Redfish, Ipmi, Value) {
+    let (redfish, ipmi) = (factory.redfish().await, super::simulated_bmcs::ipmi().await);
     let (first, second) =
         if redfish_first { (&redfish.entry, &ipmi.entry) } else { (&ipmi.entry, &redfish.entry) };
-    let entry = with(first, "second", without(second, "uuid"));
+    let entry = with_key(first, "second", without_key(second, "uuid"));
     (redfish, ipmi, entry)
 }
 
@@ -37,15 +37,15 @@ async fn read(entry: &Value) -> Result<Reported, BmcError> {
 
 #[tokio::test]
 async fn the_second_is_used_only_if_the_first_does_not_answer() {
-    let site = Site::new();
+    let factory = BmcFactory::new();
     for redfish_first in [true, false] {
-        let (redfish, ipmi, entry) = both(&site, redfish_first).await;
+        let (redfish, ipmi, entry) = bmcs_with_fallback(&factory, redfish_first).await;
         let reported = read(&entry).await.unwrap();
         assert_eq!(reported.power, PowerState::On);
-        let asked = |redfish: &Redfish, ipmi: &Ipmi| {
+        let requests = |redfish: &Redfish, ipmi: &Ipmi| {
             if redfish_first { u64::from(ipmi.bmc.received()) } else { redfish.server.stats().requests() }
         };
-        assert_eq!(asked(&redfish, &ipmi), 0, "the second one was asked");
+        assert_eq!(requests(&redfish, &ipmi), 0, "the second one was asked");
 
         // The first BMC either accepts connections and hangs, or is unreachable.
         for hangs in [true, false] {
@@ -63,18 +63,21 @@ async fn the_second_is_used_only_if_the_first_does_not_answer() {
             assert_eq!(reported.power, PowerState::On);
             assert!(reported.detail.contains("did not answer"), "{}", reported.detail);
         }
-        assert!(asked(&redfish, &ipmi) > 0);
+        assert!(requests(&redfish, &ipmi) > 0);
     }
 }
 
 #[tokio::test]
 async fn a_refusal_of_the_first_is_final() {
-    let site = Site::new();
-    let (_redfish, ipmi, entry) = both(&site, true).await;
+    let factory = BmcFactory::new();
+    let (_redfish, ipmi, entry) = bmcs_with_fallback(&factory, true).await;
     for (entry, reason) in [
-        (with(&entry, "user", "nobody"), ReasonCode::Credential),
-        (with(&entry, "ca_file", "/nowhere/ca.pem"), ReasonCode::TlsCaFile),
-        (with(&without(&entry, "ca_file"), "certificate_sha256", "00".repeat(32)), ReasonCode::TlsPin),
+        (with_key(&entry, "user", "nobody"), ReasonCode::Credential),
+        (with_key(&entry, "ca_file", "/nowhere/ca.pem"), ReasonCode::TlsCaFile),
+        (
+            with_key(&without_key(&entry, "ca_file"), "certificate_sha256", "00".repeat(32)),
+            ReasonCode::TlsPin,
+        ),
     ] {
         assert_eq!(read(&entry).await.unwrap_err().reason, reason);
     }
@@ -83,9 +86,9 @@ async fn a_refusal_of_the_first_is_final() {
 
 #[tokio::test]
 async fn the_second_must_be_the_same_server() {
-    let site = Site::new();
+    let factory = BmcFactory::new();
     for redfish_first in [true, false] {
-        let (redfish, ipmi, entry) = both(&site, redfish_first).await;
+        let (redfish, ipmi, entry) = bmcs_with_fallback(&factory, redfish_first).await;
         if redfish_first {
             redfish.bmc().set_fault(Some(redfish::RedfishFault::Gone));
             ipmi.bmc.set_fault(Some(ipmi::IpmiFault::Impostor(*b"0123456789abcdef")));
@@ -93,15 +96,15 @@ async fn the_second_must_be_the_same_server() {
             ipmi.bmc.set_fault(Some(ipmi::IpmiFault::Silent));
             redfish.bmc().set_fault(Some(redfish::RedfishFault::Impostor(OTHER_UUID.to_owned())));
         }
-        let why = read(&entry).await.unwrap_err();
-        assert_eq!((why.reason, why.transient), (ReasonCode::UuidMismatch, false), "{why:?}");
+        let err = read(&entry).await.unwrap_err();
+        assert_eq!((err.reason, err.transient), (ReasonCode::UuidMismatch, false), "{err:?}");
     }
 }
 
 #[tokio::test]
 async fn each_provider_is_checked_on_its_own() {
-    let site = Site::new();
-    let (redfish, _ipmi, entry) = both(&site, true).await;
+    let factory = BmcFactory::new();
+    let (redfish, _ipmi, entry) = bmcs_with_fallback(&factory, true).await;
     redfish.bmc().set_fault(Some(redfish::RedfishFault::Gone));
     let map = super::simulated_bmcs::map_of([("s1", entry)]);
     assert_eq!(targets(&map, &[]).unwrap().len(), 2);

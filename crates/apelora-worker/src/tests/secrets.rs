@@ -14,28 +14,34 @@ use time::OffsetDateTime;
 
 use super::harness::fence;
 use super::simulated_bmcs::{
-    OTHER_UUID, PASSWORD, Site, USER, ipmi, map_of, providers, providers_with, soon, target, with, without,
+    BmcFactory, OTHER_UUID, PASSWORD, USER, ipmi, map_of, providers, providers_with, soon, target, with_key,
+    without_key,
 };
 use crate::check::check;
 use crate::secret::EnvironmentSecrets;
 use crate::{ProviderSettings, Providers};
 
 /// Returns `secret` in every encoding in which it could leak.
-fn forms(secret: &str) -> Vec<String> {
+fn encodings(secret: &str) -> Vec<String> {
     let pair = format!("{USER}:{secret}");
     let hex = |text: &str| text.bytes().map(|b| format!("{b:02x}")).collect::<String>();
-    let mut forms = Vec::new();
+    let mut encodings = Vec::new();
     for text in [secret, &pair] {
-        forms.extend([text.to_owned(), STANDARD_NO_PAD.encode(text), hex(text), hex(text).to_uppercase()]);
+        encodings.extend([
+            text.to_owned(),
+            STANDARD_NO_PAD.encode(text),
+            hex(text),
+            hex(text).to_uppercase(),
+        ]);
         // As Rust's `Debug` prints it.
-        forms.push(text.escape_debug().to_string());
+        encodings.push(text.escape_debug().to_string());
     }
-    forms
+    encodings
 }
 
-fn clean(said: &str) {
-    for form in forms(PASSWORD) {
-        assert!(!said.contains(&form), "{form} in {said}");
+fn assert_no_secret(text: &str) {
+    for form in encodings(PASSWORD) {
+        assert!(!text.contains(&form), "{form} in {text}");
     }
 }
 
@@ -84,33 +90,33 @@ impl Handler for EchoBmc {
 #[tokio::test]
 async fn a_bmc_that_repeats_the_credential_is_not_repeated() {
     use EchoField::{Location, Maker, Members, Power, Target, Uuid};
-    let site = Site::new();
+    let factory = BmcFactory::new();
     let plan = CertificatePlan::for_address([127, 0, 0, 1].into());
     let mut runs = 0;
     let statuses = [301, 400, 401, 403, 404, 500, 503].map(|status| (status, Location));
     let places = [Members, Uuid, Power, Target, Maker, Location].map(|place| (200, place));
     for (status, place) in statuses.into_iter().chain(places) {
-        let bmc = site.serve(EchoBmc(status, place), SYSTEM, &plan).await;
-        let by_uuid = without(&bmc.entry, "system");
-        for entry in [&bmc.entry, &by_uuid, &with(&by_uuid, "uuid", OTHER_UUID)] {
+        let bmc = factory.serve(EchoBmc(status, place), SYSTEM, &plan).await;
+        let by_uuid = without_key(&bmc.entry, "system");
+        for entry in [&bmc.entry, &by_uuid, &with_key(&by_uuid, "uuid", OTHER_UUID)] {
             let target = target(entry);
             let providers = providers();
-            let mut said = format!("{providers:?} {target:?}");
+            let mut text = format!("{providers:?} {target:?}");
             match providers.open(Ticket(1), &target, soon()).await {
-                Err(error) => said += &format!("{error:?}"),
+                Err(error) => text += &format!("{error:?}"),
                 Ok(mut session) => {
                     let read = session.read(soon()).await;
-                    said += &format!("{read:?} {session:?} {:?}", session.details());
+                    text += &format!("{read:?} {session:?} {:?}", session.details());
                 }
             }
             let map = map_of([("s1", entry.clone())]);
             let rows =
                 check(&providers, &map, &[], std::time::Duration::from_secs(20), OffsetDateTime::UNIX_EPOCH);
-            said += &serde_json::to_string(&rows.await.unwrap()).unwrap();
+            text += &serde_json::to_string(&rows.await.unwrap()).unwrap();
             if entry == &by_uuid {
-                said += &format!("{:?}", fence(&providers, &map).await.last);
+                text += &format!("{:?}", fence(&providers, &map).await.record);
             }
-            clean(&said);
+            assert_no_secret(&text);
             runs += 1;
         }
     }
@@ -119,14 +125,14 @@ async fn a_bmc_that_repeats_the_credential_is_not_repeated() {
 
 #[tokio::test]
 async fn no_error_and_no_type_shows_a_secret() {
-    let site = Site::new();
-    let over_redfish = site.redfish().await;
+    let factory = BmcFactory::new();
+    let over_redfish = factory.redfish().await;
     let over_ipmi = ipmi().await;
     let errors: Vec<BmcError> = {
         let mut errors = Vec::new();
         for (secret, entry) in [
-            (PASSWORD, with(&over_redfish.entry, "user", "nobody")),
-            (PASSWORD, with(&over_ipmi.entry, "user", "nobody")),
+            (PASSWORD, with_key(&over_redfish.entry, "user", "nobody")),
+            (PASSWORD, with_key(&over_ipmi.entry, "user", "nobody")),
             ("123456789012345678901-S3cr3t-\"marker\"", over_ipmi.entry.clone()),
             ("S3cr3t-\"marker\"\n", over_redfish.entry.clone()),
         ] {
@@ -139,7 +145,7 @@ async fn no_error_and_no_type_shows_a_secret() {
         errors
     };
     assert_eq!(errors.len(), 4);
-    clean(&format!("{errors:?}"));
+    assert_no_secret(&format!("{errors:?}"));
     for (entry, fault) in [(&over_redfish.entry, true), (&over_ipmi.entry, false)] {
         let providers = Arc::new(providers());
         let mut session = providers.open(Ticket(1), &target(entry), soon()).await.unwrap();
@@ -147,8 +153,8 @@ async fn no_error_and_no_type_shows_a_secret() {
             over_redfish.bmc().set_fault(Some(RedfishFault::Bomb));
         }
         let read = session.read(soon()).await;
-        let said = format!("{providers:?} {session:?} {read:?} {:?}", session.details());
-        clean(&said);
+        let text = format!("{providers:?} {session:?} {read:?} {:?}", session.details());
+        assert_no_secret(&text);
     }
 }
 

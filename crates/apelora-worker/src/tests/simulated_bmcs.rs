@@ -41,7 +41,7 @@ pub(crate) fn soon() -> Instant {
     Instant::now() + Duration::from_secs(20)
 }
 
-pub(crate) struct Site {
+pub(crate) struct BmcFactory {
     folder: TempDir,
     authority: CertificateAuthority,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Ipmi {
 }
 
 /// A MAAS on loopback with one running machine.
-pub(crate) struct Maas {
+pub(crate) struct MaasServer {
     pub(crate) server: Arc<HttpsServer<maas::Maas>>,
     pub(crate) power: Arc<Switch>,
     /// The machine's entry in the BMC map.
@@ -71,7 +71,7 @@ pub(crate) struct Maas {
     _listening: ListenerHandle,
 }
 
-impl Maas {
+impl MaasServer {
     pub(crate) fn maas(&self) -> &maas::Maas {
         self.server.service()
     }
@@ -83,12 +83,12 @@ impl Redfish {
     }
 }
 
-impl Site {
+impl BmcFactory {
     pub(crate) fn new() -> Self {
-        Self::of("Test authority")
+        Self::with_authority("Test authority")
     }
 
-    pub(crate) fn of(authority: &str) -> Self {
+    pub(crate) fn with_authority(authority: &str) -> Self {
         let authority = CertificateAuthority::new(authority).unwrap();
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("ca.pem"), authority.pem()).unwrap();
@@ -109,13 +109,13 @@ impl Site {
     }
 
     /// Starts a MAAS with a running machine and a valid certificate.
-    pub(crate) async fn maas(&self) -> Maas {
+    pub(crate) async fn maas(&self) -> MaasServer {
         let (maas, power) = (maas::Maas::new(API_KEY), Arc::new(Switch::new(true)));
         maas.add(SYSTEM_ID, UUID, Arc::clone(&power));
         let plan = CertificatePlan::for_address([127, 0, 0, 1].into());
         let Redfish { server, entry, _listening } = self.serve(maas, SYSTEM_ID, &plan).await;
-        let entry = without(&with(&entry, "provider", "maas"), "user");
-        Maas { server, power, entry, _listening }
+        let entry = without_key(&with_key(&entry, "provider", "maas"), "user");
+        MaasServer { server, power, entry, _listening }
     }
 
     pub(crate) async fn serve<S: Handler>(
@@ -147,10 +147,10 @@ pub(crate) fn account() -> Account {
 
 /// Starts the IPMI BMC of a running server.
 pub(crate) async fn ipmi() -> Ipmi {
-    ipmi_like(ipmi::IpmiBmc::new(UUID_BYTES, account(), [7; 32])).await
+    serve_ipmi(ipmi::IpmiBmc::new(UUID_BYTES, account(), [7; 32])).await
 }
 
-pub(crate) async fn ipmi_like(bmc: ipmi::IpmiBmc) -> Ipmi {
+pub(crate) async fn serve_ipmi(bmc: ipmi::IpmiBmc) -> Ipmi {
     let bmc = Arc::new(bmc);
     let listening = ipmi::IpmiServer::listen(Arc::clone(&bmc), ([127, 0, 0, 1], 0).into()).await.unwrap();
     let entry = json!({"provider": "ipmi", "address": listening.address().to_string(), "user": USER,
@@ -159,14 +159,14 @@ pub(crate) async fn ipmi_like(bmc: ipmi::IpmiBmc) -> Ipmi {
 }
 
 /// Returns the entry with one key changed.
-pub(crate) fn with(entry: &Value, key: &str, value: impl Into<Value>) -> Value {
+pub(crate) fn with_key(entry: &Value, key: &str, value: impl Into<Value>) -> Value {
     let mut entry = entry.clone();
     entry[key] = value.into();
     entry
 }
 
 /// Returns the entry without one key.
-pub(crate) fn without(entry: &Value, key: &str) -> Value {
+pub(crate) fn without_key(entry: &Value, key: &str) -> Value {
     let mut entry = entry.clone();
     entry.as_object_mut().unwrap().shift_remove(key);
     entry

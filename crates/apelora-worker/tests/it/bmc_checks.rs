@@ -17,7 +17,7 @@ const CHECKED: &str = "cluster.bmc.checked";
 const POWER_OFF: &str = "cluster.member.power_off";
 
 /// The members with a faulty BMC setup: name, kind of BMC, and the reason code that the check should report.
-const MISTAKES: [(&str, BmcKind, ReasonCode); 7] = [
+const MISCONFIGURED: [(&str, BmcKind, ReasonCode); 7] = [
     ("wrong-uuid", BmcKind::Redfish, ReasonCode::UuidMismatch),
     ("swapped-1", BmcKind::Redfish, ReasonCode::UuidMismatch),
     ("swapped-2", BmcKind::Redfish, ReasonCode::UuidMismatch),
@@ -27,11 +27,11 @@ const MISTAKES: [(&str, BmcKind, ReasonCode); 7] = [
     ("no-secret", BmcKind::Ipmi, ReasonCode::SecretMissing),
 ];
 
-/// Creates a site with five correctly configured members, plus the members in [`MISTAKES`].
-async fn site_of_mistakes() -> Harness {
+/// Creates a site with five correctly configured members, plus the members in [`MISCONFIGURED`].
+async fn misconfigured_site() -> Harness {
     let mut harness = Harness::start(|plan| {
         plan.members = ["s1", "s2", "s3", "s4", "s5"].map(|m| MemberPlan::new(m, BmcKind::Ipmi)).to_vec();
-        plan.members.extend(MISTAKES.map(|(member, bmc, _)| MemberPlan::new(member, bmc)));
+        plan.members.extend(MISCONFIGURED.map(|(member, bmc, _)| MemberPlan::new(member, bmc)));
     })
     .await;
     let other = harness.site.bmc_map().with_file_name("other-ca.pem");
@@ -53,17 +53,17 @@ async fn site_of_mistakes() -> Harness {
     harness
 }
 
-fn success(figures: &str, member: &str) -> Option<bool> {
-    let begin = format!("apelora_bmc_check_success{{member=\"{member}\"}} ");
-    let line = figures.lines().find(|line| line.starts_with(&begin))?;
+fn check_gauge(metrics_text: &str, member: &str) -> Option<bool> {
+    let prefix = format!("apelora_bmc_check_success{{member=\"{member}\"}} ");
+    let line = metrics_text.lines().find(|line| line.starts_with(&prefix))?;
     Some(line.ends_with(" 1"))
 }
 
 /// Returns the warnings about a member in the log.
 fn warnings<'a>(log: &'a str, member: &str) -> Vec<&'a str> {
     let level = |line: &str| line.contains("WARN") || line.contains("ERROR");
-    let begin = format!("{member}'s BMC");
-    log.lines().filter(|line| level(line) && line.contains(&begin)).collect()
+    let prefix = format!("{member}'s BMC");
+    log.lines().filter(|line| level(line) && line.contains(&prefix)).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -71,7 +71,7 @@ async fn each_mistake_is_found_before_the_night_and_refuses_in_it() {
     let log = Log::default();
     let _logged = tracing_subscriber::fmt().with_writer(log.clone()).with_ansi(false).set_default();
     let pace = time_lapse(1);
-    let harness = site_of_mistakes().await;
+    let harness = misconfigured_site().await;
     pace.set(20);
     let mut worker = harness.start_worker(harness.config()).await;
     let all = harness.site.cluster().members().len();
@@ -80,25 +80,26 @@ async fn each_mistake_is_found_before_the_night_and_refuses_in_it() {
             status.members.iter().filter(|member| member.check.is_some()).count() == all
         })
         .await;
-    let figures = worker.get("/metrics").await.1;
+    let metrics_text = worker.get("/metrics").await.1;
     for member in &status.members {
         let name = member.member.as_str();
-        let wanted = MISTAKES.iter().find(|(mistaken, ..)| *mistaken == name).map(|(.., reason)| *reason);
+        let expected =
+            MISCONFIGURED.iter().find(|(mistaken, ..)| *mistaken == name).map(|(.., reason)| *reason);
         let check = member.check.as_ref().unwrap();
-        assert_eq!(check.reason.as_deref(), wanted.map(ReasonCode::as_str), "{name}: {}", check.detail);
-        assert_eq!(success(&figures, name), Some(wanted.is_none()), "{name} in\n{figures}");
+        assert_eq!(check.reason.as_deref(), expected.map(ReasonCode::as_str), "{name}: {}", check.detail);
+        assert_eq!(check_gauge(&metrics_text, name), Some(expected.is_none()), "{name} in\n{metrics_text}");
         let warned = warnings(&log.text(), name).len();
-        assert_eq!(warned, usize::from(wanted.is_some()), "{name}");
-        let row = match wanted {
+        assert_eq!(warned, usize::from(expected.is_some()), "{name}");
+        let row = match expected {
             None => ("success".to_owned(), String::new()),
             Some(reason) => ("failed".to_owned(), reason.as_str().to_owned()),
         };
-        assert_eq!(harness.audited(name, CHECKED).await, [row], "{name}");
+        assert_eq!(harness.audit_outcomes(name, CHECKED).await, [row], "{name}");
     }
     assert_eq!(harness.power_off_requests(), 0, "a drill sends nothing");
 
-    for (member, _, reason) in MISTAKES {
-        dies_and_is_refused(&harness, &mut worker, &pace, member, reason).await;
+    for (member, _, reason) in MISCONFIGURED {
+        crash_and_expect_refusal(&harness, &mut worker, &pace, member, reason).await;
     }
     assert!(
         harness.site.cluster().members().iter().all(|member| harness
@@ -110,36 +111,36 @@ async fn each_mistake_is_found_before_the_night_and_refuses_in_it() {
     worker.stop().await;
 }
 
-async fn dies_and_is_refused(
+async fn crash_and_expect_refusal(
     harness: &Harness,
     worker: &mut TestWorker,
     pace: &TimeLapse,
     member: &str,
-    wanted: ReasonCode,
+    expected: ReasonCode,
 ) {
     harness.site.cluster().crash(member).unwrap();
-    let told = |word: &'static str| {
-        move |notice: &Notice| notice.kind() == word && notice.to_string().contains(member)
+    let is_notice = |kind: &'static str| {
+        move |notice: &Notice| notice.kind() == kind && notice.to_string().contains(member)
     };
     // The cluster reveals this fault before the BMC is read.
-    let wanted = if member == "wrong-uuid" { ReasonCode::HardwareMismatch } else { wanted };
-    if wanted == ReasonCode::HardwareMismatch {
-        worker.wait_for("it is not switched off", told("refused")).await;
+    let expected = if member == "wrong-uuid" { ReasonCode::HardwareMismatch } else { expected };
+    if expected == ReasonCode::HardwareMismatch {
+        worker.wait_for("it is not switched off", is_notice("refused")).await;
     } else {
-        worker.wait_for("its failure is judged", told("intent")).await;
+        worker.wait_for("its failure is judged", is_notice("intent")).await;
         pace.set(4);
-        let ended = worker.wait_for("its end", told("ended")).await;
+        let ended = worker.wait_for("its end", is_notice("ended")).await;
         pace.set(20);
         assert!(
-            matches!(ended, Notice::Ended { outcome: RecordOutcome::Refused, reason, .. } if reason == wanted),
+            matches!(ended, Notice::PowerOffEnded { outcome: RecordOutcome::Refused, reason, .. } if reason == expected),
             "{member}: {ended:?}"
         );
     }
-    let last = harness.audited(member, POWER_OFF).await.pop();
-    assert_eq!(last, Some(("refused".into(), wanted.as_str().into())), "{member}");
+    let last = harness.audit_outcomes(member, POWER_OFF).await.pop();
+    assert_eq!(last, Some(("refused".into(), expected.as_str().into())), "{member}");
     assert_eq!((harness.power_off_requests(), harness.proof(member).await), (0, None), "{member}");
     harness.site.heal(member).unwrap();
-    let alive = |notice: &Notice| matches!(notice, Notice::Seen { member: seen, status: Some(status) } if seen.as_str() == member && status.is_alive());
+    let alive = |notice: &Notice| matches!(notice, Notice::StatusChanged { member: name, status: Some(status) } if name.as_str() == member && status.is_alive());
     worker.wait_for("it is back", alive).await;
 }
 
@@ -154,10 +155,10 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     let mut worker = harness.start_worker(harness.config()).await;
     let distrusted = worker.wait_for_kind("distrusted").await;
     assert!(matches!(&distrusted, Notice::Distrusted { member } if member.as_str() == "s3"));
-    assert_eq!(success(&worker.get("/metrics").await.1, "s3"), Some(false));
+    assert_eq!(check_gauge(&worker.get("/metrics").await.1, "s3"), Some(false));
     assert_eq!(warnings(&log.text(), "s3").len(), 1, "{}", log.text());
-    assert_eq!(harness.audited("s3", CHECKED).await, [("failed".into(), "distrusted".into())]);
-    assert_eq!(harness.audited("s3", "cluster.bmc.distrusted").await.len(), 1);
+    assert_eq!(harness.audit_outcomes("s3", CHECKED).await, [("failed".into(), "distrusted".into())]);
+    assert_eq!(harness.audit_outcomes("s3", "cluster.bmc.distrusted").await.len(), 1);
     let reason = |status: &apelora_fencing::status::StatusDocument| {
         let s3 = status.members.iter().find(|member| member.member.as_str() == "s3").unwrap();
         s3.check.as_ref().and_then(|check| check.reason.clone())
@@ -172,16 +173,16 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     worker.wait_for_kind("elected").await;
     let read = worker.wait_for_kind("bmc_trouble").await;
     assert!(read.to_string().contains("s3's BMC (redfish): This member's BMC is not trusted"), "{read}");
-    assert_eq!(success(&worker.get("/metrics").await.1, "s3"), Some(false));
+    assert_eq!(check_gauge(&worker.get("/metrics").await.1, "s3"), Some(false));
     assert!(refused(harness.trust("s3").await));
 
     // The server fails, but an Off from its distrusted BMC proves nothing.
     harness.site.cluster().crash("s3").unwrap();
     let refusal = worker
-        .wait_for("the refusal", |notice| matches!(notice, Notice::Refused { reasons, .. } if reasons.contains(&ReasonCode::Distrusted)))
+        .wait_for("the refusal", |notice| matches!(notice, Notice::PowerOffRefused { reasons, .. } if reasons.contains(&ReasonCode::Distrusted)))
         .await;
     assert!(refusal.to_string().starts_with("s3 is not switched off: "), "{refusal}");
-    let last = harness.audited("s3", POWER_OFF).await.pop();
+    let last = harness.audit_outcomes("s3", POWER_OFF).await.pop();
     assert_eq!(last, Some(("refused".into(), "distrusted".into())));
     tokio::time::sleep(std::time::Duration::from_secs(150)).await;
     assert_eq!((harness.power_off_requests(), harness.proof("s3").await), (0, None));
@@ -190,7 +191,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     harness.site.heal("s3").unwrap();
     harness.wait_for_status("read again", |status| reason(status).is_none()).await;
     let written = async {
-        while !matches!(harness.audited("s3", CHECKED).await.last(), Some((outcome, _)) if outcome == "success")
+        while !matches!(harness.audit_outcomes("s3", CHECKED).await.last(), Some((outcome, _)) if outcome == "success")
         {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         }

@@ -17,7 +17,7 @@ struct EvacuationHarness {
 
 impl EvacuationHarness {
     /// Starts three members. `s2` has one instance that can move and one that cannot.
-    async fn on(change: impl FnOnce(&mut SitePlan)) -> Self {
+    async fn start(change: impl FnOnce(&mut SitePlan)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut plan = SitePlan::new(&["s1", "s2", "s3"], folder.path());
         plan.cluster.instances = vec![
@@ -36,9 +36,9 @@ impl EvacuationHarness {
         Self { site, incus, _folder: folder }
     }
 
-    async fn ask(&self, member: &str, what: Evacuation) -> Result<Evacuated, EvacuationError> {
-        let by = Instant::now() + Duration::from_secs(60);
-        evacuate(&self.incus, &MemberName::from(member), what, by).await
+    async fn run(&self, member: &str, action: Evacuation) -> Result<Evacuated, EvacuationError> {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        evacuate(&self.incus, &MemberName::from(member), action, deadline).await
     }
 
     fn running(&self, instance: &str) -> Vec<String> {
@@ -48,14 +48,14 @@ impl EvacuationHarness {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_emptied_and_gets_its_instances_back() {
-    let work = EvacuationHarness::on(|_| {}).await;
-    assert_eq!(work.ask("s2", Evacuation::End).await.unwrap(), Evacuated::Already);
-    assert_eq!(work.ask("s2", Evacuation::Begin).await.unwrap(), Evacuated::Done);
+    let work = EvacuationHarness::start(|_| {}).await;
+    assert_eq!(work.run("s2", Evacuation::End).await.unwrap(), Evacuated::Unchanged);
+    assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), Evacuated::Done);
     assert!(!work.running("web").contains(&"s2".to_owned()) && work.running("web").len() == 1);
     assert!(work.running("cache").is_empty(), "it cannot move, so it stops");
     // A second request does nothing.
-    assert_eq!(work.ask("s2", Evacuation::Begin).await.unwrap(), Evacuated::Already);
-    assert_eq!(work.ask("s2", Evacuation::End).await.unwrap(), Evacuated::Done);
+    assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), Evacuated::Unchanged);
+    assert_eq!(work.run("s2", Evacuation::End).await.unwrap(), Evacuated::Done);
     assert_eq!(work.running("cache"), ["s2"]);
     assert!(work.site.cluster().ran_twice().is_empty());
 }
@@ -63,15 +63,15 @@ async fn a_member_is_emptied_and_gets_its_instances_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_stands_in_the_way_is_said() {
     let mut work =
-        EvacuationHarness::on(|plan| plan.cluster.offline_threshold = Duration::from_secs(11)).await;
-    let unknown = work.ask("s9", Evacuation::Begin).await.unwrap_err().to_string();
+        EvacuationHarness::start(|plan| plan.cluster.offline_threshold = Duration::from_secs(11)).await;
+    let unknown = work.run("s9", Evacuation::Begin).await.unwrap_err().to_string();
     assert!(unknown.starts_with("the cluster has no member s9"), "{unknown}");
     work.site.cluster().set_status("s3", Some("Restoring")).unwrap();
-    let busy = work.ask("s3", Evacuation::Begin).await.unwrap_err().to_string();
+    let busy = work.run("s3", Evacuation::Begin).await.unwrap_err().to_string();
     assert!(busy.starts_with("the cluster says that s3 is Restoring: wait"), "{busy}");
     // The status is Evacuated, but another command is still moving instances.
     work.site.cluster().set_status("s2", Some("Evacuated")).unwrap();
-    let full = work.ask("s2", Evacuation::Begin).await.unwrap_err().to_string();
+    let full = work.run("s2", Evacuation::Begin).await.unwrap_err().to_string();
     assert!(
         full.contains("default/cache, default/web") || full.contains("default/web, default/cache"),
         "{full}"
@@ -79,16 +79,16 @@ async fn what_stands_in_the_way_is_said() {
     // An endpoint that does not answer is skipped.
     work.site.cluster().set_status("s2", None).unwrap();
     work.incus.urls.insert(0, "https://127.0.0.1:1".to_owned());
-    assert_eq!(work.ask("s2", Evacuation::Begin).await.unwrap(), Evacuated::Done);
+    assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), Evacuated::Done);
     work.incus.urls.truncate(1);
-    let nobody = work.ask("s2", Evacuation::End).await.unwrap_err();
+    let nobody = work.run("s2", Evacuation::End).await.unwrap_err();
     assert!(matches!(nobody, EvacuationError::Incus(_)), "{nobody}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restricted_certificate_is_told_what_to_do_instead() {
-    let work = EvacuationHarness::on(|plan| plan.restricted_to = Some(vec!["default".to_owned()])).await;
-    let refused = work.ask("s2", Evacuation::Begin).await.unwrap_err().to_string();
+    let work = EvacuationHarness::start(|plan| plan.restricted_to = Some(vec!["default".to_owned()])).await;
+    let refused = work.run("s2", Evacuation::Begin).await.unwrap_err().to_string();
     assert!(refused.contains("with `incus cluster evacuate s2`"), "{refused}");
     assert_eq!(work.running("web"), ["s2"]);
 }

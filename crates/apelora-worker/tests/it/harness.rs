@@ -125,7 +125,7 @@ pub(crate) fn new_id() -> Uuid {
     Uuid::from_u64_pair(u64::from(std::process::id()), NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-fn anna() -> Authority {
+fn operator() -> Authority {
     Authority { scope: Some(Scope::System), user: "anna".into(), project: "ops".into() }
 }
 
@@ -134,11 +134,11 @@ fn stamp() -> Stamp {
 }
 
 impl Harness {
-    pub(crate) async fn start(change: impl FnOnce(&mut SitePlan)) -> Self {
+    pub(crate) async fn start(configure: impl FnOnce(&mut SitePlan)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut plan = SitePlan::new(&["s1", "s2", "s3", "s4"], &folder.path().join("site"));
         plan.cluster.offline_threshold = Duration::from_secs(11);
-        change(&mut plan);
+        configure(&mut plan);
         let site = Site::start(plan).await.unwrap();
         let store = sqlite(&folder.path().join("apelora.db")).await;
         let secrets = site.secrets().clone();
@@ -160,15 +160,15 @@ impl Harness {
     }
 
     /// Changes the `members` of the BMC map.
-    pub(crate) fn edit_map(&self, change: impl FnOnce(&mut Value)) {
+    pub(crate) fn edit_map(&self, configure: impl FnOnce(&mut Value)) {
         let path = self.site.bmc_map();
         let mut map: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-        change(&mut map["members"]);
+        configure(&mut map["members"]);
         std::fs::write(path, map.to_string()).unwrap();
     }
 
     /// Returns the latest status document.
-    pub(crate) async fn published(&self) -> Option<StatusDocument> {
+    pub(crate) async fn latest_status(&self) -> Option<StatusDocument> {
         let row = self.store.leader_status().await.unwrap()?;
         Some(serde_json::from_str(&row.text).unwrap())
     }
@@ -176,25 +176,25 @@ impl Harness {
     /// Waits until the status document meets a condition. Panics after ten minutes.
     pub(crate) async fn wait_for_status(
         &self,
-        what: &str,
-        is: impl Fn(&StatusDocument) -> bool,
+        description: &str,
+        predicate: impl Fn(&StatusDocument) -> bool,
     ) -> StatusDocument {
-        let shown = async {
+        let polling = async {
             loop {
-                if let Some(status) = self.published().await.filter(&is) {
+                if let Some(status) = self.latest_status().await.filter(&predicate) {
                     return status;
                 }
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(600), shown)
+        tokio::time::timeout(Duration::from_secs(600), polling)
             .await
-            .unwrap_or_else(|_| panic!("never shown: {what}"))
+            .unwrap_or_else(|_| panic!("never shown: {description}"))
     }
 
     /// Returns the outcome and the reason code of each audit row that matches `member` and `action`, oldest
     /// first.
-    pub(crate) async fn audited(&self, member: &str, action: &str) -> Vec<(String, String)> {
+    pub(crate) async fn audit_outcomes(&self, member: &str, action: &str) -> Vec<(String, String)> {
         let query = AuditQuery {
             limit: 1_000,
             member: Some(member.into()),
@@ -219,19 +219,19 @@ impl Harness {
     pub(crate) async fn confirm_off(&self, member: &str) {
         let stored = self.store.stored_members().await.unwrap();
         let shown = stored.iter().find(|stored| stored.member.as_str() == member).unwrap().row.incarnation;
-        let word = OffConfirmation {
+        let confirmation = OffConfirmation {
             member: member.into(),
             shown,
             reason: "cables pulled".into(),
             although_it_reads_on: true,
-            by: anna(),
+            by: operator(),
         };
-        self.store.confirm_off(&word, &stamp()).await.unwrap();
+        self.store.confirm_off(&confirmation, &stamp()).await.unwrap();
     }
 
     /// Simulates a person who marks a member's BMC as trusted again.
     pub(crate) async fn trust(&self, member: &str) -> Result<bool, ConfirmError> {
-        self.store.trust(&member.into(), &anna(), "recabled", &stamp()).await
+        self.store.trust(&member.into(), &operator(), "recabled", &stamp()).await
     }
 
     /// Returns the kind of the proof that a member is off, if there is one.
@@ -264,19 +264,23 @@ impl Harness {
 
 impl TestWorker {
     /// Waits for a notice. Panics after ten minutes.
-    pub(crate) async fn wait_for(&mut self, what: &str, is: impl Fn(&Notice) -> bool) -> Notice {
+    pub(crate) async fn wait_for(
+        &mut self,
+        description: &str,
+        predicate: impl Fn(&Notice) -> bool,
+    ) -> Notice {
         let received = tokio::time::timeout(Duration::from_secs(600), async {
             loop {
                 let notice = self.receiver.recv().await.expect("the worker is gone");
                 self.notices.push(notice.clone());
-                if is(&notice) {
+                if predicate(&notice) {
                     return notice;
                 }
             }
         });
         match received.await {
             Ok(notice) => notice,
-            Err(_) => panic!("never told: {what}\n{}", self.notice_text()),
+            Err(_) => panic!("never told: {description}\n{}", self.notice_text()),
         }
     }
 

@@ -20,10 +20,10 @@ fn with_instances(plan: &mut SitePlan) {
         vec![InstancePlan::new("default", "web2", "s2"), InstancePlan::new("default", "web3", "s3")];
 }
 
-async fn runs_again(worker: &mut TestWorker, harness: &Harness, instance: &str, not_on: &str) {
+async fn assert_restarted(worker: &mut TestWorker, harness: &Harness, instance: &str, old_member: &str) {
     worker.wait_for_kind("started").await;
-    let on = harness.site.cluster().running("default", instance);
-    assert!(on.len() == 1 && on[0] != not_on, "{on:?}");
+    let members = harness.site.cluster().running("default", instance);
+    assert!(members.len() == 1 && members[0] != old_member, "{members:?}");
     assert!(harness.site.cluster().ran_twice().is_empty());
 }
 
@@ -49,17 +49,21 @@ async fn a_word_supersedes_a_power_off_that_was_not_sent() {
     assert!(
         matches!(
             ended,
-            Notice::Ended { outcome: RecordOutcome::Refused, reason: ReasonCode::PersonConfirmed, .. }
+            Notice::PowerOffEnded {
+                outcome: RecordOutcome::Refused,
+                reason: ReasonCode::PersonConfirmed,
+                ..
+            }
         ),
         "{ended:?}"
     );
     // Now the server is really off. Until then, its storage lease blocks the start elsewhere.
     harness.site.lose_power("s2").unwrap();
     pace.set(20);
-    runs_again(&mut worker, &harness, "web2", "s2").await;
-    let words = worker.notices.iter().filter(|notice| matches!(notice.kind(), "permitted" | "sent"));
-    assert_eq!((words.count(), harness.power_off_requests()), (0, 0), "{}", worker.notice_text());
-    let rows = harness.audited("s2", POWER_OFF).await;
+    assert_restarted(&mut worker, &harness, "web2", "s2").await;
+    let sent_notices = worker.notices.iter().filter(|notice| matches!(notice.kind(), "permitted" | "sent"));
+    assert_eq!((sent_notices.count(), harness.power_off_requests()), (0, 0), "{}", worker.notice_text());
+    let rows = harness.audit_outcomes("s2", POWER_OFF).await;
     assert_eq!(rows.last(), Some(&("refused".into(), "person_confirmed".into())), "{rows:?}");
     worker.stop().await;
 }
@@ -80,11 +84,14 @@ async fn a_power_off_that_was_sent_is_read_to_its_end_beside_a_persons_word() {
     assert!(harness.site.cluster().has_power("s3").unwrap(), "it goes off later");
     assert_eq!(harness.proof("s3").await, Some(ProofKind::Person), "the word does not wait");
     let ended = worker.wait_for_kind("ended").await;
-    assert!(matches!(ended, Notice::Ended { outcome: RecordOutcome::Success, .. }), "{ended:?}");
+    assert!(matches!(ended, Notice::PowerOffEnded { outcome: RecordOutcome::Success, .. }), "{ended:?}");
     assert!(!harness.site.cluster().has_power("s3").unwrap());
     assert_eq!(harness.power_off_requests(), 1);
-    assert_eq!(harness.audited("s3", POWER_OFF).await.pop(), Some(("success".into(), "powered_off".into())));
-    assert_eq!(harness.audited("s3", "cluster.member.confirmed_off").await.len(), 1);
+    assert_eq!(
+        harness.audit_outcomes("s3", POWER_OFF).await.pop(),
+        Some(("success".into(), "powered_off".into()))
+    );
+    assert_eq!(harness.audit_outcomes("s3", "cluster.member.confirmed_off").await.len(), 1);
     worker.stop().await;
 }
 
@@ -106,12 +113,12 @@ async fn a_word_that_was_given_while_no_worker_ran_is_honoured_at_the_next_elect
 
     let mut second = harness.start_worker(harness.config()).await;
     second.wait_for_kind("elected").await;
-    runs_again(&mut second, &harness, "web3", "s3").await;
+    assert_restarted(&mut second, &harness, "web3", "s3").await;
     tokio::time::sleep(Duration::from_secs(120)).await;
     second.wait_for_kind("recovered").await;
     assert!(second.notices.iter().all(|notice| notice.kind() != "intent"), "{}", second.notice_text());
     assert_eq!((harness.power_off_requests(), harness.proof("s3").await), (0, Some(ProofKind::Person)));
-    assert_eq!(harness.audited("s3", POWER_OFF).await, []);
+    assert_eq!(harness.audit_outcomes("s3", POWER_OFF).await, []);
     second.stop().await;
 }
 
@@ -130,11 +137,17 @@ async fn a_dry_run_stops_before_the_permit_and_recovers_nothing() {
     pace.set(4);
     let ended = worker.wait_for_kind("ended").await;
     assert!(
-        matches!(ended, Notice::Ended { outcome: RecordOutcome::Refused, reason: ReasonCode::DryRun, .. }),
+        matches!(
+            ended,
+            Notice::PowerOffEnded { outcome: RecordOutcome::Refused, reason: ReasonCode::DryRun, .. }
+        ),
         "{ended:?}"
     );
-    assert_eq!(harness.audited("s3", POWER_OFF).await.pop(), Some(("refused".into(), "dry_run".into())));
-    assert!(harness.published().await.unwrap().dry_run);
+    assert_eq!(
+        harness.audit_outcomes("s3", POWER_OFF).await.pop(),
+        Some(("refused".into(), "dry_run".into()))
+    );
+    assert!(harness.latest_status().await.unwrap().dry_run);
     assert!(harness.site.cluster().has_power("s3").unwrap());
 
     // A dry run starts nothing elsewhere, even after a person's confirmation.

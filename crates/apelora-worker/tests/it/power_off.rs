@@ -25,13 +25,13 @@ async fn from_online_to_fenced() {
     assert_eq!(worker.get("/readyz").await, (200, "leading, epoch 1\n".into()));
     assert_eq!(worker.get("/elsewhere").await.0, 404);
     // Wait until each BMC was checked.
-    let published = || async {
+    let latest_status = || async {
         let row = harness.store.leader_status().await.unwrap()?;
         Some(serde_json::from_str::<StatusDocument>(&row.text).unwrap())
     };
     let all_read = async {
         loop {
-            if published()
+            if latest_status()
                 .await
                 .is_some_and(|s| s.members.len() == 4 && s.members.iter().all(|m| m.check.is_some()))
             {
@@ -63,28 +63,28 @@ async fn from_online_to_fenced() {
     let audit = harness.store.audit(&query).await.unwrap();
     let successes = audit.iter().filter(|row| row.outcome == "success").count();
     assert_eq!(successes, 1);
-    let figures = worker.get("/metrics").await.1;
+    let metrics_text = worker.get("/metrics").await.1;
     for outcome in ["success", "failed", "refused"] {
         let rows = audit.iter().filter(|row| row.outcome == outcome).count();
         let line = format!("apelora_bmc_power_offs_total{{outcome=\"{outcome}\"}} {rows}\n");
-        assert!(figures.contains(&line), "{line} in\n{figures}");
+        assert!(metrics_text.contains(&line), "{line} in\n{metrics_text}");
     }
-    assert!(figures.contains("apelora_fence_proofs_total{kind=\"power-off\"} 1\n"), "{figures}");
+    assert!(metrics_text.contains("apelora_fence_proofs_total{kind=\"power-off\"} 1\n"), "{metrics_text}");
 
     // The member returns, and no longer counts as proven off.
     pace.set(20);
     harness.site.heal("s3").unwrap();
-    let online = |notice: &Notice| matches!(notice, Notice::Seen { member, status: Some(seen) } if member.as_str() == "s3" && seen.is_alive());
+    let online = |notice: &Notice| matches!(notice, Notice::StatusChanged { member, status: Some(listed) } if member.as_str() == "s3" && listed.is_alive());
     worker.wait_for("s3 is back", online).await;
     assert_eq!(harness.site.power_offs(), 1);
     let status = harness.store.leader_status().await.unwrap().unwrap().text;
-    let story = worker.notice_text();
+    let notice_text = worker.notice_text();
     worker.stop().await;
     let lease = harness.store.lease().await.unwrap();
     assert!(lease.expires_in.is_none_or(|left| left.is_zero()), "the lease was let go: {lease:?}");
 
     // No secret was logged or stored.
-    let everything = [&log.text(), &status, &story, &figures, &format!("{audit:?}{records:?}")]
+    let everything = [&log.text(), &status, &notice_text, &metrics_text, &format!("{audit:?}{records:?}")]
         .map(String::as_str)
         .concat();
     assert!(everything.contains("s3"));

@@ -6,45 +6,45 @@ use apelora_fencing::recovery::RestartStep;
 use apelora_lab::incus::{ApiFault, VolumeLocking};
 
 use super::harness::{RecoveryHarness, plan};
+use crate::leadership::tests::fakes::FakeBmcFault;
+use crate::leadership::tests::harness::{Harness, MEMBERS, wait_secs};
 use crate::notice::Notice;
-use crate::shell::tests::fakes::FakeBmcFault;
-use crate::shell::tests::harness::{Harness, MEMBERS, wait_secs};
 
 #[tokio::test(start_paused = true)]
 async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
     let lease = VolumeLocking::Exclusive(Duration::from_secs(140));
-    let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| plan.lease = lease).await;
-    let mut worker = lab.settled().await;
+    let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| plan.lease = lease).await;
+    let mut worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
-    let waits =
+    let blocked_notices =
         |harness: &Harness| harness.database.restarts.lock().unwrap().iter().any(|row| row.attempts >= 3);
-    lab.harness.wait(120, "failed starts", waits).await;
+    lab.harness.wait_until(120, "failed starts", blocked_notices).await;
     let row = lab.row("default", "db");
     assert_eq!(row.step, RestartStep::Starting);
     assert!(row.detail.contains("lvchange"), "{}", row.detail);
     wait_secs(6).await;
-    let told = lab.instance_status("s3", "default", "db").sentence;
-    assert!(told.contains("Failed attempts") && told.contains("lvchange"), "{told}");
+    let sentence = lab.instance_status("s3", "default", "db").sentence;
+    assert!(sentence.contains("Failed attempts") && sentence.contains("lvchange"), "{sentence}");
     lab.wait_ended(300, 1).await;
     lab.assert_restarted("default", "db", "s3");
     let row = lab.row("default", "db");
     assert!(row.detail.contains("starts that failed before") && row.detail.contains("lvchange"), "{row:?}");
     let refused = worker.notices().iter().filter(|n| matches!(n, Notice::StartRefused { .. })).count();
     assert_eq!(refused, 1, "each text is told once");
-    assert_eq!(lab.times("default", "db"), (1, 1));
+    assert_eq!(lab.move_and_start_counts("default", "db"), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_returns_while_its_storage_is_locked_ends_the_recovery_loudly() {
     let lease = VolumeLocking::Exclusive(Duration::from_secs(1_000));
-    let lab = RecoveryHarness::with(&[plan("db", "s3"), plan("local", "s3").on_pool("local")], |plan| {
+    let lab = RecoveryHarness::with_plan(&[plan("db", "s3"), plan("local", "s3").on_pool("local")], |plan| {
         plan.lease = lease;
     })
     .await;
-    let mut worker = lab.settled().await;
+    let mut worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.harness
-        .wait(120, "failed starts", |harness| {
+        .wait_until(120, "failed starts", |harness| {
             harness.database.restarts.lock().unwrap().iter().any(|r| r.attempts >= 2)
         })
         .await;
@@ -54,12 +54,12 @@ async fn a_member_that_returns_while_its_storage_is_locked_ends_the_recovery_lou
     let row = lab.row("default", "db");
     assert_eq!(row.step, RestartStep::ProofLost);
     assert!(row.detail.contains("may still run on s3"), "{}", row.detail);
-    let gave_up = worker.notices().iter().find(|n| matches!(n, Notice::GaveUp { doubtful: true, .. }));
+    let gave_up = worker.notices().iter().find(|n| matches!(n, Notice::GaveUp { may_run_twice: true, .. }));
     assert!(gave_up.is_some_and(|n| n.to_string().starts_with("DANGER: ")));
-    let started = lab.times("default", "db").1;
+    let started = lab.move_and_start_counts("default", "db").1;
     wait_secs(1_200).await;
-    assert_eq!(lab.times("default", "db").1, started, "nothing is started any more");
-    assert_eq!(lab.runs("default", "local"), ["s3"], "what stayed runs where it was");
+    assert_eq!(lab.move_and_start_counts("default", "db").1, started, "nothing is started any more");
+    assert_eq!(lab.running_on("default", "local"), ["s3"], "what stayed runs where it was");
     lab.assert_never_twice();
 }
 
@@ -69,8 +69,8 @@ async fn a_member_that_returns_at_any_moment_runs_nothing_twice() {
     let mut outcomes = std::collections::BTreeMap::new();
     for delay in [0, 300, 900, 2_000] {
         let plans: Vec<_> = names.iter().map(|name| plan(name, "s3")).collect();
-        let lab = RecoveryHarness::with(&plans, |plan| plan.boot_time = Duration::from_secs(2)).await;
-        let worker = lab.settled().await;
+        let lab = RecoveryHarness::with_plan(&plans, |plan| plan.boot_time = Duration::from_secs(2)).await;
+        let worker = lab.start_settled_worker().await;
         lab.fence("s3").await;
         tokio::time::sleep(Duration::from_millis(delay)).await;
         lab.heal("s3");
@@ -78,7 +78,7 @@ async fn a_member_that_returns_at_any_moment_runs_nothing_twice() {
         lab.assert_never_twice();
         assert!(lab.rows().iter().all(|row| row.step.is_end()), "{:?}", lab.rows());
         for name in names {
-            let runs = lab.runs("default", name);
+            let runs = lab.running_on("default", name);
             assert!(runs.len() <= 1, "{name} runs on {runs:?}");
             let gave_up = lab.rows().iter().any(|row| row.instance == name && row.step.is_failure());
             assert!(runs.len() == 1 || gave_up, "{name} is forgotten after {delay} ms: {:?}", lab.rows());
@@ -93,38 +93,43 @@ async fn a_member_that_returns_at_any_moment_runs_nothing_twice() {
 #[tokio::test(start_paused = true)]
 async fn a_person_who_was_wrong_is_told_loudly_when_the_member_is_back() {
     // With shared storage locks, an instance can run twice.
-    let lab = RecoveryHarness::with(&[plan("db", "s3")], |plan| plan.lease = VolumeLocking::Shared).await;
-    let mut worker = lab.settled().await;
+    let lab =
+        RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| plan.lease = VolumeLocking::Shared).await;
+    let mut worker = lab.start_settled_worker().await;
     lab.harness.bmcs.faults.lock().unwrap().insert("s3".into(), FakeBmcFault::Refuses);
     lab.cluster.cut("s3").unwrap();
     wait_secs(90).await;
     assert!(!lab.harness.is_fenced("s3") && lab.rows().is_empty(), "nothing without a proof");
-    lab.person_says_off("s3");
+    lab.confirm_off("s3");
     lab.wait_ended(60, 1).await;
-    assert_eq!(lab.runs("default", "db").len(), 2, "the person was wrong");
+    assert_eq!(lab.running_on("default", "db").len(), 2, "the person was wrong");
     lab.heal("s3");
     wait_secs(60).await;
-    let told: Vec<_> = worker
+    let messages: Vec<_> = worker
         .notices()
         .iter()
         .filter(|n| matches!(n, Notice::MayRunTwice { .. }))
         .map(ToString::to_string)
         .collect();
-    assert_eq!(told.len(), 1, "told once: {told:?}");
-    assert!(told[0].starts_with("DANGER: s3 is back") && told[0].ends_with("default/db."), "{}", told[0]);
-    assert_eq!(lab.runs("default", "db").len(), 2, "told, and never acted on");
+    assert_eq!(messages.len(), 1, "told once: {messages:?}");
+    assert!(
+        messages[0].starts_with("DANGER: s3 is back") && messages[0].ends_with("default/db."),
+        "{}",
+        messages[0]
+    );
+    assert_eq!(lab.running_on("default", "db").len(), 2, "told, and never acted on");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_suspend_in_the_middle_starts_nothing_on_old_knowledge() {
-    let lab = RecoveryHarness::with(&[plan("a", "s3")], |plan| {
+    let lab = RecoveryHarness::with_plan(&[plan("a", "s3")], |plan| {
         plan.lease = VolumeLocking::Exclusive(Duration::from_secs(60));
     })
     .await;
-    let _worker = lab.settled().await;
+    let _worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.harness
-        .wait(60, "moved", |harness| {
+        .wait_until(60, "moved", |harness| {
             harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
         })
         .await;
@@ -137,11 +142,12 @@ async fn a_suspend_in_the_middle_starts_nothing_on_old_knowledge() {
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_cannot_be_read_delays_and_nothing_more() {
     let lease = VolumeLocking::Exclusive(Duration::from_secs(40));
-    let lab = RecoveryHarness::with(&[plan("a", "s3"), plan("b", "s3")], |plan| plan.lease = lease).await;
-    let _worker = lab.settled().await;
+    let lab =
+        RecoveryHarness::with_plan(&[plan("a", "s3"), plan("b", "s3")], |plan| plan.lease = lease).await;
+    let _worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.harness
-        .wait(60, "moved", |harness| {
+        .wait_until(60, "moved", |harness| {
             harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
         })
         .await;
@@ -163,7 +169,7 @@ async fn a_cluster_that_cannot_be_read_delays_and_nothing_more() {
 #[tokio::test(start_paused = true)]
 async fn members_that_answer_slowly_after_a_power_off_do_not_stop_the_restarts() {
     let lab = RecoveryHarness::new(&[plan("a", "s3")]).await;
-    let mut worker = lab.settled().await;
+    let mut worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     let slow = ApiFault::Slow(Duration::from_millis(1_500));
     for member in MEMBERS.into_iter().filter(|member| *member != "s3") {
@@ -171,29 +177,29 @@ async fn members_that_answer_slowly_after_a_power_off_do_not_stop_the_restarts()
     }
     lab.wait_ended(50, 1).await;
     lab.assert_restarted("default", "a", "s3");
-    let told: Vec<_> = worker.notices().iter().map(ToString::to_string).collect();
-    assert!(!told.iter().any(|line| line.contains("fell silent")), "{told:?}");
+    let messages: Vec<_> = worker.notices().iter().map(ToString::to_string).collect();
+    assert!(!messages.iter().any(|line| line.contains("fell silent")), "{messages:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_database_that_is_away_stops_everything_until_it_is_back() {
-    let lab = RecoveryHarness::with(&[plan("a", "s3")], |plan| {
+    let lab = RecoveryHarness::with_plan(&[plan("a", "s3")], |plan| {
         plan.lease = VolumeLocking::Exclusive(Duration::from_secs(30));
     })
     .await;
-    let _worker = lab.settled().await;
+    let _worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.harness
-        .wait(60, "moved", |harness| {
+        .wait_until(60, "moved", |harness| {
             harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
         })
         .await;
-    lab.harness.database.faults.lock().unwrap().away = true;
+    lab.harness.database.faults.lock().unwrap().is_down = true;
     wait_secs(12).await;
     let stored = lab.rows();
     wait_secs(300).await;
-    assert_eq!((lab.rows(), lab.runs("default", "a").len()), (stored, 0), "nothing without the lease");
-    lab.harness.database.faults.lock().unwrap().away = false;
+    assert_eq!((lab.rows(), lab.running_on("default", "a").len()), (stored, 0), "nothing without the lease");
+    lab.harness.database.faults.lock().unwrap().is_down = false;
     lab.wait_ended(180, 1).await;
     lab.assert_restarted("default", "a", "s3");
 }
@@ -205,16 +211,18 @@ async fn a_target_that_dies_is_recovered_too() {
     // A member that falls silent within a minute of the power-off would contradict the proof.
     for wait in [63, 70, 90] {
         let plans: Vec<_> = names.iter().map(|name| plan(name, "s3")).collect();
-        let lab = RecoveryHarness::with(&plans, |plan| plan.lease = lease).await;
-        let worker = lab.settled().await;
+        let lab = RecoveryHarness::with_plan(&plans, |plan| plan.lease = lease).await;
+        let worker = lab.start_settled_worker().await;
         lab.fence("s3").await;
-        lab.harness.wait(60, "a plan", |harness| !harness.database.restarts.lock().unwrap().is_empty()).await;
+        lab.harness
+            .wait_until(60, "a plan", |harness| !harness.database.restarts.lock().unwrap().is_empty())
+            .await;
         wait_secs(wait).await;
         let target = lab.row("default", "a").target.unwrap();
         lab.cluster.crash(target.as_str()).unwrap();
         let all_run = |lab: &RecoveryHarness| {
             names.iter().all(|name| {
-                let runs = lab.runs("default", name);
+                let runs = lab.running_on("default", name);
                 runs.len() == 1 && !["s3", target.as_str()].contains(&runs[0].as_str())
             })
         };
@@ -234,14 +242,14 @@ async fn a_target_that_dies_is_recovered_too() {
 
 #[tokio::test(start_paused = true)]
 async fn what_somebody_moved_by_hand_is_left() {
-    let lab = RecoveryHarness::with(&[plan("a", "s3")], |plan| {
+    let lab = RecoveryHarness::with_plan(&[plan("a", "s3")], |plan| {
         plan.lease = VolumeLocking::Exclusive(Duration::from_secs(300));
     })
     .await;
-    let _worker = lab.settled().await;
+    let _worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.harness
-        .wait(60, "moved", |harness| {
+        .wait_until(60, "moved", |harness| {
             harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
         })
         .await;
@@ -253,13 +261,13 @@ async fn what_somebody_moved_by_hand_is_left() {
     let row = lab.row("default", "a");
     assert!(row.step == RestartStep::GaveUp && row.detail.contains("left to them"), "{row:?}");
     wait_secs(400).await;
-    assert_eq!(lab.runs("default", "a"), [""; 0]);
+    assert_eq!(lab.running_on("default", "a"), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_instance_that_nobody_knows_is_told_and_left() {
     let lab = RecoveryHarness::new(&[plan("a", "s3"), plan("late", "s3")]).await;
-    let _worker = lab.settled().await;
+    let _worker = lab.start_settled_worker().await;
     // As if the instance had been created after the latest inventory.
     lab.harness
         .database
@@ -279,10 +287,10 @@ async fn an_instance_that_nobody_knows_is_told_and_left() {
 #[tokio::test(start_paused = true)]
 async fn an_instance_is_restarted_again_if_its_new_server_fails_at_once() {
     let lab = RecoveryHarness::new(&[plan("a", "s3")]).await;
-    let _worker = lab.settled().await;
+    let _worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.wait_ended(60, 1).await;
-    let second = lab.runs("default", "a").remove(0);
+    let second = lab.running_on("default", "a").remove(0);
     // The first server returns, and its inventory no longer contains the instance.
     lab.heal("s3");
     lab.fence(&second).await;

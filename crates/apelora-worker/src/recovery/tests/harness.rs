@@ -18,8 +18,8 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::task::AbortHandle;
 
 use crate::config::{ClusterAccess, IncusConfig};
-use crate::shell::tests::harness::{Harness, MEMBERS, TestWorker, wait_secs};
-use crate::shell::{Cluster, Endpoints};
+use crate::leadership::tests::harness::{Harness, MEMBERS, TestWorker, wait_secs};
+use crate::leadership::{ClusterSource, IncusCluster};
 
 /// Describes an instance of the project `default` that runs on `member`.
 pub(super) fn plan(name: &str, member: &str) -> InstancePlan {
@@ -38,14 +38,17 @@ pub(super) struct RecoveryHarness {
 
 impl RecoveryHarness {
     pub(super) async fn new(instances: &[InstancePlan]) -> Self {
-        Self::with(instances, |_| {}).await
+        Self::with_plan(instances, |_| {}).await
     }
 
-    pub(super) async fn with(instances: &[InstancePlan], change: impl FnOnce(&mut ClusterPlan)) -> Self {
+    pub(super) async fn with_plan(
+        instances: &[InstancePlan],
+        configure: impl FnOnce(&mut ClusterPlan),
+    ) -> Self {
         let mut plan = ClusterPlan::new(&MEMBERS);
         plan.offline_threshold = Duration::from_secs(11);
         plan.instances = instances.to_vec();
-        change(&mut plan);
+        configure(&mut plan);
         let cluster = Arc::new(incus::Cluster::start(plan).await.unwrap());
         let client = TlsIdentity::client("apelora").unwrap();
         cluster.trust(client.der(), None);
@@ -55,9 +58,9 @@ impl RecoveryHarness {
         let identity =
             ClientIdentity::from_pem(client.pem().as_bytes(), client.key_pem().as_bytes()).unwrap();
         let harness = Harness::new();
-        let wired = Arc::clone(&cluster);
+        let hook_cluster = Arc::clone(&cluster);
         *harness.bmcs.power_off_hook.lock().unwrap() =
-            Some(Box::new(move |member: &MemberName| wired.lose_power(member.as_str()).unwrap()));
+            Some(Box::new(move |member: &MemberName| hook_cluster.lose_power(member.as_str()).unwrap()));
         let trust = Trust::pinned_leaf_file(&pinned).unwrap();
         Self {
             harness,
@@ -69,7 +72,7 @@ impl RecoveryHarness {
         }
     }
 
-    pub(super) fn endpoints(&self) -> Box<dyn Cluster> {
+    pub(super) fn endpoints(&self) -> Box<dyn ClusterSource> {
         let config =
             IncusConfig { urls: self.cluster.urls().to_vec(), healing_off: true, ..IncusConfig::default() };
         let endpoint = |url: &String| apelora_incus::endpoint(url).unwrap();
@@ -80,19 +83,19 @@ impl RecoveryHarness {
             identity: Some(Arc::clone(&self.identity)),
         };
         let dial = Arc::new(MemoryDial(Arc::clone(&self.cluster)));
-        Box::new(Endpoints::with_dial(dial, &config, access, vec!["worker".into()]))
+        Box::new(IncusCluster::with_dial(dial, &config, access, vec!["worker".into()]))
     }
 
     /// Starts a worker.
-    pub(super) fn worker(&self) -> TestWorker {
+    pub(super) fn start_worker(&self) -> TestWorker {
         self.harness.start_with(|context| context.cluster = self.endpoints())
     }
 
     /// Starts a worker and waits until it has stored the inventory.
-    pub(super) async fn settled(&self) -> TestWorker {
-        let worker = self.worker();
+    pub(super) async fn start_settled_worker(&self) -> TestWorker {
+        let worker = self.start_worker();
         self.harness
-            .wait(60, "the inventory", |harness| {
+            .wait_until(60, "the inventory", |harness| {
                 harness.database.inventory.lock().unwrap().len() == MEMBERS.len()
             })
             .await;
@@ -103,15 +106,15 @@ impl RecoveryHarness {
     /// Crashes a member and waits until it is proven off.
     pub(super) async fn fence(&self, member: &str) {
         self.cluster.crash(member).unwrap();
-        self.harness.wait(120, "the proof", |harness| harness.is_fenced(member)).await;
+        self.harness.wait_until(120, "the proof", |harness| harness.is_fenced(member)).await;
     }
 
     /// Simulates a person's confirmation that a member is off.
-    pub(super) fn person_says_off(&self, member: &str) {
+    pub(super) fn confirm_off(&self, member: &str) {
         let mut store = self.harness.database.store.lock().unwrap();
         let now = self.harness.clock.boot().since_boot();
-        let shown = store.read(now).members[&member.into()].incarnation;
-        store.confirm_off(now, &member.into(), shown, true).unwrap();
+        let incarnation = store.read(now).members[&member.into()].incarnation;
+        store.confirm_off(now, &member.into(), incarnation, true).unwrap();
     }
 
     /// Restricts the worker's certificate to the Incus projects in `projects`.
@@ -139,12 +142,12 @@ impl RecoveryHarness {
     }
 
     pub(super) async fn wait_ended(&self, secs: u64, count: usize) {
-        let is = |harness: &Harness| {
+        let has_ended = |harness: &Harness| {
             let rows = harness.database.restarts.lock().unwrap();
             rows.iter().filter(|row| row.step.is_end()).count() >= count
         };
         for _ in 0..secs * 10 {
-            if is(&self.harness) {
+            if has_ended(&self.harness) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -153,15 +156,15 @@ impl RecoveryHarness {
     }
 
     /// Returns the members on which an instance really runs.
-    pub(super) fn runs(&self, project: &str, name: &str) -> Vec<String> {
+    pub(super) fn running_on(&self, project: &str, name: &str) -> Vec<String> {
         self.cluster.running(project, name)
     }
 
     /// Returns how many times an instance was moved and how many times it was started.
-    pub(super) fn times(&self, project: &str, name: &str) -> (usize, usize) {
+    pub(super) fn move_and_start_counts(&self, project: &str, name: &str) -> (usize, usize) {
         let (mut moved, mut started) = (0, 0);
-        for happening in self.cluster.events() {
-            match happening.what {
+        for event in self.cluster.events() {
+            match event.what {
                 EventKind::Moved { instance, .. }
                     if (instance.project.as_str(), instance.name.as_str()) == (project, name) =>
                 {
@@ -186,9 +189,10 @@ impl RecoveryHarness {
     /// Returns an instance's entry in the status document.
     pub(super) fn instance_status(&self, member: &str, project: &str, name: &str) -> InstanceStatus {
         let status = self.harness.status();
-        let of = status.members.iter().find(|m| m.member.as_str() == member).unwrap();
-        let found = of.instances.iter().find(|i| (i.project.as_str(), i.name.as_str()) == (project, name));
-        found.unwrap_or_else(|| panic!("{project}/{name} in {:?}", of.instances)).clone()
+        let member_status = status.members.iter().find(|m| m.member.as_str() == member).unwrap();
+        let found =
+            member_status.instances.iter().find(|i| (i.project.as_str(), i.name.as_str()) == (project, name));
+        found.unwrap_or_else(|| panic!("{project}/{name} in {:?}", member_status.instances)).clone()
     }
 
     /// Checks that an instance was restarted on another member.
@@ -197,7 +201,7 @@ impl RecoveryHarness {
         assert_eq!((row.step, row.start), (RestartStep::Done, true), "{row:?}");
         let target = row.target.unwrap().as_str().to_owned();
         assert_ne!(target, from);
-        assert_eq!(self.runs(project, name), [target], "{project}/{name}");
+        assert_eq!(self.running_on(project, name), [target], "{project}/{name}");
         self.assert_never_twice();
     }
 }
@@ -206,10 +210,10 @@ impl RecoveryHarness {
 struct MemoryDial(Arc<incus::Cluster>);
 
 impl Dial for MemoryDial {
-    fn dial<'a>(&'a self, to: &'a Endpoint, _by: tokio::time::Instant) -> Dialing<'a> {
-        let at = format!("https://{}", to.to_string().trim_start_matches("https://"));
-        let place = self.0.urls().iter().position(|url| *url == at).unwrap_or_else(|| panic!("{at}"));
-        let (cluster, member) = (Arc::clone(&self.0), self.0.members()[place].clone());
+    fn dial<'a>(&'a self, endpoint: &'a Endpoint, _deadline: tokio::time::Instant) -> Dialing<'a> {
+        let url = format!("https://{}", endpoint.to_string().trim_start_matches("https://"));
+        let index = self.0.urls().iter().position(|known| *known == url).unwrap_or_else(|| panic!("{url}"));
+        let (cluster, member) = (Arc::clone(&self.0), self.0.members()[index].clone());
         let (near, far) = duplex(1 << 16);
         let serving = tokio::spawn(async move { drop(cluster.serve(&member, far).await) });
         let io = Box::new(MemoryStream(near, serving.abort_handle()));

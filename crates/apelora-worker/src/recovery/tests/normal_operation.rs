@@ -6,43 +6,43 @@ use apelora_fencing::restart_plan::StayReason;
 use apelora_lab::incus::InstancePlan;
 
 use super::harness::{RecoveryHarness, plan};
+use crate::leadership::tests::harness::wait_secs;
 use crate::notice::Notice;
-use crate::shell::tests::harness::wait_secs;
 
 #[tokio::test(start_paused = true)]
 async fn what_a_crashed_member_ran_runs_elsewhere_exactly_once() {
     let lab = RecoveryHarness::new(&[plan("db", "s3"), plan("web", "s3"), plan("other", "s1")]).await;
-    let mut worker = lab.settled().await;
+    let mut worker = lab.start_settled_worker().await;
     wait_secs(35).await;
     let beforehand = lab.instance_status("s3", "default", "db");
     assert_eq!(beforehand.plan, "restart");
     assert!(beforehand.target.is_some_and(|target| target.as_str() != "s3"));
     assert!(beforehand.sentence.starts_with("It would be moved to "), "{}", beforehand.sentence);
     lab.fence("s3").await;
-    assert_eq!(lab.runs("default", "db"), [""; 0]);
+    assert_eq!(lab.running_on("default", "db"), [""; 0]);
     lab.wait_ended(60, 2).await;
     for name in ["db", "web"] {
         lab.assert_restarted("default", name, "s3");
-        assert_eq!(lab.times("default", name), (1, 1));
+        assert_eq!(lab.move_and_start_counts("default", name), (1, 1));
     }
-    assert_eq!(lab.runs("default", "other"), ["s1"]);
+    assert_eq!(lab.running_on("default", "other"), ["s1"]);
     assert_eq!(lab.rows().len(), 2);
     let targets = [lab.row("default", "db").target, lab.row("default", "web").target];
     assert_ne!(targets[0], targets[1], "spread");
     wait_secs(11).await;
     let afterwards = lab.instance_status("s3", "default", "db");
     assert!(afterwards.sentence.starts_with("It runs on s"), "{}", afterwards.sentence);
-    let words = worker.notice_kinds();
+    let kinds = worker.notice_kinds();
     let order = ["fenced", "moved", "started", "recovered"];
-    let places: Vec<_> = order.iter().map(|w| words.iter().position(|x| x == w).expect(w)).collect();
-    assert!(places.is_sorted(), "{words:?}");
+    let positions: Vec<_> = order.iter().map(|w| kinds.iter().position(|x| x == w).expect(w)).collect();
+    assert!(positions.is_sorted(), "{kinds:?}");
     let recovered = Notice::Recovered { member: "s3".into(), restarted: 2, moved: 0, stayed: 0, gave_up: 0 };
     assert_eq!(worker.notices().iter().filter(|n| **n == recovered).count(), 1);
     assert_eq!(worker.metric("apelora_recovery_instances_total{outcome=\"restarted\"}"), 2);
     assert_eq!(worker.metric("apelora_recovery_restart_duration_seconds_count"), 2);
     // Nothing more happens later.
     wait_secs(400).await;
-    assert_eq!((lab.rows().len(), lab.times("default", "db")), (2, (1, 1)));
+    assert_eq!((lab.rows().len(), lab.move_and_start_counts("default", "db")), (2, (1, 1)));
     assert!(!worker.notice_kinds().contains(&"gave_up"));
 }
 
@@ -60,7 +60,7 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
         plan("eager", "s3").stopped().autostart(true),
     ])
     .await;
-    let mut worker = lab.settled().await;
+    let mut worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.wait_ended(60, 8).await;
     for (name, stays) in [
@@ -78,7 +78,7 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
     for name in ["quiet", "idle"] {
         let row = lab.row("default", name);
         assert_eq!((row.step, row.start), (RestartStep::Done, false), "{name}");
-        assert_eq!(lab.runs("default", name), [""; 0]);
+        assert_eq!(lab.running_on("default", name), [""; 0]);
         assert_eq!(
             lab.cluster.location("default", name).as_deref(),
             row.target.as_ref().map(MemberName::as_str)
@@ -108,7 +108,7 @@ async fn projects_and_odd_names_are_kept_apart() {
     instances
         .extend(["team a", "tëam&b?c=d", "p%2f..#"].map(|project| InstancePlan::new(project, "x", "s3")));
     let lab = RecoveryHarness::new(&instances).await;
-    let _worker = lab.settled().await;
+    let _worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.wait_ended(120, instances.len()).await;
     for instance in &instances {
@@ -120,13 +120,13 @@ async fn projects_and_odd_names_are_kept_apart() {
 async fn members_in_maintenance_get_nothing() {
     let lab =
         RecoveryHarness::new(&[plan("a", "s3"), plan("b", "s3"), plan("c", "s3"), plan("d", "s3")]).await;
-    let maintained = ["s1", "s2", "s5"].map(Into::into);
-    *lab.harness.database.in_maintenance.lock().unwrap() = maintained.into();
-    let _worker = lab.settled().await;
+    let create_node_in_maintenance = ["s1", "s2", "s5"].map(Into::into);
+    *lab.harness.database.in_maintenance.lock().unwrap() = create_node_in_maintenance.into();
+    let _worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.wait_ended(60, 4).await;
     for name in ["a", "b", "c", "d"] {
-        assert_eq!(lab.runs("default", name), ["s4"]);
+        assert_eq!(lab.running_on("default", name), ["s4"]);
     }
 }
 
@@ -140,9 +140,9 @@ async fn a_dry_run_plans_and_touches_nothing() {
     wait_secs(40).await;
     lab.cluster.lose_power("s3").unwrap();
     wait_secs(60).await;
-    lab.person_says_off("s3");
+    lab.confirm_off("s3");
     wait_secs(120).await;
-    assert_eq!((lab.rows().len(), lab.times("default", "a")), (0, (0, 0)));
+    assert_eq!((lab.rows().len(), lab.move_and_start_counts("default", "a")), (0, (0, 0)));
     assert_eq!(lab.instance_status("s3", "default", "a").plan, "restart");
 }
 
@@ -151,7 +151,7 @@ async fn two_hundred_instances_a_few_at_a_time() {
     let names: Vec<_> = (0..200).map(|n| format!("i{n:03}")).collect();
     let plans: Vec<_> = names.iter().map(|name| plan(name, "s3").memory(64)).collect();
     let lab = RecoveryHarness::new(&plans).await;
-    let worker = lab.settled().await;
+    let worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     let began = tokio::time::Instant::now();
     lab.wait_ended(1_800, 200).await;
@@ -159,7 +159,7 @@ async fn two_hundred_instances_a_few_at_a_time() {
     println!("200 instances restarted in {:.1} s of virtual time", took.as_secs_f64());
     for name in &names {
         lab.assert_restarted("default", name, "s3");
-        assert_eq!(lab.times("default", name), (1, 1), "{name}");
+        assert_eq!(lab.move_and_start_counts("default", name), (1, 1), "{name}");
     }
     let noted = lab.harness.database.restart_log.lock().unwrap().clone();
     let mut busy = std::collections::BTreeSet::new();

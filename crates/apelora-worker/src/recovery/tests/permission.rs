@@ -9,9 +9,9 @@ use apelora_fencing::recovery::Permission;
 use crate::recovery::permission;
 
 fn stored(incarnation: u64, proof: Option<u64>, online: bool) -> Persisted {
-    let proof = proof.map(|of| ProofRow {
+    let proof = proof.map(|proven| ProofRow {
         kind: ProofKind::PowerOff,
-        incarnation: Incarnation(of),
+        incarnation: Incarnation(proven),
         age: Duration::ZERO,
         recovery_started: false,
         seen_alive: false,

@@ -8,16 +8,16 @@ use std::time::Duration;
 use apelora_lab::incus::{ApiFault, InstancePlan, VolumeLocking};
 
 use super::harness::RecoveryHarness;
+use crate::leadership::tests::harness::{MEMBERS, wait_secs};
 use crate::notice::Notice;
-use crate::shell::tests::harness::{MEMBERS, wait_secs};
 
 /// Number of random sequences in each test run.
-const NIGHTS: u64 = 3;
+const SEQUENCES: u64 = 3;
 
 /// A random number generator with a seed (splitmix64).
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, n: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -27,28 +27,28 @@ impl Dice {
     }
 }
 
-async fn night(seed: u64) {
-    let mut dice = Dice(seed);
+async fn run_sequence(seed: u64) {
+    let mut rng = SeededRng(seed);
     let plans: Vec<_> = (0..15)
         .map(|n| InstancePlan::new(["default", "team"][n % 2], &format!("i{n}"), MEMBERS[n % 5]).memory(64))
         .collect();
-    let lease = if dice.below(2) == 0 {
+    let lease = if rng.below(2) == 0 {
         VolumeLocking::Shared
     } else {
-        VolumeLocking::Exclusive(Duration::from_secs(dice.below(60)))
+        VolumeLocking::Exclusive(Duration::from_secs(rng.below(60)))
     };
-    let lab = RecoveryHarness::with(&plans, |plan| {
+    let lab = RecoveryHarness::with_plan(&plans, |plan| {
         plan.lease = lease;
-        plan.boot_time = Duration::from_secs(1 + dice.below(20));
+        plan.boot_time = Duration::from_secs(1 + rng.below(20));
     })
     .await;
-    let mut workers = vec![lab.settled().await];
-    let mut story = Vec::new();
+    let mut workers = vec![lab.start_settled_worker().await];
+    let mut history = Vec::new();
     for _ in 0..14 {
-        let member = MEMBERS[usize::try_from(dice.below(5)).unwrap()];
-        let what = dice.below(13);
-        story.push((what, member));
-        match what {
+        let member = MEMBERS[usize::try_from(rng.below(5)).unwrap()];
+        let action = rng.below(13);
+        history.push((action, member));
+        match action {
             0 | 1 => lab.cluster.crash(member).unwrap(),
             2 => lab.cluster.cut(member).unwrap(),
             3 => lab.cluster.cut_off(member).unwrap(),
@@ -58,36 +58,36 @@ async fn night(seed: u64) {
             9 => {
                 let faults =
                     [ApiFault::Silent, ApiFault::Slow(Duration::from_secs(4)), ApiFault::Garbage(200)];
-                let fault = faults[usize::try_from(dice.below(3)).unwrap()].clone();
+                let fault = faults[usize::try_from(rng.below(3)).unwrap()].clone();
                 lab.cluster.set_api_fault(member, Some(fault)).unwrap();
             }
-            10 => lab.cluster.set_healing_threshold(Some(60).filter(|_| dice.below(2) == 0)),
+            10 => lab.cluster.set_healing_threshold(Some(60).filter(|_| rng.below(2) == 0)),
             11 => {
-                let next = lab.worker();
+                let next = lab.start_worker();
                 workers.pop().unwrap().kill().await;
                 workers.push(next);
             }
-            _ => lab.harness.database.faults.lock().unwrap().away ^= true,
+            _ => lab.harness.database.faults.lock().unwrap().is_down ^= true,
         }
-        let millis = [300, 3_000, 30_000, 60_000][usize::try_from(dice.below(4)).unwrap()];
-        tokio::time::sleep(Duration::from_millis(1 + dice.below(millis))).await;
-        assert_eq!(lab.cluster.ran_twice(), [], "seed {seed}: {story:?}");
+        let millis = [300, 3_000, 30_000, 60_000][usize::try_from(rng.below(4)).unwrap()];
+        tokio::time::sleep(Duration::from_millis(1 + rng.below(millis))).await;
+        assert_eq!(lab.cluster.ran_twice(), [], "seed {seed}: {history:?}");
     }
-    lab.harness.database.faults.lock().unwrap().away = false;
+    lab.harness.database.faults.lock().unwrap().is_down = false;
     lab.cluster.set_healing_threshold(None);
     for member in MEMBERS {
         lab.heal(member);
     }
     wait_secs(900).await;
-    assert_eq!(lab.cluster.ran_twice(), [], "seed {seed}: {story:?}");
+    assert_eq!(lab.cluster.ran_twice(), [], "seed {seed}: {history:?}");
     let rows = lab.rows();
-    assert!(rows.iter().all(|row| row.step.is_end()), "seed {seed}: {story:?}: {rows:?}");
+    assert!(rows.iter().all(|row| row.step.is_end()), "seed {seed}: {history:?}: {rows:?}");
     for plan in &plans {
-        let runs = lab.runs(&plan.project, &plan.name);
-        let told = rows.iter().any(|row| row.instance == plan.name && row.step.is_failure());
+        let runs = lab.running_on(&plan.project, &plan.name);
+        let gave_up = rows.iter().any(|row| row.instance == plan.name && row.step.is_failure());
         assert!(
-            runs.len() == 1 || (runs.is_empty() && told),
-            "seed {seed}: {} runs on {runs:?}: {story:?}: {rows:?}",
+            runs.len() == 1 || (runs.is_empty() && gave_up),
+            "seed {seed}: {} runs on {runs:?}: {history:?}: {rows:?}",
             plan.name
         );
     }
@@ -99,7 +99,7 @@ async fn night(seed: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn random_nights() {
-    for seed in 1..=NIGHTS {
-        night(seed).await;
+    for seed in 1..=SEQUENCES {
+        run_sequence(seed).await;
     }
 }

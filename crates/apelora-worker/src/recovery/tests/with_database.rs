@@ -10,8 +10,8 @@ use time::macros::datetime;
 use uuid::Uuid;
 
 use super::harness::RecoveryHarness;
-use crate::shell::StoreDatabase;
-use crate::shell::tests::harness::{MEMBERS, time_lapse};
+use crate::leadership::StoreDatabase;
+use crate::leadership::tests::harness::{MEMBERS, time_lapse};
 
 async fn store(folder: &std::path::Path) -> Store {
     let url = format!("sqlite://{}", folder.join("apelora.db").display());
@@ -24,7 +24,7 @@ async fn store(folder: &std::path::Path) -> Store {
 const NODE: u128 = 0x5d1c_0f6e_3b7a_4c02_9a41_0c4d_e99a_0000;
 
 /// Creates a node that is in maintenance.
-async fn maintained(store: &Store, name: &str, number: u128) {
+async fn create_node_in_maintenance(store: &Store, name: &str, number: u128) {
     let stamp = |change: u128| {
         let (change, entry) = (Uuid::from_u128(number + change), Uuid::from_u128(number + change + 1));
         Stamp::new(change, entry, datetime!(2026-11-30 12:00:00), "test".into())
@@ -38,10 +38,10 @@ async fn maintained(store: &Store, name: &str, number: u128) {
     let by = Authority { scope: Some(Scope::System), user: "operator".into(), project: String::new() };
     let hold = Operation::Add { entry_type: "operator_hold".into(), reason: None, extra: None };
     let (stamp, key) = (stamp(20), NodeKey::Uuid(uuid));
-    let held = store.change_node(&key, &stamp, |on| {
-        plan(&hold, &on.node, &by, &mut |_| true, &stamp).map(NodeChange::from)
+    let change = store.change_node(&key, &stamp, |locked| {
+        plan(&hold, &locked.node, &by, &mut |_| true, &stamp).map(NodeChange::from)
     });
-    held.await.unwrap();
+    change.await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -51,7 +51,7 @@ async fn rows_inventory_and_audit_are_in_the_database() {
     let _pace = time_lapse(8);
     let store = store(folder.path()).await;
     for (at, member) in ["s1", "s2", "s4"].into_iter().enumerate() {
-        maintained(&store, member, NODE + 1_000 * at as u128).await;
+        create_node_in_maintenance(&store, member, NODE + 1_000 * at as u128).await;
     }
     let on_s3 = |name: &str| InstancePlan::new("default", name, "s3");
     let lab = RecoveryHarness::new(&[on_s3("db").memory(64), on_s3("local").on_pool("local")]).await;
@@ -84,9 +84,9 @@ async fn rows_inventory_and_audit_are_in_the_database() {
         assert!(waited < 3_000, "{rows:?}");
         tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     };
-    let of = |name: &str| ended.iter().find(|stored| stored.row.instance == name).unwrap().row.clone();
-    assert_eq!((of("db").step, of("local").step), (RestartStep::Done, RestartStep::Stays));
-    assert_eq!(lab.runs("default", "db"), ["s5"], "the only member out of maintenance");
+    let row_of = |name: &str| ended.iter().find(|stored| stored.row.instance == name).unwrap().row.clone();
+    assert_eq!((row_of("db").step, row_of("local").step), (RestartStep::Done, RestartStep::Stays));
+    assert_eq!(lab.running_on("default", "db"), ["s5"], "the only member out of maintenance");
     lab.assert_never_twice();
     let query = AuditQuery {
         action: Some("cluster.member.recovered".into()),

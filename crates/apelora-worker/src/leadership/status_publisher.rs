@@ -13,7 +13,7 @@ use tracing::{error, warn};
 use super::database::timed_write;
 use super::messages::LoopMessage;
 use super::term::LeaderTerm;
-use crate::status::summary;
+use crate::status::change_key;
 
 /// Maximum time between two published documents.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct StatusPublisher {
     /// The newest document; an older one that was not written yet is dropped.
     newest: watch::Sender<Option<Arc<str>>>,
-    /// When the last document was published, and its summary for detecting changes.
+    /// When the last document was published, and its [`change_key`].
     last: Option<(BootTime, String)>,
 }
 
@@ -34,20 +34,20 @@ impl StatusPublisher {
     }
 
     /// Whether a new document should be made now.
-    pub(super) fn is_due(&self, now: BootTime, has_news: bool) -> bool {
-        has_news || self.last.as_ref().is_none_or(|(at, _)| now.since(*at) >= INTERVAL)
+    pub(super) fn is_due(&self, now: BootTime, status_changed: bool) -> bool {
+        status_changed || self.last.as_ref().is_none_or(|(at, _)| now.since(*at) >= INTERVAL)
     }
 
     /// Publishes the document if it has changed, or if the last one is old.
     pub(super) fn publish(&mut self, now: BootTime, status: &StatusDocument) {
-        let summary = summary(status);
-        if self.last.as_ref().is_some_and(|(at, before)| now.since(*at) < INTERVAL && *before == summary) {
+        let change_key = change_key(status);
+        if self.last.as_ref().is_some_and(|(at, before)| now.since(*at) < INTERVAL && *before == change_key) {
             return;
         }
         match serde_json::to_string(status) {
             Ok(text) => {
                 self.newest.send_replace(Some(text.into()));
-                self.last = Some((now, summary));
+                self.last = Some((now, change_key));
             }
             Err(failure) => error!(%failure, "the status document could not be encoded"),
         }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::bmc::BmcConnector;
-use super::cluster::Cluster;
+use super::cluster::ClusterSource;
 use super::database::DatabaseReader;
 use crate::bmc_map::MapFile;
 use crate::config::WorkerConfig;
@@ -24,13 +24,13 @@ pub type IdSource = Arc<dyn Fn() -> Uuid + Send + Sync>;
 pub type WallClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// Configuration, clocks and external systems of one worker.
-pub(crate) struct Context {
+pub(crate) struct WorkerContext {
     pub(crate) config: WorkerConfig,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) wall_clock: WallClock,
     pub(crate) new_id: IdSource,
     pub(crate) database: Box<dyn DatabaseReader>,
-    pub(crate) cluster: Box<dyn Cluster>,
+    pub(crate) cluster: Box<dyn ClusterSource>,
     pub(crate) bmcs: Box<dyn BmcConnector>,
     pub(crate) bmc_map: MapFile,
     pub(crate) storage_leases: LeaseSource,
@@ -39,7 +39,7 @@ pub(crate) struct Context {
     pub(crate) health: Health,
 }
 
-impl Context {
+impl WorkerContext {
     /// Converts a [`BootTime`] to an `Instant` for timers.
     ///
     /// Timers stop during a suspend, so check critical deadlines against the boot clock again after waiting.
@@ -48,8 +48,8 @@ impl Context {
     }
 }
 
-impl fmt::Debug for Context {
+impl fmt::Debug for WorkerContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Context").field("config", &self.config).finish_non_exhaustive()
+        f.debug_struct("WorkerContext").field("config", &self.config).finish_non_exhaustive()
     }
 }

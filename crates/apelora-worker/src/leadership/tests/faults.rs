@@ -16,8 +16,8 @@ use uuid::Uuid;
 
 use super::fakes::FakeBmcFault;
 use super::harness::{Harness, TestWorker, wait_secs};
-use crate::shell::leader::LeaderLoop;
-use crate::shell::reporter::Reporter;
+use crate::leadership::leader_loop::LeaderLoop;
+use crate::leadership::reporter::Reporter;
 
 #[tokio::test(start_paused = true)]
 async fn a_suspend_ends_the_leadership_and_starts_every_series_again() {
@@ -29,12 +29,12 @@ async fn a_suspend_ends_the_leadership_and_starts_every_series_again() {
     wait_secs(27).await;
     harness.clock.suspend(90);
     wait_secs(2).await;
-    let words = worker.notice_kinds();
-    assert!(words.contains(&"stepped_down"), "noticed within a second or two: {words:?}");
+    let kinds = worker.notice_kinds();
+    assert!(kinds.contains(&"stepped_down"), "noticed within a second or two: {kinds:?}");
     wait_secs(28).await;
-    assert_eq!(harness.sends(), 0, "the series starts again with the new leadership");
+    assert_eq!(harness.power_off_count(), 0, "the series starts again with the new leadership");
     wait_secs(40).await;
-    assert_eq!((harness.sends(), harness.is_fenced("s3"), harness.epoch()), (1, true, 2));
+    assert_eq!((harness.power_off_count(), harness.is_fenced("s3"), harness.epoch()), (1, true, 2));
     worker.assert_metrics_match(&harness);
 }
 
@@ -45,13 +45,13 @@ async fn a_suspend_in_the_middle_of_a_power_off_leaves_a_record_that_is_read_to_
     let mut worker = harness.start();
     wait_secs(20).await;
     harness.fail("s3");
-    harness.wait(120, "a send", |harness| harness.sends() == 1).await;
+    harness.wait_until(120, "a send", |harness| harness.power_off_count() == 1).await;
     harness.clock.suspend(90);
     harness.bmcs.faults.lock().unwrap().clear();
     wait_secs(120).await;
     assert!(worker.notice_kinds().contains(&"adopted"));
-    assert_eq!((harness.sends(), harness.open_records()), (1, 0), "adopted by reading only");
-    assert_eq!(harness.audited(RecordOutcome::Failed), 1);
+    assert_eq!((harness.power_off_count(), harness.open_records()), (1, 0), "adopted by reading only");
+    assert_eq!(harness.audit_count(RecordOutcome::Failed), 1);
     worker.assert_metrics_match(&harness);
 }
 
@@ -64,10 +64,10 @@ async fn a_step_of_the_databases_clock_costs_the_lease_and_nothing_else() {
     wait_secs(20).await;
     harness.database.ahead_secs.fetch_add(3_600, Ordering::Relaxed);
     wait_secs(25).await;
-    assert_eq!(harness.sends(), 0, "the series starts again with the new leadership");
+    assert_eq!(harness.power_off_count(), 0, "the series starts again with the new leadership");
     assert!(worker.notice_kinds().contains(&"stepped_down"));
     wait_secs(60).await;
-    assert_eq!((harness.sends(), harness.is_fenced("s3"), harness.epoch()), (1, true, 2));
+    assert_eq!((harness.power_off_count(), harness.is_fenced("s3"), harness.epoch()), (1, true, 2));
     worker.assert_metrics_match(&harness);
 }
 
@@ -81,14 +81,14 @@ async fn a_database_that_answers_late_or_never_stops_everything_until_it_is_well
         wait_secs(10).await;
         harness.database.faults.lock().unwrap().delay = Duration::from_secs(delay);
         wait_secs(120).await;
-        assert_eq!((harness.sends(), harness.is_fenced("s3")), (0, false));
-        let words = worker.notice_kinds();
-        assert!(words.contains(&"stepped_down") && words.contains(&"store_unreadable"), "{words:?}");
-        let ready = worker.context.health.ready(worker.context.clock.boot());
-        assert!(ready.is_err_and(|why| why.contains("database")));
+        assert_eq!((harness.power_off_count(), harness.is_fenced("s3")), (0, false));
+        let kinds = worker.notice_kinds();
+        assert!(kinds.contains(&"stepped_down") && kinds.contains(&"store_unreadable"), "{kinds:?}");
+        let ready = worker.context.health.readiness(worker.context.clock.boot());
+        assert!(ready.is_err_and(|err| err.contains("database")));
         harness.database.faults.lock().unwrap().delay = Duration::ZERO;
         wait_secs(100).await;
-        assert_eq!((harness.sends(), harness.is_fenced("s3")), (1, true), "{delay}");
+        assert_eq!((harness.power_off_count(), harness.is_fenced("s3")), (1, true), "{delay}");
         worker.assert_metrics_match(&harness);
     }
 }
@@ -99,14 +99,14 @@ async fn a_database_that_goes_silent_in_the_middle_of_a_power_off_costs_no_secon
     let worker = harness.start();
     wait_secs(20).await;
     harness.fail("s3");
-    harness.wait(120, "a send", |harness| harness.sends() == 1).await;
+    harness.wait_until(120, "a send", |harness| harness.power_off_count() == 1).await;
     // The final commit gets no answer, and neither does anything else.
     harness.database.faults.lock().unwrap().delay = Duration::from_secs(3_600);
     wait_secs(60).await;
     harness.database.faults.lock().unwrap().delay = Duration::ZERO;
     wait_secs(100).await;
     assert_eq!(
-        (harness.sends(), harness.open_records(), harness.is_fenced("s3")),
+        (harness.power_off_count(), harness.open_records(), harness.is_fenced("s3")),
         (1, 0, true),
         "adopted and read to its end"
     );
@@ -119,14 +119,14 @@ async fn a_database_that_is_gone_between_send_and_end_loses_nothing() {
     let worker = harness.start();
     wait_secs(20).await;
     harness.fail("s3");
-    harness.wait(120, "a send", |harness| harness.sends() == 1).await;
-    harness.database.faults.lock().unwrap().away = true;
+    harness.wait_until(120, "a send", |harness| harness.power_off_count() == 1).await;
+    harness.database.faults.lock().unwrap().is_down = true;
     wait_secs(12).await;
     assert!(!harness.is_fenced("s3"), "nobody is fenced by what is not written");
-    harness.database.faults.lock().unwrap().away = false;
+    harness.database.faults.lock().unwrap().is_down = false;
     wait_secs(15).await;
     assert_eq!(
-        (harness.sends(), harness.is_fenced("s3"), harness.epoch()),
+        (harness.power_off_count(), harness.is_fenced("s3"), harness.epoch()),
         (1, true, 1),
         "held in memory, then written"
     );
@@ -143,7 +143,7 @@ async fn lost_answers_are_read_back_before_anything_else() {
         harness.fail("s3");
         wait_secs(200).await;
         assert_eq!(harness.open_records(), 0, "{lost} lost");
-        assert!(harness.sends() <= 1, "{lost} lost");
+        assert!(harness.power_off_count() <= 1, "{lost} lost");
         drop(worker);
     }
 }
@@ -162,7 +162,7 @@ async fn a_write_that_hangs_alone_is_given_up_and_read_back() {
             (0, 1),
             "{hangs}: the lease is renewed meanwhile"
         );
-        assert_eq!((harness.sends(), harness.is_fenced("s3")), (1, true), "{hangs}: decided again");
+        assert_eq!((harness.power_off_count(), harness.is_fenced("s3")), (1, true), "{hangs}: decided again");
         worker.assert_metrics_match(&harness);
     }
 }
@@ -177,13 +177,13 @@ async fn a_cluster_that_hangs_is_no_reason_to_act_and_none_to_leave() {
     *harness.cluster.hangs.lock().unwrap() = true;
     // Stay below one minute, after which the whole cluster would count as having been down.
     wait_secs(45).await;
-    assert_eq!((harness.sends(), harness.epoch()), (0, 1), "it leads on and waits");
+    assert_eq!((harness.power_off_count(), harness.epoch()), (0, 1), "it leads on and waits");
     assert!(worker.notice_kinds().contains(&"cluster_unreadable"));
     *harness.cluster.hangs.lock().unwrap() = false;
     wait_secs(25).await;
-    assert_eq!(harness.sends(), 0, "the series was broken");
+    assert_eq!(harness.power_off_count(), 0, "the series was broken");
     wait_secs(45).await;
-    assert_eq!((harness.sends(), harness.is_fenced("s3"), harness.epoch()), (1, true, 1));
+    assert_eq!((harness.power_off_count(), harness.is_fenced("s3"), harness.epoch()), (1, true, 1));
     worker.assert_metrics_match(&harness);
 }
 
@@ -191,15 +191,15 @@ async fn a_cluster_that_hangs_is_no_reason_to_act_and_none_to_leave() {
 async fn a_second_view_that_contradicts_refuses_whatever_is_attested() {
     for attested in [false, true] {
         let harness = Harness::new();
-        *harness.cluster.second_says.lock().unwrap() = Some(("s3".into(), ListedStatus::Online));
+        *harness.cluster.second_view_override.lock().unwrap() = Some(("s3".into(), ListedStatus::Online));
         let worker = harness.start_with(|context| context.config.incus.single_view = attested);
         wait_secs(20).await;
         harness.fail("s3");
         wait_secs(90).await;
-        assert_eq!((harness.sends(), harness.is_fenced("s3")), (0, false), "{attested}");
-        *harness.cluster.second_says.lock().unwrap() = None;
+        assert_eq!((harness.power_off_count(), harness.is_fenced("s3")), (0, false), "{attested}");
+        *harness.cluster.second_view_override.lock().unwrap() = None;
         wait_secs(40).await;
-        assert_eq!((harness.sends(), harness.is_fenced("s3")), (1, true), "{attested}");
+        assert_eq!((harness.power_off_count(), harness.is_fenced("s3")), (1, true), "{attested}");
         worker.assert_metrics_match(&harness);
     }
 }
@@ -256,7 +256,7 @@ async fn a_loop_that_does_not_move_loses_the_lease() {
     assert!(context.metrics.text().contains("apelora_supervisor_lease_renewals_total{result=\"withheld\"}"));
     // The loop resumes and finds that its lease has expired.
     let left = timeout(Duration::from_secs(10), &mut led).await.expect("it leaves");
-    assert_eq!(left.why.to_string(), "its lease could not be renewed in time");
+    assert_eq!(left.reason.to_string(), "its lease could not be renewed in time");
 }
 
 #[tokio::test(start_paused = true)]
@@ -266,18 +266,18 @@ async fn a_part_that_fails_ends_the_leadership_and_the_next_one_finishes() {
     wait_secs(20).await;
     harness.database.faults.lock().unwrap().panic_at_permit = true;
     harness.fail("s3");
-    harness.wait(120, "an intent", |harness| harness.open_records() == 1).await;
+    harness.wait_until(120, "an intent", |harness| harness.open_records() == 1).await;
     wait_secs(5).await;
     harness.database.faults.lock().unwrap().panic_at_permit = false;
     wait_secs(100).await;
     assert_eq!(
-        (harness.sends(), harness.open_records()),
+        (harness.power_off_count(), harness.open_records()),
         (0, 0),
         "a permit that may have been used is not used again"
     );
     assert!(harness.epoch() > 1);
-    let words = worker.notice_kinds();
-    assert!(words.contains(&"adopted") && words.contains(&"ended"), "{words:?}");
+    let kinds = worker.notice_kinds();
+    assert!(kinds.contains(&"adopted") && kinds.contains(&"ended"), "{kinds:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -288,12 +288,12 @@ async fn a_killed_leaders_record_is_adopted_by_reading() {
     wait_secs(20).await;
     let mut second = harness.start();
     harness.fail("s3");
-    harness.wait(120, "a send", |harness| harness.sends() == 1).await;
+    harness.wait_until(120, "a send", |harness| harness.power_off_count() == 1).await;
     first.kill().await;
     harness.bmcs.faults.lock().unwrap().clear();
     harness.bmcs.power.lock().unwrap().insert("s3".into(), apelora_fencing::proof::PowerState::Off);
     wait_secs(120).await;
-    assert_eq!((harness.sends(), harness.is_fenced("s3"), harness.epoch()), (1, true, 2));
+    assert_eq!((harness.power_off_count(), harness.is_fenced("s3"), harness.epoch()), (1, true, 2));
     assert!(second.notice_kinds().contains(&"adopted"));
 }
 
@@ -304,7 +304,7 @@ async fn a_member_that_returns_while_the_request_is_on_its_way_is_recorded_as_se
     let worker = harness.start();
     wait_secs(20).await;
     harness.fail("s3");
-    harness.wait(120, "a send", |harness| harness.sends() == 1).await;
+    harness.wait_until(120, "a send", |harness| harness.power_off_count() == 1).await;
     harness.heal("s3");
     wait_secs(120).await;
     let audit = harness.database.audit.lock().unwrap().clone();
@@ -321,19 +321,19 @@ async fn a_cluster_that_does_not_tell_what_runs_where_is_told_once_and_when_it_d
     let harness = Harness::new();
     let mut worker = harness.start();
     wait_secs(100).await;
-    *harness.cluster.hides_instances.lock().unwrap() = true;
+    *harness.cluster.listing_fails.lock().unwrap() = true;
     wait_secs(125).await;
     assert!(
         !worker.notice_kinds().contains(&"instances_unreadable"),
         "one or two failures are a member that dies"
     );
     wait_secs(1_000).await;
-    let count = |worker: &mut TestWorker, word| worker.notice_kinds().iter().filter(|w| **w == word).count();
+    let count = |worker: &mut TestWorker, kind| worker.notice_kinds().iter().filter(|w| **w == kind).count();
     assert_eq!(count(&mut worker, "instances_unreadable"), 1);
     assert_eq!(count(&mut worker, "instances_readable"), 0);
-    let told = worker.notices().iter().find(|n| n.kind() == "instances_unreadable").unwrap().to_string();
-    assert!(told.contains("too large") && told.contains("is not restarted"), "{told}");
-    *harness.cluster.hides_instances.lock().unwrap() = false;
+    let message = worker.notices().iter().find(|n| n.kind() == "instances_unreadable").unwrap().to_string();
+    assert!(message.contains("too large") && message.contains("is not restarted"), "{message}");
+    *harness.cluster.listing_fails.lock().unwrap() = false;
     wait_secs(100).await;
     assert_eq!(count(&mut worker, "instances_readable"), 1);
     assert_eq!(harness.epoch(), 1);

@@ -10,7 +10,7 @@ use apelora_fencing::{BootTime, ReasonCode, Ticket};
 
 use super::bmc_session::{SessionCommand, SessionHandle};
 use super::database::timed_commit;
-use super::leader::LeaderLoop;
+use super::leader_loop::LeaderLoop;
 use super::messages::LoopMessage;
 use super::pass::read_pass;
 use crate::notice::StepDownReason;
@@ -23,8 +23,9 @@ impl LeaderLoop {
                 if let Some(older) = self.pass_task.take() {
                     older.abort();
                 }
-                let ask_members = self.supervisor.asks_members();
-                let reading = read_pass(Arc::clone(&self.context), ticket, ask_members, self.sender.clone());
+                let probe_members = self.supervisor.asks_members();
+                let reading =
+                    read_pass(Arc::clone(&self.context), ticket, probe_members, self.sender.clone());
                 self.pass_task = Some(self.tasks.spawn(reading));
             }
             Effect::Commit(ticket, write) => self.commit(ticket, write),
@@ -48,7 +49,7 @@ impl LeaderLoop {
             Effect::Close(ticket) => drop(self.sessions.remove(&ticket)),
             Effect::Renew => self.renew_now.notify_one(),
             Effect::Wake(at) => self.wake_at = Some(at),
-            Effect::StepDown(why) => self.ended = Some(StepDownReason::StateMachine(why)),
+            Effect::StepDown(reason) => self.step_down_reason = Some(StepDownReason::StateMachine(reason)),
         }
     }
 

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::context::Context;
+use super::context::WorkerContext;
 use super::database::LeaderLease;
 use super::messages::LoopSender;
 
 /// Handles for the background tasks of one leadership. Each task gets a clone.
 #[derive(Clone)]
 pub(crate) struct LeaderTerm {
-    pub(crate) context: Arc<Context>,
+    pub(crate) context: Arc<WorkerContext>,
     pub(crate) lease: Arc<dyn LeaderLease>,
     pub(crate) leader_loop: LoopSender,
 }

@@ -15,7 +15,7 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, Supervisor};
 
-use super::context::Context;
+use super::context::WorkerContext;
 use super::pass::PassReading;
 use crate::metrics::PassResult;
 use crate::notice::Notice;
@@ -44,14 +44,14 @@ pub(super) struct Reporter {
     conditions: BTreeMap<MemberName, Condition>,
     /// Proofs for which the database's reply to the commit was lost. Their audit rows may arrive with a later
     /// write.
-    unanswered_proofs: BTreeMap<MemberName, ProofKind>,
+    in_doubt_proofs: BTreeMap<MemberName, ProofKind>,
 }
 
 impl Reporter {
     /// Builds the status document. Sends a notice for each member whose condition has changed.
     pub(super) fn status(
         &mut self,
-        context: &Context,
+        context: &WorkerContext,
         supervisor: &Supervisor,
         stored: &Persisted,
         recovery: &RecoveryHandle,
@@ -75,25 +75,27 @@ impl Reporter {
     }
 
     /// Sends a notice if a member's condition has changed in anything but the elapsed time.
-    fn report_condition(&mut self, context: &Context, member: &MemberName, condition: &Condition) {
+    fn report_condition(&mut self, context: &WorkerContext, member: &MemberName, condition: &Condition) {
         // A read failure has its own notice, so it is not repeated for each member.
         let is_unreadable = condition.state == MemberState::Unknown && condition.reason.is_some();
-        let key = |of: &Condition| (of.state, of.needs_person, of.reason.clone());
-        let before = self.conditions.get(member);
-        if is_unreadable || before.is_some_and(|before| key(before) == key(condition)) {
+        let key = |condition: &Condition| (condition.state, condition.needs_person, condition.reason.clone());
+        let previous = self.conditions.get(member);
+        if is_unreadable || previous.is_some_and(|previous| key(previous) == key(condition)) {
             return;
         }
-        let is_first = before.is_none();
+        let is_first = previous.is_none();
         self.conditions.insert(member.clone(), condition.clone());
         if !(is_first && condition.state == MemberState::Healthy) {
-            context.notices.send(Notice::State { member: member.clone(), condition: condition.clone() });
+            context
+                .notices
+                .send(Notice::ConditionChanged { member: member.clone(), condition: condition.clone() });
         }
     }
 
     /// Reports what has changed since the previous pass.
-    pub(super) fn pass_read(&mut self, context: &Context, reading: &PassReading) {
+    pub(super) fn on_pass_read(&mut self, context: &WorkerContext, reading: &PassReading) {
         let pass = &reading.pass;
-        context.metrics.pass_ended(match (&pass.view, &pass.stored) {
+        context.metrics.record_pass(match (&pass.view, &pass.stored) {
             (Err(_), _) => PassResult::ClusterUnreadable,
             (Ok(_), None) => PassResult::StoreUnreadable,
             (Ok(_), Some(_)) => PassResult::Complete,
@@ -113,20 +115,20 @@ impl Reporter {
             }
         }
         let readable = pass.stored.is_some();
-        let before = self.database_readable.replace(readable);
-        if let (true, Some(false)) = (readable, before) {
+        let previous = self.database_readable.replace(readable);
+        if let (true, Some(false)) = (readable, previous) {
             context.notices.send(Notice::StoreReadable);
         }
-        if let (Some(problem), true) = (&reading.database_problem, before != Some(false)) {
+        if let (Some(problem), true) = (&reading.database_problem, previous != Some(false)) {
             context.notices.send(Notice::StoreUnreadable { problem: problem.clone() });
         }
         self.report_map(context, reading);
-        self.status.pass_read(reading);
+        self.status.record_pass(reading);
     }
 
     /// Reports members that a person confirmed off. Apelora's API service stores confirmations without
     /// involving the worker.
-    fn report_confirmations(&mut self, context: &Context, stored: &Persisted) {
+    fn report_confirmations(&mut self, context: &WorkerContext, stored: &Persisted) {
         for (member, row) in &stored.members {
             let by_person = row.standing_proof().is_some_and(|proof| proof.kind == ProofKind::Person);
             if by_person
@@ -138,33 +140,36 @@ impl Reporter {
         }
     }
 
-    fn report_members(&mut self, context: &Context, view: &ClusterView) {
+    fn report_members(&mut self, context: &WorkerContext, view: &ClusterView) {
         let is_first = self.member_statuses.is_empty();
         if self.cluster_readable.replace(true) != Some(true) {
             context.notices.send(Notice::ClusterReadable { members: view.members().len() });
         }
         for listed in view.members() {
-            let before = self.member_statuses.insert(listed.name.clone(), listed.status.clone());
-            if before.as_ref() == Some(&listed.status) || (is_first && listed.status == ListedStatus::Online)
+            let previous = self.member_statuses.insert(listed.name.clone(), listed.status.clone());
+            if previous.as_ref() == Some(&listed.status)
+                || (is_first && listed.status == ListedStatus::Online)
             {
                 continue;
             }
             let member = listed.name.clone();
             context.notices.send(match &listed.status {
-                ListedStatus::Offline => Notice::Grace { member, needed: context.config.limits.fence_after },
-                other => Notice::Seen { member, status: Some(other.clone()) },
+                ListedStatus::Offline => {
+                    Notice::GraceStarted { member, grace_period: context.config.limits.fence_after }
+                }
+                other => Notice::StatusChanged { member, status: Some(other.clone()) },
             });
         }
         self.member_statuses.retain(|member, _| {
             let is_listed = view.status(member).is_some();
             if !is_listed {
-                context.notices.send(Notice::Seen { member: member.clone(), status: None });
+                context.notices.send(Notice::StatusChanged { member: member.clone(), status: None });
             }
             is_listed
         });
     }
 
-    fn report_map(&mut self, context: &Context, reading: &PassReading) {
+    fn report_map(&mut self, context: &WorkerContext, reading: &PassReading) {
         let map = match &reading.pass.map {
             MapState::Invalid => Err(reading.map_problem.clone()),
             map => Ok(map.clone()),
@@ -184,30 +189,30 @@ impl Reporter {
     }
 
     /// Reports the result of a write.
-    pub(super) fn write_ended(
+    pub(super) fn on_write_ended(
         &mut self,
-        context: &Context,
+        context: &WorkerContext,
         supervisor: &Supervisor,
         write: &Write,
         result: &Result<Committed, CommitError>,
         audit: &[AuditRow],
     ) {
         if let (Some((member, kind)), Err(CommitError::Unknown)) = (proof_of(write, supervisor), result) {
-            self.unanswered_proofs.insert(member, kind);
+            self.in_doubt_proofs.insert(member, kind);
         }
         match (write, result) {
             (Write::Intent(intent), Ok(_)) => {
                 self.power_off_reading = None;
                 self.power_off_sent_at = None;
                 let (member, record) = (intent.member.clone(), intent.record);
-                context.notices.send(Notice::Intent { member, record });
+                context.notices.send(Notice::IntentStored { member, record });
             }
             (Write::Adopt(record), Ok(Committed::Record(Some(status)))) if status.is_open() => {
                 self.power_off_reading = None;
                 self.power_off_sent_at = None;
                 if let Some((member, _)) = supervisor.in_progress() {
                     let (member, record) = (member.clone(), *record);
-                    context.notices.send(Notice::Adopted { member, record });
+                    context.notices.send(Notice::PowerOffAdopted { member, record });
                 }
             }
             (Write::Refused(refusals), Ok(_)) => {
@@ -221,28 +226,28 @@ impl Reporter {
     }
 
     /// Reports the result of committing a power-off permit.
-    pub(super) fn permit_ended(
+    pub(super) fn on_permit_ended(
         &mut self,
-        context: &Context,
+        context: &WorkerContext,
         supervisor: &Supervisor,
         audit: &[AuditRow],
         is_permitted: bool,
     ) {
         self.report_audit(context, audit, None);
         if let Some((member, _)) = supervisor.in_progress().filter(|_| is_permitted) {
-            context.notices.send(Notice::Permitted { member: member.clone() });
+            context.notices.send(Notice::PermitStored { member: member.clone() });
         }
     }
 
-    fn report_audit(&mut self, context: &Context, audit: &[AuditRow], write: Option<&Write>) {
+    fn report_audit(&mut self, context: &WorkerContext, audit: &[AuditRow], write: Option<&Write>) {
         for row in audit {
             let kind = self.proof_kind(row, write);
-            context.metrics.audited(row, kind);
+            context.metrics.record_audit_row(row, kind);
             self.report_audit_row(context, row, kind);
         }
     }
 
-    fn report_audit_row(&mut self, context: &Context, row: &AuditRow, kind: Option<ProofKind>) {
+    fn report_audit_row(&mut self, context: &WorkerContext, row: &AuditRow, kind: Option<ProofKind>) {
         let member = row.member.clone();
         let notice = match row.action {
             AuditAction::PowerOff => {
@@ -251,23 +256,23 @@ impl Reporter {
                 };
                 let is_proven = row.sent && outcome == RecordOutcome::Success;
                 if let Some(sent_at) = self.power_off_sent_at.take().filter(|_| is_proven) {
-                    context.metrics.power_off_proven(context.clock.boot().since(sent_at));
+                    context.metrics.observe_power_off_duration(context.clock.boot().since(sent_at));
                 }
-                self.status.power_off_ended(&member, (outcome != RecordOutcome::Success).then_some(reason));
-                Notice::Ended { member, outcome, reason }
+                self.status.record_power_off(&member, (outcome != RecordOutcome::Success).then_some(reason));
+                Notice::PowerOffEnded { member, outcome, reason }
             }
             AuditAction::Fenced => Notice::Fenced { member, kind },
             AuditAction::Returned => Notice::Returned { member },
-            AuditAction::ProofWithdrawn => Notice::Withdrawn { member, reason: row.reason },
+            AuditAction::ProofWithdrawn => Notice::ProofWithdrawn { member, reason: row.reason },
             AuditAction::BmcDistrusted => {
                 // Correct the gauge: the reading that led to the distrust was first recorded as good.
-                context.metrics.bmc_checked(&member, false, (context.wall_clock)());
+                context.metrics.record_bmc_check(&member, false, (context.wall_clock)());
                 let at = context.clock.boot();
                 let detail = row
                     .reason
                     .map_or_else(|| power_detail(PowerState::Off), |reason| reason.sentence().to_owned());
                 let reason = row.reason.or(Some(ReasonCode::Distrusted));
-                self.status.bmc_checked(&member, LastCheck { at, reason, detail });
+                self.status.record_bmc_check(&member, LastCheck { at, reason, detail });
                 Notice::Distrusted { member }
             }
             AuditAction::ConfirmedOff | AuditAction::BmcChecked => return,
@@ -284,22 +289,27 @@ impl Reporter {
         match (row.record, write) {
             (Some(_), _) => Some(ProofKind::PowerOff),
             (None, Some(Write::Proof(new))) if new.member == row.member => Some(new.ground.kind()),
-            (None, _) => self.unanswered_proofs.remove(&row.member),
+            (None, _) => self.in_doubt_proofs.remove(&row.member),
         }
     }
 
     /// Reports the BMC's answer to a power-off request, or why nothing was sent.
-    pub(super) fn power_off_sent(&mut self, context: &Context, member: &MemberName, report: &SendReport) {
+    pub(super) fn on_power_off_sent(
+        &mut self,
+        context: &WorkerContext,
+        member: &MemberName,
+        report: &SendReport,
+    ) {
         if report.may_have_been_sent() && self.power_off_sent_at.is_none() {
             self.power_off_sent_at = Some(report.began);
         }
-        context.notices.send(Notice::Sent { member: member.clone(), answer: report.answer });
+        context.notices.send(Notice::PowerOffSent { member: member.clone(), answer: report.answer });
     }
 
     /// Reports a BMC reading, or why the BMC could not be opened or read.
-    pub(super) fn bmc_read(
+    pub(super) fn on_bmc_read(
         &mut self,
-        context: &Context,
+        context: &WorkerContext,
         supervisor: &Supervisor,
         target: &Target,
         result: Result<&Reported, &BmcError>,
@@ -308,7 +318,7 @@ impl Reporter {
         let facts = supervisor.world().and_then(|w| w.members.iter().find(|m| m.name == member));
         let is_distrusted = facts.is_some_and(|m| m.distrusted);
         // Without a power-off in progress, the reading is a regular check.
-        let is_check = supervisor.in_progress().is_none_or(|(busy, _)| *busy != member);
+        let is_check = supervisor.in_progress().is_none_or(|(subject, _)| *subject != member);
         let matched = result.map_err(|e| (e.reason, e.detail.clone())).and_then(|reported| {
             match target.entry.identity.check(&reported.identity) {
                 Ok(_) => Ok(reported.power),
@@ -334,24 +344,24 @@ impl Reporter {
             Err((reason, detail)) => (Some(*reason), detail.clone()),
         };
         let at = context.clock.boot();
-        self.status.power_read(at, &member, matched.as_ref().ok().copied());
-        let has_changed = self.status.bmc_checked(&member, LastCheck { at, reason, detail });
-        let is_news = if is_check {
-            context.metrics.bmc_checked(&member, reason.is_none(), (context.wall_clock)());
+        self.status.record_power(at, &member, matched.as_ref().ok().copied());
+        let has_changed = self.status.record_bmc_check(&member, LastCheck { at, reason, detail });
+        let should_notify = if is_check {
+            context.metrics.record_bmc_check(&member, reason.is_none(), (context.wall_clock)());
             has_changed && reason.is_some()
         } else {
             let reading = Some((member.clone(), matched.as_ref().copied().map_err(|(reason, _)| *reason)));
-            let is_news = self.power_off_reading != reading;
+            let should_notify = self.power_off_reading != reading;
             self.power_off_reading = reading;
-            is_news
+            should_notify
         };
-        if !is_news {
+        if !should_notify {
             return;
         }
         context.notices.send(match matched {
             Ok(power) => Notice::PowerRead { member, power },
             Err((reason, detail)) => {
-                Notice::BmcTrouble { member, provider: target.entry.provider(), reason, detail }
+                Notice::BmcFailed { member, provider: target.entry.provider(), reason, detail }
             }
         });
     }
@@ -362,7 +372,7 @@ fn power_detail(power: PowerState) -> String {
     format!("the mapped server reads {}", power.as_str())
 }
 
-fn report_refusal(context: &Context, supervisor: &Supervisor, refusal: &AuditedRefusal) {
+fn report_refusal(context: &WorkerContext, supervisor: &Supervisor, refusal: &AuditedRefusal) {
     let verdict = supervisor.decision().and_then(|d| d.verdict(&refusal.member));
     let sentence = match (verdict, refusal.reasons.first()) {
         (Some(verdict), _) => verdict.sentence(),
@@ -370,7 +380,7 @@ fn report_refusal(context: &Context, supervisor: &Supervisor, refusal: &AuditedR
         (None, None) => return,
     };
     let (member, reasons) = (refusal.member.clone(), refusal.reasons.iter().copied().collect());
-    context.notices.send(Notice::Refused { member, reasons, sentence });
+    context.notices.send(Notice::PowerOffRefused { member, reasons, sentence });
 }
 
 /// Returns the member that a write proves off, and the kind of the proof.

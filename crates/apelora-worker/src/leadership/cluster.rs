@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::member_reports::CachedReport;
-use crate::cluster_view::{self, ClusterReading, MemberAnswer};
+use crate::cluster_view::{self, ClusterReading, MemberListResponse};
 use crate::config::{ClusterAccess, IncusConfig};
 use crate::sync::lock;
 
@@ -25,22 +25,22 @@ use crate::sync::lock;
 /// hangs.
 const CONCURRENT_REQUESTS: usize = 3;
 /// Time limit for `GET /1.0` (tests/data/incus/README.md section 6).
-const SERVER_LIMIT: Duration = Duration::from_secs(2);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for reading the member list.
-const MEMBERS_LIMIT: Duration = Duration::from_secs(5);
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for all requests of one reading.
-const READ_LIMIT: Duration = Duration::from_secs(7);
-/// How long a reading may overrun [`READ_LIMIT`] before it is cancelled.
+const READ_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long a reading may overrun [`READ_TIMEOUT`] before it is cancelled.
 const READ_SLACK: Duration = Duration::from_millis(500);
 /// Time limit for a fenced member to answer at its own address.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of addresses kept for each member.
 const MAX_ADDRESSES: usize = 4;
 /// The number of known endpoints at which the worker stops adding more from member lists.
 const MAX_ENDPOINTS: usize = 128;
 
 /// The cluster that the worker watches.
-pub(crate) trait Cluster: Send + Sync {
+pub(crate) trait ClusterSource: Send + Sync {
     /// Reads the member list from two members. Callers should go through [`read_cluster`], which adds a
     /// timeout.
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading>;
@@ -48,12 +48,12 @@ pub(crate) trait Cluster: Send + Sync {
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>>;
     /// Asks the members of `view` for their hardware and uptime.
     ///
-    /// With `ask_all`, also checks whether each member answers at its own address.
+    /// With `probe_all`, also checks whether each member answers at its own address.
     fn member_reports<'a>(
         &'a self,
         clock: &'a Arc<dyn Clock>,
         view: &'a ClusterView,
-        ask_all: bool,
+        probe_all: bool,
     ) -> BoxFuture<'a, BTreeMap<MemberName, MemberReport>>;
     /// Clears the cached reports: members may reboot while the cluster cannot be read.
     fn clear_member_reports(&self);
@@ -64,8 +64,8 @@ pub(crate) trait Cluster: Send + Sync {
 }
 
 /// Reads the member list from two members, within a time limit.
-pub(super) async fn read_cluster(cluster: &dyn Cluster, clock: &Arc<dyn Clock>) -> ClusterReading {
-    timeout(READ_LIMIT + READ_SLACK, cluster.read(clock)).await.unwrap_or_else(|_| {
+pub(super) async fn read_cluster(cluster: &dyn ClusterSource, clock: &Arc<dyn Clock>) -> ClusterReading {
+    timeout(READ_TIMEOUT + READ_SLACK, cluster.read(clock)).await.unwrap_or_else(|_| {
         ClusterReading::unreadable(ViewError::Unreadable("the cluster did not answer in time".into()))
     })
 }
@@ -78,7 +78,7 @@ pub(crate) struct ClusterInstances {
 }
 
 /// An Incus cluster: the configured endpoints, and those learnt from member lists.
-pub(crate) struct Endpoints {
+pub(crate) struct IncusCluster {
     dial: Arc<dyn Dial>,
     trust: Trust,
     identity: Option<Arc<ClientIdentity>>,
@@ -103,9 +103,9 @@ struct EndpointTable {
 struct KnownEndpoint {
     client: Arc<Client>,
     /// Whether the endpoint comes from a member list, not from the configuration.
-    learnt: bool,
+    discovered: bool,
     /// Whether the last completed request succeeded. A request that hangs leaves this unchanged.
-    good: bool,
+    healthy: bool,
     answered_at: Option<Instant>,
 }
 
@@ -127,7 +127,7 @@ impl KnownEndpoint {
     }
 }
 
-impl Endpoints {
+impl IncusCluster {
     /// Creates a client for each configured endpoint.
     pub(crate) fn new(config: &IncusConfig, access: ClusterAccess, host_names: Vec<String>) -> Self {
         Self::with_dial(Arc::new(Network), config, access, host_names)
@@ -143,7 +143,7 @@ impl Endpoints {
         let ClusterAccess { endpoints, trust, identity } = access;
         let known = |endpoint| {
             let client = Client::through(Arc::clone(&dial), endpoint, trust.clone(), identity.clone());
-            KnownEndpoint { client: Arc::new(client), learnt: false, good: true, answered_at: None }
+            KnownEndpoint { client: Arc::new(client), discovered: false, healthy: true, answered_at: None }
         };
         let endpoints = endpoints.into_iter().map(known).collect();
         Self {
@@ -164,16 +164,16 @@ impl Endpoints {
     async fn read_members(&self, clock: &Arc<dyn Clock>) -> ClusterReading {
         let mut endpoints = lock(&self.table).endpoints.clone();
         // Endpoints that answered last time are asked first.
-        endpoints.sort_by_key(|known| !known.good);
+        endpoints.sort_by_key(|known| !known.healthy);
         let mut queue = endpoints.into_iter().map(|known| known.client);
         let mut requests = JoinSet::new();
         for client in queue.by_ref().take(CONCURRENT_REQUESTS) {
             requests.spawn(request_members(client, Arc::clone(clock)));
         }
-        let deadline = Instant::now() + READ_LIMIT;
+        let deadline = Instant::now() + READ_TIMEOUT;
         let (mut answers, mut lists, mut problems) = (Vec::new(), Vec::new(), Vec::new());
-        while let Ok(Some(ended)) = timeout_at(deadline, requests.join_next()).await {
-            let Ok((client, result)) = ended else { continue };
+        while let Ok(Some(joined)) = timeout_at(deadline, requests.join_next()).await {
+            let Ok((client, result)) = joined else { continue };
             self.record_answer(&client, result.as_ref().ok().map(|(_, list)| list));
             match result {
                 Ok((requested_at, list)) => {
@@ -182,9 +182,9 @@ impl Endpoints {
                         // All lists come from one database. If one contradicts itself, none is reliable.
                         Err(problem) => return ClusterReading::unreadable(problem),
                     };
-                    answers.push(MemberAnswer { view, healing: list.server.healing.clone() });
+                    answers.push(MemberListResponse { view, healing: list.server.healing.clone() });
                     lists.push(list);
-                    if cluster_view::is_enough(&answers) {
+                    if cluster_view::has_two_live_responders(&answers) {
                         break;
                     }
                 }
@@ -194,12 +194,12 @@ impl Endpoints {
                 requests.spawn(request_members(client, Arc::clone(clock)));
             }
         }
-        self.learn_endpoints(&lists);
+        self.discover_endpoints(&lists);
         let problem = || match problems.is_empty() {
-            true => format!("no endpoint answered within {} s", READ_LIMIT.as_secs_f32()),
+            true => format!("no endpoint answered within {} s", READ_TIMEOUT.as_secs_f32()),
             false => problems.join("; "),
         };
-        let (view, second) = cluster_view::choose_two(&answers, problem);
+        let (view, second) = cluster_view::choose_two_views(&answers, problem);
         let healing = cluster_view::healing(&answers, self.config.healing_off);
         let own_host = lists.first().and_then(|list| self.own_host(list));
         let cluster = lists.first().map(|list| ClusterId(list.server.certificate_fingerprint.clone()));
@@ -210,7 +210,7 @@ impl Endpoints {
     fn record_answer(&self, client: &Arc<Client>, list: Option<&View>) {
         let mut table = lock(&self.table);
         if let Some(known) = table.endpoints.iter_mut().find(|known| Arc::ptr_eq(&known.client, client)) {
-            known.good = list.is_some();
+            known.healthy = list.is_some();
             known.answered_at = list.map(|_| Instant::now()).or(known.answered_at);
         }
         let Some(list) = list else { return };
@@ -222,21 +222,26 @@ impl Endpoints {
 
     /// Adds the members' own addresses as endpoints. Does nothing if the worker has no client certificate,
     /// because it could not use them.
-    fn learn_endpoints(&self, lists: &[View]) {
+    fn discover_endpoints(&self, lists: &[View]) {
         let Some(list) = lists.first().filter(|_| self.identity.is_some()) else { return };
         let address =
             |m: &apelora_incus::Member| Some((m.name.clone(), apelora_incus::endpoint(&m.url).ok()?));
         let listed: Vec<(String, Endpoint)> = list.members.iter().filter_map(address).collect();
         let names: BTreeSet<_> = listed.iter().map(|(_, endpoint)| endpoint.to_string()).collect();
         let mut table = lock(&self.table);
-        table.endpoints.retain(|known| !known.learnt || names.contains(&known.name()));
+        table.endpoints.retain(|known| !known.discovered || names.contains(&known.name()));
         for (member, endpoint) in listed {
             table.add_address(&member, &endpoint);
             let is_network = !matches!(endpoint, Endpoint::Unix(_));
             let is_new = table.endpoints.iter().all(|known| known.name() != endpoint.to_string());
             if is_network && is_new && table.endpoints.len() < MAX_ENDPOINTS {
                 let client = Arc::new(self.new_client(endpoint));
-                table.endpoints.push(KnownEndpoint { client, learnt: true, good: true, answered_at: None });
+                table.endpoints.push(KnownEndpoint {
+                    client,
+                    discovered: true,
+                    healthy: true,
+                    answered_at: None,
+                });
             }
         }
     }
@@ -262,11 +267,11 @@ impl Endpoints {
             for client in clients {
                 requests.spawn(async move { client.server(Instant::now() + limit).await });
             }
-            while let Some(ended) = requests.join_next().await {
-                match ended {
+            while let Some(joined) = requests.join_next().await {
+                match joined {
                     // The address belongs to another member now.
                     Ok(Ok(server)) if server.name != member.as_str() => {}
-                    Ok(Err(failure)) if !failure.may_have_been_sent() => {}
+                    Ok(Err(err)) if !err.may_have_been_sent() => {}
                     // Any other response from a trusted server is a sign of life, even an error during
                     // startup.
                     Ok(_) => return true,
@@ -278,7 +283,7 @@ impl Endpoints {
     }
 }
 
-impl Cluster for Endpoints {
+impl ClusterSource for IncusCluster {
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading> {
         self.read_members(clock).boxed()
     }
@@ -286,14 +291,13 @@ impl Cluster for Endpoints {
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>> {
         async move {
             let Some(client) = self.client() else { return Err("there is no endpoint".into()) };
-            let instances =
-                client.instances_in_full(deadline).await.map_err(|failure| failure.to_string())?;
+            let instances = client.instances_in_full(deadline).await.map_err(|err| err.to_string())?;
             let pools = match client.pools(deadline).await {
                 Ok(pools) => Some(pools),
                 // A restricted certificate is not allowed to read pools, so fall back to the configured list.
-                Err(failure) if failure.refusal() == Some(Refusal::Restricted) => None,
+                Err(err) if err.refusal() == Some(Refusal::Restricted) => None,
                 // After any other failure it is unknown which pools are shared.
-                Err(failure) => return Err(failure.to_string()),
+                Err(err) => return Err(err.to_string()),
             };
             let shared_pools = cluster_view::shared_pools(pools.as_deref(), &self.config.shared_pools);
             Ok(ClusterInstances { instances, shared_pools })
@@ -305,9 +309,9 @@ impl Cluster for Endpoints {
         &'a self,
         clock: &'a Arc<dyn Clock>,
         view: &'a ClusterView,
-        ask_all: bool,
+        probe_all: bool,
     ) -> BoxFuture<'a, BTreeMap<MemberName, MemberReport>> {
-        self.read_reports(clock, view, ask_all).boxed()
+        self.read_reports(clock, view, probe_all).boxed()
     }
 
     fn clear_member_reports(&self) {
@@ -315,29 +319,29 @@ impl Cluster for Endpoints {
     }
 
     fn answers<'a>(&'a self, member: &'a MemberName) -> BoxFuture<'a, bool> {
-        self.answers_within(member, ANSWER_LIMIT).boxed()
+        self.answers_within(member, ANSWER_TIMEOUT).boxed()
     }
 
     fn client(&self) -> Option<Client> {
         let table = lock(&self.table);
-        let good = table.endpoints.iter().rev().filter(|known| known.good);
-        let latest = good.max_by_key(|known| known.answered_at).or_else(|| table.endpoints.first())?;
+        let healthy = table.endpoints.iter().rev().filter(|known| known.healthy);
+        let latest = healthy.max_by_key(|known| known.answered_at).or_else(|| table.endpoints.first())?;
         Some(latest.client.another())
     }
 }
 
-type MembersAnswer = (Arc<Client>, Result<(BootTime, View), String>);
+type EndpointResult = (Arc<Client>, Result<(BootTime, View), String>);
 
 /// Asks one endpoint for its member list. First checks that the Incus daemon answers at all, with a shorter
 /// time limit.
-async fn request_members(client: Arc<Client>, clock: Arc<dyn Clock>) -> MembersAnswer {
+async fn request_members(client: Arc<Client>, clock: Arc<dyn Clock>) -> EndpointResult {
     let result = async {
-        client.server(Instant::now() + SERVER_LIMIT).await?;
+        client.server(Instant::now() + SERVER_TIMEOUT).await?;
         let requested_at = clock.boot();
-        let list = client.view(Instant::now() + MEMBERS_LIMIT).await?;
+        let list = client.view(Instant::now() + MEMBERS_TIMEOUT).await?;
         Ok((requested_at, list))
     };
-    let result = result.await.map_err(|failure: apelora_incus::IncusError| failure.to_string());
+    let result = result.await.map_err(|err: apelora_incus::IncusError| err.to_string());
     (client, result)
 }
 

@@ -21,10 +21,10 @@ use super::fakes::{FakeBmcs, FakeCluster, FakeDatabase, VirtualClock};
 use crate::bmc_map::MapFile;
 use crate::config::WorkerConfig;
 use crate::health::Health;
+use crate::leadership::{self, WorkerContext};
 use crate::leases::LeaseSource;
 use crate::metrics::Metrics;
 use crate::notice::{Notice, NoticeSender};
-use crate::shell::{self, Context};
 
 pub(crate) const MEMBERS: [&str; 5] = ["s1", "s2", "s3", "s4", "s5"];
 
@@ -40,7 +40,7 @@ pub(crate) struct Harness {
 
 /// A running worker.
 pub(crate) struct TestWorker {
-    pub(crate) context: Arc<Context>,
+    pub(crate) context: Arc<WorkerContext>,
     pub(crate) task: JoinHandle<()>,
     pub(crate) stop: watch::Sender<bool>,
     receiver: mpsc::UnboundedReceiver<Notice>,
@@ -81,13 +81,13 @@ impl Harness {
     /// Creates the dependencies of a worker, and the receiver of its notices.
     pub(crate) fn context(
         &self,
-        change: impl FnOnce(&mut Context),
-    ) -> (Arc<Context>, mpsc::UnboundedReceiver<Notice>) {
+        configure: impl FnOnce(&mut WorkerContext),
+    ) -> (Arc<WorkerContext>, mpsc::UnboundedReceiver<Notice>) {
         let mut config = WorkerConfig::new("worker");
         config.providers.allow_lab = true;
         let (sender, receiver) = mpsc::unbounded_channel();
         let ids = Arc::clone(&self.ids);
-        let mut context = Context {
+        let mut context = WorkerContext {
             config,
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             wall_clock: Arc::new(|| Duration::from_secs(1_800_000_000)),
@@ -101,7 +101,7 @@ impl Harness {
             metrics: Metrics::new(),
             health: Health::default(),
         };
-        change(&mut context);
+        configure(&mut context);
         (Arc::new(context), receiver)
     }
 
@@ -110,27 +110,27 @@ impl Harness {
         self.start_with(|_| {})
     }
 
-    /// Starts a worker after `change` has modified its dependencies.
-    pub(crate) fn start_with(&self, change: impl FnOnce(&mut Context)) -> TestWorker {
-        let (context, receiver) = self.context(change);
+    /// Starts a worker after `configure` has modified its dependencies.
+    pub(crate) fn start_with(&self, configure: impl FnOnce(&mut WorkerContext)) -> TestWorker {
+        let (context, receiver) = self.context(configure);
         let (stop, stopped) = watch::channel(false);
-        let task = tokio::spawn(shell::run(Arc::clone(&context), stopped));
+        let task = tokio::spawn(leadership::run(Arc::clone(&context), stopped));
         TestWorker { context, task, stop, receiver, notices: Vec::new() }
     }
 
     /// Waits until a condition holds. Panics after `secs` seconds.
-    pub(crate) async fn wait(&self, secs: u64, what: &str, is: impl Fn(&Self) -> bool) {
+    pub(crate) async fn wait_until(&self, secs: u64, description: &str, predicate: impl Fn(&Self) -> bool) {
         for _ in 0..secs * 10 {
-            if is(self) {
+            if predicate(self) {
                 return;
             }
             sleep(Duration::from_millis(100)).await;
         }
-        panic!("not within {secs} s: {what}");
+        panic!("not within {secs} s: {description}");
     }
 
     /// Counts the members that are stored as Online.
-    pub(crate) fn known_online(&self) -> usize {
+    pub(crate) fn online_count(&self) -> usize {
         self.database.store.lock().unwrap().members.values().filter(|m| m.online).count()
     }
 
@@ -145,7 +145,7 @@ impl Harness {
         self.cluster.set(member, ListedStatus::Online);
     }
 
-    pub(crate) fn sends(&self) -> usize {
+    pub(crate) fn power_off_count(&self) -> usize {
         self.bmcs.sends.lock().unwrap().len()
     }
 
@@ -171,7 +171,7 @@ impl Harness {
     }
 
     /// Counts the audit rows of `cluster.member.power_off` whose outcome is `outcome`.
-    pub(crate) fn audited(&self, outcome: RecordOutcome) -> usize {
+    pub(crate) fn audit_count(&self, outcome: RecordOutcome) -> usize {
         let rows = self.database.audit.lock().unwrap();
         rows.iter().filter(|r| r.action == AuditAction::PowerOff && r.outcome == Some(outcome)).count()
     }
@@ -202,7 +202,7 @@ impl TestWorker {
     pub(crate) fn assert_metrics_match(&self, harness: &Harness) {
         for outcome in [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused] {
             let series = format!("apelora_bmc_power_offs_total{{outcome=\"{}\"}}", outcome.as_str());
-            assert_eq!(self.metric(&series), harness.audited(outcome) as u64, "{series}");
+            assert_eq!(self.metric(&series), harness.audit_count(outcome) as u64, "{series}");
         }
     }
 

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use tracing::error;
 
 use super::bmc_session::SessionHandle;
-use super::context::Context;
+use super::context::WorkerContext;
 use super::database::LeaderLease;
 use super::inventory::InventoryHandle;
 use super::lease_renewal::{self, LoopProgress};
@@ -31,17 +31,17 @@ use crate::recovery::{self, RecoveryHandle};
 
 /// Longest sleep of the loop. It is short because timers stop during a suspend while the leader lease keeps
 /// running out.
-const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// Shortest sleep of the loop: the resolution of timers.
-const SHORTEST_SLEEP: Duration = Duration::from_millis(1);
+const MIN_SLEEP: Duration = Duration::from_millis(1);
 /// Time limit for closing BMC sessions when the leadership ends.
-const CLOSE_LIMIT: Duration = Duration::from_secs(4);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time limit for releasing the lease.
-const RESIGN_LIMIT: Duration = Duration::from_secs(3);
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of the leader loop, returned when leadership ends.
 pub(super) struct EndedLeadership {
-    pub(super) why: StepDownReason,
+    pub(super) reason: StepDownReason,
     /// The member that this worker runs on, as far as is known.
     pub(super) own_host: Option<MemberName>,
     pub(super) reporter: Reporter,
@@ -49,7 +49,7 @@ pub(super) struct EndedLeadership {
 
 /// The state of one leadership.
 pub(super) struct LeaderLoop {
-    pub(super) context: Arc<Context>,
+    pub(super) context: Arc<WorkerContext>,
     pub(super) lease: Arc<dyn LeaderLease>,
     /// The member that this worker runs on.
     own_host: Option<MemberName>,
@@ -76,17 +76,17 @@ pub(super) struct LeaderLoop {
     stored: Persisted,
     publisher: StatusPublisher,
     /// Whether the status document has changed.
-    has_news: bool,
+    status_changed: bool,
     inventory: InventoryHandle,
     recovery: RecoveryHandle,
     /// Why the leadership ends. The loop stops when this is set.
-    pub(super) ended: Option<StepDownReason>,
+    pub(super) step_down_reason: Option<StepDownReason>,
 }
 
 impl LeaderLoop {
     /// Starts the tasks of a new leadership.
     pub(super) fn new(
-        context: Arc<Context>,
+        context: Arc<WorkerContext>,
         lease: Arc<dyn LeaderLease>,
         holder: HolderId,
         own_host: Option<MemberName>,
@@ -124,7 +124,7 @@ impl LeaderLoop {
         let (recovery, task) = RecoveryHandle::new(term);
         tasks.spawn(task);
         context.metrics.set_leader(Some(epoch));
-        context.health.leading(epoch);
+        context.health.set_leading(epoch);
         context.notices.send(Notice::Elected { epoch, own_host: own_host.clone() });
         Self {
             context,
@@ -146,39 +146,38 @@ impl LeaderLoop {
             reporter,
             stored: Persisted::default(),
             publisher,
-            has_news: true,
+            status_changed: true,
             inventory,
             recovery,
-            ended: None,
+            step_down_reason: None,
         }
     }
 
     /// Leads until the leadership ends or the worker is stopped.
     pub(super) async fn run(mut self, stop: &mut watch::Receiver<bool>) -> EndedLeadership {
         self.handle_event(Event::Woke);
-        while self.ended.is_none() {
+        while self.step_down_reason.is_none() {
             let now = self.context.clock.boot();
             self.progress.record(now);
-            let pause =
-                self.wake_at.map_or(LONGEST_SLEEP, |at| at.since(now)).clamp(SHORTEST_SLEEP, LONGEST_SLEEP);
+            let pause = self.wake_at.map_or(MAX_SLEEP, |at| at.since(now)).clamp(MIN_SLEEP, MAX_SLEEP);
             let message = tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => {
-                    self.ended = Some(StepDownReason::Stopped);
+                    self.step_down_reason = Some(StepDownReason::Stopped);
                     break;
                 }
-                Some(ended) = self.tasks.join_next() => {
-                    self.task_ended(&ended);
+                Some(joined) = self.tasks.join_next() => {
+                    self.on_task_ended(&joined);
                     None
                 }
-                Some(ended) = self.session_tasks.join_next() => {
-                    self.task_ended(&ended);
+                Some(joined) = self.session_tasks.join_next() => {
+                    self.on_task_ended(&joined);
                     None
                 }
                 Some(message) = self.messages.recv() => Some(message),
                 () = sleep(pause) => None,
             };
-            self.turn(message);
+            self.tick(message);
         }
         self.step_down().await
     }
@@ -187,16 +186,18 @@ impl LeaderLoop {
     ///
     /// Timers come first: after a suspend, an expired leader lease must be noticed before any message is
     /// handled.
-    fn turn(&mut self, message: Option<LoopMessage>) {
+    fn tick(&mut self, message: Option<LoopMessage>) {
         let now = self.context.clock.boot();
         if now >= self.deadline || self.wake_at.is_some_and(|at| now >= at) {
             self.handle_event(Event::Woke);
         }
-        if let Some(message) = message.filter(|_| self.ended.is_none()) {
+        if let Some(message) = message.filter(|_| self.step_down_reason.is_none()) {
             self.handle_message(message);
         }
         let now = self.context.clock.boot();
-        if self.ended.is_none() && self.publisher.is_due(now, std::mem::take(&mut self.has_news)) {
+        if self.step_down_reason.is_none()
+            && self.publisher.is_due(now, std::mem::take(&mut self.status_changed))
+        {
             let status = self.reporter.status(&self.context, &self.supervisor, &self.stored, &self.recovery);
             self.publisher.publish(now, &status);
         }
@@ -206,10 +207,10 @@ impl LeaderLoop {
     ///
     /// The state machine might otherwise wait forever for that task's result. The next leader takes over any
     /// unfinished power-off.
-    fn task_ended(&mut self, ended: &Result<(), JoinError>) {
-        if ended.as_ref().is_err_and(JoinError::is_panic) {
+    fn on_task_ended(&mut self, joined: &Result<(), JoinError>) {
+        if joined.as_ref().is_err_and(JoinError::is_panic) {
             error!("a task of the leader panicked; the leadership ends and starts again");
-            self.ended = Some(StepDownReason::TaskFailed);
+            self.step_down_reason = Some(StepDownReason::TaskFailed);
         }
     }
 
@@ -224,12 +225,12 @@ impl LeaderLoop {
         match message {
             LoopMessage::PassRead(reading) => self.handle_pass(*reading),
             LoopMessage::WriteEnded(ticket, write, result, audit) => {
-                self.has_news = true;
-                self.reporter.write_ended(&self.context, &self.supervisor, &write, &result, &audit);
+                self.status_changed = true;
+                self.reporter.on_write_ended(&self.context, &self.supervisor, &write, &result, &audit);
                 self.handle_event(Event::Done(ticket, EffectOutcome::Committed(result)));
             }
             LoopMessage::PermitEnded(ticket, result, audit) => {
-                self.reporter.permit_ended(&self.context, &self.supervisor, &audit, result.is_ok());
+                self.reporter.on_permit_ended(&self.context, &self.supervisor, &audit, result.is_ok());
                 let result = result.map(|permit| {
                     self.permit = Some(permit);
                     Committed::Done
@@ -240,14 +241,14 @@ impl LeaderLoop {
                 if let Err(failure) = &result
                     && let Some(session) = self.sessions.remove(&ticket)
                 {
-                    self.reporter.bmc_read(&self.context, &self.supervisor, &session.target, Err(failure));
+                    self.reporter.on_bmc_read(&self.context, &self.supervisor, &session.target, Err(failure));
                 }
                 self.handle_event(Event::Done(ticket, EffectOutcome::Opened(result)));
             }
             LoopMessage::BmcRead(ticket, done) => {
                 if let Some(session) = self.sessions.get(&ticket) {
                     let result = done.result.as_ref();
-                    self.reporter.bmc_read(&self.context, &self.supervisor, &session.target, result);
+                    self.reporter.on_bmc_read(&self.context, &self.supervisor, &session.target, result);
                 }
                 self.handle_event(Event::Done(ticket, EffectOutcome::Read(done)));
             }
@@ -264,15 +265,15 @@ impl LeaderLoop {
             }
             LoopMessage::LeaseLost => self.handle_event(Event::Lost),
             LoopMessage::MayRecover { member, incarnation, reply } => {
-                let may = self.supervisor.may_recover(self.context.clock.boot(), &member);
-                let _ = reply.send(recovery::permission(may, &self.stored, &member, incarnation));
+                let allowed = self.supervisor.may_recover(self.context.clock.boot(), &member);
+                let _ = reply.send(recovery::permission(allowed, &self.stored, &member, incarnation));
             }
         }
     }
 
     fn handle_power_off(&mut self, ticket: Ticket, report: SendReport) {
         if let Some(session) = self.sessions.get(&ticket) {
-            self.reporter.power_off_sent(&self.context, &session.target.member, &report);
+            self.reporter.on_power_off_sent(&self.context, &session.target.member, &report);
         }
         self.handle_event(Event::Done(ticket, EffectOutcome::Sent(report)));
     }
@@ -282,11 +283,11 @@ impl LeaderLoop {
             // Before it decides anything, the state machine must know the worker's own host, which it must
             // never switch off.
             self.own_host = reading.own_host;
-            self.ended = Some(StepDownReason::OwnHostLearnt);
+            self.step_down_reason = Some(StepDownReason::OwnHostDiscovered);
             return;
         }
-        self.has_news = true;
-        self.reporter.pass_read(&self.context, &reading);
+        self.status_changed = true;
+        self.reporter.on_pass_read(&self.context, &reading);
         if let Some(stored) = &reading.pass.stored {
             self.stored = stored.clone();
         }
@@ -296,14 +297,14 @@ impl LeaderLoop {
         let view = reading.pass.view.as_ref().ok().cloned();
         self.handle_event(Event::Pass(Box::new(reading.pass)));
         let now = self.context.clock.boot();
-        if self.ended.is_none() {
+        if self.step_down_reason.is_none() {
             self.recovery.update(now, &self.supervisor, view.as_ref(), &self.stored);
         }
     }
 
     /// Closes all BMC sessions, stops all tasks, and releases the lease.
     async fn step_down(mut self) -> EndedLeadership {
-        let why = self.ended.unwrap_or(StepDownReason::Stopped);
+        let reason = self.step_down_reason.unwrap_or(StepDownReason::Stopped);
         self.sessions.clear();
         self.recovery.stop();
         self.permit = None;
@@ -311,16 +312,16 @@ impl LeaderLoop {
             pass_task.abort();
         }
         let closed = async { while self.session_tasks.join_next().await.is_some() {} };
-        let _ = timeout(CLOSE_LIMIT, closed).await;
+        let _ = timeout(CLOSE_TIMEOUT, closed).await;
         self.session_tasks.shutdown().await;
         self.tasks.shutdown().await;
         // If a power-off may be in flight, let the lease expire instead of releasing it, so that no other
         // worker acts yet.
-        if !self.is_sending && why.may_resign() {
-            let _ = timeout(RESIGN_LIMIT, self.lease.resign()).await;
+        if !self.is_sending && reason.may_resign() {
+            let _ = timeout(RESIGN_TIMEOUT, self.lease.resign()).await;
         }
         self.context.metrics.set_leader(None);
-        self.context.notices.send(Notice::SteppedDown { why });
-        EndedLeadership { why, own_host: self.own_host, reporter: self.reporter }
+        self.context.notices.send(Notice::SteppedDown { reason });
+        EndedLeadership { reason, own_host: self.own_host, reporter: self.reporter }
     }
 }

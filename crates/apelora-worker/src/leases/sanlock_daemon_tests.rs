@@ -12,11 +12,11 @@ use apelora_fencing::{BootTime, MemberName};
 
 use super::*;
 
-const SPACE: &str = "lvm_lab";
+const LOCKSPACE: &str = "lvm_lab";
 /// Time until a host is dead, in seconds: 8 I/O timeouts plus the watchdog timeout.
 const DEAD_AFTER: u64 = 68;
 /// Timeout of each wait, shorter than the test runner's own timeout.
-const WAIT_LIMIT: Duration = Duration::from_secs(150);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(150);
 
 struct SanlockLab {
     folder: tempfile::TempDir,
@@ -25,11 +25,11 @@ struct SanlockLab {
 impl SanlockLab {
     fn start(names: &[&str]) -> Self {
         let lab = Self { folder: tempfile::tempdir().unwrap() };
-        lab.tell("start", names);
+        lab.run_script("start", names);
         lab
     }
 
-    fn tell(&self, verb: &str, names: &[&str]) {
+    fn run_script(&self, verb: &str, names: &[&str]) {
         let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/labs/sanlock.sh");
         let output = Command::new(script)
             .arg(verb)
@@ -37,8 +37,8 @@ impl SanlockLab {
             .args(names)
             .output()
             .expect("the lab's script");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "sanlock.sh {verb} {names:?}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "sanlock.sh {verb} {names:?}: {stderr}");
     }
 
     /// Returns an observer that reads leases from the sanlock daemon of `host`.
@@ -79,29 +79,30 @@ struct LeaseObserver {
 /// Configures three hosts, with or without watchdogs.
 fn config(watchdog: bool) -> LeaseConfig {
     let member = |(name, id): (&str, u64)| {
-        let host = LeaseHost { host_ids: [(SPACE.to_owned(), id)].into(), watchdog };
+        let host = LeaseHost { host_ids: [(LOCKSPACE.to_owned(), id)].into(), watchdog };
         (MemberName::from(name), host)
     };
     LeaseConfig {
-        lockspaces: vec![SPACE.into()],
+        lockspaces: vec![LOCKSPACE.into()],
         members: [("s1", 1), ("s2", 2), ("s3", 3)].map(member).into_iter().collect(),
     }
 }
 
 impl LeaseObserver {
-    async fn look(&mut self) -> LeaseReadings {
-        let look = self.source.read_with_problems(&self.clock, Instant::now() + Duration::from_secs(3)).await;
-        self.watch.see(look.readings.clone());
-        look
+    async fn poll(&mut self) -> LeaseReadings {
+        let leases =
+            self.source.read_with_problems(&self.clock, Instant::now() + Duration::from_secs(3)).await;
+        self.watch.see(leases.readings.clone());
+        leases
     }
 
     /// Waits until all hosts are alive, and records their leases as a worker would.
     async fn wait_for_all(&mut self) {
         let config = config(false);
-        let begun = Instant::now();
+        let start = Instant::now();
         while self.stored.len() < 3 {
-            assert!(begun.elapsed() < WAIT_LIMIT, "not everybody is alive: {:?}", self.watch);
-            self.look().await;
+            assert!(start.elapsed() < WAIT_TIMEOUT, "not everybody is alive: {:?}", self.watch);
+            self.poll().await;
             for name in config.members.keys() {
                 let alive = self.watch.alive(&config, name);
                 if !alive.is_empty() {
@@ -120,8 +121,8 @@ impl LeaseObserver {
         config.members.keys().filter(dead).map(ToString::to_string).collect()
     }
 
-    fn state(look: &LeaseReadings, host_id: u64) -> Option<(HostState, u64)> {
-        let row = look.readings.first()?.host(host_id)?;
+    fn state(leases: &LeaseReadings, host_id: u64) -> Option<(HostState, u64)> {
+        let row = leases.readings.first()?.host(host_id)?;
         Some((row.state?, row.generation))
     }
 }
@@ -134,50 +135,50 @@ async fn pause() {
 #[ignore = "needs root, sanlock and loop devices; run by scripts/test sanlock"]
 async fn a_killed_host_proves_with_an_attested_watchdog_and_no_more_once_it_returned() {
     let lab = SanlockLab::start(&["s1", "s2", "s3"]);
-    let mut eye = lab.observer("s1");
-    eye.wait_for_all().await;
-    assert!(eye.dead(true).is_empty());
+    let mut observer = lab.observer("s1");
+    observer.wait_for_all().await;
+    assert!(observer.dead(true).is_empty());
 
-    lab.tell("kill", &["s2"]);
-    let begun = Instant::now();
-    let mut said = Vec::new();
-    while eye.dead(true).is_empty() {
-        assert!(begun.elapsed() < WAIT_LIMIT, "never proven; states {said:?}");
-        let look = eye.look().await;
-        if let Some((state, _)) = LeaseObserver::state(&look, 2)
-            && said.last() != Some(&state)
+    lab.run_script("kill", &["s2"]);
+    let start = Instant::now();
+    let mut states = Vec::new();
+    while observer.dead(true).is_empty() {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "never proven; states {states:?}");
+        let leases = observer.poll().await;
+        if let Some((state, _)) = LeaseObserver::state(&leases, 2)
+            && states.last() != Some(&state)
         {
-            said.push(state);
+            states.push(state);
         }
-        assert!(eye.dead(false).is_empty(), "nothing is proven without watchdogs");
+        assert!(observer.dead(false).is_empty(), "nothing is proven without watchdogs");
         pause().await;
     }
-    let took = begun.elapsed().as_secs();
-    assert_eq!(said, [HostState::Live, HostState::Fail, HostState::Dead]);
-    assert_eq!(eye.dead(true), ["s2"]);
-    let proof = eye.watch.dead(&config(true), &"s2".into(), &eye.stored[&"s2".into()]).unwrap();
+    let took = start.elapsed().as_secs();
+    assert_eq!(states, [HostState::Live, HostState::Fail, HostState::Dead]);
+    assert_eq!(observer.dead(true), ["s2"]);
+    let proof = observer.watch.dead(&config(true), &"s2".into(), &observer.stored[&"s2".into()]).unwrap();
     let [evidence] = proof.evidence() else { panic!("{proof:?}") };
     assert!(evidence.unchanged_s > DEAD_AFTER, "{evidence:?}");
-    assert_eq!(vec![evidence.lease.clone()], eye.stored[&"s2".into()]);
+    assert_eq!(vec![evidence.lease.clone()], observer.stored[&"s2".into()]);
     println!("proven {took} s after the kill: {evidence:?}");
 
     let verdict = |watchdog| {
-        let rows = eye.watch.rows(&config(watchdog), Some(&eye.stored), &BTreeMap::new());
+        let rows = observer.watch.rows(&config(watchdog), Some(&observer.stored), &BTreeMap::new());
         let row = rows.into_iter().find(|r| r.host_id == Some(2)).unwrap();
         (row.proves, row.reasons.iter().map(|r| r.code).collect::<Vec<_>>())
     };
     assert_eq!(verdict(true), (ProofProgress::Dead, vec![]));
     assert_eq!(verdict(false), (ProofProgress::Nothing, vec!["no_watchdog"]));
 
-    lab.tell("join", &["s2"]);
-    let begun = Instant::now();
+    lab.run_script("join", &["s2"]);
+    let start = Instant::now();
     let mut returned = 0;
     while returned < 10 {
-        assert!(begun.elapsed() < WAIT_LIMIT, "it never returned");
-        let look = eye.look().await;
-        if LeaseObserver::state(&look, 2) == Some((HostState::Live, 2)) {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "it never returned");
+        let leases = observer.poll().await;
+        if LeaseObserver::state(&leases, 2) == Some((HostState::Live, 2)) {
             returned += 1;
-            assert!(eye.dead(true).is_empty(), "a host that returned is not dead");
+            assert!(observer.dead(true).is_empty(), "a host that returned is not dead");
         }
         pause().await;
     }
@@ -187,38 +188,43 @@ async fn a_killed_host_proves_with_an_attested_watchdog_and_no_more_once_it_retu
 #[ignore = "needs root, sanlock and loop devices; run by scripts/test sanlock"]
 async fn a_host_that_lost_its_storage_proves_nothing_as_observer_and_is_not_dead_once_it_is_back() {
     let lab = SanlockLab::start(&["s1", "s2", "s3"]);
-    let (mut well, mut lost) = (lab.observer("s1"), lab.observer("s2"));
-    well.wait_for_all().await;
-    lost.wait_for_all().await;
+    let (mut healthy, mut cut_off) = (lab.observer("s1"), lab.observer("s2"));
+    healthy.wait_for_all().await;
+    cut_off.wait_for_all().await;
 
-    lab.tell("cut", &["s2"]);
-    let begun = Instant::now();
+    lab.run_script("cut", &["s2"]);
+    let start = Instant::now();
     let mut others_called_dead = 0;
     // The processes of `s2` keep running, yet it is proven dead: the result of attesting a watchdog that does
     // not exist.
-    while well.dead(true).is_empty() || others_called_dead < 5 {
-        assert!(begun.elapsed() < WAIT_LIMIT, "dead for s1: {:?}; s2: {:?}", well.dead(true), lost.watch);
-        well.look().await;
-        let look = lost.look().await;
-        let dead = |id| LeaseObserver::state(&look, id).is_some_and(|(state, _)| state == HostState::Dead);
+    while healthy.dead(true).is_empty() || others_called_dead < 5 {
+        assert!(
+            start.elapsed() < WAIT_TIMEOUT,
+            "dead for s1: {:?}; s2: {:?}",
+            healthy.dead(true),
+            cut_off.watch
+        );
+        healthy.poll().await;
+        let leases = cut_off.poll().await;
+        let dead = |id| LeaseObserver::state(&leases, id).is_some_and(|(state, _)| state == HostState::Dead);
         others_called_dead += usize::from(dead(1) && dead(3));
-        assert!(lost.dead(true).is_empty(), "an observer without storage proves nothing");
+        assert!(cut_off.dead(true).is_empty(), "an observer without storage proves nothing");
         pause().await;
     }
-    assert_eq!(well.dead(true), ["s2"]);
+    assert_eq!(healthy.dead(true), ["s2"]);
 
-    lab.tell("mend", &["s2"]);
-    let begun = Instant::now();
+    lab.run_script("mend", &["s2"]);
+    let start = Instant::now();
     let mut back = 0;
     while back < 10 {
-        assert!(begun.elapsed() < WAIT_LIMIT, "it never came back");
-        let look = well.look().await;
-        if LeaseObserver::state(&look, 2) == Some((HostState::Live, 1)) {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "it never came back");
+        let leases = healthy.poll().await;
+        if LeaseObserver::state(&leases, 2) == Some((HostState::Live, 1)) {
             back += 1;
-            assert!(well.dead(true).is_empty(), "it was never dead: the generation is the same");
+            assert!(healthy.dead(true).is_empty(), "it was never dead: the generation is the same");
         }
-        lost.look().await;
-        assert!(lost.dead(true).is_empty(), "storage that is back makes no old look fresh");
+        cut_off.poll().await;
+        assert!(cut_off.dead(true).is_empty(), "storage that is back makes no old look fresh");
         pause().await;
     }
 }
@@ -227,37 +233,37 @@ async fn a_host_that_lost_its_storage_proves_nothing_as_observer_and_is_not_dead
 #[ignore = "needs root, sanlock and loop devices; run by scripts/test sanlock"]
 async fn an_observer_that_was_stopped_proves_nothing_when_it_goes_on() {
     let lab = SanlockLab::start(&["s1", "s2", "s3"]);
-    let (mut well, mut stopped) = (lab.observer("s1"), lab.observer("s3"));
-    well.wait_for_all().await;
+    let (mut healthy, mut stopped) = (lab.observer("s1"), lab.observer("s3"));
+    healthy.wait_for_all().await;
     stopped.wait_for_all().await;
 
-    lab.tell("pause", &["s3"]);
-    let look = stopped.look().await;
-    assert!(look.readings.is_empty());
-    assert!(matches!(look.problems[0].error, SanlockError::Deadline { .. }), "{:?}", look.problems);
+    lab.run_script("pause", &["s3"]);
+    let leases = stopped.poll().await;
+    assert!(leases.readings.is_empty());
+    assert!(matches!(leases.problems[0].error, SanlockError::Deadline { .. }), "{:?}", leases.problems);
 
-    let begun = Instant::now();
-    while well.dead(true).is_empty() {
-        assert!(begun.elapsed() < WAIT_LIMIT, "s3 is never dead for s1");
-        well.look().await;
+    let start = Instant::now();
+    while healthy.dead(true).is_empty() {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "s3 is never dead for s1");
+        healthy.poll().await;
         pause().await;
     }
-    assert_eq!(well.dead(true), ["s3"]);
+    assert_eq!(healthy.dead(true), ["s3"]);
 
-    let begun = Instant::now();
+    let start = Instant::now();
     let mut others_called_dead = 0;
     // Query the stopped daemon before resuming it, so that it answers before it has reread any lease.
     let resume = async {
         pause().await;
-        lab.tell("resume", &["s3"]);
+        lab.run_script("resume", &["s3"]);
     };
-    let mut first = Some(tokio::join!(stopped.look(), resume).0);
-    while begun.elapsed() < Duration::from_secs(12) {
-        let look = match first.take() {
-            Some(look) => look,
-            None => stopped.look().await,
+    let mut first = Some(tokio::join!(stopped.poll(), resume).0);
+    while start.elapsed() < Duration::from_secs(12) {
+        let leases = match first.take() {
+            Some(leases) => leases,
+            None => stopped.poll().await,
         };
-        let dead = |id| LeaseObserver::state(&look, id).is_some_and(|(state, _)| state == HostState::Dead);
+        let dead = |id| LeaseObserver::state(&leases, id).is_some_and(|(state, _)| state == HostState::Dead);
         others_called_dead += usize::from(dead(1) && dead(2));
         assert!(stopped.dead(true).is_empty(), "an observer that was stopped proves nothing");
         pause().await;

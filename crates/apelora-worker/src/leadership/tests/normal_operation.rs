@@ -13,17 +13,17 @@ async fn a_failed_member_is_switched_off_once_and_proven_off() {
     let harness = Harness::new();
     let mut worker = harness.start();
     wait_secs(20).await;
-    assert_eq!(worker.context.health.ready(worker.context.clock.boot()), Ok("leading, epoch 1".into()));
+    assert_eq!(worker.context.health.readiness(worker.context.clock.boot()), Ok("leading, epoch 1".into()));
     harness.fail("s3");
     wait_secs(60).await;
     assert!(harness.is_fenced("s3"));
-    assert_eq!((harness.sends(), harness.open_records(), harness.epoch()), (1, 0, 1));
-    let words = worker.notice_kinds();
+    assert_eq!((harness.power_off_count(), harness.open_records(), harness.epoch()), (1, 0, 1));
+    let kinds = worker.notice_kinds();
     let order = ["elected", "grace", "intent", "permitted", "sent", "ended", "fenced"];
-    let places: Vec<_> = order.iter().map(|w| words.iter().position(|x| x == w).expect(w)).collect();
-    assert!(places.is_sorted(), "{words:?}");
+    let positions: Vec<_> = order.iter().map(|w| kinds.iter().position(|x| x == w).expect(w)).collect();
+    assert!(positions.is_sorted(), "{kinds:?}");
     worker.assert_metrics_match(&harness);
-    assert_eq!(harness.audited(RecordOutcome::Success), 1);
+    assert_eq!(harness.audit_count(RecordOutcome::Success), 1);
     assert_eq!(worker.metric("apelora_fence_proofs_total{kind=\"power-off\"}"), 1);
     assert_eq!(worker.metric("apelora_bmc_power_off_duration_seconds_count"), 1);
     assert_eq!(worker.metric("apelora_supervisor_leader"), 1);
@@ -78,17 +78,17 @@ async fn a_persons_word_is_told_once() {
     {
         let now = worker.context.clock.boot().since_boot();
         let mut store = harness.database.store.lock().unwrap();
-        let shown = store.members[&"s3".into()].incarnation;
-        store.confirm_off(now, &"s3".into(), shown, true).unwrap();
+        let incarnation = store.members[&"s3".into()].incarnation;
+        store.confirm_off(now, &"s3".into(), incarnation, true).unwrap();
     }
     wait_secs(60).await;
-    assert_eq!((harness.sends(), harness.is_fenced("s3")), (0, true));
-    let told = worker
+    assert_eq!((harness.power_off_count(), harness.is_fenced("s3")), (0, true));
+    let count = worker
         .notices()
         .iter()
         .filter(|n| n.to_string().contains("proven off by a person's confirmation"))
         .count();
-    assert_eq!(told, 1);
+    assert_eq!(count, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,7 +98,7 @@ async fn a_worker_that_is_stopped_lets_the_lease_go() {
     wait_secs(10).await;
     let second = harness.start();
     wait_secs(10).await;
-    assert_eq!(second.context.health.ready(second.context.clock.boot()), Ok("following".into()));
+    assert_eq!(second.context.health.readiness(second.context.clock.boot()), Ok("following".into()));
     first.stop.send_replace(true);
     wait_secs(6).await;
     assert!(first.task.is_finished());
@@ -116,9 +116,9 @@ async fn dry_run_stops_before_the_permit() {
     wait_secs(20).await;
     harness.fail("s3");
     wait_secs(120).await;
-    assert_eq!((harness.sends(), harness.is_fenced("s3")), (0, false));
-    let words = worker.notice_kinds();
-    assert!(words.contains(&"intent") && !words.contains(&"permitted"), "{words:?}");
+    assert_eq!((harness.power_off_count(), harness.is_fenced("s3")), (0, false));
+    let kinds = worker.notice_kinds();
+    assert!(kinds.contains(&"intent") && !kinds.contains(&"permitted"), "{kinds:?}");
     worker.assert_metrics_match(&harness);
 }
 
@@ -130,7 +130,7 @@ async fn an_invalid_map_switches_nothing_off_and_says_why() {
     harness.write_map(r#"{"members": {"s1": {"provider": "lima", "address": "other"}}}"#);
     harness.fail("s3");
     wait_secs(90).await;
-    assert_eq!(harness.sends(), 0);
+    assert_eq!(harness.power_off_count(), 0);
     assert_eq!(worker.metric("apelora_fence_mapping_valid"), 0);
     assert!(harness.status().map.problem.is_some_and(|problem| problem.contains("`s1`")));
     harness.write_valid_map();
@@ -153,9 +153,13 @@ async fn the_member_that_the_worker_runs_on_is_never_its_own_victim() {
     let epoch = harness.epoch();
     harness.fail("s3");
     wait_secs(120).await;
-    assert_eq!((harness.sends(), harness.epoch()), (0, epoch), "it steps down and does not campaign");
-    let ready = worker.context.health.ready(worker.context.clock.boot());
-    assert!(ready.is_err_and(|why| why.contains("Offline")));
+    assert_eq!(
+        (harness.power_off_count(), harness.epoch()),
+        (0, epoch),
+        "it steps down and does not campaign"
+    );
+    let ready = worker.context.health.readiness(worker.context.clock.boot());
+    assert!(ready.is_err_and(|err| err.contains("Offline")));
     harness.cluster.set("s3", ListedStatus::Online);
     wait_secs(20).await;
     assert_eq!(harness.epoch(), epoch + 1, "it campaigns again");
@@ -178,7 +182,7 @@ async fn restarts_are_permitted_by_the_loop_alone() {
     let stored = harness.database.store.lock().unwrap().read(std::time::Duration::ZERO);
     let incarnation = stored.members[&"s3".into()].incarnation;
     // The loop has ended.
-    let (leader_loop, messages) = crate::shell::LoopSender::channel();
+    let (leader_loop, messages) = crate::leadership::LoopSender::channel();
     drop(messages);
     assert_eq!(leader_loop.may_recover(&"s3".into(), incarnation).await, Permission::NotNow);
     drop(worker);

@@ -12,16 +12,16 @@ use apelora_incus::Client;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::cluster::{Cluster as _, Endpoints};
+use super::cluster::{ClusterSource as _, IncusCluster};
 use crate::sync::lock;
 
 /// Time limit for probing the address of a member that the cluster lists as down.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a request to a member that the cluster lists as up.
 ///
-/// The limit is longer than [`ANSWER_LIMIT`]: if a busy member were mistaken for silent after a power-off,
+/// The limit is longer than [`ANSWER_TIMEOUT`]: if a busy member were mistaken for silent after a power-off,
 /// all restarts would stop.
-const REPORT_LIMIT: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of members asked for a report in one pass.
 const REPORTS_PER_PASS: usize = 16;
 /// How long a complete report is cached.
@@ -49,31 +49,35 @@ enum ReportPart {
     Report(MemberName, CachedReport),
 }
 
-impl Endpoints {
+impl IncusCluster {
     /// Refreshes the stale reports of members that are up, and returns all reports.
     pub(super) async fn read_reports(
         &self,
         clock: &Arc<dyn Clock>,
         view: &ClusterView,
-        ask_all: bool,
+        probe_all: bool,
     ) -> BTreeMap<MemberName, MemberReport> {
         let now = clock.boot();
-        let alive: BTreeSet<_> =
-            view.members().iter().filter(|l| l.status.is_alive()).map(|l| l.name.clone()).collect();
+        let alive: BTreeSet<_> = view
+            .members()
+            .iter()
+            .filter(|listed| listed.status.is_alive())
+            .map(|listed| listed.name.clone())
+            .collect();
         let mut requests = JoinSet::new();
         if let Some(client) = self.client() {
-            for member in self.members_to_ask(&alive, now) {
+            for member in self.members_to_refresh(&alive, now) {
                 requests.spawn(read_report(client.another(), Arc::clone(clock), member));
             }
         }
-        for listed in view.members().iter().filter(|_| ask_all) {
-            let limit = if listed.status.is_alive() { REPORT_LIMIT } else { ANSWER_LIMIT };
+        for listed in view.members().iter().filter(|_| probe_all) {
+            let limit = if listed.status.is_alive() { REPORT_TIMEOUT } else { ANSWER_TIMEOUT };
             let (member, answers) = (listed.name.clone(), self.answers_within(&listed.name, limit));
             requests.spawn(async move { ReportPart::Answers(member, answers.await) });
         }
         let mut reports: BTreeMap<MemberName, MemberReport> = BTreeMap::new();
-        while let Some(ended) = requests.join_next().await {
-            match ended {
+        while let Some(joined) = requests.join_next().await {
+            match joined {
                 Ok(ReportPart::Answers(member, answers)) => {
                     reports.entry(member).or_default().answers = Some(answers);
                 }
@@ -90,7 +94,7 @@ impl Endpoints {
     }
 
     /// Returns the members whose reports are missing or stale. Drops the reports of members that are down.
-    fn members_to_ask(&self, alive: &BTreeSet<MemberName>, now: BootTime) -> Vec<MemberName> {
+    fn members_to_refresh(&self, alive: &BTreeSet<MemberName>, now: BootTime) -> Vec<MemberName> {
         let mut reports = lock(&self.reports);
         reports.retain(|member, _| alive.contains(member));
         let stale =
@@ -101,7 +105,7 @@ impl Endpoints {
 
 /// Asks the cluster for one member's hardware UUID and uptime.
 async fn read_report(client: Client, clock: Arc<dyn Clock>, member: MemberName) -> ReportPart {
-    let deadline = Instant::now() + REPORT_LIMIT;
+    let deadline = Instant::now() + REPORT_TIMEOUT;
     let state = client.member_state(member.as_str(), deadline).await;
     let read_at = clock.boot();
     let uptime = state.ok().and_then(|state| u64::try_from(state.uptime).ok());

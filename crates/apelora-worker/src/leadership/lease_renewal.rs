@@ -22,7 +22,7 @@ const STUCK_AFTER_PASSES: u32 = 3;
 const MARGIN: Duration = Duration::from_secs(1);
 /// Pause before retrying a renewal of the leader lease. It applies after a failure, and while the leader loop
 /// is stuck.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// When the leader loop last made progress, in milliseconds of the boot clock.
 #[derive(Debug, Default)]
@@ -53,9 +53,9 @@ pub(super) async fn run(term: LeaderTerm, progress: Arc<LoopProgress>, renew_now
             () = renew_now.notified() => {}
         }
         if progress.is_stuck(context.clock.boot(), limits) {
-            context.metrics.renewal(RenewalResult::Withheld);
+            context.metrics.record_renewal(RenewalResult::Withheld);
             error!("the leader loop is stuck; the lease is not renewed");
-            next = Instant::now() + RETRY_PAUSE;
+            next = Instant::now() + RETRY_DELAY;
             continue;
         }
         let began = Instant::now();
@@ -63,18 +63,18 @@ pub(super) async fn run(term: LeaderTerm, progress: Arc<LoopProgress>, renew_now
         let renewed = timeout(limits.lease_statement * 2, lease.renew()).await;
         match renewed.unwrap_or(Err(CommitError::Unknown)) {
             Ok(deadline) => {
-                context.metrics.renewal(RenewalResult::Renewed);
+                context.metrics.record_renewal(RenewalResult::Renewed);
                 leader_loop.send(LoopMessage::LeaseRenewed(deadline));
                 next = began + interval;
             }
             Err(CommitError::Deposed) => {
-                context.metrics.renewal(RenewalResult::Deposed);
+                context.metrics.record_renewal(RenewalResult::Deposed);
                 return leader_loop.send(LoopMessage::LeaseLost);
             }
             Err(failure) => {
-                context.metrics.renewal(RenewalResult::Failed);
+                context.metrics.record_renewal(RenewalResult::Failed);
                 warn!(?failure, "the lease could not be renewed");
-                next = Instant::now() + RETRY_PAUSE;
+                next = Instant::now() + RETRY_DELAY;
             }
         }
     }

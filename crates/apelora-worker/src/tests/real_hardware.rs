@@ -12,14 +12,14 @@ use apelora_fencing::write::RecordOutcome;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-use super::harness::{PowerOffEnd, fence_in_real_time};
-use super::simulated_bmcs::{PASSWORD, SECRET, Site, UUID, ipmi, map_of};
+use super::harness::{PowerOffResult, fence_in_real_time};
+use super::simulated_bmcs::{BmcFactory, PASSWORD, SECRET, UUID, ipmi, map_of};
 use crate::check::{CheckRow, check};
 use crate::secret::EnvironmentSecrets;
 use crate::{ProviderSettings, Providers};
 
 /// Time limit for one reading, as in `apelora bmc check`.
-const CHECK_LIMIT: Duration = Duration::from_secs(30);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Real time between two readings after a power-off.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -27,23 +27,31 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Hardware {
     map: Value,
     secrets: EnvironmentSecrets,
-    off: Option<String>,
-    pace: Duration,
+    power_off_uuid: Option<String>,
+    poll_interval: Duration,
 }
 
 impl Hardware {
     /// Reads the settings from the environment.
     #[expect(clippy::disallowed_methods, reason = "where an operator names the hardware and its secrets")]
-    pub(super) fn given() -> Self {
+    pub(super) fn from_env() -> Self {
         let map = std::env::var_os("APELORA_REAL_BMC_MAP").expect("set APELORA_REAL_BMC_MAP to a BMC map");
-        let map = std::fs::read(&map).unwrap_or_else(|why| panic!("{}: {why}", map.display()));
-        let off = std::env::var("APELORA_REAL_BMC_OFF").ok();
-        Self { pace: POLL_INTERVAL, ..Self::of(&map, EnvironmentSecrets::new(std::env::vars_os()), off) }
+        let map = std::fs::read(&map).unwrap_or_else(|err| panic!("{}: {err}", map.display()));
+        let power_off_uuid = std::env::var("APELORA_REAL_BMC_OFF").ok();
+        Self {
+            poll_interval: POLL_INTERVAL,
+            ..Self::new(&map, EnvironmentSecrets::new(std::env::vars_os()), power_off_uuid)
+        }
     }
 
-    fn of(map: &[u8], secrets: EnvironmentSecrets, off: Option<String>) -> Self {
-        BmcMap::parse(map, &[]).unwrap_or_else(|why| panic!("the map is refused: {why}"));
-        Self { map: serde_json::from_slice(map).unwrap(), secrets, off, pace: Duration::ZERO }
+    fn new(map: &[u8], secrets: EnvironmentSecrets, power_off_uuid: Option<String>) -> Self {
+        BmcMap::parse(map, &[]).unwrap_or_else(|err| panic!("the map is refused: {err}"));
+        Self {
+            map: serde_json::from_slice(map).unwrap(),
+            secrets,
+            power_off_uuid,
+            poll_interval: Duration::ZERO,
+        }
     }
 
     /// Returns the map entries of one provider.
@@ -70,7 +78,7 @@ impl Hardware {
         let providers = self.providers();
         let mut last = Vec::new();
         for _ in 0..2 {
-            last = check(&providers, &map, &[], CHECK_LIMIT, OffsetDateTime::UNIX_EPOCH).await.unwrap();
+            last = check(&providers, &map, &[], CHECK_TIMEOUT, OffsetDateTime::UNIX_EPOCH).await.unwrap();
             for row in &last {
                 println!("{}", serde_json::to_string(row).unwrap());
             }
@@ -80,21 +88,26 @@ impl Hardware {
     }
 
     /// Switches off only the server whose UUID is given in `APELORA_REAL_BMC_OFF`.
-    pub(super) async fn switch_off(self, provider: &str) -> PowerOffEnd {
-        let off = self.off.as_deref().expect("APELORA_REAL_BMC_OFF must repeat the UUID of the server");
+    pub(super) async fn switch_off(self, provider: &str) -> PowerOffResult {
+        let power_off_uuid =
+            self.power_off_uuid.as_deref().expect("APELORA_REAL_BMC_OFF must repeat the UUID of the server");
         let entries = self.entries(provider);
         let (name, entry) = *entries
             .iter()
-            .find(|(_, entry)| entry["uuid"].as_str().is_some_and(|uuid| uuid.eq_ignore_ascii_case(off)))
-            .unwrap_or_else(|| panic!("no member with the provider {provider} has the UUID {off}"));
-        println!("{name} ({off}) is switched off");
+            .find(|(_, entry)| {
+                entry["uuid"].as_str().is_some_and(|uuid| uuid.eq_ignore_ascii_case(power_off_uuid))
+            })
+            .unwrap_or_else(|| {
+                panic!("no member with the provider {provider} has the UUID {power_off_uuid}")
+            });
+        println!("{name} ({power_off_uuid}) is switched off");
         let map = map_of([("s1", entry.clone())]);
-        let pace = self.pace;
-        let ended = fence_in_real_time(&self.providers(), &map, pace).await;
-        for evidence in &ended.last.evidence {
+        let poll_interval = self.poll_interval;
+        let ended = fence_in_real_time(&self.providers(), &map, poll_interval).await;
+        for evidence in &ended.record.evidence {
             println!("{:>8} ms  {:?}  {}", evidence.offset.as_millis(), evidence.what, evidence.detail);
         }
-        let last = &ended.last;
+        let last = &ended.record;
         assert_eq!(last.outcome, RecordOutcome::Success);
         assert!(matches!(last.reason, ReasonCode::PoweredOff | ReasonCode::AlreadyOff), "{}", last.reason);
         assert!(last.sent && last.proof.is_some());
@@ -103,17 +116,21 @@ impl Hardware {
 }
 
 /// Wraps simulated BMCs so that the tests for real hardware can run against them.
-fn simulated(entries: &[(&str, &Value)], off: Option<&str>) -> Hardware {
+fn simulated(entries: &[(&str, &Value)], power_off_uuid: Option<&str>) -> Hardware {
     let members: serde_json::Map<_, _> =
         entries.iter().map(|(name, entry)| ((*name).to_owned(), (*entry).clone())).collect();
     let secrets = EnvironmentSecrets::new([(SECRET, PASSWORD)]);
-    Hardware::of(json!({ "members": members }).to_string().as_bytes(), secrets, off.map(str::to_owned))
+    Hardware::new(
+        json!({ "members": members }).to_string().as_bytes(),
+        secrets,
+        power_off_uuid.map(str::to_owned),
+    )
 }
 
 #[tokio::test]
 async fn simulated_bmcs_pass_for_real_ones() {
-    let site = Site::new();
-    let (redfish, ipmi) = (site.redfish().await, ipmi().await);
+    let factory = BmcFactory::new();
+    let (redfish, ipmi) = (factory.redfish().await, ipmi().await);
     let one = || simulated(&[("rack1", &redfish.entry)], Some(&UUID.to_uppercase()));
     let other = || simulated(&[("rack2", &ipmi.entry)], Some(UUID));
     assert_eq!(one().read_all("redfish").await[0].power.as_deref(), Some("On"));
@@ -121,8 +138,8 @@ async fn simulated_bmcs_pass_for_real_ones() {
     assert_eq!((redfish.bmc().power_offs(), ipmi.bmc.power_offs()), (0, 0), "reading switches nothing");
 
     for reason in [ReasonCode::PoweredOff, ReasonCode::AlreadyOff] {
-        assert_eq!(one().switch_off("redfish").await.last.reason, reason);
-        assert_eq!(other().switch_off("ipmi").await.last.reason, reason);
+        assert_eq!(one().switch_off("redfish").await.record.reason, reason);
+        assert_eq!(other().switch_off("ipmi").await.record.reason, reason);
     }
     assert_eq!((redfish.bmc().power_offs() > 0, ipmi.bmc.power_offs() > 0), (true, true));
 }
@@ -130,8 +147,8 @@ async fn simulated_bmcs_pass_for_real_ones() {
 #[tokio::test]
 #[should_panic(expected = "has the UUID 61a39523-78f2-11e5-9862-e6402cfc3223")]
 async fn a_server_whose_uuid_was_not_repeated_is_left_alone() {
-    let site = Site::new();
-    let redfish = site.redfish().await;
+    let factory = BmcFactory::new();
+    let redfish = factory.redfish().await;
     let other = simulated(&[("rack1", &redfish.entry)], Some(super::simulated_bmcs::OTHER_UUID));
     other.switch_off("redfish").await;
 }
@@ -139,8 +156,8 @@ async fn a_server_whose_uuid_was_not_repeated_is_left_alone() {
 #[tokio::test]
 #[should_panic(expected = "a power-off of one of them would be refused")]
 async fn hardware_that_cannot_be_used_fails_the_test() {
-    let site = Site::new();
-    let redfish = site.redfish().await;
-    let wrong = super::simulated_bmcs::with(&redfish.entry, "uuid", super::simulated_bmcs::OTHER_UUID);
+    let factory = BmcFactory::new();
+    let redfish = factory.redfish().await;
+    let wrong = super::simulated_bmcs::with_key(&redfish.entry, "uuid", super::simulated_bmcs::OTHER_UUID);
     simulated(&[("rack1", &wrong)], None).read_all("redfish").await;
 }

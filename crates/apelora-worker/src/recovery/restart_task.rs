@@ -17,18 +17,18 @@ use crate::metrics::RestartOutcome;
 use crate::notice::Notice;
 
 /// Time limit for the cluster to accept a move or start request (tests/data/incus/README.md section 6).
-const REQUEST_LIMIT: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time limit for a move, which only changes the cluster's database.
-const MOVE_LIMIT: Duration = Duration::from_secs(60);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for starting an instance. On timeout, Incus continues the start, and the worker checks the
 /// instance again.
-const START_LIMIT: Duration = Duration::from_secs(180);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long the cluster may be unreadable before this is reported.
-const UNREADABLE_LIMIT: Duration = Duration::from_secs(60);
+const UNREADABLE_WARNING_DELAY: Duration = Duration::from_secs(60);
 /// Delay before retrying a database write or probing the fenced member again.
-const RETRY_PAUSE: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// Longest sleep between two checks of the boot clock. Timers stop during a suspend; that clock does not.
-const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// Restarts one instance, as a task of its own.
 pub(super) struct RestartTask {
@@ -91,15 +91,15 @@ impl RestartTask {
                 self.run_steps().await
             };
             match pause {
-                Pause::Wait(time) => {
-                    self.sleep(time).await;
+                Pause::Wait(duration) => {
+                    self.sleep(duration).await;
                     self.restart.heard(ActionResult::Waited);
                 }
-                Pause::NotNow(time) => {
-                    self.wait_for_permission(time).await;
+                Pause::NotNow(duration) => {
+                    self.wait_for_permission(duration).await;
                     self.restart.heard(ActionResult::Waited);
                 }
-                Pause::Retry => self.sleep(RETRY_PAUSE).await,
+                Pause::Retry => self.sleep(RETRY_DELAY).await,
                 Pause::Ended => return,
             }
         }
@@ -108,7 +108,7 @@ impl RestartTask {
     /// Carries out steps until one has to wait.
     async fn run_steps(&mut self) -> Pause {
         let mut client = None;
-        let (member, incarnation) = RestartKey::of(self.restart.row()).fenced;
+        let (member, incarnation) = RestartKey::from_row(self.restart.row()).fenced;
         loop {
             if self.target.has_changed().unwrap_or(false) {
                 let target = self.target.borrow_and_update().clone();
@@ -119,79 +119,81 @@ impl RestartTask {
             }
             self.ready.mark_unchanged();
             let permission = self.context.leader_loop.may_recover(&member, incarnation).await;
-            let act = self.restart.next(permission);
-            let refusal = match &act {
+            let action = self.restart.next(permission);
+            let refusal = match &action {
                 RestartAction::Move(_) | RestartAction::Start => {
                     let refusal = self.liveness_refusal(&member, incarnation).await;
                     // Ask for permission again, because probing the fenced member may have taken a second.
                     let permission = self.context.leader_loop.may_recover(&member, incarnation).await;
                     if refusal.is_none() && permission != Permission::Granted {
-                        return Pause::NotNow(RETRY_PAUSE);
+                        return Pause::NotNow(RETRY_DELAY);
                     }
                     refusal
                 }
                 // The row must not say that a step has begun if the step would be refused.
                 RestartAction::Save(row) if self.begins_step(row) => {
                     if self.liveness_refusal(&member, incarnation).await.is_some() {
-                        return Pause::Wait(RETRY_PAUSE);
+                        return Pause::Wait(RETRY_DELAY);
                     }
                     None
                 }
                 _ => None,
             };
-            let heard = match &act {
+            let result = match &action {
                 RestartAction::Save(row) => match self.context.save(row).await {
-                    SaveOutcome::Saved(before) => {
-                        self.report_step(before, row);
+                    SaveOutcome::Saved(previous) => {
+                        self.report_step(previous, row);
                         ActionResult::Saved
                     }
                     SaveOutcome::Retry => return Pause::Retry,
                     SaveOutcome::LeaseLost => return Pause::Ended,
                 },
-                RestartAction::Wait(time) if permission == Permission::Granted => return Pause::Wait(*time),
-                RestartAction::Wait(time) => return Pause::NotNow(*time),
+                RestartAction::Wait(duration) if permission == Permission::Granted => {
+                    return Pause::Wait(*duration);
+                }
+                RestartAction::Wait(duration) => return Pause::NotNow(*duration),
                 RestartAction::End => return Pause::Ended,
                 RestartAction::Locate | RestartAction::Move(_) | RestartAction::Start => {
                     if client.is_none() {
                         client = self.context.worker.cluster.client();
                     }
                     match (&client, refusal) {
-                        (_, Some(why)) => ActionResult::Unreadable(why),
-                        (Some(client), None) => self.request(client, &act).await,
+                        (_, Some(reason)) => ActionResult::Unreadable(reason),
+                        (Some(client), None) => self.request(client, &action).await,
                         (None, None) => {
                             ActionResult::Unreadable("there is no endpoint of the cluster".into())
                         }
                     }
                 }
             };
-            match &heard {
-                ActionResult::Failed(why) => {
+            match &result {
+                ActionResult::Failed(reason) => {
                     self.clear_unreadable();
-                    self.report_problem(why);
+                    self.report_problem(reason);
                 }
-                ActionResult::Unreadable(why) => {
+                ActionResult::Unreadable(reason) => {
                     // Another endpoint may answer.
                     client = None;
                     if permission == Permission::Granted {
-                        self.report_unreadable(why);
+                        self.report_unreadable(reason);
                     }
                 }
                 ActionResult::Accepted | ActionResult::Saved => self.clear_unreadable(),
                 _ => {}
             }
-            self.restart.heard(heard);
+            self.restart.heard(result);
             if self.restart.seen_at_home() {
                 let now = self.context.worker.clock.boot();
-                self.context.liveness.saw_alive(&member, incarnation, now).await;
+                self.context.liveness.record_alive(&member, incarnation, now).await;
                 if let Some(proof) =
                     self.context.proof(&member).filter(|proof| proof.incarnation == incarnation)
                 {
                     self.context.store_seen_alive(&member, &proof).await;
                 }
-                let why = format!(
+                let reason = format!(
                     "one of them runs on {member}, which may be back; if it should not be running, switch it off"
                 );
-                self.context.report_wait(&(member.clone(), incarnation), &why);
+                self.context.report_wait(&(member.clone(), incarnation), &reason);
             }
         }
     }
@@ -199,7 +201,7 @@ impl RestartTask {
     /// Whether storing `row` marks the beginning of a move or a start.
     fn begins_step(&self, row: &RecoveryRow) -> bool {
         matches!(row.step, RestartStep::Moving | RestartStep::Starting)
-            && self.context.rows.get(&RestartKey::of(row)).is_none_or(|stored| stored.step < row.step)
+            && self.context.rows.get(&RestartKey::from_row(row)).is_none_or(|stored| stored.step < row.step)
     }
 
     /// Returns why the instance must not be moved or started now, or `None` if that is safe.
@@ -212,51 +214,56 @@ impl RestartTask {
             return Some("the restart may not continue at the moment".to_owned());
         };
         let fenced = (member.clone(), incarnation);
-        if let Some(origin) = self.context.unproven_origin(&RestartKey::of(self.restart.row())).await {
-            let why =
+        if let Some(origin) = self.context.unproven_origin(&RestartKey::from_row(self.restart.row())).await {
+            let reason =
                 format!("an instance may still run on {origin}, which is neither Online nor proven off");
-            self.context.report_wait(&fenced, &why);
-            return Some(why);
+            self.context.report_wait(&fenced, &reason);
+            return Some(reason);
         }
         let obstacle = match liveness.check(&*worker.cluster, &*worker.clock, member, &proof).await {
             Liveness::Silent => None,
             Liveness::Answers => Some(Obstacle::Answers),
             Liveness::WasAlive => Some(Obstacle::WasAlive),
         };
-        self.context.set_alive(&fenced, obstacle.clone());
-        let why = obstacle?.clause(member);
+        self.context.set_liveness_obstacle(&fenced, obstacle.clone());
+        let reason = obstacle?.clause(member);
         self.context.store_seen_alive(member, &proof).await;
-        self.context.report_wait(&fenced, &why);
-        Some(why)
+        self.context.report_wait(&fenced, &reason);
+        Some(reason)
     }
 
     /// Sends the request for one step to the cluster and waits for its result.
-    async fn request(&self, client: &Client, act: &RestartAction) -> ActionResult {
+    async fn request(&self, client: &Client, action: &RestartAction) -> ActionResult {
         let row = self.restart.row();
         let (project, name) = (row.project.as_str(), row.instance.as_str());
-        let deadline = Instant::now() + REQUEST_LIMIT;
-        match act {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        match action {
             RestartAction::Move(target) => {
                 let operation = client.move_instance(project, name, target.as_str(), deadline).await;
-                wait_for(client, operation, MOVE_LIMIT).await
+                wait_for_operation(client, operation, MOVE_TIMEOUT).await
             }
             RestartAction::Start => {
-                wait_for(client, client.start_instance(project, name, deadline).await, START_LIMIT).await
+                wait_for_operation(
+                    client,
+                    client.start_instance(project, name, deadline).await,
+                    START_TIMEOUT,
+                )
+                .await
             }
             _ => self.context.locator.locate(&*self.context.worker.cluster, client, project, name).await,
         }
     }
 
-    /// Sleeps for `time`, measured on the boot clock.
-    async fn sleep(&self, time: Duration) {
+    /// Sleeps for `duration`, measured on the boot clock.
+    async fn sleep(&self, duration: Duration) {
         let clock = &self.context.worker.clock;
-        let until = clock.boot() + time;
+        let until = clock.boot() + duration;
         loop {
-            let left = until.since(clock.boot());
-            if left.is_zero() {
+            let remaining = until.since(clock.boot());
+            if remaining.is_zero() {
                 return;
             }
-            sleep(left.min(LONGEST_SLEEP)).await;
+            sleep(remaining.min(MAX_SLEEP)).await;
         }
     }
 
@@ -280,56 +287,58 @@ impl RestartTask {
         self.unreadable_reported = false;
     }
 
-    /// Reports that the cluster has been unreadable for `UNREADABLE_LIMIT`. Only one report is sent, even if
-    /// the error `why` changes.
-    fn report_unreadable(&mut self, why: &str) {
+    /// Reports that the cluster has been unreadable for `UNREADABLE_WARNING_DELAY`. Only one report is sent, even if
+    /// the error `reason` changes.
+    fn report_unreadable(&mut self, reason: &str) {
         let now = self.context.worker.clock.boot();
         let since = *self.unreadable_since.get_or_insert(now);
-        if now.since(since) >= UNREADABLE_LIMIT && !std::mem::replace(&mut self.unreadable_reported, true) {
-            self.report_problem(why);
+        if now.since(since) >= UNREADABLE_WARNING_DELAY
+            && !std::mem::replace(&mut self.unreadable_reported, true)
+        {
+            self.report_problem(reason);
         }
     }
 
     /// Reports a problem once.
-    fn report_problem(&mut self, why: &str) {
-        if !self.reported.insert(why.to_owned()) {
+    fn report_problem(&mut self, reason: &str) {
+        if !self.reported.insert(reason.to_owned()) {
             return;
         }
         let RecoveryRow { project, instance, .. } = self.restart.row().clone();
-        let problem = why.to_owned();
+        let problem = reason.to_owned();
         self.context.worker.notices.send(Notice::StartRefused { project, instance, problem });
     }
 
     /// Sends notices and updates metrics after a new step was stored.
-    fn report_step(&self, before: Option<RestartStep>, row: &RecoveryRow) {
-        let before = before.unwrap_or(RestartStep::Planned);
-        if before == row.step {
+    fn report_step(&self, previous: Option<RestartStep>, row: &RecoveryRow) {
+        let previous = previous.unwrap_or(RestartStep::Planned);
+        if previous == row.step {
             return;
         }
         let worker = &self.context.worker;
         let (project, instance) = (row.project.clone(), row.instance.clone());
         let arrived = matches!(row.step, RestartStep::Moved | RestartStep::Starting | RestartStep::Done);
-        if let Some(to) = row.target.clone().filter(|_| before < RestartStep::Moved && arrived) {
+        if let Some(target) = row.target.clone().filter(|_| previous < RestartStep::Moved && arrived) {
             let (project, instance) = (project.clone(), instance.clone());
-            worker.notices.send(Notice::Moved { project, instance, to });
+            worker.notices.send(Notice::Moved { project, instance, target });
         }
         match (row.step, row.target.clone()) {
-            (RestartStep::Done, Some(on)) if row.start => {
-                worker.metrics.restart_ended(RestartOutcome::Restarted);
+            (RestartStep::Done, Some(target)) if row.start => {
+                worker.metrics.record_restart(RestartOutcome::Restarted);
                 if let Some(proven_at) = self.proven_at {
-                    worker.metrics.instance_restarted(worker.clock.boot().since(proven_at));
+                    worker.metrics.observe_restart_duration(worker.clock.boot().since(proven_at));
                 }
-                worker.notices.send(Notice::Started { project, instance, on });
+                worker.notices.send(Notice::Started { project, instance, target });
             }
-            (RestartStep::Done, _) => worker.metrics.restart_ended(RestartOutcome::Moved),
+            (RestartStep::Done, _) => worker.metrics.record_restart(RestartOutcome::Moved),
             (RestartStep::GaveUp | RestartStep::ProofLost, _) => {
-                worker.metrics.restart_ended(RestartOutcome::GaveUp);
+                worker.metrics.record_restart(RestartOutcome::GaveUp);
                 if self.restart.is_doubtful() {
-                    worker.metrics.may_run_twice();
+                    worker.metrics.record_may_run_twice();
                 }
-                let (member, why) = (row.member.clone(), row.detail.clone());
-                let doubtful = self.restart.is_doubtful();
-                worker.notices.send(Notice::GaveUp { project, instance, member, why, doubtful });
+                let (member, reason) = (row.member.clone(), row.detail.clone());
+                let may_run_twice = self.restart.is_doubtful();
+                worker.notices.send(Notice::GaveUp { project, instance, member, reason, may_run_twice });
             }
             _ => {}
         }
@@ -337,7 +346,7 @@ impl RestartTask {
 }
 
 /// Waits for an operation of the cluster and returns its result.
-async fn wait_for(
+async fn wait_for_operation(
     client: &Client,
     operation: Result<OperationId, IncusError>,
     limit: Duration,
@@ -345,10 +354,10 @@ async fn wait_for(
     let operation = match operation {
         Ok(operation) => operation,
         // The request was not sent, so it does not count as an attempt.
-        Err(why) if !why.may_have_been_sent() && !matches!(why.problem, Problem::Name { .. }) => {
-            return ActionResult::Unreadable(why.to_string());
+        Err(err) if !err.may_have_been_sent() && !matches!(err.problem, Problem::Name { .. }) => {
+            return ActionResult::Unreadable(err.to_string());
         }
-        Err(why) => return ActionResult::Failed(why.to_string()),
+        Err(err) => return ActionResult::Failed(err.to_string()),
     };
     match client.wait(&operation, Instant::now() + limit).await {
         Ok(OperationOutcome::Success) => ActionResult::Accepted,
@@ -356,6 +365,6 @@ async fn wait_for(
         Ok(OperationOutcome::Unknown) => {
             ActionResult::Failed("the cluster does not know how it ended".into())
         }
-        Err(why) => ActionResult::Failed(format!("it is not known how it ended: {why}")),
+        Err(err) => ActionResult::Failed(format!("it is not known how it ended: {err}")),
     }
 }

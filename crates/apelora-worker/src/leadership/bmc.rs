@@ -24,17 +24,17 @@ pub(crate) trait BmcConnector: Send + Sync {
 pub(crate) trait BmcSession: Send {
     /// Reads identity and power state.
     fn read(&mut self, deadline: Instant) -> BoxFuture<'_, Result<Reported, BmcError>>;
-    /// Sends the power-off, if the permit is valid. `fresh` must be the latest reading of this session.
+    /// Sends the power-off, if the permit is valid. `reading` must be the latest reading of this session.
     fn power_off<'a>(
         &'a mut self,
         permit: &'a SendPermit,
-        fresh: &'a Reading,
+        reading: &'a Reading,
         clock: &'a dyn Clock,
         deadline: Instant,
     ) -> BoxFuture<'a, SendReport>;
     /// When the BMC's certificate expires, in seconds since the Unix epoch; `None` if its expiry is
     /// irrelevant.
-    fn certificate_end(&self) -> Option<i64> {
+    fn certificate_expiry(&self) -> Option<i64> {
         None
     }
     /// Logs out and disconnects.
@@ -54,8 +54,8 @@ impl BmcConnector for Providers {
 }
 
 impl BmcSession for ProviderSession {
-    fn certificate_end(&self) -> Option<i64> {
-        Self::certificate_end(self)
+    fn certificate_expiry(&self) -> Option<i64> {
+        Self::certificate_expiry(self)
     }
 
     fn read(&mut self, deadline: Instant) -> BoxFuture<'_, Result<Reported, BmcError>> {
@@ -65,11 +65,11 @@ impl BmcSession for ProviderSession {
     fn power_off<'a>(
         &'a mut self,
         permit: &'a SendPermit,
-        fresh: &'a Reading,
+        reading: &'a Reading,
         clock: &'a dyn Clock,
         deadline: Instant,
     ) -> BoxFuture<'a, SendReport> {
-        self.force_off(permit, fresh, clock, deadline).boxed()
+        self.force_off(permit, reading, clock, deadline).boxed()
     }
 
     fn close(self: Box<Self>) -> BoxFuture<'static, ()> {

@@ -12,10 +12,10 @@ use tempfile::TempDir;
 use super::harness::{Harness, time_lapse};
 use crate::bmc_map::MapFile;
 use crate::config::IncusConfig;
+use crate::leadership::tests::fakes::VirtualClock;
+use crate::leadership::{ClusterSource as _, IncusCluster};
 use crate::provider::Providers;
 use crate::secret::EnvironmentSecrets;
-use crate::shell::tests::fakes::VirtualClock;
-use crate::shell::{Cluster as _, Endpoints};
 
 async fn site(change: impl FnOnce(&mut SitePlan)) -> (Site, TempDir) {
     let folder = tempfile::tempdir().unwrap();
@@ -35,8 +35,8 @@ fn incus(site: &Site) -> IncusConfig {
     }
 }
 
-fn cluster(config: &IncusConfig) -> Endpoints {
-    Endpoints::new(config, config.access().unwrap(), vec!["worker".into()])
+fn cluster(config: &IncusConfig) -> IncusCluster {
+    IncusCluster::new(config, config.access().unwrap(), vec!["worker".into()])
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,22 +111,22 @@ async fn what_runs_where_is_kept_while_it_can_be_asked() {
     let config = incus(&site);
     let worker = harness.start_with(move |context| context.cluster = Box::new(cluster(&config)));
     harness
-        .wait(120, "every member's instances", |harness| {
+        .wait_until(120, "every member's instances", |harness| {
             harness.database.inventory.lock().unwrap().len() == 4
         })
         .await;
-    let of = |member: &str| harness.database.inventory.lock().unwrap()[&member.into()].clone();
-    assert!(of("s2").is_empty());
+    let inventory_of = |member: &str| harness.database.inventory.lock().unwrap()[&member.into()].clone();
+    assert!(inventory_of("s2").is_empty());
     assert!(
-        matches!(&of("s1")[..], [db] if db.name == "db" && db.autostart == Some(false) && db.was_running)
+        matches!(&inventory_of("s1")[..], [db] if db.name == "db" && db.autostart == Some(false) && db.was_running)
     );
-    let s3 = of("s3");
+    let s3 = inventory_of("s3");
     assert!(matches!(&s3[..], [cache, web] if !cache.shared_storage && web.shared_storage), "{s3:?}");
     assert!(s3.iter().all(|i| i.was_running && !i.has_backups && !i.local_device), "{s3:?}");
     // Incus no longer reports the settings of a dead member's instances, so the stored inventory is kept.
     site.cluster().crash("s3").unwrap();
     tokio::time::sleep(Duration::from_secs(150)).await;
-    assert_eq!(of("s3"), s3);
+    assert_eq!(inventory_of("s3"), s3);
     drop((worker, pace));
 }
 
@@ -144,11 +144,11 @@ async fn a_crashed_member_is_switched_off_through_its_bmc_and_no_other() {
             context.bmcs = Box::new(Providers::new(settings, Arc::new(EnvironmentSecrets::new(secrets))));
             context.bmc_map = MapFile::new(Some(map), Vec::new());
         });
-        harness.wait(120, "the members are known", |harness| harness.known_online() == 4).await;
+        harness.wait_until(120, "the members are known", |harness| harness.online_count() == 4).await;
         site.cluster().crash(victim).unwrap();
-        harness.wait(120, "an intent", |harness| harness.open_records() == 1).await;
+        harness.wait_until(120, "an intent", |harness| harness.open_records() == 1).await;
         pace.set(4);
-        harness.wait(120, "the proof", |harness| harness.is_fenced(victim)).await;
+        harness.wait_until(120, "the proof", |harness| harness.is_fenced(victim)).await;
         assert_eq!((site.cluster().has_power(victim).unwrap(), site.power_offs()), (false, 1), "{victim}");
         assert_eq!(site.bmc(victim).unwrap().power_offs(), 1, "{victim}");
         worker.assert_metrics_match(&harness);

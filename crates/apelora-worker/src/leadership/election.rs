@@ -12,19 +12,19 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::cluster::read_cluster;
-use super::context::Context;
+use super::context::WorkerContext;
 use super::database::LeaderLease;
-use super::leader::LeaderLoop;
+use super::leader_loop::LeaderLoop;
 use super::reporter::Reporter;
 use crate::notice::{Notice, StepDownReason};
 use crate::status::millis;
 
 /// Time limit for one attempt to acquire the lease.
-const CAMPAIGN_LIMIT: Duration = Duration::from_secs(5);
+const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of a worker while it is not the leader.
 struct Follower {
-    context: Arc<Context>,
+    context: Arc<WorkerContext>,
     /// Identifies this process as holder of the lease.
     holder: HolderId,
     /// The member that this worker runs on.
@@ -36,13 +36,13 @@ struct Follower {
     own_host_offline: bool,
     /// Whether the database belongs to another cluster. If so, the worker does not try to become leader until
     /// it is restarted.
-    other_cluster: bool,
+    is_foreign_database: bool,
     /// The latest problem with the database. It is logged once, not at each attempt.
     problem: Option<String>,
 }
 
 /// Campaigns and leads until `stop` is true.
-pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) {
+pub(crate) async fn run(context: Arc<WorkerContext>, mut stop: watch::Receiver<bool>) {
     let mut reporter = Reporter::default();
     let mut follower = Follower {
         holder: HolderId((context.new_id)()),
@@ -51,7 +51,7 @@ pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) 
         own_host: Some(context.config.host.as_str().into()),
         knows_own_host: false,
         own_host_offline: false,
-        other_cluster: false,
+        is_foreign_database: false,
         problem: None,
         context,
     };
@@ -69,8 +69,8 @@ pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) 
         let leader = LeaderLoop::new(context, lease, follower.holder, follower.own_host.clone(), reporter);
         let ended = leader.run(&mut stop).await;
         reporter = ended.reporter;
-        follower.leadership_ended(ended.why, ended.own_host);
-        if ended.why != StepDownReason::OwnHostLearnt {
+        follower.on_leadership_ended(ended.reason, ended.own_host);
+        if ended.reason != StepDownReason::OwnHostDiscovered {
             follower.pause(&mut stop).await;
         }
     }
@@ -83,20 +83,20 @@ impl Follower {
             self.check_cluster().await;
         }
         let health = &self.context.health;
-        if self.other_cluster {
-            health.not_ready("the database belongs to another cluster".into());
+        if self.is_foreign_database {
+            health.set_not_ready("the database belongs to another cluster".into());
             return None;
         }
         if self.own_host_offline {
-            health.not_ready("the cluster reports the host that this worker runs on as Offline".into());
+            health.set_not_ready("the cluster reports the host that this worker runs on as Offline".into());
             return None;
         }
         let clock = Arc::clone(&self.context.clock);
-        let campaign = timeout(CAMPAIGN_LIMIT, self.context.database.campaign(self.holder, clock)).await;
+        let campaign = timeout(CAMPAIGN_TIMEOUT, self.context.database.campaign(self.holder, clock)).await;
         let problem = match campaign {
             Ok(Ok(lease)) => {
                 if lease.is_none() {
-                    health.following(self.context.clock.boot());
+                    health.set_following(self.context.clock.boot());
                 }
                 if self.problem.take().is_some() {
                     info!("the leader's lease can be requested again");
@@ -104,9 +104,9 @@ impl Follower {
                 return lease;
             }
             Ok(Err(problem)) => format!("the database does not answer: {problem}"),
-            Err(_) => format!("the database did not answer within {} s", CAMPAIGN_LIMIT.as_secs()),
+            Err(_) => format!("the database did not answer within {} s", CAMPAIGN_TIMEOUT.as_secs()),
         };
-        health.not_ready(problem.clone());
+        health.set_not_ready(problem.clone());
         if self.problem.as_ref() != Some(&problem) {
             warn!(problem, "the leader's lease could not be requested; the worker keeps trying");
             self.problem = Some(problem);
@@ -125,11 +125,11 @@ impl Follower {
         if let Some(cluster) = &reading.cluster {
             let reports = self.context.cluster.member_reports(&self.context.clock, view, false).await;
             let stored = self.context.database.persisted().await;
-            let is_other = stored.is_ok_and(|stored| stored.is_of_another_cluster(cluster, &reports));
-            if is_other && !self.other_cluster {
+            let is_foreign = stored.is_ok_and(|stored| stored.is_of_another_cluster(cluster, &reports));
+            if is_foreign && !self.is_foreign_database {
                 warn!("the database belongs to another cluster; this worker will not lead");
             }
-            self.other_cluster = is_other;
+            self.is_foreign_database = is_foreign;
         }
         let own_status = self.own_host.as_ref().and_then(|host| view.status(host));
         // A host that has left the cluster no longer keeps this worker from campaigning.
@@ -144,13 +144,13 @@ impl Follower {
         }
     }
 
-    fn leadership_ended(&mut self, why: StepDownReason, own_host: Option<MemberName>) {
-        if why == StepDownReason::OwnHostLearnt {
+    fn on_leadership_ended(&mut self, reason: StepDownReason, own_host: Option<MemberName>) {
+        if reason == StepDownReason::OwnHostDiscovered {
             self.set_own_host(own_host);
         }
-        self.own_host_offline = why == StepDownReason::StateMachine(StepDownCause::OwnHostOffline);
-        self.other_cluster |= why == StepDownReason::StateMachine(StepDownCause::OtherCluster);
-        self.context.health.not_ready(format!("it stopped leading: {why}"));
+        self.own_host_offline = reason == StepDownReason::StateMachine(StepDownCause::OwnHostOffline);
+        self.is_foreign_database |= reason == StepDownReason::StateMachine(StepDownCause::OtherCluster);
+        self.context.health.set_not_ready(format!("it stopped leading: {reason}"));
     }
 
     /// Waits until the next campaign, or until the worker is stopped.

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 /// Time limit for a write, as a backstop for the store's own, shorter limits.
-const WRITE_LIMIT: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Result of a write, and the audit rows that it wrote.
 pub(crate) type AuditedWrite<T> = (Result<T, CommitError>, Vec<AuditRow>);
@@ -74,14 +74,14 @@ pub(crate) trait LeaderLease: Send + Sync {
     fn resign(&self) -> BoxFuture<'_, ()>;
 }
 
-/// Waits for a write for at most [`WRITE_LIMIT`]. After a timeout, the outcome of the write is unknown.
+/// Waits for a write for at most [`WRITE_TIMEOUT`]. After a timeout, the outcome of the write is unknown.
 pub(crate) async fn timed_write(write: WriteFuture<'_>) -> Result<(), CommitError> {
-    timeout(WRITE_LIMIT, write).await.unwrap_or(Err(CommitError::Unknown))
+    timeout(WRITE_TIMEOUT, write).await.unwrap_or(Err(CommitError::Unknown))
 }
 
 /// Like [`timed_write`], for a write that returns audit rows.
 pub(crate) async fn timed_commit<T>(write: BoxFuture<'_, AuditedWrite<T>>) -> AuditedWrite<T> {
-    timeout(WRITE_LIMIT, write).await.unwrap_or((Err(CommitError::Unknown), Vec::new()))
+    timeout(WRITE_TIMEOUT, write).await.unwrap_or((Err(CommitError::Unknown), Vec::new()))
 }
 
 /// Waits for a read for at most `limit`.

@@ -10,15 +10,15 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::bmc::BmcSession;
-use super::context::Context;
+use super::context::WorkerContext;
 use super::messages::{LoopMessage, LoopSender};
 use crate::metrics::BmcOperation;
 use crate::provider::transient_error;
 
 /// How long a BMC client may overrun its deadline before it is cancelled.
-const SLACK: Duration = Duration::from_secs(1);
+const DEADLINE_SLACK: Duration = Duration::from_secs(1);
 /// Time limit for closing a session.
-const CLOSE_LIMIT: Duration = Duration::from_secs(3);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A command to a session task, with its deadline.
 pub(super) enum SessionCommand {
@@ -38,17 +38,17 @@ pub(super) struct SessionHandle {
 impl SessionHandle {
     /// Returns the handle, and the task that runs the session.
     pub(super) fn new(
-        context: Arc<Context>,
+        context: Arc<WorkerContext>,
         ticket: Ticket,
         target: Target,
         deadline: Instant,
         leader_loop: LoopSender,
     ) -> (Self, impl Future<Output = ()> + Send) {
-        let (commands, received) = mpsc::unbounded_channel();
+        let (commands, receiver) = mpsc::unbounded_channel();
         let (cancel, cancelled) = oneshot::channel();
         let handle = Self { target: target.clone(), commands, _cancel: cancel };
         let task = SessionTask { context, ticket, target, leader_loop };
-        (handle, task.run(deadline, received, cancelled))
+        (handle, task.run(deadline, receiver, cancelled))
     }
 
     /// Queues a command. Returns `false` if the session has ended: the command and any permit in it are dropped.
@@ -59,7 +59,7 @@ impl SessionHandle {
 }
 
 struct SessionTask {
-    context: Arc<Context>,
+    context: Arc<WorkerContext>,
     ticket: Ticket,
     target: Target,
     leader_loop: LoopSender,
@@ -97,18 +97,19 @@ impl SessionTask {
             };
             self.leader_loop.send(result);
         }
-        let _ = timeout(CLOSE_LIMIT, session.close()).await;
+        let _ = timeout(CLOSE_TIMEOUT, session.close()).await;
     }
 
     async fn open(&self, deadline: Instant) -> Result<Box<dyn BmcSession>, BmcError> {
         let began = self.context.clock.boot();
         let opening = self.context.bmcs.open(self.ticket, &self.target, deadline);
-        let opened = timeout_at(deadline + SLACK, opening).await.unwrap_or_else(|_| Err(late()));
+        let opened =
+            timeout_at(deadline + DEADLINE_SLACK, opening).await.unwrap_or_else(|_| Err(deadline_error()));
         if let Ok(session) = &opened {
-            self.context.metrics.bmc_certificate(&self.target.member, session.certificate_end());
+            self.context.metrics.set_certificate_expiry(&self.target.member, session.certificate_expiry());
         }
         let failure = opened.as_ref().err().map(|error| error.reason);
-        self.count(BmcOperation::Open, failure, self.context.clock.boot().since(began));
+        self.record_request(BmcOperation::Open, failure, self.context.clock.boot().since(began));
         opened
     }
 
@@ -116,19 +117,19 @@ impl SessionTask {
         match command {
             SessionCommand::Read(deadline) => self.read(session, deadline).await,
             SessionCommand::PowerOff(permit_and_reading, deadline) => {
-                let (permit, fresh) = *permit_and_reading;
-                self.power_off(session, permit, fresh, deadline).await
+                let (permit, reading) = *permit_and_reading;
+                self.power_off(session, permit, reading, deadline).await
             }
         }
     }
 
     async fn read(&self, session: &mut dyn BmcSession, deadline: Instant) -> LoopMessage {
         let began = self.context.clock.boot();
-        let read = timeout_at(deadline + SLACK, session.read(deadline)).await;
-        let result = read.unwrap_or_else(|_| Err(late()));
+        let read = timeout_at(deadline + DEADLINE_SLACK, session.read(deadline)).await;
+        let result = read.unwrap_or_else(|_| Err(deadline_error()));
         let ended = self.context.clock.boot();
         let failure = result.as_ref().err().map(|error| error.reason);
-        self.count(BmcOperation::Read, failure, ended.since(began));
+        self.record_request(BmcOperation::Read, failure, ended.since(began));
         LoopMessage::BmcRead(self.ticket, ReadDone { began, ended, result })
     }
 
@@ -136,17 +137,17 @@ impl SessionTask {
         &self,
         session: &mut dyn BmcSession,
         permit: SendPermit,
-        fresh: Reading,
+        reading: Reading,
         deadline: Instant,
     ) -> LoopMessage {
         let clock = &*self.context.clock;
         let began = clock.boot();
-        let sending = session.power_off(&permit, &fresh, clock, deadline);
-        let report = match timeout_at(deadline + SLACK, sending).await {
+        let sending = session.power_off(&permit, &reading, clock, deadline);
+        let report = match timeout_at(deadline + DEADLINE_SLACK, sending).await {
             Ok(report) => report,
             // The request may have been sent before it was cancelled.
             Err(_) => {
-                let (answer, detail) = (SendAnswer::Unanswered, late().detail);
+                let (answer, detail) = (SendAnswer::Unanswered, deadline_error().detail);
                 SendReport { began, ended: clock.boot(), answer, detail }
             }
         };
@@ -155,15 +156,15 @@ impl SessionTask {
             SendAnswer::Rejected(reason) | SendAnswer::NotSent(reason) => Some(reason),
             SendAnswer::Unanswered => Some(ReasonCode::Deadline),
         };
-        self.count(BmcOperation::PowerOff, failure, report.ended.since(report.began));
+        self.record_request(BmcOperation::PowerOff, failure, report.ended.since(report.began));
         LoopMessage::PowerOffEnded(self.ticket, report, permit)
     }
 
-    fn count(&self, operation: BmcOperation, failure: Option<ReasonCode>, time: Duration) {
-        self.context.metrics.bmc_request(self.target.entry.provider(), operation, failure, time);
+    fn record_request(&self, operation: BmcOperation, failure: Option<ReasonCode>, duration: Duration) {
+        self.context.metrics.record_bmc_request(self.target.entry.provider(), operation, failure, duration);
     }
 }
 
-fn late() -> BmcError {
+fn deadline_error() -> BmcError {
     transient_error(ReasonCode::Deadline, "the BMC client exceeded its deadline")
 }

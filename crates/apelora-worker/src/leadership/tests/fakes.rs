@@ -26,9 +26,9 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster_view::ClusterReading;
-use crate::shell::bmc::{BmcConnector, BmcSession};
-use crate::shell::cluster::{Cluster, ClusterInstances};
-use crate::shell::database::{AuditedWrite, DatabaseReader, LeaderLease, ReadFuture, WriteFuture};
+use crate::leadership::bmc::{BmcConnector, BmcSession};
+use crate::leadership::cluster::{ClusterInstances, ClusterSource};
+use crate::leadership::database::{AuditedWrite, DatabaseReader, LeaderLease, ReadFuture, WriteFuture};
 
 /// A boot clock on tokio's virtual time, plus the time spent suspended.
 pub(crate) struct VirtualClock {
@@ -60,7 +60,7 @@ pub(crate) struct DatabaseFaults {
     /// Delay of every answer.
     pub(crate) delay: Duration,
     /// If true, the database refuses all connections.
-    pub(crate) away: bool,
+    pub(crate) is_down: bool,
     /// How many of the next writes to power-off records will be committed but lose their response.
     pub(crate) lose_answers: u32,
     /// How many of the next writes to fence records will hang before the commit.
@@ -111,9 +111,9 @@ impl FakeDatabase {
     }
 
     async fn answer(&self) -> Result<(), String> {
-        let DatabaseFaults { delay, away, .. } = self.faults.lock().unwrap().clone();
+        let DatabaseFaults { delay, is_down, .. } = self.faults.lock().unwrap().clone();
         sleep(delay.max(Duration::from_millis(2))).await;
-        if away { Err("connection refused".into()) } else { Ok(()) }
+        if is_down { Err("connection refused".into()) } else { Ok(()) }
     }
 
     async fn answer_write(&self) -> Result<(), CommitError> {
@@ -315,9 +315,9 @@ pub(crate) struct FakeCluster {
     /// If true, no endpoint answers.
     pub(crate) hangs: Mutex<bool>,
     /// If true, listing the instances fails.
-    pub(crate) hides_instances: Mutex<bool>,
+    pub(crate) listing_fails: Mutex<bool>,
     /// Overrides one member's status in the second member list only, so that the two lists disagree.
-    pub(crate) second_says: Mutex<Option<(MemberName, ListedStatus)>>,
+    pub(crate) second_view_override: Mutex<Option<(MemberName, ListedStatus)>>,
     /// The member that the worker runs on.
     pub(crate) own_host: Mutex<Option<MemberName>>,
     /// Number of times that the member list was read.
@@ -330,17 +330,17 @@ impl FakeCluster {
             members: Mutex::new(members.iter().map(|m| ((*m).into(), ListedStatus::Online)).collect()),
             heartbeats: Mutex::default(),
             hangs: Mutex::new(false),
-            hides_instances: Mutex::new(false),
-            second_says: Mutex::new(None),
+            listing_fails: Mutex::new(false),
+            second_view_override: Mutex::new(None),
             own_host: Mutex::new(None),
             reads: AtomicU64::new(0),
         }
     }
 
     pub(crate) fn set(&self, member: &str, status: ListedStatus) {
-        let away = !status.is_alive();
+        let is_down = !status.is_alive();
         let before = self.members.lock().unwrap().insert(member.into(), status);
-        if away && before.is_none_or(|before| before.is_alive()) {
+        if is_down && before.is_none_or(|before| before.is_alive()) {
             let mut heartbeats = self.heartbeats.lock().unwrap();
             let last = heartbeats.entry(member.into()).or_default();
             *last = (last.0 + 1, None);
@@ -369,7 +369,7 @@ impl FakeCluster {
             return ClusterReading::unreadable(ViewError::Unreadable("nobody is there".into()));
         };
         let mut by_second = listed.clone();
-        if let Some((member, status)) = self.second_says.lock().unwrap().clone() {
+        if let Some((member, status)) = self.second_view_override.lock().unwrap().clone() {
             by_second.iter_mut().filter(|l| l.name == member).for_each(|l| l.status = status.clone());
         }
         let second = online.get(1).and_then(|m| view(m, by_second).ok());
@@ -379,7 +379,7 @@ impl FakeCluster {
     }
 }
 
-impl Cluster for Arc<FakeCluster> {
+impl ClusterSource for Arc<FakeCluster> {
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading> {
         async move {
             let now = clock.boot();
@@ -396,7 +396,7 @@ impl Cluster for Arc<FakeCluster> {
     fn instances(&self, _deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>> {
         async move {
             sleep(Duration::from_millis(50)).await;
-            if *self.hides_instances.lock().unwrap() {
+            if *self.listing_fails.lock().unwrap() {
                 return Err("the answer is too large".into());
             }
             Ok(ClusterInstances { instances: Vec::new(), shared_pools: BTreeSet::new() })
@@ -408,7 +408,7 @@ impl Cluster for Arc<FakeCluster> {
         &'a self,
         _clock: &'a Arc<dyn Clock>,
         _view: &'a ClusterView,
-        _ask_all: bool,
+        _probe_all: bool,
     ) -> BoxFuture<'a, BTreeMap<MemberName, MemberReport>> {
         async move { BTreeMap::new() }.boxed()
     }
@@ -514,14 +514,14 @@ impl BmcSession for FakeSession {
     fn power_off<'a>(
         &'a mut self,
         permit: &'a SendPermit,
-        fresh: &'a Reading,
+        reading: &'a Reading,
         clock: &'a dyn Clock,
         _deadline: Instant,
     ) -> BoxFuture<'a, SendReport> {
         async move {
             let began = clock.boot();
             let member = &self.target.member;
-            assert_eq!(fresh.session(), self.ticket, "a reading of another session");
+            assert_eq!(reading.session(), self.ticket, "a reading of another session");
             assert_eq!(permit.map(), self.target.map, "a permit for another map");
             if !permit.allows(began) {
                 let answer = SendAnswer::NotSent(ReasonCode::PermitExpired);

@@ -11,17 +11,17 @@ use apelora_fencing::{MemberName, Ticket};
 use tokio::time::{Instant, timeout};
 
 use super::cluster::read_cluster;
-use super::context::Context;
+use super::context::WorkerContext;
 use super::messages::{LoopMessage, LoopSender};
 use crate::bmc_map::LoadedMap;
 use crate::cluster_view::ClusterReading;
 
 /// Time limit for reading the storage leases.
-const LEASES_LIMIT: Duration = Duration::from_secs(1);
+const LEASES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for one query of the database.
-const DATABASE_LIMIT: Duration = Duration::from_secs(3);
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for loading the BMC map file.
-const MAP_LIMIT: Duration = Duration::from_millis(3_400);
+const MAP_TIMEOUT: Duration = Duration::from_millis(3_400);
 
 /// Everything read for one pass: the state machine's input, plus details that are only used for reporting.
 pub(crate) struct PassReading {
@@ -41,34 +41,34 @@ pub(crate) struct PassReading {
 
 /// Reads the input for the pass identified by `ticket`, and sends that input to the leader loop.
 pub(super) async fn read_pass(
-    context: Arc<Context>,
+    context: Arc<WorkerContext>,
     ticket: Ticket,
-    ask_members: bool,
+    probe_members: bool,
     leader_loop: LoopSender,
 ) {
     let ClusterReading { view, second, healing, cluster, own_host } =
         read_cluster(&*context.cluster, &context.clock).await;
     let reports = match &view {
-        Ok(view) => context.cluster.member_reports(&context.clock, view, ask_members).await,
+        Ok(view) => context.cluster.member_reports(&context.clock, view, probe_members).await,
         Err(_) => {
             context.cluster.clear_member_reports();
             BTreeMap::new()
         }
     };
-    let deadline = Instant::now() + LEASES_LIMIT;
+    let deadline = Instant::now() + LEASES_TIMEOUT;
     let leases = context.storage_leases.read_with_problems(&*context.clock, deadline).await.readings;
-    let (stored, database_problem) = match timeout(DATABASE_LIMIT, context.database.persisted()).await {
+    let (stored, database_problem) = match timeout(DATABASE_TIMEOUT, context.database.persisted()).await {
         Ok(Ok(stored)) => (Some(stored), None),
         Ok(Err(problem)) => (None, Some(problem)),
-        Err(_) => (None, Some(format!("it did not answer within {} s", DATABASE_LIMIT.as_secs()))),
+        Err(_) => (None, Some(format!("it did not answer within {} s", DATABASE_TIMEOUT.as_secs()))),
     };
     let power_locks = match &stored {
         Some(stored) => {
-            timeout(DATABASE_LIMIT, context.database.power_locks(stored)).await.unwrap_or_default()
+            timeout(DATABASE_TIMEOUT, context.database.power_locks(stored)).await.unwrap_or_default()
         }
         None => BTreeMap::new(),
     };
-    let loaded = timeout(MAP_LIMIT, context.bmc_map.load())
+    let loaded = timeout(MAP_TIMEOUT, context.bmc_map.load())
         .await
         .unwrap_or_else(|_| LoadedMap::invalid("the file could not be read in time".into()));
     let LoadedMap { state: map, problem: map_problem, warnings: map_warnings } = loaded;

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use super::context::Context;
+use super::context::WorkerContext;
 use super::database::{LeaderLease, timed_read, timed_write};
 use super::messages::LoopMessage;
 use super::term::LeaderTerm;
@@ -24,7 +24,7 @@ use crate::notice::Notice;
 use crate::sync::send_if_changed;
 
 /// Time limit for listing all instances. To build the list, Incus queries every member.
-const LIST_LIMIT: Duration = Duration::from_secs(35);
+const LIST_TIMEOUT: Duration = Duration::from_secs(35);
 /// How long to wait before listing instances after the set of Online members changes.
 ///
 /// A member that has just come back cannot answer at once.
@@ -55,7 +55,7 @@ impl InventoryHandle {
 
 async fn run(term: LeaderTerm, mut online: watch::Receiver<BTreeSet<MemberName>>) {
     let LeaderTerm { context, lease, leader_loop } = term;
-    let mut stored: BTreeMap<MemberName, Vec<Instance>> = BTreeMap::new();
+    let mut cache: BTreeMap<MemberName, Vec<Instance>> = BTreeMap::new();
     let mut failures = 0;
     let mut is_first = true;
     loop {
@@ -69,8 +69,8 @@ async fn run(term: LeaderTerm, mut online: watch::Receiver<BTreeSet<MemberName>>
             },
         }
         let online_before = online.borrow_and_update().clone();
-        let listing = context.cluster.instances(Instant::now() + LIST_LIMIT);
-        let listed = match timed_read(LIST_LIMIT + SETTLE_TIME, listing).await {
+        let listing = context.cluster.instances(Instant::now() + LIST_TIMEOUT);
+        let listed = match timed_read(LIST_TIMEOUT + SETTLE_TIME, listing).await {
             Ok(listed) => listed,
             Err(problem) => {
                 debug!(problem, "the instances could not be listed");
@@ -100,7 +100,9 @@ async fn run(term: LeaderTerm, mut online: watch::Receiver<BTreeSet<MemberName>>
             }
             None => {}
         }
-        match timed_write(copy_moved(&context, &*lease, &listed.instances, &mut stored).boxed()).await {
+        match timed_write(copy_moved_instances(&context, &*lease, &listed.instances, &mut cache).boxed())
+            .await
+        {
             Ok(()) => {}
             Err(CommitError::Deposed) => return leader_loop.send(LoopMessage::LeaseLost),
             Err(failure) => {
@@ -109,11 +111,11 @@ async fn run(term: LeaderTerm, mut online: watch::Receiver<BTreeSet<MemberName>>
             }
         }
         for (member, instances) in inventory {
-            if stored.get(&member) == Some(&instances) {
+            if cache.get(&member) == Some(&instances) {
                 continue;
             }
             match timed_write(lease.save_inventory(&member, &instances)).await {
-                Ok(()) => drop(stored.insert(member, instances)),
+                Ok(()) => drop(cache.insert(member, instances)),
                 Err(CommitError::Deposed) => return leader_loop.send(LoopMessage::LeaseLost),
                 Err(failure) => warn!(%member, ?failure, "the inventory could not be stored"),
             }
@@ -124,20 +126,20 @@ async fn run(term: LeaderTerm, mut online: watch::Receiver<BTreeSet<MemberName>>
 /// Copies the stored settings of each moved instance to the inventory of its new member.
 ///
 /// This must succeed before the old member's inventory is replaced: if the new member has failed, no other copy of the
-/// settings exists. Members whose inventory changes are removed from the cache `stored`.
-async fn copy_moved(
-    context: &Context,
+/// settings exists. Members whose inventory changes are removed from `cache`.
+async fn copy_moved_instances(
+    context: &WorkerContext,
     lease: &dyn LeaderLease,
     listed: &[apelora_incus::Instance],
-    stored: &mut BTreeMap<MemberName, Vec<Instance>>,
+    cache: &mut BTreeMap<MemberName, Vec<Instance>>,
 ) -> Result<(), CommitError> {
-    let known = context.database.inventory().await.map_err(|problem| {
+    let stored = context.database.inventory().await.map_err(|problem| {
         debug!(problem, "the stored inventory could not be read");
         CommitError::Unknown
     })?;
     let locations: BTreeMap<_, _> = listed.iter().map(|i| ((&i.project, &i.name), &i.location)).collect();
     let mut arrivals: BTreeMap<MemberName, Vec<Instance>> = BTreeMap::new();
-    for instance in &known {
+    for instance in &stored {
         let Some(location) = locations.get(&(&instance.project, &instance.name)) else { continue };
         let member = MemberName::from(location.as_str());
         if member != instance.member {
@@ -145,8 +147,8 @@ async fn copy_moved(
         }
     }
     for (member, mut instances) in arrivals {
-        instances.extend(known.iter().filter(|instance| instance.member == member).cloned());
-        stored.remove(&member);
+        instances.extend(stored.iter().filter(|instance| instance.member == member).cloned());
+        cache.remove(&member);
         lease.save_inventory(&member, &instances).await?;
     }
     Ok(())

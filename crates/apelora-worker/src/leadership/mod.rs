@@ -8,7 +8,7 @@ mod database;
 mod effects;
 mod election;
 mod inventory;
-mod leader;
+mod leader_loop;
 mod lease_renewal;
 mod member_reports;
 mod messages;
@@ -19,8 +19,8 @@ mod term;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use cluster::{Cluster, Endpoints};
-pub(crate) use context::Context;
+pub(crate) use cluster::{ClusterSource, IncusCluster};
+pub(crate) use context::WorkerContext;
 pub use context::{IdSource, WallClock};
 pub(crate) use database::{LeaderLease, StoreDatabase, timed_commit, timed_read, timed_write};
 pub(crate) use election::run;
