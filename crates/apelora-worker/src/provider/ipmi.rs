@@ -14,8 +14,11 @@ use apelora_ipmi::{
 use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout_at};
 
+use super::Providers;
 use super::error::{invalid_entry, invalid_secret, permanent_error, transient_error};
-use super::{Providers, Redactor, SendGate, SessionDetails};
+use super::redact::Redactor;
+use super::send_gate::SendGate;
+use super::session_details::SessionDetails;
 use crate::sync::lock;
 
 /// Maximum number of resolved addresses that are tried for one host name.

@@ -18,7 +18,9 @@ use tokio::process::Command;
 use tokio::time::{Instant, timeout_at};
 
 use super::error::permanent_error;
-use super::{ProviderSettings, Redactor, SendGate};
+use super::redact::Redactor;
+use super::send_gate::SendGate;
+use super::settings::ProviderSettings;
 
 /// Maximum size of the list of VMs, in bytes.
 const MAX_STDOUT_BYTES: usize = 1 << 20;

@@ -14,7 +14,9 @@ use secrecy::{ExposeSecret as _, SecretString};
 use tokio::time::Instant;
 
 use super::error::{invalid_entry, invalid_secret};
-use super::{Redactor, SendGate, SessionDetails};
+use super::redact::Redactor;
+use super::send_gate::SendGate;
+use super::session_details::SessionDetails;
 use crate::secret::SecretSource;
 
 /// How long an On reading is cached before a power-off. The reading must stay cached while the worker reads

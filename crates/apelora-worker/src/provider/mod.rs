@@ -3,7 +3,7 @@
 //! A provider opens a session, reads the server's identity and power state, sends the power-off, and closes
 //! the session. All decisions are made by `apelora-fencing`. This module does what all providers share: it
 //! checks the permit, the reading and the boot clock directly before a power-off is sent
-//! ([`ProviderSession::force_off`]), and removes secrets from error texts ([`Redactor`]).
+//! ([`ProviderSession::force_off`]), and removes secrets from error texts ([`redact::Redactor`]).
 
 mod error;
 mod fallback;
@@ -12,11 +12,12 @@ mod lima;
 mod maas;
 mod redact;
 mod redfish;
+mod send_gate;
+mod session_details;
+mod settings;
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -25,7 +26,6 @@ use apelora_fencing::identity::MappedIdentity;
 use apelora_fencing::map::Access;
 use apelora_fencing::proof::{PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport, SessionId};
 use apelora_fencing::{BootTime, Clock, MemberName, ReasonCode};
-use apelora_http::CertificateSummary;
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
@@ -34,41 +34,16 @@ use self::ipmi::IpmiSession;
 use self::lima::LimaSession;
 use self::maas::MaasSession;
 use self::redfish::RedfishSession;
+use self::send_gate::SendGate;
 use crate::secret::SecretSource;
 pub(crate) use error::transient_error;
 pub(crate) use maas::explain as explain_maas;
-pub(crate) use redact::Redactor;
 pub use redfish::shown_certificate;
+pub(crate) use session_details::SessionDetails;
+pub use settings::ProviderSettings;
 
 /// Time limit for closing a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Settings of the BMC providers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProviderSettings {
-    /// Whether the Lima provider is enabled (`APELORA_BMC_ALLOW_LAB`).
-    pub allow_lab: bool,
-    /// Path of the `limactl` command.
-    pub limactl: PathBuf,
-    /// VMs that the Lima provider never stops (`APELORA_LAB_SAN_VMS`).
-    pub lab_san_vms: Vec<String>,
-    /// `PATH` for `limactl`, which gets no environment variables except `PATH` and `HOME`.
-    pub path: Option<OsString>,
-    /// `HOME` for `limactl`, where Lima keeps its VMs.
-    pub home: Option<OsString>,
-}
-
-impl Default for ProviderSettings {
-    fn default() -> Self {
-        Self {
-            allow_lab: false,
-            limactl: PathBuf::from("limactl"),
-            lab_san_vms: vec!["apelora-san".to_owned()],
-            path: None,
-            home: None,
-        }
-    }
-}
 
 /// Opens sessions with BMCs.
 pub struct Providers {
@@ -163,27 +138,6 @@ impl ProtocolSession {
             Self::Lima(session) => session.read(deadline).await,
         }
     }
-}
-
-/// Details of a session for `apelora bmc check`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SessionDetails {
-    /// The server's vendor, if it is a known one.
-    pub(crate) vendor: Option<&'static str>,
-    /// The Redfish path of the system.
-    pub(crate) system: Option<String>,
-    /// The BMC's certificate.
-    pub(crate) certificate: Option<CertificateSummary>,
-    /// The IPMI cipher suite.
-    pub(crate) suite: Option<u8>,
-    /// The IPMI privilege level.
-    pub(crate) privilege: Option<&'static str>,
-    /// Number of requests in one reading.
-    pub(crate) requests: u32,
-    /// How long MAAS took to query the BMC for the power state.
-    pub(crate) query_time: Option<Duration>,
-    /// Why the server cannot be switched off, although its power state can be read.
-    pub(crate) obstacle: Option<(ReasonCode, String)>,
 }
 
 impl ProviderSession {
@@ -285,36 +239,5 @@ impl ProviderSession {
             ProtocolSession::Maas(session) => session.close(deadline).await,
             ProtocolSession::Lima(_) => {}
         }
-    }
-}
-
-/// Checks the permit directly before a power-off is sent.
-struct SendGate<'a> {
-    permit: &'a SendPermit,
-    clock: &'a dyn Clock,
-    /// When the permit was last checked. This is the earliest time at which the first byte can have been
-    /// sent.
-    checked_at: Option<BootTime>,
-}
-
-impl SendGate<'_> {
-    /// Whether the power-off may be sent now.
-    fn is_open(&mut self) -> bool {
-        let now = self.clock.boot();
-        self.checked_at = Some(now);
-        self.permit.allows(now)
-    }
-
-    /// Returns the latest time for sending the power-off; `None` if the permit has expired.
-    fn closes_at(&mut self) -> Option<Instant> {
-        // Read this clock before the boot clock, so that a stall between the two can only make the deadline
-        // earlier.
-        let now = Instant::now();
-        if !self.is_open() {
-            return None;
-        }
-        let remaining = self.permit.until().since(self.checked_at?);
-        // Subtract 1 ns, because the permit's deadline is exclusive.
-        Some(now + remaining.saturating_sub(Duration::from_nanos(1)))
     }
 }

@@ -18,7 +18,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::error::{invalid_entry, invalid_secret};
-use super::{Redactor, SendGate, SessionDetails};
+use super::redact::Redactor;
+use super::send_gate::SendGate;
+use super::session_details::SessionDetails;
 use crate::secret::SecretSource;
 
 /// An open Redfish session.

@@ -1,0 +1,38 @@
+//! The last check of the permit before a power-off leaves the worker.
+
+use std::time::Duration;
+
+use apelora_fencing::proof::SendPermit;
+use apelora_fencing::{BootTime, Clock};
+use tokio::time::Instant;
+
+/// Checks the permit directly before a power-off is sent.
+pub(super) struct SendGate<'a> {
+    pub(super) permit: &'a SendPermit,
+    pub(super) clock: &'a dyn Clock,
+    /// When the permit was last checked. This is the earliest time at which the first byte can have been
+    /// sent.
+    pub(super) checked_at: Option<BootTime>,
+}
+
+impl SendGate<'_> {
+    /// Whether the power-off may be sent now.
+    pub(super) fn is_open(&mut self) -> bool {
+        let now = self.clock.boot();
+        self.checked_at = Some(now);
+        self.permit.allows(now)
+    }
+
+    /// Returns the latest time for sending the power-off; `None` if the permit has expired.
+    pub(super) fn closes_at(&mut self) -> Option<Instant> {
+        // Read this clock before the boot clock, so that a stall between the two can only make the deadline
+        // earlier.
+        let now = Instant::now();
+        if !self.is_open() {
+            return None;
+        }
+        let remaining = self.permit.until().since(self.checked_at?);
+        // Subtract 1 ns, because the permit's deadline is exclusive.
+        Some(now + remaining.saturating_sub(Duration::from_nanos(1)))
+    }
+}

@@ -1,0 +1,27 @@
+//! What a provider can tell about an open session.
+
+use std::time::Duration;
+
+use apelora_fencing::ReasonCode;
+use apelora_http::CertificateSummary;
+
+/// Details of a session for `apelora bmc check`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SessionDetails {
+    /// The server's vendor, if it is a known one.
+    pub(crate) vendor: Option<&'static str>,
+    /// The Redfish path of the system.
+    pub(crate) system: Option<String>,
+    /// The BMC's certificate.
+    pub(crate) certificate: Option<CertificateSummary>,
+    /// The IPMI cipher suite.
+    pub(crate) suite: Option<u8>,
+    /// The IPMI privilege level.
+    pub(crate) privilege: Option<&'static str>,
+    /// Number of requests in one reading.
+    pub(crate) requests: u32,
+    /// How long MAAS took to query the BMC for the power state.
+    pub(crate) query_time: Option<Duration>,
+    /// Why the server cannot be switched off, although its power state can be read.
+    pub(crate) obstacle: Option<(ReasonCode, String)>,
+}
