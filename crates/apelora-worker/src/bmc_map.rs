@@ -53,7 +53,7 @@ type ParsedMap = Result<Arc<BmcMap>, String>;
 struct MapCache {
     /// The bytes parsed last, and the result.
     last: Option<(Vec<u8>, ParsedMap)>,
-    /// How many times the file was parsed.
+    /// How many times the file was parsed. Only tests read this counter.
     parse_count: u64,
     /// A read of the file that is still in progress. No second read is started while this one hangs.
     pending_read: Option<JoinHandle<io::Result<FileContent>>>,
@@ -112,6 +112,7 @@ fn world_writable_warning(path: &Path) -> String {
 }
 
 impl MapCache {
+    /// Reads the file on a blocking thread. First waits for any read that an earlier call left behind.
     async fn read(&mut self, path: &Path, deadline: Instant) -> io::Result<FileContent> {
         let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the file system does not answer");
         if let Some(earlier) = &mut self.pending_read {

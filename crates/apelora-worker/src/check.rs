@@ -28,8 +28,8 @@ pub const CONCURRENT_CHECKS: usize = 8;
 
 /// Threshold above which a MAAS power query counts as too slow.
 ///
-/// The power-off must begin within 5 s after the worker reads the member list. With slower queries, a server
-/// that is already off cannot be proven off in time.
+/// A power-off must begin within 5 s after the worker has read the member list. If the server is already off,
+/// the worker has to query MAAS within those 5 s, because it never caches an Off reading.
 const SLOW_QUERY: Duration = Duration::from_secs(3);
 
 /// How many days before a certificate expires the BMC check starts to warn about it.
@@ -173,7 +173,7 @@ pub async fn check(
     Ok(rows)
 }
 
-/// Returns one check target for each provider of each member in `selected`. An empty `selected` selects all members.
+/// Returns a target for each provider of the `selected` members, or of all members if none is selected.
 ///
 /// # Errors
 /// Fails if a member in `selected` is not in `map`. The error lists all such members.
@@ -232,7 +232,7 @@ pub async fn check_one(
     let began = Instant::now();
     let mut row = CheckRow::new(target);
     let timed_out = |step| CheckFailure::new(ReasonCode::Deadline, format_args!("{step} took too long"));
-    // The ticket only matters for a power-off.
+    // Any session id will do: the id is only checked before a power-off.
     match timeout_at(deadline, providers.open(Ticket(0), target, deadline)).await {
         Err(_) => row.failure = Some(timed_out("opening the session")),
         Ok(Err(error)) => row.failure = Some(error.into()),

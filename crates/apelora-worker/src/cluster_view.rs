@@ -116,7 +116,10 @@ pub(crate) fn choose_two_views(
     (Ok((*first).clone()), second)
 }
 
-/// Determines whether Incus' own healing is on. If any member reports it as on, `attested_off` is ignored.
+/// Determines whether Incus restarts the instances of failed members by itself ("healing").
+///
+/// `attested_off` is the operator's assurance that healing is off. A member that reports healing as on
+/// overrides the assurance.
 pub(crate) fn healing(answers: &[MemberListResponse], attested_off: bool) -> Healing {
     let any = |predicate: fn(&HealingSetting) -> bool| answers.iter().any(|a| predicate(&a.healing));
     if any(|healing| matches!(healing, HealingSetting::On(_))) {
@@ -130,10 +133,11 @@ pub(crate) fn healing(answers: &[MemberListResponse], attested_off: bool) -> Hea
 
 /// Finds the member that this worker runs on.
 ///
-/// The member that answers on the local Unix socket is preferred. Failing that, members are matched against
-/// this host's IP addresses (the match must be unique), and then against its names. Names are also compared
-/// ignoring case and domain: a wrong match only prevents a power-off, while a missed match could switch off
-/// the worker's own host.
+/// The first of these that exists is chosen: the member that answers on the local Unix socket, the only
+/// member with an IP address of this host, or a member with a name of this host.
+///
+/// If no name matches exactly, case and domain are ignored. This errs on the safe side: a wrong match only
+/// prevents a power-off, while a missed match could switch off the worker's own host.
 pub(crate) fn own_host(
     socket_member: Option<&MemberName>,
     members: &[(MemberName, Option<IpAddr>)],
@@ -170,7 +174,9 @@ pub(crate) fn address(url: &str) -> Option<IpAddr> {
     host.parse().ok()
 }
 
-/// Groups the instances by member. Omits a member if Incus lists any of its instances without settings.
+/// Groups the instances by member, for the members in `online`.
+///
+/// A member is omitted if Incus lists any of its instances without settings.
 pub(crate) fn inventory(
     instances: &[apelora_incus::Instance],
     online: &BTreeSet<MemberName>,
@@ -229,8 +235,10 @@ fn instance_from_incus(
     })
 }
 
-/// Returns the storage pools that every member can access. The operator's list, `attested`, is used only if
-/// the pools' drivers cannot be read.
+/// Returns the storage pools that every member can access.
+///
+/// `pools` is `None` if the worker may not read the pools. The operator's list, `attested`, is then used
+/// instead.
 pub(crate) fn shared_pools(pools: Option<&[apelora_incus::Pool]>, attested: &[String]) -> BTreeSet<String> {
     match pools {
         Some(pools) => pools.iter().filter(|p| p.is_shared()).map(|p| p.name.clone()).collect(),

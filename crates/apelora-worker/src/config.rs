@@ -90,7 +90,7 @@ impl Default for IncusConfig {
 /// Intervals that do not affect safety.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Intervals {
-    /// Time between two attempts to acquire the leader's lease.
+    /// Time between two attempts to acquire the leader lease.
     pub campaign: Duration,
     /// Maximum random delay added to the `campaign` interval, so that workers do not all try to become leader
     /// at once.
@@ -182,7 +182,7 @@ impl WorkerConfig {
         let configured =
             Limits::configured(fence_after.as_secs(), pass_interval.as_secs(), boot_time.as_secs())?;
         if configured != self.limits {
-            // Only these three values are configurable.
+            // `fence_after`, `pass_interval` and `boot_time` are the only configurable limits.
             let rule =
                 self.limits.broken().unwrap_or("whole seconds, and the built-in values for all other limits");
             return Err(LimitError::Relation { rule }.into());

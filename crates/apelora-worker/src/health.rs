@@ -57,12 +57,12 @@ impl Health {
         *lock(&self.0) = WorkerRole::Leading(epoch);
     }
 
-    /// Sets the role to follower, after the database answered.
+    /// Sets the role to follower, and records that the database answered at `now`.
     pub(crate) fn set_following(&self, now: BootTime) {
         *lock(&self.0) = WorkerRole::Following(now);
     }
 
-    /// Sets the role to a follower that cannot lead at the moment.
+    /// Marks the worker as unable to lead. `/readyz` then fails with `problem`.
     pub(crate) fn set_not_ready(&self, problem: String) {
         *lock(&self.0) = WorkerRole::NotReady(problem);
     }

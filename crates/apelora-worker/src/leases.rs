@@ -42,7 +42,7 @@ pub struct LeaseProblem {
 }
 
 impl LeaseSource {
-    /// Reads all lockspaces, giving up at `deadline`. Leaves out those that cannot be read completely.
+    /// Reads all lockspaces, giving up at `deadline`. A partly read lockspace counts as unreadable.
     // RENAME read
     pub async fn read_with_problems(&self, clock: &dyn Clock, deadline: Instant) -> LeaseReadings {
         let Self::Sanlock(socket) = self else { return LeaseReadings::default() };

@@ -38,7 +38,7 @@ const RESTART_BUCKETS: [f64; 9] = [5.0, 10.0, 20.0, 40.0, 80.0, 160.0, 320.0, 64
 
 /// Names and values of the labels of a series.
 type Labels<const N: usize> = [(&'static str, &'static str); N];
-/// A label whose values are names that operators chose.
+/// A label whose value is the name of a member or a lockspace.
 type NameLabel = [(&'static str, String); 1];
 
 /// All metrics of one worker.
@@ -267,8 +267,7 @@ impl Metrics {
         }
     }
 
-    /// Removes the BMC check gauges of members for which `should_keep` is false. Stale gauges would raise false
-    /// alerts.
+    /// Removes the BMC gauges of each member that `should_keep` rejects, so that they raise no false alerts.
     fn retain_checks(&self, should_keep: impl Fn(&str) -> bool) {
         lock(&self.labels).members.retain(|member| {
             let keep = should_keep(member);
@@ -304,7 +303,7 @@ impl Metrics {
         }
     }
 
-    /// Sets the leader gauges. Clears the gauges of the cluster when leadership ends.
+    /// Sets the leader gauges. `None` means that leadership has ended, and also resets the cluster gauges.
     pub(crate) fn set_leader(&self, epoch: Option<Epoch>) {
         self.leader.set(i64::from(epoch.is_some()));
         match epoch {
@@ -317,7 +316,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a renewal of the leader's lease.
+    /// Counts a renewal of the leader lease.
     pub(crate) fn record_renewal(&self, result: RenewalResult) {
         self.renewals.get_or_create(&[("result", result.as_str())]).inc();
     }

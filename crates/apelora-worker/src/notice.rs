@@ -68,7 +68,7 @@ pub enum Notice {
     },
     /// A BMC was read during a power-off.
     PowerRead { member: MemberName, power: PowerState },
-    /// A BMC could not be reached or read.
+    /// A BMC could not be reached or read, or its reading is unusable.
     BmcFailed {
         member: MemberName,
         provider: Provider,
@@ -140,7 +140,7 @@ pub enum Notice {
     StartRefused {
         project: String,
         instance: String,
-        /// Why, with the remedy.
+        /// The error message, with a remedy if one is known.
         problem: String,
     },
     /// Restarts that have begun cannot continue at the moment.
@@ -230,7 +230,7 @@ impl Notice {
             Self::StatusChanged { status, .. } => {
                 ("seen", warn_if(!status.as_ref().is_some_and(ListedStatus::is_alive)))
             }
-            // Debug level, because the `ConditionChanged` notice reports the same more briefly.
+            // These two are logged at debug level, because `ConditionChanged` reports the same facts.
             Self::GraceStarted { .. } => ("grace", Level::DEBUG),
             Self::PowerOffRefused { .. } => ("refused", Level::DEBUG),
             Self::IntentStored { .. } => ("intent", Level::WARN),

@@ -49,7 +49,7 @@ pub(crate) struct StatusBuilder {
     failures: BTreeMap<MemberName, ReasonCode>,
 }
 
-/// Current values for one document.
+/// The current state of the leader, from which one status document is built.
 pub(crate) struct StatusInput<'a> {
     pub(crate) now: BootTime,
     /// Time since the Unix epoch.
@@ -85,8 +85,8 @@ impl StatusBuilder {
         }
     }
 
-    /// Records the result of a BMC check. Returns whether its failure reason differs from that of the
-    /// previous check.
+    /// Records the result of a BMC check. Returns `true` for the first check, or if the failure reason
+    /// changed.
     pub(crate) fn record_bmc_check(&mut self, member: &MemberName, check: LastCheck) -> bool {
         let reason = check.reason;
         let previous = self.checks.insert(member.clone(), check);
@@ -231,8 +231,9 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Summarizes `status` without its ages, so that comparing two summaries reveals a real change. The leader
-/// publishes a changed document at once.
+/// Returns a string that changes whenever `status` changes in a way that operators should see at once.
+///
+/// Fields that only measure elapsed time are left out.
 pub(crate) fn change_key(status: &StatusDocument) -> String {
     let mut change_key = String::new();
     if let Some(pass) = &status.pass {
@@ -246,7 +247,7 @@ pub(crate) fn change_key(status: &StatusDocument) -> String {
         let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();
         let check = member.check.as_ref().map(|check| (&check.reason, &check.detail));
         let power = member.power.as_ref().map(|power| &power.state);
-        // While something is in progress, the sentence includes elapsed seconds, so every pass is published.
+        // During a failure, the condition's sentence counts seconds, so the key changes with every pass.
         let condition = member.condition.as_ref().map(|condition| &condition.sentence);
         let _ = write!(
             change_key,

@@ -14,8 +14,8 @@ const PIN_KEY: &str = "certificate_sha256";
 /// Returns the map text with `fingerprint` pinned in the entry of `member`. If `in_second` is set, the pin
 /// goes into the entry's second provider.
 ///
-/// The pin replaces an earlier pin or the `ca_file`. Returns `None` if the text has no such entry. `map` must
-/// be a valid BMC map, which has no duplicate keys.
+/// The pin replaces an earlier pin or the `ca_file`. Returns `None` if the entry does not exist. The caller
+/// must validate `map` first, because duplicate keys are not detected here.
 #[must_use]
 pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &str) -> Option<String> {
     let mut entry = field_value(field_value(map, "members")?, member.as_str())?;

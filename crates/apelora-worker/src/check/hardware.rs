@@ -82,7 +82,9 @@ impl ReportedHardware {
         }
     }
 
-    /// Explains why a member's own UUID differs from the mapped one. Returns `None` if they match.
+    /// Compares the UUID that `member` reports (`own`) with the UUID in its map entry (`mapped`).
+    ///
+    /// Returns a failure if they differ, or if another member reports the same UUID.
     fn mismatch(
         &self,
         map: &BmcMap,

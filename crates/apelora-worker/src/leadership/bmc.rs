@@ -32,8 +32,7 @@ pub(crate) trait BmcSession: Send {
         clock: &'a dyn Clock,
         deadline: Instant,
     ) -> BoxFuture<'a, SendReport>;
-    /// When the BMC's certificate expires, in seconds since the Unix epoch; `None` if its expiry is
-    /// irrelevant.
+    /// When the BMC's certificate expires, as Unix time; `None` if it is pinned or there is none.
     fn certificate_expiry(&self) -> Option<i64> {
         None
     }

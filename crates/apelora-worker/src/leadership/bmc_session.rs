@@ -51,7 +51,7 @@ impl SessionHandle {
         (handle, task.run(deadline, receiver, cancelled))
     }
 
-    /// Queues a command. Returns `false` if the session has ended: the command and any permit in it are dropped.
+    /// Queues a command. If the session has ended, drops the command and returns `false`.
     #[must_use]
     pub(super) fn send(&self, command: SessionCommand) -> bool {
         self.commands.send(command).is_ok()

@@ -36,10 +36,10 @@ const READ_SLACK: Duration = Duration::from_millis(500);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of addresses kept for each member.
 const MAX_ADDRESSES: usize = 4;
-/// The number of known endpoints at which the worker stops adding more from member lists.
+/// Maximum number of endpoints. Further addresses from member lists are ignored.
 const MAX_ENDPOINTS: usize = 128;
 
-/// The cluster that the worker watches.
+/// Access to the cluster that the worker watches. Tests replace it with a fake.
 pub(crate) trait ClusterSource: Send + Sync {
     /// Reads the member list from two members. Callers should go through [`read_cluster`], which adds a
     /// timeout.
@@ -179,7 +179,8 @@ impl IncusCluster {
                 Ok((requested_at, list)) => {
                     let view = match cluster_view::from_incus(requested_at, &list) {
                         Ok(view) => view,
-                        // All lists come from one database. If one contradicts itself, none is reliable.
+                        // All members read their list from the cluster's database. So if one list is invalid,
+                        // the others cannot be trusted either.
                         Err(problem) => return ClusterReading::unreadable(problem),
                     };
                     answers.push(MemberListResponse { view, healing: list.server.healing.clone() });
@@ -272,8 +273,8 @@ impl IncusCluster {
                     // The address belongs to another member now.
                     Ok(Ok(server)) if server.name != member.as_str() => {}
                     Ok(Err(err)) if !err.may_have_been_sent() => {}
-                    // Any other response from a trusted server is a sign of life, even an error during
-                    // startup.
+                    // Anything else is a sign of life, even an error or a timeout: the connection was
+                    // established.
                     Ok(_) => return true,
                     Err(_) => {}
                 }

@@ -31,7 +31,7 @@ pub(crate) type WriteFuture<'a> = BoxFuture<'a, Result<(), CommitError>>;
 
 /// The database operations that any worker may use, whether or not it is the leader.
 pub(crate) trait DatabaseReader: Send + Sync {
-    /// Acquires the leader's lease, if nobody holds it.
+    /// Acquires the leader lease, if nobody holds it.
     fn campaign(
         &self,
         holder: HolderId,
@@ -52,7 +52,7 @@ pub(crate) trait DatabaseReader: Send + Sync {
     ) -> ReadFuture<'a, BTreeSet<MemberName>>;
 }
 
-/// The leader's lease, with all writes that need it.
+/// The leader lease, with all writes that need it.
 pub(crate) trait LeaderLease: Send + Sync {
     /// The epoch of this leader.
     fn epoch(&self) -> Epoch;
@@ -74,7 +74,7 @@ pub(crate) trait LeaderLease: Send + Sync {
     fn resign(&self) -> BoxFuture<'_, ()>;
 }
 
-/// Waits for a write for at most [`WRITE_TIMEOUT`]. After a timeout, the outcome of the write is unknown.
+/// Applies [`WRITE_TIMEOUT`] to a write. After a timeout, the write may or may not have been committed.
 pub(crate) async fn timed_write(write: WriteFuture<'_>) -> Result<(), CommitError> {
     timeout(WRITE_TIMEOUT, write).await.unwrap_or(Err(CommitError::Unknown))
 }
@@ -84,7 +84,7 @@ pub(crate) async fn timed_commit<T>(write: BoxFuture<'_, AuditedWrite<T>>) -> Au
     timeout(WRITE_TIMEOUT, write).await.unwrap_or((Err(CommitError::Unknown), Vec::new()))
 }
 
-/// Waits for a read for at most `limit`.
+/// Applies the timeout `limit` to a query.
 pub(crate) async fn timed_read<T>(limit: Duration, read: ReadFuture<'_, T>) -> Result<T, String> {
     timeout(limit, read).await.unwrap_or_else(|_| Err("it took too long".into()))
 }
@@ -149,7 +149,7 @@ impl DatabaseReader for StoreDatabase {
     }
 }
 
-/// Converts a maintenance entry that locks a member's power.
+/// Extracts who locked the power, why and since when from a `power_lock` entry.
 fn power_lock(entry: &Entry) -> PowerLock {
     let since = entry.asserted_at.assume_utc().unix_timestamp();
     PowerLock {

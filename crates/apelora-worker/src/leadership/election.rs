@@ -34,14 +34,14 @@ struct Follower {
     /// Whether the worker's own host was Offline. If so, the worker does not try to become leader until that
     /// host is Online.
     own_host_offline: bool,
-    /// Whether the database belongs to another cluster. If so, the worker does not try to become leader until
-    /// it is restarted.
+    /// Whether the database belongs to another cluster. While this is set, the worker does not try to become
+    /// leader.
     is_foreign_database: bool,
     /// The latest problem with the database. It is logged once, not at each attempt.
     problem: Option<String>,
 }
 
-/// Campaigns and leads until `stop` is true.
+/// Competes for the leader lease, and leads while holding it. Returns when `stop` becomes true.
 pub(crate) async fn run(context: Arc<WorkerContext>, mut stop: watch::Receiver<bool>) {
     let mut reporter = Reporter::default();
     let mut follower = Follower {
@@ -114,8 +114,7 @@ impl Follower {
         None
     }
 
-    /// Determines which member this worker runs on, whether that member is Online again, and whether the
-    /// database belongs to this cluster.
+    /// Reads the cluster and updates `own_host`, `own_host_offline` and `is_foreign_database`.
     async fn check_cluster(&mut self) {
         let reading = read_cluster(&*self.context.cluster, &self.context.clock).await;
         let Ok(view) = &reading.view else { return };

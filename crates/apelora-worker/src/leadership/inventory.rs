@@ -125,8 +125,11 @@ async fn run(term: LeaderTerm, mut online: watch::Receiver<BTreeSet<MemberName>>
 
 /// Copies the stored settings of each moved instance to the inventory of its new member.
 ///
-/// This must succeed before the old member's inventory is replaced: if the new member has failed, no other copy of the
-/// settings exists. Members whose inventory changes are removed from `cache`.
+/// This must succeed before the old member's inventory is replaced. Otherwise the settings would be lost if
+/// the new member has failed and cannot report them.
+///
+/// `cache` holds the inventory last written for each member. The entries of the new members are removed from
+/// it.
 async fn copy_moved_instances(
     context: &WorkerContext,
     lease: &dyn LeaderLease,

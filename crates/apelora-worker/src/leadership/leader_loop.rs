@@ -75,7 +75,7 @@ pub(super) struct LeaderLoop {
     /// The fencing rows from the most recent successful database read.
     stored: Persisted,
     publisher: StatusPublisher,
-    /// Whether the status document has changed.
+    /// Whether a pass or a write has ended since the status document was last built.
     status_changed: bool,
     inventory: InventoryHandle,
     recovery: RecoveryHandle,
@@ -280,8 +280,8 @@ impl LeaderLoop {
 
     fn handle_pass(&mut self, reading: PassReading) {
         if reading.own_host.is_some() && reading.own_host != self.own_host {
-            // Before it decides anything, the state machine must know the worker's own host, which it must
-            // never switch off.
+            // The state machine must never switch off the worker's own host, and is only given that host when
+            // it is created. So step down, and start again with the right host.
             self.own_host = reading.own_host;
             self.step_down_reason = Some(StepDownReason::OwnHostDiscovered);
             return;

@@ -44,6 +44,7 @@ impl CachedReport {
     }
 }
 
+/// The result of one request: a probe of the member's address, or its hardware and uptime.
 enum ReportPart {
     Answers(MemberName, bool),
     Report(MemberName, CachedReport),

@@ -28,7 +28,7 @@ pub(crate) enum LoopMessage {
     PowerOffNotSent(Ticket, SendReport),
     /// The leader lease was renewed. The value is its new deadline on the local clock.
     LeaseRenewed(BootTime),
-    /// Another worker holds the leader's lease.
+    /// Another worker holds the leader lease.
     LeaseLost,
     /// Asks whether restarts for a fenced member may continue.
     MayRecover {
@@ -51,8 +51,9 @@ impl LoopSender {
         (Self(sender), receiver)
     }
 
-    /// Sends a message, unless the loop has ended. Each effect causes one message, so the queue cannot grow
-    /// without limit.
+    /// Sends a message, unless the loop has ended.
+    ///
+    /// The channel needs no bound: tasks send one message per effect, lease renewal or permission request.
     pub(crate) fn send(&self, message: LoopMessage) {
         let _ = self.0.send(message);
     }

@@ -1,4 +1,9 @@
-//! The I/O around the fencing state machine [`apelora_fencing::Supervisor`]: elections, the leader loop, and its effects.
+//! Leader election, and the work of the elected leader.
+//!
+//! [`election`] acquires the leader lease. [`leader_loop`] then drives the state machine
+//! [`apelora_fencing::Supervisor`], and [`effects`] performs the I/O that the state machine requests. The
+//! external systems are behind the traits in [`bmc`], [`cluster`] and [`database`], so that tests can replace
+//! them.
 
 mod bmc;
 mod bmc_session;

@@ -22,8 +22,9 @@ use crate::notice::Notice;
 use crate::recovery::RecoveryHandle;
 use crate::status::{LastCheck, StatusBuilder, StatusInput};
 
-/// Remembers the last reported state, so that only changes are reported. The worker keeps this state from one
-/// term as leader to the next.
+/// Remembers the last reported state, so that only changes are reported.
+///
+/// The reporter outlives a leadership, so a re-elected worker does not repeat its notices.
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
     status: StatusBuilder,
@@ -42,8 +43,9 @@ pub(super) struct Reporter {
     /// Members that a person confirmed off, and in which incarnation.
     confirmed_off: BTreeMap<MemberName, Incarnation>,
     conditions: BTreeMap<MemberName, Condition>,
-    /// Proofs for which the database's reply to the commit was lost. Their audit rows may arrive with a later
-    /// write.
+    /// Proofs that may or may not have been stored, because the database's reply was lost.
+    ///
+    /// If such a proof was stored, its audit row arrives with the result of a later write.
     in_doubt_proofs: BTreeMap<MemberName, ProofKind>,
 }
 
@@ -280,8 +282,10 @@ impl Reporter {
         context.notices.send(notice);
     }
 
-    /// Returns the kind of proof that the audit row `row` reports. If `row` refers to a power-off record, the
-    /// proof comes from that power-off.
+    /// Returns the kind of proof that a `Fenced` audit row announces; `None` for other rows.
+    ///
+    /// The row does not name the kind. It is derived from the power-off record, from `write`, or from an
+    /// earlier write whose reply was lost.
     fn proof_kind(&mut self, row: &AuditRow, write: Option<&Write>) -> Option<ProofKind> {
         if row.action != AuditAction::Fenced {
             return None;

@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The leader loop's handle to the task that writes the document.
 pub(super) struct StatusPublisher {
-    /// The newest document; an older one that was not written yet is dropped.
+    /// The next document to write. A newer document replaces one that is still waiting.
     newest: watch::Sender<Option<Arc<str>>>,
     /// When the last document was published, and its [`change_key`].
     last: Option<(BootTime, String)>,

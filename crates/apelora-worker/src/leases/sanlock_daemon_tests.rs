@@ -29,6 +29,7 @@ impl SanlockLab {
         lab
     }
 
+    /// Runs the command `verb` of `sanlock.sh` for the hosts in `names`.
     fn run_script(&self, verb: &str, names: &[&str]) {
         let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/labs/sanlock.sh");
         let output = Command::new(script)

@@ -29,7 +29,7 @@ label_values! {
 }
 
 label_values! {
-    /// Result of a renewal of the leader's lease.
+    /// Result of a renewal of the leader lease.
     enum RenewalResult {
         Renewed = "renewed",
         Failed = "failed",

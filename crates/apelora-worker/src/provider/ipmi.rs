@@ -106,7 +106,8 @@ impl IpmiSession {
                 let detail = format!("the system GUID changed to {guid} within the session");
                 Err(permanent_error(ReasonCode::UuidChanged, detail))
             }
-            // The state machine compares the GUID itself. The power state was not read.
+            // The BMC belongs to another server, so its power state was not read. Report the GUID, and leave
+            // it to the state machine to refuse the mismatch.
             Err(IpmiError::OtherSystem { guid }) => Ok(Reported {
                 identity: RawIdentity::Guid(guid.0),
                 power: PowerState::Unknown,
@@ -170,7 +171,7 @@ async fn resolve(address: &Address, deadline: Instant) -> Result<Vec<SocketAddr>
     }
 }
 
-/// Tries the addresses in turn until one answers. Each gets an equal share of the time.
+/// Tries the addresses in turn until one answers. The remaining time is split evenly among the untried ones.
 async fn open_any(
     addresses: &[SocketAddr],
     credentials: Credentials,

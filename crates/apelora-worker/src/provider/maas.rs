@@ -19,14 +19,15 @@ use super::send_gate::SendGate;
 use super::session_details::SessionDetails;
 use crate::secret::SecretSource;
 
-/// How long an On reading is cached before a power-off. The reading must stay cached while the worker reads
-/// the member list, which takes at most 15 s.
+/// How long an On reading is cached before a power-off.
+///
+/// The cache must outlast a reading of the member list, which takes at most 15 s.
 const ON_CACHE_LIFETIME: Duration = Duration::from_secs(20);
 
 /// An open MAAS session for one machine.
 pub(super) struct MaasSession {
     client: Conversation,
-    /// When the BMC last read On. `None` after a power-off.
+    /// When the cached On reading was taken; `None` if nothing is cached.
     ///
     /// A power-off must begin within seconds of reading the cluster, and MAAS may take just as long to query
     /// the BMC. Caching On is harmless, because On never proves anything. Off is never cached.

@@ -87,7 +87,7 @@ impl Providers {
         Ok(ProviderSession { id, target: target.clone(), latest: None, session, second })
     }
 
-    /// Opens a session through the entry's first provider.
+    /// Opens a session through the provider of `target`, without falling back to a second one.
     async fn open_protocol(&self, target: &Target, deadline: Instant) -> Result<ProtocolSession, BmcError> {
         use ProtocolSession::{Ipmi, Lima, Maas, Redfish};
         let secrets = &*self.secrets;
@@ -158,12 +158,13 @@ impl ProviderSession {
         Ok(reported)
     }
 
-    /// Sends one power-off request, if `permit` and the reading `reading` are valid.
+    /// Sends one power-off request, if `permit` and `reading` are valid.
     ///
     /// `permit` must belong to the BMC map from which this session was opened. `reading` must be the latest
-    /// reading of this session, with the power state On or Off; it can be used once. The boot clock is
-    /// checked directly before the first byte is sent, after any reconnect. If the permit has expired by
-    /// then, nothing is sent.
+    /// reading of this session, and its power state must not be Unknown. Each reading allows one attempt.
+    ///
+    /// The permit is checked again directly before the first byte is sent, after any reconnect. If it has
+    /// expired by then, nothing is sent.
     ///
     /// If this future is dropped, the request may have been sent.
     pub(crate) async fn force_off(
@@ -221,8 +222,10 @@ impl ProviderSession {
         }
     }
 
-    /// Returns when the BMC's certificate expires, in seconds since the Unix epoch; `None` if the certificate
-    /// is pinned.
+    /// Returns when the BMC's certificate expires, in seconds since the Unix epoch.
+    ///
+    /// Returns `None` if the BMC has no certificate. The same goes for a pinned certificate, which stays
+    /// usable after it expires.
     pub(crate) fn certificate_expiry(&self) -> Option<i64> {
         let certificate = self.details().certificate?;
         let entry = self.second.as_ref().map_or(&self.target.entry, |second| &second.entry);

@@ -25,8 +25,8 @@ impl SendGate<'_> {
 
     /// Returns the latest time for sending the power-off; `None` if the permit has expired.
     pub(super) fn closes_at(&mut self) -> Option<Instant> {
-        // Read this clock before the boot clock, so that a stall between the two can only make the deadline
-        // earlier.
+        // Read tokio's clock before the boot clock, so that a stall between the two can only make the
+        // deadline earlier.
         let now = Instant::now();
         if !self.is_open() {
             return None;

@@ -88,8 +88,8 @@ impl RecoveryContext {
 
     /// Returns a previous server on which the instance may still be running.
     ///
-    /// This happens if an incomplete restart moved the instance off that server. The server must also have
-    /// lost its proof since then, without returning to the cluster.
+    /// Example: an instance is moved from A to B, and B fails before the instance starts. If A has meanwhile
+    /// lost its proof without returning to the cluster, the instance may be running on A.
     pub(super) async fn unproven_origin(&self, key: &RestartKey) -> Option<MemberName> {
         for (member, incarnation) in self.rows.origins(key) {
             let permission = self.leader_loop.may_recover(&member, incarnation).await;
@@ -112,8 +112,8 @@ impl RecoveryContext {
 
     /// Stores that a fenced member was seen alive despite `proof`, so that the next leader knows too.
     ///
-    /// Does nothing if this is already stored. This method runs whenever a restart step is refused, so a
-    /// failed write is soon retried.
+    /// Does nothing if `proof` is already marked. A failed write is only logged, because the next refused
+    /// restart step calls this method again.
     pub(super) async fn store_seen_alive(&self, member: &MemberName, proof: &ValidProof) {
         if proof.seen_alive {
             return;
@@ -224,11 +224,10 @@ impl RestartRows {
         lock(&self.0).iter().filter(|(key, _)| key.fenced == *fenced).map(|(_, row)| row.clone()).collect()
     }
 
-    /// Returns the latest restart row for the instance and member in `key`. Incarnations later than the one
-    /// in `key` are ignored.
+    /// Returns the latest restart of this instance away from this member, up to the incarnation in `key`.
     pub(super) fn latest(&self, key: &RestartKey) -> Option<RecoveryRow> {
         let rows = lock(&self.0);
-        // Sorted by incarnation.
+        // A member's rows are sorted by incarnation, so the last match is the latest.
         let mut all =
             rows.values().filter(|row| row.member == key.fenced.0 && row.incarnation <= key.fenced.1);
         all.rfind(|row| key.is_same_instance(row)).cloned()

@@ -51,8 +51,8 @@ struct Coordinator {
     listed_at: BTreeMap<MemberIncarnation, BootTime>,
     /// Members whose instances could not be listed, kept so that the failure is logged only once.
     listing_failed: BTreeSet<MemberIncarnation>,
-    /// Whether the worker has already logged that restarts are waiting because it cannot read the cluster or
-    /// the inventory.
+    /// Whether restarts were waiting for inventory or capacity data in the last pass. This avoids repeated
+    /// warnings.
     lacks_data: bool,
     /// Members whose instances are being restarted and whose final summary notice has not been sent yet.
     pending_summaries: BTreeSet<MemberIncarnation>,
@@ -148,7 +148,7 @@ impl Coordinator {
         self.loaded
     }
 
-    /// Returns how recent the cached data must be; `None` if any age will do.
+    /// Returns the time before which the planner's cached data counts as stale; `None` if any age will do.
     fn data_needed_since(&self, snapshot: &PassSnapshot) -> Option<BootTime> {
         let unfinished = self.context.rows.unfinished();
         let needs_target = |row: &RecoveryRow| !self.has_task(row) || self.has_lost_target(snapshot, row);
@@ -256,7 +256,7 @@ impl Coordinator {
                 }
             }
         }
-        // This must follow the listing, which starts tasks for instances that are no longer on this member.
+        // Do this after the listing: instances that have left this member now have a task, and are skipped.
         instances.extend(self.instances_without_target(&fenced));
         sort(&mut instances);
         let unfinished = self.context.rows.unfinished();
@@ -285,7 +285,8 @@ impl Coordinator {
         for row in self.context.rows.for_member(fenced) {
             let name = (row.project.clone(), row.instance.clone());
             let has_no_task = !row.step.is_end() && row.target.is_none() && !self.has_task(&row);
-            // Somebody moved or deleted the instance while it had no target. Its task will notice and end.
+            // Somebody moved or deleted the instance while it had no target. Start a task, which will notice
+            // this and end the restart.
             if has_no_task && list.get(&name).is_none_or(|listed| !is_on_member(listed)) {
                 self.spawn(Restart::resumed(row), None);
             }
@@ -328,7 +329,7 @@ impl Coordinator {
         let stranded = self.context.rows.latest(key).filter(is_stranded)?;
         // An instance that somebody has stopped since then stays stopped.
         let should_run = listed.was_running && self.context.proof(at).is_none();
-        // The instance may have run on another member since. This member's proof does not cover that member.
+        // The proof covers only the fenced member, not other members on which the instance has run since.
         let may_start = should_run && !self.context.rows.may_run_elsewhere(key);
         may_start.then(|| RecoveryRow {
             target: stranded.target,
@@ -362,7 +363,7 @@ impl Coordinator {
             let reason = format!("It may still run on {origin}, which is neither Online nor proven off.");
             return self.record_waiting(&key, instance, &reason).await;
         }
-        // All plans are stored first. Then a few instances at a time are restarted.
+        // The restart is stored at once, even if its task has to wait for a free slot.
         self.begin_restart(fenced, proof, RecoveryRow { target: Some(target), start, ..new_row(&key) }).await;
     }
 

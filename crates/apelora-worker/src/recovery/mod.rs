@@ -63,8 +63,7 @@ impl RecoveryHandle {
         report::instances(&self.context, member)
     }
 
-    /// Returns what is blocking the restart of a fenced member's instances, even though the member has a
-    /// valid proof.
+    /// Returns the sign of life, if any, that blocks the restart of a fenced member's instances.
     pub(crate) fn obstacle(&self, member: &MemberName) -> Option<Obstacle> {
         self.context.liveness_obstacle(member)
     }

@@ -32,7 +32,7 @@ const PROBE_CACHE_LIFETIME: Duration = Duration::from_millis(500);
 /// If the member answers that probe within the window, it is assumed to have been answering ever since the
 /// confirmation.
 const FIRST_PROBE_WINDOW: Duration = Duration::from_secs(60);
-/// How much later than a member's last sign of life a proof must be in order to overrule that sign.
+/// Minimum time between a member's last sign of life and a new proof, for the proof to count.
 ///
 /// The margin is needed because a proof's time is only accurate to a few seconds.
 const PROOF_TIME_MARGIN: Duration = Duration::from_secs(20);
@@ -61,8 +61,10 @@ pub(super) struct ListedInstance {
 /// (tests/data/incus/README.md section 0, fact 5). Concurrent tasks share one request for that list.
 #[derive(Default)]
 pub(super) struct InstanceLocator {
+    /// Counts the calls of [`Self::list`].
     requests: AtomicU64,
-    /// The latest list, and the number of requests made before it was read.
+    /// The latest list, and the value of `requests` just before it was read. All calls counted by then may
+    /// share the list.
     latest: Mutex<Option<(u64, Arc<InstanceList>)>>,
 }
 
@@ -127,15 +129,14 @@ fn location(instance: &apelora_incus::Instance) -> InstanceLocation {
 
 /// Checks whether a fenced member answers at its own address.
 ///
-/// A booting member begins to answer about a second before it starts its instances. The other members list it
-/// as Offline until the next round of heartbeats: 3 s as measured, up to 10 s with the default threshold. An
-/// instance that is moved and started in that time runs twice. So the worker probes the member's own address
-/// immediately before each move and each start. A missing answer does not prove that the member is off.
+/// The member list alone is too slow. A booting member stays listed as Offline until the next round of
+/// heartbeats (3 s as measured, up to 10 s by default), although it already starts its instances. But its own
+/// address answers about a second before they start. So the worker probes that address immediately before
+/// each move and each start. A missing answer does not prove that the member is off.
 ///
-/// After it has answered once, the member may run every instance that was not moved by then, even if it falls
-/// silent again. This is stored with the proof, so that the next leader knows it too. Restarts then wait
-/// until the member is listed as Online (a new incarnation), is proven off again, or is confirmed off by a
-/// person.
+/// Once the member has answered, it may be running its remaining instances, even if it falls silent again.
+/// The worker marks the proof accordingly, so that the next leader knows too. Restarts then wait until the
+/// member is listed as Online, is proven off again, or is confirmed off by a person.
 ///
 /// If a person has confirmed the member off and its address has answered continuously since then, the answers
 /// are ignored. But if the address falls silent after the confirmation and later answers, the member counts
@@ -214,7 +215,7 @@ impl LivenessProbe {
         let mut history = history.lock().await;
         let history = history.for_incarnation(proof.incarnation);
         let answers = match history.latest {
-            // Another task asked while this one waited for the lock.
+            // Reuse a probe that is very recent, or that began while this task waited for the lock.
             Some((at, answered)) if at >= requested_at || clock.boot().since(at) < PROBE_CACHE_LIFETIME => {
                 answered
             }

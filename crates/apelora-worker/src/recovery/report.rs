@@ -16,7 +16,7 @@ use crate::sync::lock;
 
 /// How long restarts may be blocked before a warning is sent.
 const WARNING_DELAY: Duration = Duration::from_secs(60);
-/// Replaces `WARNING_DELAY` when the wrong server may have been switched off.
+/// The shorter warning delay that applies if the wrong server may have been switched off.
 const URGENT_WARNING_DELAY: Duration = Duration::from_secs(10);
 /// Time limit for asking a member for its uptime.
 const UPTIME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -130,8 +130,7 @@ impl StalledRestarts {
 pub(super) struct ReturnedMembers(BTreeMap<MemberIncarnation, u32>);
 
 impl ReturnedMembers {
-    /// Checks whether each member that has come back has rebooted, by comparing its uptime with the age of
-    /// its proof.
+    /// Warns about each returned member that may not have rebooted since it was proven off.
     pub(super) async fn check(&mut self, context: &RecoveryContext, snapshot: &PassSnapshot) {
         self.0.retain(|(member, incarnation), _| {
             snapshot.returned.get(member).is_some_and(|proof| proof.incarnation == *incarnation)

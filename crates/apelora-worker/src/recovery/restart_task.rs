@@ -130,7 +130,7 @@ impl RestartTask {
                     }
                     refusal
                 }
-                // The row must not say that a step has begun if the step would be refused.
+                // Probe first, so that the database never shows a move or start that the probe would refuse.
                 RestartAction::Save(row) if self.begins_step(row) => {
                     if self.liveness_refusal(&member, incarnation).await.is_some() {
                         return Pause::Wait(RETRY_DELAY);
@@ -287,8 +287,9 @@ impl RestartTask {
         self.unreadable_reported = false;
     }
 
-    /// Reports that the cluster has been unreadable for `UNREADABLE_WARNING_DELAY`. Only one report is sent, even if
-    /// the error `reason` changes.
+    /// Reports `reason` once the cluster has been unreadable for [`UNREADABLE_WARNING_DELAY`].
+    ///
+    /// Each outage is reported only once, even if the reason changes.
     fn report_unreadable(&mut self, reason: &str) {
         let now = self.context.worker.clock.boot();
         let since = *self.unreadable_since.get_or_insert(now);

@@ -28,9 +28,11 @@ use crate::provider::ProviderSession;
 
 const VICTIM: &str = "s1";
 
-/// Number of initial passes in which all members are Online. The BMC map is empty until the grace period is
-/// over, so that only the power-off opens a BMC session.
+/// Number of initial passes in which all members are Online.
 const ONLINE_PASSES: u32 = 3;
+/// Number of passes between the end of the grace period and the first pass with a BMC map.
+///
+/// The map is withheld until then, so that only the power-off opens a BMC session.
 const SPARE_PASSES: u32 = 3;
 
 /// A boot clock that the test sets.

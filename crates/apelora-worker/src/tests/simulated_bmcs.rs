@@ -37,10 +37,12 @@ pub(crate) const SYSTEM_ID: &str = "4y3h7n";
 pub(crate) const UUID_BYTES: [u8; 16] =
     [0x5d, 0x1c, 0x0f, 0x6e, 0x3b, 0x7a, 0x4c, 0x02, 0x9a, 0x41, 0x0c, 0x4d, 0xe9, 0x9a, 0x1b, 0x27];
 
+/// Returns a deadline that a healthy simulated BMC always meets.
 pub(crate) fn soon() -> Instant {
     Instant::now() + Duration::from_secs(20)
 }
 
+/// Starts simulated HTTPS servers whose certificates come from one test authority.
 pub(crate) struct BmcFactory {
     folder: TempDir,
     authority: CertificateAuthority,

@@ -183,7 +183,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
     }
 }
 
-/// The leader's lease in a [`FakeDatabase`].
+/// The leader lease in a [`FakeDatabase`].
 struct FakeLease {
     database: Arc<FakeDatabase>,
     epoch: Epoch,
