@@ -1,7 +1,8 @@
 //! The configuration of a worker.
 
+use std::fmt::Display;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use apelora_fencing::lease::LeaseConfig;
 use apelora_fencing::limits::LimitError;
 use apelora_fencing::status::SettingStatus;
 use apelora_http::{ClientIdentity, Endpoint, Trust};
+use apelora_incus::Client;
 
 use crate::provider::ProviderSettings;
 
@@ -40,6 +42,7 @@ pub struct WorkerConfig {
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,
     /// The settings in effect, to be shown in the status document. Secrets are listed by name only.
+    // RENAME effective_settings
     pub effective: Vec<SettingStatus>,
     /// Intervals that are not part of the fencing protocol.
     pub intervals: Intervals,
@@ -87,7 +90,7 @@ impl Default for IncusConfig {
 /// Intervals that do not affect safety.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Intervals {
-    /// Time between two attempts to acquire the leader's lease.
+    /// Time between two attempts to acquire the leader lease.
     pub campaign: Duration,
     /// Maximum random delay added to the `campaign` interval, so that workers do not all try to become leader
     /// at once.
@@ -130,8 +133,8 @@ pub enum WorkerError {
     },
 }
 
-fn invalid(setting: &'static str, problem: impl Into<String>) -> WorkerError {
-    WorkerError::Setting { setting, problem: problem.into() }
+fn invalid(setting: &'static str, problem: impl Display) -> WorkerError {
+    WorkerError::Setting { setting, problem: problem.to_string() }
 }
 
 /// Endpoints and certificates for the cluster, loaded from [`IncusConfig`].
@@ -141,12 +144,20 @@ pub(crate) struct ClusterAccess {
     pub(crate) identity: Option<Arc<ClientIdentity>>,
 }
 
+impl ClusterAccess {
+    /// Creates a client for each endpoint.
+    pub(crate) fn into_clients(self) -> impl Iterator<Item = Client> {
+        let Self { endpoints, trust, identity } = self;
+        endpoints.into_iter().map(move |endpoint| Client::new(endpoint, trust.clone(), identity.clone()))
+    }
+}
+
 impl WorkerConfig {
     /// Returns the default configuration for a worker named `host`.
     #[must_use]
     pub fn new(host: impl Into<String>) -> Self {
         Self {
-            listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9642),
+            listen: (Ipv4Addr::LOCALHOST, 9642).into(),
             host: host.into(),
             node_name: None,
             limits: Limits::PRODUCTION,
@@ -171,7 +182,7 @@ impl WorkerConfig {
         let configured =
             Limits::configured(fence_after.as_secs(), pass_interval.as_secs(), boot_time.as_secs())?;
         if configured != self.limits {
-            // Only these three values are configurable.
+            // `fence_after`, `pass_interval` and `boot_time` are the only configurable limits.
             let rule =
                 self.limits.broken().unwrap_or("whole seconds, and the built-in values for all other limits");
             return Err(LimitError::Relation { rule }.into());
@@ -200,9 +211,8 @@ impl IncusConfig {
     /// # Errors
     /// Fails at the first invalid setting. The error says how to fix it.
     pub(crate) fn access(&self) -> Result<ClusterAccess, WorkerError> {
-        let endpoint = |url: &String| {
-            apelora_incus::endpoint(url).map_err(|e| invalid("APELORA_INCUS_URL", e.to_string()))
-        };
+        let endpoint =
+            |url: &String| apelora_incus::endpoint(url).map_err(|e| invalid("APELORA_INCUS_URL", e));
         let endpoints = self.urls.iter().map(endpoint).collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             let problem = "name at least one endpoint, such as unix:///var/lib/incus/unix.socket";
@@ -211,7 +221,7 @@ impl IncusConfig {
         let identity = match (&self.client_cert, &self.client_key) {
             (Some(cert), Some(key)) => {
                 let read = ClientIdentity::from_files(cert, key);
-                Some(Arc::new(read.map_err(|e| invalid("APELORA_INCUS_CLIENT_CERT", e.to_string()))?))
+                Some(Arc::new(read.map_err(|e| invalid("APELORA_INCUS_CLIENT_CERT", e))?))
             }
             (None, None) => None,
             (Some(_), None) => {
@@ -227,8 +237,9 @@ impl IncusConfig {
         }
         let trust = match &self.server_cert {
             None => Trust::SystemRoots,
-            Some(path) => Trust::pinned_leaf_file(path)
-                .map_err(|e| invalid("APELORA_INCUS_SERVER_CERT", e.to_string()))?,
+            Some(path) => {
+                Trust::pinned_leaf_file(path).map_err(|e| invalid("APELORA_INCUS_SERVER_CERT", e))?
+            }
         };
         Ok(ClusterAccess { endpoints, trust, identity })
     }
@@ -267,14 +278,14 @@ mod tests {
         let incus = IncusConfig::default();
         assert_eq!(incus.access().unwrap().endpoints.len(), 1);
         let none = IncusConfig { urls: vec![], ..incus.clone() };
-        let bare = IncusConfig { urls: vec!["https://10.0.0.1".into()], ..incus.clone() };
-        let half = IncusConfig { client_cert: Some("c.pem".into()), ..incus.clone() };
-        let word = IncusConfig { urls: vec!["incus1:8443".into()], ..incus };
+        let no_certificate = IncusConfig { urls: vec!["https://10.0.0.1".into()], ..incus.clone() };
+        let no_key = IncusConfig { client_cert: Some("c.pem".into()), ..incus.clone() };
+        let no_scheme = IncusConfig { urls: vec!["incus1:8443".into()], ..incus };
         for (config, setting) in [
             (none, "APELORA_INCUS_URL"),
-            (bare, "APELORA_INCUS_CLIENT_CERT"),
-            (half, "APELORA_INCUS_CLIENT_KEY"),
-            (word, "APELORA_INCUS_URL"),
+            (no_certificate, "APELORA_INCUS_CLIENT_CERT"),
+            (no_key, "APELORA_INCUS_CLIENT_KEY"),
+            (no_scheme, "APELORA_INCUS_URL"),
         ] {
             let refused = config.access().err().unwrap().to_string();
             assert!(refused.starts_with(setting), "{refused}");

@@ -6,8 +6,7 @@
 mod label;
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use apelora_fencing::lease::LeaseReading;
@@ -22,6 +21,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry, Unit};
 
+use crate::sync::lock;
 pub(crate) use label::{BmcOperation, PassResult, RenewalResult, RestartOutcome};
 
 /// The content type of [`Metrics::text`].
@@ -38,7 +38,7 @@ const RESTART_BUCKETS: [f64; 9] = [5.0, 10.0, 20.0, 40.0, 80.0, 160.0, 320.0, 64
 
 /// Names and values of the labels of a series.
 type Labels<const N: usize> = [(&'static str, &'static str); N];
-/// A label whose values are names that operators chose.
+/// A label whose value is the name of a member or a lockspace.
 type NameLabel = [(&'static str, String); 1];
 
 /// All metrics of one worker.
@@ -56,7 +56,7 @@ pub(crate) struct Metrics {
     mapping_valid: Gauge,
     check_success: Family<NameLabel, Gauge>,
     check_time: Family<NameLabel, Gauge>,
-    certificate_end: Family<NameLabel, Gauge>,
+    certificate_expiry: Family<NameLabel, Gauge>,
     leader: Gauge,
     epoch: Gauge,
     renewals: Family<Labels<1>, Counter>,
@@ -87,6 +87,18 @@ fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, he
 fn register_seconds<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metric: M) -> M {
     registry.register_with_unit(name, help, Unit::Seconds, metric.clone());
     metric
+}
+
+/// Creates a counter at 0 for each value of `label`.
+fn create_counters(family: &Family<Labels<1>, Counter>, label: &'static str, values: &[&'static str]) {
+    for &value in values {
+        drop(family.get_or_create(&[(label, value)]));
+    }
+}
+
+/// Sets a gauge to an unsigned value, capped at `i64::MAX`.
+fn set_gauge(gauge: &Gauge, value: impl TryInto<i64>) {
+    gauge.set(value.try_into().unwrap_or(i64::MAX));
 }
 
 impl Metrics {
@@ -133,7 +145,7 @@ impl Metrics {
                 "When the member's BMC was last read in idle time, as Unix time",
                 Family::default(),
             ),
-            certificate_end: register_seconds(
+            certificate_expiry: register_seconds(
                 r,
                 "bmc_certificate_end_timestamp",
                 "When the certificate of the member's BMC expires, as Unix time; absent if it is pinned",
@@ -170,44 +182,30 @@ impl Metrics {
 
     /// Creates every series whose labels are known, with the value 0.
     fn create_series(&self) {
-        for outcome in [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused] {
-            drop(self.power_offs.get_or_create(&[("outcome", outcome.as_str())]));
-        }
+        let outcomes = [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused];
+        let withdrawals = [ReasonCode::CameBackOn, ReasonCode::AnotherFellSilent];
+        let refusals: Vec<_> = ReasonCode::ALL.iter().map(|reason| reason.as_str()).collect();
+        create_counters(&self.power_offs, "outcome", &outcomes.map(RecordOutcome::as_str));
+        create_counters(&self.refusals, "reason", &refusals);
+        create_counters(&self.proofs, "kind", &ProofKind::ALL.map(ProofKind::as_str));
+        create_counters(&self.withdrawn, "reason", &withdrawals.map(ReasonCode::as_str));
+        create_counters(&self.recoveries, "outcome", RestartOutcome::ALL);
+        create_counters(&self.renewals, "result", RenewalResult::ALL);
+        create_counters(&self.passes, "result", PassResult::ALL);
         for provider in
             [Provider::Redfish, Provider::Ipmi, Provider::Maas, Provider::Lima].map(Provider::as_str)
         {
             for &operation in BmcOperation::ALL {
-                drop(self.request_seconds.get_or_create(&[("provider", provider), ("operation", operation)]));
-                drop(self.requests.get_or_create(&[
-                    ("provider", provider),
-                    ("operation", operation),
-                    ("result", "ok"),
-                ]));
+                let (provider, operation) = (("provider", provider), ("operation", operation));
+                drop(self.request_seconds.get_or_create(&[provider, operation]));
+                drop(self.requests.get_or_create(&[provider, operation, ("result", "ok")]));
             }
-        }
-        for reason in ReasonCode::ALL {
-            drop(self.refusals.get_or_create(&[("reason", reason.as_str())]));
-        }
-        for kind in ProofKind::ALL.map(ProofKind::as_str) {
-            drop(self.proofs.get_or_create(&[("kind", kind)]));
-        }
-        for reason in [ReasonCode::CameBackOn, ReasonCode::AnotherFellSilent] {
-            drop(self.withdrawn.get_or_create(&[("reason", reason.as_str())]));
-        }
-        for &outcome in RestartOutcome::ALL {
-            drop(self.recoveries.get_or_create(&[("outcome", outcome)]));
-        }
-        for &result in RenewalResult::ALL {
-            drop(self.renewals.get_or_create(&[("result", result)]));
-        }
-        for &result in PassResult::ALL {
-            drop(self.passes.get_or_create(&[("result", result)]));
         }
         self.mapping_valid.set(1);
     }
 
     /// Counts a committed audit row. `proof` is the kind of the proof that the row records.
-    pub(crate) fn audited(&self, row: &AuditRow, proof: Option<ProofKind>) {
+    pub(crate) fn record_audit_row(&self, row: &AuditRow, proof: Option<ProofKind>) {
         match (row.action, row.outcome) {
             (AuditAction::PowerOff, Some(outcome)) => {
                 self.power_offs.get_or_create(&[("outcome", outcome.as_str())]).inc();
@@ -230,31 +228,27 @@ impl Metrics {
     }
 
     /// Counts a BMC request and its duration. `failure` is `None` if it succeeded.
-    pub(crate) fn bmc_request(
+    pub(crate) fn record_bmc_request(
         &self,
         provider: Provider,
         operation: BmcOperation,
         failure: Option<ReasonCode>,
-        time: Duration,
+        duration: Duration,
     ) {
-        let (provider, operation) = (provider.as_str(), operation.as_str());
-        let result = failure.map_or("ok", ReasonCode::as_str);
-        self.requests
-            .get_or_create(&[("provider", provider), ("operation", operation), ("result", result)])
-            .inc();
-        self.request_seconds
-            .get_or_create(&[("provider", provider), ("operation", operation)])
-            .observe(time.as_secs_f64());
+        let (provider, operation) = (("provider", provider.as_str()), ("operation", operation.as_str()));
+        let result = ("result", failure.map_or("ok", ReasonCode::as_str));
+        self.requests.get_or_create(&[provider, operation, result]).inc();
+        self.request_seconds.get_or_create(&[provider, operation]).observe(duration.as_secs_f64());
     }
 
     /// Records the time from a power-off request to its proof.
-    pub(crate) fn power_off_proven(&self, time: Duration) {
-        self.off_seconds.observe(time.as_secs_f64());
+    pub(crate) fn observe_power_off_duration(&self, duration: Duration) {
+        self.off_seconds.observe(duration.as_secs_f64());
     }
 
     /// Sets the gauge of power-offs in progress.
     pub(crate) fn set_open_records(&self, count: usize) {
-        self.open_records.set(i64::try_from(count).unwrap_or(i64::MAX));
+        set_gauge(&self.open_records, count);
     }
 
     /// Sets the gauges of the BMC map. Removes the BMC check gauges of members that are not in the map.
@@ -263,7 +257,7 @@ impl Metrics {
             MapState::Valid(map) => map.len(),
             MapState::Absent | MapState::Invalid => 0,
         };
-        self.mapped.set(i64::try_from(members).unwrap_or(i64::MAX));
+        set_gauge(&self.mapped, members);
         self.mapping_valid.set(i64::from(!matches!(map, MapState::Invalid)));
         match map {
             MapState::Valid(map) => self.retain_checks(|member| map.get(&member.into()).is_some()),
@@ -273,50 +267,47 @@ impl Metrics {
         }
     }
 
-    /// Removes the BMC check gauges of members for which `is_kept` is false. Stale gauges would raise false
-    /// alerts.
-    fn retain_checks(&self, is_kept: impl Fn(&str) -> bool) {
-        self.labels.lock().unwrap_or_else(PoisonError::into_inner).members.retain(|member| {
-            let kept = is_kept(member);
-            if !kept {
+    /// Removes the BMC gauges of each member that `should_keep` rejects, so that they raise no false alerts.
+    fn retain_checks(&self, should_keep: impl Fn(&str) -> bool) {
+        lock(&self.labels).members.retain(|member| {
+            let keep = should_keep(member);
+            if !keep {
                 let label = [("member", member.clone())];
                 self.check_success.remove(&label);
                 self.check_time.remove(&label);
-                self.certificate_end.remove(&label);
+                self.certificate_expiry.remove(&label);
             }
-            kept
+            keep
         });
     }
 
     /// Sets the gauges of a BMC check. `at` is the time since the Unix epoch.
-    pub(crate) fn bmc_checked(&self, member: &MemberName, good: bool, at: Duration) {
+    pub(crate) fn record_bmc_check(&self, member: &MemberName, passed: bool, at: Duration) {
         let label = [("member", member.as_str().to_owned())];
-        self.labels.lock().unwrap_or_else(PoisonError::into_inner).members.insert(member.as_str().to_owned());
-        self.check_success.get_or_create(&label).set(i64::from(good));
-        self.check_time.get_or_create(&label).set(i64::try_from(at.as_secs()).unwrap_or(i64::MAX));
+        lock(&self.labels).members.insert(member.as_str().to_owned());
+        self.check_success.get_or_create(&label).set(i64::from(passed));
+        set_gauge(&self.check_time.get_or_create(&label), at.as_secs());
     }
 
     /// Sets when the certificate of a member's BMC expires, in seconds since the Unix epoch. `None` removes
     /// the gauge.
-    pub(crate) fn bmc_certificate(&self, member: &MemberName, end: Option<i64>) {
+    pub(crate) fn set_certificate_expiry(&self, member: &MemberName, expiry: Option<i64>) {
         let label = [("member", member.as_str().to_owned())];
-        match end {
-            Some(end) => {
-                let mut labels = self.labels.lock().unwrap_or_else(PoisonError::into_inner);
+        match expiry {
+            Some(expiry) => {
+                let mut labels = lock(&self.labels);
                 labels.members.insert(member.as_str().to_owned());
-                self.certificate_end.get_or_create(&label).set(end);
+                self.certificate_expiry.get_or_create(&label).set(expiry);
             }
-            None => _ = self.certificate_end.remove(&label),
+            None => _ = self.certificate_expiry.remove(&label),
         }
     }
 
-    /// Sets the leader gauges. Clears the gauges of the cluster when leadership ends.
+    /// Sets the leader gauges. `None` means that leadership has ended, and also resets the cluster gauges.
     pub(crate) fn set_leader(&self, epoch: Option<Epoch>) {
         self.leader.set(i64::from(epoch.is_some()));
         match epoch {
-            Some(epoch) => {
-                self.epoch.set(i64::try_from(epoch.0).unwrap_or(i64::MAX));
-            }
+            Some(epoch) => set_gauge(&self.epoch, epoch.0),
             None => {
                 self.set_open_records(0);
                 self.set_map(&MapState::Absent);
@@ -325,13 +316,13 @@ impl Metrics {
         }
     }
 
-    /// Counts a renewal of the leader's lease.
-    pub(crate) fn renewal(&self, result: RenewalResult) {
+    /// Counts a renewal of the leader lease.
+    pub(crate) fn record_renewal(&self, result: RenewalResult) {
         self.renewals.get_or_create(&[("result", result.as_str())]).inc();
     }
 
     /// Counts a pass.
-    pub(crate) fn pass_ended(&self, result: PassResult) {
+    pub(crate) fn record_pass(&self, result: PassResult) {
         self.passes.get_or_create(&[("result", result.as_str())]).inc();
     }
 
@@ -339,34 +330,34 @@ impl Metrics {
     ///
     /// Removes the gauges of lockspaces that are not in `readings`.
     pub(crate) fn set_leases(&self, readings: &[LeaseReading]) {
-        let read: BTreeSet<_> = readings.iter().map(|reading| reading.lockspace.clone()).collect();
-        let mut labels = self.labels.lock().unwrap_or_else(PoisonError::into_inner);
-        for lockspace in labels.lockspaces.difference(&read) {
+        let lockspaces: BTreeSet<_> = readings.iter().map(|reading| reading.lockspace.clone()).collect();
+        let mut labels = lock(&self.labels);
+        for lockspace in labels.lockspaces.difference(&lockspaces) {
             self.observer_age.remove(&[("lockspace", lockspace.clone())]);
         }
-        labels.lockspaces = read;
+        labels.lockspaces = lockspaces;
         drop(labels);
         for reading in readings {
             let observer = &reading.observer;
             let age = observer.monotime.saturating_sub(observer.renewal_last_success);
             let label = [("lockspace", reading.lockspace.clone())];
-            self.observer_age.get_or_create(&label).set(i64::try_from(age).unwrap_or(i64::MAX));
+            set_gauge(&self.observer_age.get_or_create(&label), age);
         }
     }
 
     /// Counts a warning that instances may run on two servers at once.
-    pub(crate) fn may_run_twice(&self) {
+    pub(crate) fn record_may_run_twice(&self) {
         self.may_run_twice.inc();
     }
 
     /// Counts the end of an instance's restart.
-    pub(crate) fn restart_ended(&self, outcome: RestartOutcome) {
+    pub(crate) fn record_restart(&self, outcome: RestartOutcome) {
         self.recoveries.get_or_create(&[("outcome", outcome.as_str())]).inc();
     }
 
     /// Records the time from a proof until an instance runs again.
-    pub(crate) fn instance_restarted(&self, time: Duration) {
-        self.restart_seconds.observe(time.as_secs_f64());
+    pub(crate) fn observe_restart_duration(&self, duration: Duration) {
+        self.restart_seconds.observe(duration.as_secs_f64());
     }
 
     /// Encodes all metrics as text.
@@ -374,12 +365,6 @@ impl Metrics {
         let mut out = String::new();
         let _ = text::encode(&mut out, &self.registry);
         out
-    }
-}
-
-impl fmt::Debug for Metrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Metrics")
     }
 }
 
@@ -428,18 +413,18 @@ mod tests {
         let metrics = Metrics::new();
         metrics.set_leader(Some(Epoch(7)));
         metrics.set_map(&map(&["s1", "s2"]));
-        metrics.bmc_checked(&"s1".into(), true, Duration::from_secs(9));
-        metrics.bmc_checked(&"s2".into(), false, Duration::from_secs(9));
-        metrics.bmc_certificate(&"s1".into(), Some(99));
-        metrics.bmc_certificate(&"s2".into(), Some(99));
+        metrics.record_bmc_check(&"s1".into(), true, Duration::from_secs(9));
+        metrics.record_bmc_check(&"s2".into(), false, Duration::from_secs(9));
+        metrics.set_certificate_expiry(&"s1".into(), Some(99));
+        metrics.set_certificate_expiry(&"s2".into(), Some(99));
         metrics.set_open_records(1);
-        let has = |word: &str| metrics.text().contains(word);
+        let has = |text: &str| metrics.text().contains(text);
         assert!(has(r#"check_success{member="s1"} 1"#) && has(r#"check_success{member="s2"} 0"#));
         metrics.set_map(&MapState::Invalid);
         assert!(has(r#"member="s2""#) && has("apelora_fence_mapping_valid 0"));
         metrics.set_map(&map(&["s1"]));
         assert!(has(r#"certificate_end_timestamp_seconds{member="s1"} 99"#));
-        metrics.bmc_certificate(&"s1".into(), None);
+        metrics.set_certificate_expiry(&"s1".into(), None);
         assert!(!has("certificate_end_timestamp_seconds{"));
         assert!(has(r#"check_success{member="s1"} 1"#) && !has(r#"member="s2""#));
         metrics.set_map(&MapState::Invalid);
@@ -459,7 +444,7 @@ mod tests {
             row(AuditAction::PowerOff, Some(RecordOutcome::Refused), Some(ReasonCode::NotMinority)),
             row(AuditAction::Returned, None, None),
         ];
-        rows.iter().for_each(|row| metrics.audited(row, Some(ProofKind::PowerOff)));
+        rows.iter().for_each(|row| metrics.record_audit_row(row, Some(ProofKind::PowerOff)));
         let text = metrics.text();
         for line in [
             "apelora_bmc_power_offs_total{outcome=\"success\"} 1",

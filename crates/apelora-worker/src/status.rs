@@ -9,15 +9,15 @@ use apelora_fencing::map::{MapEntry, MapState};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::{Persisted, RecordStatus};
 use apelora_fencing::status::{
-    CheckStatus, InProgress, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
-    PowerStatus, StatusDocument,
+    CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus, PowerStatus,
+    StatusDocument,
 };
-use apelora_fencing::supervisor::Obstacle;
 use apelora_fencing::view::{ClusterView, SecondView};
 use apelora_fencing::{BootTime, MemberName, ReasonCode, Supervisor, World};
 
 use crate::config::WorkerConfig;
-use crate::shell::PassReading;
+use crate::leadership::PassReading;
+use crate::recovery::RecoveryHandle;
 
 /// Result of the latest check of a BMC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub(crate) struct StatusBuilder {
     failures: BTreeMap<MemberName, ReasonCode>,
 }
 
-/// Current values for one document.
+/// The current state of the leader, from which one status document is built.
 pub(crate) struct StatusInput<'a> {
     pub(crate) now: BootTime,
     /// Time since the Unix epoch.
@@ -60,22 +60,12 @@ pub(crate) struct StatusInput<'a> {
     pub(crate) stored: &'a Persisted,
     /// Whether the power-off in progress was sent.
     pub(crate) power_off_sent: bool,
-    pub(crate) restarts: Restarts<'a>,
-}
-
-/// What the recovery task knows about a member.
-#[derive(Clone, Copy)]
-pub(crate) struct Restarts<'a> {
-    /// Returns the plans and restarts of a member's instances.
-    pub(crate) instances: &'a dyn Fn(&MemberName) -> Vec<InstanceStatus>,
-    /// Returns what is blocking the restart of a member's instances, even though the member has a valid
-    /// proof.
-    pub(crate) obstacle: &'a dyn Fn(&MemberName) -> Option<Obstacle>,
+    pub(crate) recovery: &'a RecoveryHandle,
 }
 
 impl StatusBuilder {
     /// Records the results of a pass.
-    pub(crate) fn pass_read(&mut self, reading: &PassReading) {
+    pub(crate) fn record_pass(&mut self, reading: &PassReading) {
         let pass = &reading.pass;
         self.problem = pass.view.as_ref().err().map(ToString::to_string);
         self.view = pass.view.as_ref().ok().cloned();
@@ -95,16 +85,16 @@ impl StatusBuilder {
         }
     }
 
-    /// Records the result of a BMC check. Returns whether its failure reason differs from that of the
-    /// previous check.
-    pub(crate) fn bmc_checked(&mut self, member: &MemberName, check: LastCheck) -> bool {
+    /// Records the result of a BMC check. Returns `true` for the first check, or if the failure reason
+    /// changed.
+    pub(crate) fn record_bmc_check(&mut self, member: &MemberName, check: LastCheck) -> bool {
         let reason = check.reason;
-        let before = self.checks.insert(member.clone(), check);
-        before.is_none_or(|before| before.reason != reason)
+        let previous = self.checks.insert(member.clone(), check);
+        previous.is_none_or(|previous| previous.reason != reason)
     }
 
     /// Records the power state of a member; `None` if it could not be read.
-    pub(crate) fn power_read(&mut self, at: BootTime, member: &MemberName, power: Option<PowerState>) {
+    pub(crate) fn record_power(&mut self, at: BootTime, member: &MemberName, power: Option<PowerState>) {
         match power {
             Some(power) => drop(self.powers.insert(member.clone(), (at, power))),
             None => drop(self.powers.remove(member)),
@@ -112,7 +102,7 @@ impl StatusBuilder {
     }
 
     /// Records the end of a power-off; `failure` is `None` if the member is proven off.
-    pub(crate) fn power_off_ended(&mut self, member: &MemberName, failure: Option<ReasonCode>) {
+    pub(crate) fn record_power_off(&mut self, member: &MemberName, failure: Option<ReasonCode>) {
         match failure {
             Some(reason) => drop(self.failures.insert(member.clone(), reason)),
             None => drop(self.failures.remove(member)),
@@ -130,14 +120,17 @@ impl StatusBuilder {
                 state: power.as_str().to_owned(),
             });
             status.answers = supervisor.answers(&status.member);
-            status.instances = (input.restarts.instances)(&status.member);
+            status.instances = input.recovery.instances(&status.member);
             status.condition = self.condition(input, status);
         }
         let in_progress = supervisor.in_progress();
         StatusDocument {
             worker: config.host.clone(),
             dry_run: config.dry_run,
-            pass: supervisor.world().zip(supervisor.judged_at()).map(|(world, at)| self.pass(now, at, world)),
+            pass: supervisor
+                .world()
+                .zip(supervisor.judged_at())
+                .map(|(world, at)| self.pass_status(now, at, world)),
             in_progress: in_progress.map(|(member, record)| InProgress { member: member.clone(), record }),
             map: self.map_status(),
             members,
@@ -150,13 +143,12 @@ impl StatusBuilder {
         let StatusInput { now, supervisor, .. } = *input;
         let member = &status.member;
         let world = supervisor.world()?;
-        let power_off = supervisor.in_progress().filter(|(busy, _)| *busy == member).map(|_| {
+        let power_off = supervisor.in_progress().filter(|(target, _)| *target == member).map(|_| {
             let open = input.stored.open.as_ref().filter(|open| open.member == *member);
             let is_sent = input.power_off_sent || open.is_some_and(|open| open.status == RecordStatus::Sent);
             if is_sent { RecordStatus::Sent } else { RecordStatus::Intent }
         });
-        let obstacle =
-            supervisor.recovery_obstacle(now, member).or_else(|| (input.restarts.obstacle)(member));
+        let obstacle = supervisor.recovery_obstacle(now, member).or_else(|| input.recovery.obstacle(member));
         let situation = Situation {
             world,
             facts: world.members.iter().find(|facts| facts.name == *member)?,
@@ -176,7 +168,7 @@ impl StatusBuilder {
         Some(situation.condition())
     }
 
-    fn pass(&self, now: BootTime, judged_at: BootTime, world: &World) -> PassStatus {
+    fn pass_status(&self, now: BootTime, judged_at: BootTime, world: &World) -> PassStatus {
         PassStatus {
             age_ms: millis(now.since(judged_at)),
             responder: self.view.as_ref().map(|view| view.responder().clone()),
@@ -192,28 +184,24 @@ impl StatusBuilder {
             MapState::Invalid => (MapCondition::Invalid, None),
             MapState::Valid(map) => (MapCondition::Valid, Some(map)),
         };
-        let entries = || map.into_iter().flat_map(|map| map.iter());
-        let unlisted =
-            entries().filter(|(member, _)| self.view.as_ref().is_some_and(|v| v.status(member).is_none()));
-        let missing = self
-            .view
-            .iter()
-            .flat_map(ClusterView::members)
-            .filter(|l| map.is_some_and(|m| m.get(&l.name).is_none()));
-        let unlisted = unlisted.map(|(member, _)| {
-            format!(
-                "The map names {member}, which is not a member of the cluster: correct or remove the entry."
-            )
-        });
-        let missing =
-            missing.map(|l| format!("The map does not name {}: it cannot be switched off.", l.name));
-        let warnings = self.map_warnings.iter().cloned().chain(unlisted).chain(missing).collect();
+        let entries = map.into_iter().flat_map(|map| map.iter());
+        let mut warnings = self.map_warnings.clone();
+        if let (Some(map), Some(view)) = (map, &self.view) {
+            for (member, _) in map.iter().filter(|(member, _)| view.status(member).is_none()) {
+                warnings.push(format!(
+                    "The map names {member}, which is not a member of the cluster: correct or remove the entry."
+                ));
+            }
+            for listed in view.members().iter().filter(|listed| map.get(&listed.name).is_none()) {
+                warnings.push(format!("The map does not name {}: it cannot be switched off.", listed.name));
+            }
+        }
         MapStatus {
             condition,
             sha256: map.map(|map| map.sha().to_string()),
             problem: self.map_problem.clone(),
             warnings,
-            members: entries().map(|(member, entry)| mapped(member, entry)).collect(),
+            members: entries.map(|(member, entry)| mapped_status(member, entry)).collect(),
         }
     }
 }
@@ -228,7 +216,7 @@ impl LastCheck {
     }
 }
 
-fn mapped(member: &MemberName, entry: &MapEntry) -> MappedStatus {
+fn mapped_status(member: &MemberName, entry: &MapEntry) -> MappedStatus {
     MappedStatus {
         member: member.clone(),
         provider: entry.provider().as_str().to_owned(),
@@ -243,28 +231,29 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Summarizes `status` without its ages, so that comparing two summaries reveals a real change. The leader
-/// publishes a changed document at once.
-pub(crate) fn summary(status: &StatusDocument) -> String {
-    let mut summary = String::new();
+/// Returns a string that changes whenever `status` changes in a way that operators should see at once.
+///
+/// Fields that only measure elapsed time are left out.
+pub(crate) fn change_key(status: &StatusDocument) -> String {
+    let mut change_key = String::new();
     if let Some(pass) = &status.pass {
-        let _ = write!(summary, "{:?} {:?};", pass.problem, pass.world.open);
+        let _ = write!(change_key, "{:?} {:?};", pass.problem, pass.world.open);
         for member in &pass.world.members {
-            let _ = write!(summary, "{} {:?} {:?};", member.name, member.status, member.proof);
+            let _ = write!(change_key, "{} {:?} {:?};", member.name, member.status, member.proof);
         }
     }
-    let _ = write!(summary, "{:?};{:?};", status.in_progress, status.map);
+    let _ = write!(change_key, "{:?};{:?};", status.in_progress, status.map);
     for member in &status.members {
         let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();
         let check = member.check.as_ref().map(|check| (&check.reason, &check.detail));
         let power = member.power.as_ref().map(|power| &power.state);
-        // While something is in progress, the sentence includes elapsed seconds, so every pass is published.
+        // During a failure, the condition's sentence counts seconds, so the key changes with every pass.
         let condition = member.condition.as_ref().map(|condition| &condition.sentence);
         let _ = write!(
-            summary,
+            change_key,
             "{} {} {reasons:?} {check:?} {power:?} {condition:?} {:?};",
             member.member, member.action, member.instances
         );
     }
-    summary
+    change_key
 }

@@ -3,20 +3,22 @@
 //! A provider opens a session, reads the server's identity and power state, sends the power-off, and closes
 //! the session. All decisions are made by `apelora-fencing`. This module does what all providers share: it
 //! checks the permit, the reading and the boot clock directly before a power-off is sent
-//! ([`ProviderSession::force_off`]), and removes secrets from error texts ([`Redactor`]).
+//! ([`ProviderSession::force_off`]), and removes secrets from error texts ([`redact::Redactor`]).
 
+mod error;
 mod fallback;
 mod ipmi;
 mod lima;
 mod maas;
 mod redact;
 mod redfish;
+mod send_gate;
+mod session_details;
+mod settings;
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::fmt;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::event::{BmcError, Target};
@@ -24,7 +26,6 @@ use apelora_fencing::identity::MappedIdentity;
 use apelora_fencing::map::Access;
 use apelora_fencing::proof::{PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport, SessionId};
 use apelora_fencing::{BootTime, Clock, MemberName, ReasonCode};
-use apelora_http::CertificateSummary;
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
@@ -33,40 +34,16 @@ use self::ipmi::IpmiSession;
 use self::lima::LimaSession;
 use self::maas::MaasSession;
 use self::redfish::RedfishSession;
+use self::send_gate::SendGate;
 use crate::secret::SecretSource;
+pub(crate) use error::transient_error;
 pub(crate) use maas::explain as explain_maas;
-pub(crate) use redact::Redactor;
 pub use redfish::shown_certificate;
+pub(crate) use session_details::SessionDetails;
+pub use settings::ProviderSettings;
 
 /// Time limit for closing a session.
-const CLOSE_LIMIT: Duration = Duration::from_secs(2);
-
-/// Settings of the BMC providers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProviderSettings {
-    /// Whether the Lima provider is enabled (`APELORA_BMC_ALLOW_LAB`).
-    pub allow_lab: bool,
-    /// Path of the `limactl` command.
-    pub limactl: PathBuf,
-    /// VMs that the Lima provider never stops (`APELORA_LAB_SAN_VMS`).
-    pub lab_san_vms: Vec<String>,
-    /// `PATH` for `limactl`, which gets no environment variables except `PATH` and `HOME`.
-    pub path: Option<OsString>,
-    /// `HOME` for `limactl`, where Lima keeps its VMs.
-    pub home: Option<OsString>,
-}
-
-impl Default for ProviderSettings {
-    fn default() -> Self {
-        Self {
-            allow_lab: false,
-            limactl: PathBuf::from("limactl"),
-            lab_san_vms: vec!["apelora-san".to_owned()],
-            path: None,
-            home: None,
-        }
-    }
-}
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Opens sessions with BMCs.
 pub struct Providers {
@@ -87,14 +64,6 @@ impl Providers {
     #[must_use]
     pub fn new(settings: ProviderSettings, secrets: Arc<dyn SecretSource>) -> Self {
         Self { settings, secrets, used_suite_17: Mutex::default(), timers: apelora_ipmi::Timers::DEFAULT }
-    }
-
-    fn has_used_suite_17(&self, member: &MemberName) -> bool {
-        self.used_suite_17.lock().unwrap_or_else(PoisonError::into_inner).contains(member)
-    }
-
-    fn record_suite_17(&self, member: &MemberName) {
-        self.used_suite_17.lock().unwrap_or_else(PoisonError::into_inner).insert(member.clone());
     }
 
     /// Opens a session with a BMC. The password is zeroed when the session ends.
@@ -118,21 +87,17 @@ impl Providers {
         Ok(ProviderSession { id, target: target.clone(), latest: None, session, second })
     }
 
-    /// Opens a session through the entry's first provider.
+    /// Opens a session through the provider of `target`, without falling back to a second one.
     async fn open_protocol(&self, target: &Target, deadline: Instant) -> Result<ProtocolSession, BmcError> {
+        use ProtocolSession::{Ipmi, Lima, Maas, Redfish};
+        let secrets = &*self.secrets;
         Ok(match &target.entry.access {
-            Access::Redfish { .. } => ProtocolSession::Redfish(Box::new(
-                RedfishSession::open(target, &*self.secrets, deadline).await?,
-            )),
-            Access::Ipmi { .. } => {
-                ProtocolSession::Ipmi(Box::new(IpmiSession::open(self, target, deadline).await?))
+            Access::Redfish { .. } => {
+                Redfish(Box::new(RedfishSession::open(target, secrets, deadline).await?))
             }
-            Access::Maas { .. } => {
-                ProtocolSession::Maas(Box::new(MaasSession::open(target, &*self.secrets, deadline).await?))
-            }
-            Access::Lima { vm } => {
-                ProtocolSession::Lima(LimaSession::open(vm, &self.settings, deadline).await?)
-            }
+            Access::Ipmi { .. } => Ipmi(Box::new(IpmiSession::open(self, target, deadline).await?)),
+            Access::Maas { .. } => Maas(Box::new(MaasSession::open(target, secrets, deadline).await?)),
+            Access::Lima { vm } => Lima(LimaSession::open(vm, &self.settings, deadline).await?),
         })
     }
 }
@@ -175,27 +140,6 @@ impl ProtocolSession {
     }
 }
 
-/// Details of a session for `apelora bmc check`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SessionDetails {
-    /// The server's vendor, if it is a known one.
-    pub(crate) vendor: Option<&'static str>,
-    /// The Redfish path of the system.
-    pub(crate) system: Option<String>,
-    /// The BMC's certificate.
-    pub(crate) certificate: Option<CertificateSummary>,
-    /// The IPMI cipher suite.
-    pub(crate) suite: Option<u8>,
-    /// The IPMI privilege level.
-    pub(crate) privilege: Option<&'static str>,
-    /// Number of requests in one reading.
-    pub(crate) requests: u32,
-    /// How long MAAS took to query the BMC for the power state.
-    pub(crate) query_time: Option<Duration>,
-    /// Why the server cannot be switched off, although its power state can be read.
-    pub(crate) obstacle: Option<(ReasonCode, String)>,
-}
-
 impl ProviderSession {
     /// Reads the server's identity and power state.
     ///
@@ -207,32 +151,33 @@ impl ProviderSession {
         let reported = match &self.second {
             None => self.session.read(first, deadline).await?,
             Some(second) => {
-                second.translate(first, self.session.read(&second.entry().identity, deadline).await?)?
+                second.translate(first, self.session.read(&second.entry.identity, deadline).await?)?
             }
         };
         self.latest = Some(reported.clone());
         Ok(reported)
     }
 
-    /// Sends one power-off request, if `permit` and the reading `fresh` are valid.
+    /// Sends one power-off request, if `permit` and `reading` are valid.
     ///
-    /// `permit` must belong to the BMC map from which this session was opened. `fresh` must be the latest
-    /// reading of this session, with the power state On or Off; it can be used once. The boot clock is
-    /// checked directly before the first byte is sent, after any reconnect. If the permit has expired by
-    /// then, nothing is sent.
+    /// `permit` must belong to the BMC map from which this session was opened. `reading` must be the latest
+    /// reading of this session, and its power state must not be Unknown. Each reading allows one attempt.
+    ///
+    /// The permit is checked again directly before the first byte is sent, after any reconnect. If it has
+    /// expired by then, nothing is sent.
     ///
     /// If this future is dropped, the request may have been sent.
     pub(crate) async fn force_off(
         &mut self,
         permit: &SendPermit,
-        fresh: &Reading,
+        reading: &Reading,
         clock: &dyn Clock,
         deadline: Instant,
     ) -> SendReport {
         let called_at = clock.boot();
         let latest = self.latest.take();
         let mut gate = SendGate { permit, clock, checked_at: None };
-        let (answer, detail) = match self.check(permit, fresh, latest.as_ref(), called_at) {
+        let (answer, detail) = match self.check_permit(permit, reading, latest.as_ref(), called_at) {
             Err(reason) => (SendAnswer::NotSent(reason), String::new()),
             Ok(()) => match &mut self.session {
                 ProtocolSession::Redfish(session) => session.force_off(&mut gate, deadline).await,
@@ -245,10 +190,10 @@ impl ProviderSession {
     }
 
     /// Checks that permit and reading are valid for this session.
-    fn check(
+    fn check_permit(
         &self,
         permit: &SendPermit,
-        fresh: &Reading,
+        reading: &Reading,
         latest: Option<&Reported>,
         now: BootTime,
     ) -> Result<(), ReasonCode> {
@@ -257,14 +202,14 @@ impl ProviderSession {
         }
         let is_latest = latest.is_some_and(|latest| {
             let matched = self.target.entry.identity.check(&latest.identity);
-            latest.power == fresh.power() && matched.as_ref() == Ok(fresh.matched())
+            latest.power == reading.power() && matched.as_ref() == Ok(reading.matched())
         });
         // A reading that was already used, or comes from another session, is treated like an expired permit.
-        if fresh.session() != self.id || !is_latest || !permit.allows(now) {
+        if reading.session() != self.id || !is_latest || !permit.allows(now) {
             return Err(ReasonCode::PermitExpired);
         }
         // The power-off is also sent if the BMC reads Off: after a restart, a BMC may read Off although its server runs.
-        if fresh.power() == PowerState::Unknown { Err(ReasonCode::PowerStateUnknown) } else { Ok(()) }
+        if reading.power() == PowerState::Unknown { Err(ReasonCode::PowerStateUnknown) } else { Ok(()) }
     }
 
     /// Returns details for `apelora bmc check`.
@@ -277,18 +222,20 @@ impl ProviderSession {
         }
     }
 
-    /// Returns when the BMC's certificate expires, in seconds since the Unix epoch; `None` if the certificate
-    /// is pinned.
-    pub(crate) fn certificate_end(&self) -> Option<i64> {
+    /// Returns when the BMC's certificate expires, in seconds since the Unix epoch.
+    ///
+    /// Returns `None` if the BMC has no certificate. The same goes for a pinned certificate, which stays
+    /// usable after it expires.
+    pub(crate) fn certificate_expiry(&self) -> Option<i64> {
         let certificate = self.details().certificate?;
-        let way = self.second.as_ref().map_or(&self.target.entry, Fallback::entry);
-        let is_pinned = matches!(&way.access, Access::Redfish { certificate_sha256, .. } if !certificate_sha256.is_empty());
+        let entry = self.second.as_ref().map_or(&self.target.entry, |second| &second.entry);
+        let is_pinned = matches!(&entry.access, Access::Redfish { certificate_sha256, .. } if !certificate_sha256.is_empty());
         certificate.not_after.filter(|_| !is_pinned).map(OffsetDateTime::unix_timestamp)
     }
 
     /// Logs out and disconnects, within two seconds.
     pub(crate) async fn close(self) {
-        let deadline = Instant::now() + CLOSE_LIMIT;
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
         match self.session {
             ProtocolSession::Redfish(session) => session.close(deadline).await,
             ProtocolSession::Ipmi(session) => session.close(deadline).await,
@@ -296,45 +243,4 @@ impl ProviderSession {
             ProtocolSession::Lima(_) => {}
         }
     }
-}
-
-/// Checks the permit directly before a power-off is sent.
-struct SendGate<'a> {
-    permit: &'a SendPermit,
-    clock: &'a dyn Clock,
-    /// When the permit was last checked. This is the earliest time at which the first byte can have been
-    /// sent.
-    checked_at: Option<BootTime>,
-}
-
-impl SendGate<'_> {
-    /// Whether the power-off may be sent now.
-    fn is_open(&mut self) -> bool {
-        let now = self.clock.boot();
-        self.checked_at = Some(now);
-        self.permit.allows(now)
-    }
-
-    /// Returns the latest time for sending the power-off; `None` if the permit has expired.
-    fn closes_at(&mut self) -> Option<Instant> {
-        // Read this clock before the boot clock, so that a stall between the two can only make the deadline
-        // earlier.
-        let now = Instant::now();
-        if !self.is_open() {
-            return None;
-        }
-        let left = self.permit.until().since(self.checked_at?);
-        // Subtract 1 ns, because the permit's deadline is exclusive.
-        Some(now + left.saturating_sub(Duration::from_nanos(1)))
-    }
-}
-
-/// An error about an entry of the BMC map.
-fn invalid_entry(detail: String) -> BmcError {
-    BmcError { reason: ReasonCode::MappingInvalid, transient: false, detail }
-}
-
-/// An error about a password.
-fn invalid_secret(detail: String) -> BmcError {
-    BmcError { reason: ReasonCode::SecretMissing, transient: false, detail }
 }

@@ -12,18 +12,19 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::cluster::read_cluster;
-use super::context::Context;
+use super::context::WorkerContext;
 use super::database::LeaderLease;
-use super::leader::{EndedLeadership, LeaderLoop};
+use super::leader_loop::LeaderLoop;
 use super::reporter::Reporter;
 use crate::notice::{Notice, StepDownReason};
+use crate::status::millis;
 
 /// Time limit for one attempt to acquire the lease.
-const CAMPAIGN_LIMIT: Duration = Duration::from_secs(5);
+const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of a worker while it is not the leader.
 struct Follower {
-    context: Arc<Context>,
+    context: Arc<WorkerContext>,
     /// Identifies this process as holder of the lease.
     holder: HolderId,
     /// The member that this worker runs on.
@@ -33,16 +34,16 @@ struct Follower {
     /// Whether the worker's own host was Offline. If so, the worker does not try to become leader until that
     /// host is Online.
     own_host_offline: bool,
-    /// Whether the database belongs to another cluster. If so, the worker does not try to become leader until
-    /// it is restarted.
-    other_cluster: bool,
+    /// Whether the database belongs to another cluster. While this is set, the worker does not try to become
+    /// leader.
+    is_foreign_database: bool,
     /// The latest problem with the database. It is logged once, not at each attempt.
     problem: Option<String>,
-    reporter: Reporter,
 }
 
-/// Campaigns and leads until `stop` is true.
-pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) {
+/// Competes for the leader lease, and leads while holding it. Returns when `stop` becomes true.
+pub(crate) async fn run(context: Arc<WorkerContext>, mut stop: watch::Receiver<bool>) {
+    let mut reporter = Reporter::default();
     let mut follower = Follower {
         holder: HolderId((context.new_id)()),
         // Until the cluster can be read, assume that the member with this host's name is the worker's own
@@ -50,9 +51,8 @@ pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) 
         own_host: Some(context.config.host.as_str().into()),
         knows_own_host: false,
         own_host_offline: false,
-        other_cluster: false,
+        is_foreign_database: false,
         problem: None,
-        reporter: Reporter::default(),
         context,
     };
     while !*stop.borrow() {
@@ -65,17 +65,12 @@ pub(crate) async fn run(context: Arc<Context>, mut stop: watch::Receiver<bool>) 
             follower.pause(&mut stop).await;
             continue;
         };
-        let leader = LeaderLoop::new(
-            Arc::clone(&follower.context),
-            lease,
-            follower.holder,
-            follower.own_host.clone(),
-            std::mem::take(&mut follower.reporter),
-        );
+        let context = Arc::clone(&follower.context);
+        let leader = LeaderLoop::new(context, lease, follower.holder, follower.own_host.clone(), reporter);
         let ended = leader.run(&mut stop).await;
-        let campaigns_at_once = ended.why == StepDownReason::OwnHostLearnt;
-        follower.leadership_ended(ended);
-        if !campaigns_at_once {
+        reporter = ended.reporter;
+        follower.on_leadership_ended(ended.reason, ended.own_host);
+        if ended.reason != StepDownReason::OwnHostDiscovered {
             follower.pause(&mut stop).await;
         }
     }
@@ -88,20 +83,20 @@ impl Follower {
             self.check_cluster().await;
         }
         let health = &self.context.health;
-        if self.other_cluster {
-            health.not_ready("the database belongs to another cluster".into());
+        if self.is_foreign_database {
+            health.set_not_ready("the database belongs to another cluster".into());
             return None;
         }
         if self.own_host_offline {
-            health.not_ready("the cluster reports the host that this worker runs on as Offline".into());
+            health.set_not_ready("the cluster reports the host that this worker runs on as Offline".into());
             return None;
         }
         let clock = Arc::clone(&self.context.clock);
-        let campaign = timeout(CAMPAIGN_LIMIT, self.context.database.campaign(self.holder, clock)).await;
+        let campaign = timeout(CAMPAIGN_TIMEOUT, self.context.database.campaign(self.holder, clock)).await;
         let problem = match campaign {
             Ok(Ok(lease)) => {
                 if lease.is_none() {
-                    health.following(self.context.clock.boot());
+                    health.set_following(self.context.clock.boot());
                 }
                 if self.problem.take().is_some() {
                     info!("the leader's lease can be requested again");
@@ -109,9 +104,9 @@ impl Follower {
                 return lease;
             }
             Ok(Err(problem)) => format!("the database does not answer: {problem}"),
-            Err(_) => format!("the database did not answer within {} s", CAMPAIGN_LIMIT.as_secs()),
+            Err(_) => format!("the database did not answer within {} s", CAMPAIGN_TIMEOUT.as_secs()),
         };
-        health.not_ready(problem.clone());
+        health.set_not_ready(problem.clone());
         if self.problem.as_ref() != Some(&problem) {
             warn!(problem, "the leader's lease could not be requested; the worker keeps trying");
             self.problem = Some(problem);
@@ -119,8 +114,7 @@ impl Follower {
         None
     }
 
-    /// Determines which member this worker runs on, whether that member is Online again, and whether the
-    /// database belongs to this cluster.
+    /// Reads the cluster and updates `own_host`, `own_host_offline` and `is_foreign_database`.
     async fn check_cluster(&mut self) {
         let reading = read_cluster(&*self.context.cluster, &self.context.clock).await;
         let Ok(view) = &reading.view else { return };
@@ -130,11 +124,11 @@ impl Follower {
         if let Some(cluster) = &reading.cluster {
             let reports = self.context.cluster.member_reports(&self.context.clock, view, false).await;
             let stored = self.context.database.persisted().await;
-            let is_other = stored.is_ok_and(|stored| stored.is_of_another_cluster(cluster, &reports));
-            if is_other && !self.other_cluster {
+            let is_foreign = stored.is_ok_and(|stored| stored.is_of_another_cluster(cluster, &reports));
+            if is_foreign && !self.is_foreign_database {
                 warn!("the database belongs to another cluster; this worker will not lead");
             }
-            self.other_cluster = is_other;
+            self.is_foreign_database = is_foreign;
         }
         let own_status = self.own_host.as_ref().and_then(|host| view.status(host));
         // A host that has left the cluster no longer keeps this worker from campaigning.
@@ -149,15 +143,13 @@ impl Follower {
         }
     }
 
-    fn leadership_ended(&mut self, ended: EndedLeadership) {
-        let EndedLeadership { why, own_host, reporter } = ended;
-        self.reporter = reporter;
-        if why == StepDownReason::OwnHostLearnt {
+    fn on_leadership_ended(&mut self, reason: StepDownReason, own_host: Option<MemberName>) {
+        if reason == StepDownReason::OwnHostDiscovered {
             self.set_own_host(own_host);
         }
-        self.own_host_offline = why == StepDownReason::StateMachine(StepDownCause::OwnHostOffline);
-        self.other_cluster |= why == StepDownReason::StateMachine(StepDownCause::OtherCluster);
-        self.context.health.not_ready(format!("it stopped leading: {why}"));
+        self.own_host_offline = reason == StepDownReason::StateMachine(StepDownCause::OwnHostOffline);
+        self.is_foreign_database |= reason == StepDownReason::StateMachine(StepDownCause::OtherCluster);
+        self.context.health.set_not_ready(format!("it stopped leading: {reason}"));
     }
 
     /// Waits until the next campaign, or until the worker is stopped.
@@ -172,7 +164,7 @@ impl Follower {
     /// Returns the campaign interval plus a random jitter.
     fn campaign_interval(&self) -> Duration {
         let intervals = &self.context.config.intervals;
-        let range = u64::try_from(intervals.jitter.as_millis()).unwrap_or(u64::MAX).saturating_add(1);
+        let range = millis(intervals.jitter).saturating_add(1);
         // The lower half of a UUID is random except for its first two bits.
         let (_, random) = (self.context.new_id)().as_u64_pair();
         intervals.campaign + Duration::from_millis((random & (u64::MAX >> 2)) % range)

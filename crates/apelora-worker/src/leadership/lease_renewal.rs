@@ -10,9 +10,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{error, warn};
 
-use super::context::Context;
-use super::database::LeaderLease;
-use super::messages::{LoopMessage, LoopSender};
+use super::messages::LoopMessage;
+use super::term::LeaderTerm;
 use crate::metrics::RenewalResult;
 use crate::status::millis;
 
@@ -23,7 +22,7 @@ const STUCK_AFTER_PASSES: u32 = 3;
 const MARGIN: Duration = Duration::from_secs(1);
 /// Pause before retrying a renewal of the leader lease. It applies after a failure, and while the leader loop
 /// is stuck.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// When the leader loop last made progress, in milliseconds of the boot clock.
 #[derive(Debug, Default)]
@@ -43,13 +42,8 @@ impl LoopProgress {
 }
 
 /// Renews the leader lease until it is lost or the task is cancelled. `renew_now` triggers an extra renewal.
-pub(super) async fn run(
-    context: Arc<Context>,
-    lease: Arc<dyn LeaderLease>,
-    progress: Arc<LoopProgress>,
-    renew_now: Arc<Notify>,
-    leader_loop: LoopSender,
-) {
+pub(super) async fn run(term: LeaderTerm, progress: Arc<LoopProgress>, renew_now: Arc<Notify>) {
+    let LeaderTerm { context, lease, leader_loop } = term;
     let limits = &context.config.limits;
     let interval = limits.lease_renewal.saturating_sub(MARGIN);
     let mut next = Instant::now() + interval;
@@ -59,9 +53,9 @@ pub(super) async fn run(
             () = renew_now.notified() => {}
         }
         if progress.is_stuck(context.clock.boot(), limits) {
-            context.metrics.renewal(RenewalResult::Withheld);
+            context.metrics.record_renewal(RenewalResult::Withheld);
             error!("the leader loop is stuck; the lease is not renewed");
-            next = Instant::now() + RETRY_PAUSE;
+            next = Instant::now() + RETRY_DELAY;
             continue;
         }
         let began = Instant::now();
@@ -69,18 +63,18 @@ pub(super) async fn run(
         let renewed = timeout(limits.lease_statement * 2, lease.renew()).await;
         match renewed.unwrap_or(Err(CommitError::Unknown)) {
             Ok(deadline) => {
-                context.metrics.renewal(RenewalResult::Renewed);
+                context.metrics.record_renewal(RenewalResult::Renewed);
                 leader_loop.send(LoopMessage::LeaseRenewed(deadline));
                 next = began + interval;
             }
             Err(CommitError::Deposed) => {
-                context.metrics.renewal(RenewalResult::Deposed);
+                context.metrics.record_renewal(RenewalResult::Deposed);
                 return leader_loop.send(LoopMessage::LeaseLost);
             }
             Err(failure) => {
-                context.metrics.renewal(RenewalResult::Failed);
+                context.metrics.record_renewal(RenewalResult::Failed);
                 warn!(?failure, "the lease could not be renewed");
-                next = Instant::now() + RETRY_PAUSE;
+                next = Instant::now() + RETRY_DELAY;
             }
         }
     }

@@ -8,67 +8,58 @@ use apelora_fencing::BootTime;
 use apelora_fencing::status::StatusDocument;
 use apelora_fencing::write::CommitError;
 use tokio::sync::watch;
-use tokio::time::timeout;
 use tracing::{error, warn};
 
-use super::database::LeaderLease;
-use super::messages::{LoopMessage, LoopSender};
-use crate::status::summary;
+use super::database::timed_write;
+use super::messages::LoopMessage;
+use super::term::LeaderTerm;
+use crate::status::change_key;
 
 /// Maximum time between two published documents.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Time limit for writing the document.
-const WRITE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The leader loop's handle to the task that writes the document.
 pub(super) struct StatusPublisher {
-    /// The newest document; an older one that was not written yet is dropped.
+    /// The next document to write. A newer document replaces one that is still waiting.
     newest: watch::Sender<Option<Arc<str>>>,
-    /// When the last document was published, and its summary for detecting changes.
+    /// When the last document was published, and its [`change_key`].
     last: Option<(BootTime, String)>,
 }
 
 impl StatusPublisher {
     /// Returns the handle, and the task that writes the document.
-    pub(super) fn new(
-        lease: Arc<dyn LeaderLease>,
-        leader_loop: LoopSender,
-    ) -> (Self, impl Future<Output = ()> + Send) {
+    pub(super) fn new(term: LeaderTerm) -> (Self, impl Future<Output = ()> + Send) {
         let (newest, documents) = watch::channel(None);
-        (Self { newest, last: None }, write_documents(lease, documents, leader_loop))
+        (Self { newest, last: None }, write_documents(term, documents))
     }
 
     /// Whether a new document should be made now.
-    pub(super) fn is_due(&self, now: BootTime, has_news: bool) -> bool {
-        has_news || self.last.as_ref().is_none_or(|(at, _)| now.since(*at) >= INTERVAL)
+    pub(super) fn is_due(&self, now: BootTime, status_changed: bool) -> bool {
+        status_changed || self.last.as_ref().is_none_or(|(at, _)| now.since(*at) >= INTERVAL)
     }
 
     /// Publishes the document if it has changed, or if the last one is old.
     pub(super) fn publish(&mut self, now: BootTime, status: &StatusDocument) {
-        let summary = summary(status);
-        if self.last.as_ref().is_some_and(|(at, before)| now.since(*at) < INTERVAL && *before == summary) {
+        let change_key = change_key(status);
+        if self.last.as_ref().is_some_and(|(at, before)| now.since(*at) < INTERVAL && *before == change_key) {
             return;
         }
         match serde_json::to_string(status) {
             Ok(text) => {
                 self.newest.send_replace(Some(text.into()));
-                self.last = Some((now, summary));
+                self.last = Some((now, change_key));
             }
             Err(failure) => error!(%failure, "the status document could not be encoded"),
         }
     }
 }
 
-async fn write_documents(
-    lease: Arc<dyn LeaderLease>,
-    mut documents: watch::Receiver<Option<Arc<str>>>,
-    leader_loop: LoopSender,
-) {
+async fn write_documents(term: LeaderTerm, mut documents: watch::Receiver<Option<Arc<str>>>) {
     while documents.changed().await.is_ok() {
         let Some(text) = documents.borrow_and_update().clone() else { continue };
-        match timeout(WRITE_LIMIT, lease.publish(&text)).await.unwrap_or(Err(CommitError::Unknown)) {
+        match timed_write(term.lease.publish(&text)).await {
             Ok(()) => {}
-            Err(CommitError::Deposed) => return leader_loop.send(LoopMessage::LeaseLost),
+            Err(CommitError::Deposed) => return term.leader_loop.send(LoopMessage::LeaseLost),
             Err(failure) => warn!(?failure, "the status document could not be published"),
         }
     }
