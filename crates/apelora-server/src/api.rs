@@ -144,7 +144,7 @@ impl Api {
                     panicked = failure.is_panic(),
                     "a request failed with an internal error"
                 );
-                self.metrics.panicked();
+                self.metrics.panics.inc();
                 self.finish(&metadata, &Err(ApiError::internal()))
             }
         }
@@ -156,9 +156,9 @@ impl Api {
         let authenticated = self.authenticator.authenticate(parts, now, &self.policy, limit).await;
         authenticated.map_err(|(why, refusal)| {
             match why {
-                AuthFailure::Undecided(why) => self.metrics.undecided(why),
+                AuthFailure::Undecided(why) => self.metrics.undecided.inc(why),
                 AuthFailure::InvalidCredentials if refusal.status() == StatusCode::BAD_REQUEST => {
-                    self.metrics.malformed_credentials();
+                    self.metrics.auth_failures.inc("malformed");
                 }
                 AuthFailure::InvalidCredentials => {}
             }
@@ -220,7 +220,7 @@ impl Api {
     }
 
     fn busy(&self, why: Rejection) -> ApiError {
-        self.metrics.rejected(why.as_str());
+        self.metrics.turned_away.inc(why.as_str());
         ApiError::unavailable("The service is overloaded at the moment. Please retry", admission::RETRY_AFTER)
     }
 
@@ -230,7 +230,7 @@ impl Api {
         if !self.policy.authority().machine_accounts.iter().any(|account| account == user) {
             return;
         }
-        self.metrics.refused_machine();
+        self.metrics.refused_machines.inc();
         let stamp = self.app.stamp();
         let Some(requests) = self.refusals.count(user, stamp.at) else { return };
         let why = refusal.text().unwrap_or_default().to_owned();

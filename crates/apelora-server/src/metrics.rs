@@ -16,10 +16,10 @@ use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Metric, Registry};
 use tokio::sync::Mutex;
 
-use crate::cluster::{ClusterGauges, ClusterMetrics};
+use crate::cluster::{ClusterGauges, ClusterSnapshot};
 
 /// The media type of [`Metrics::text`].
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -40,49 +40,67 @@ struct RouteLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ReasonLabels {
-    why: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OutcomeLabels {
-    outcome: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct EntryLabels {
     r#type: String,
     scope: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ServiceLabels {
-    service: &'static str,
+/// Creates a metric and registers it.
+fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
+}
+
+/// Returns all metrics of a registry as text.
+fn encode(registry: &Registry) -> String {
+    let mut out = String::new();
+    // Writing to memory cannot fail.
+    let _ = text::encode(&mut out, registry);
+    out
+}
+
+/// Counters that differ in one label, which is a pair of name and value.
+type CounterFamily = Family<[(&'static str, &'static str); 1], Counter>;
+
+/// A counter with one label.
+#[derive(Debug)]
+pub(crate) struct LabelledCounter {
+    family: CounterFamily,
+    label: &'static str,
+}
+
+impl LabelledCounter {
+    /// Starts a series at zero for each of `values`, so that alerts see its first increase.
+    fn new(family: CounterFamily, label: &'static str, values: &[&'static str]) -> Self {
+        for value in values {
+            drop(family.get_or_create(&[(label, *value)]));
+        }
+        Self { family, label }
+    }
+
+    /// Increments the series whose label has this value.
+    pub(crate) fn inc(&self, value: &'static str) {
+        self.family.get_or_create(&[(self.label, value)]).inc();
+    }
 }
 
 /// HTTP request metrics, common to all processes that serve HTTP.
 #[derive(Debug)]
 pub(crate) struct HttpMetrics {
     requests: Family<RequestLabels, Counter>,
-    durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
+    durations: Family<RouteLabels, Histogram>,
     in_flight: Gauge,
 }
 
 impl HttpMetrics {
     fn new(registry: &mut Registry) -> Self {
-        let new = Self {
-            requests: Family::default(),
-            durations: Family::new_with_constructor(|| Histogram::new(BUCKETS)),
-            in_flight: Gauge::default(),
-        };
-        registry.register("http_requests", "Answered requests of the API", new.requests.clone());
-        registry.register(
-            "http_request_duration_seconds",
-            "Time from receiving the request headers to the response",
-            new.durations.clone(),
-        );
-        registry.register("http_requests_in_flight", "Requests in progress", new.in_flight.clone());
-        new
+        let requests = register(registry, "http_requests", "Answered requests of the API");
+        let durations: Family<_, _> = Family::new_with_constructor(|| Histogram::new(BUCKETS));
+        let help = "Time from receiving the request headers to the response";
+        registry.register("http_request_duration_seconds", help, durations.clone());
+        let in_flight = register(registry, "http_requests_in_flight", "Requests in progress");
+        Self { requests, durations, in_flight }
     }
 
     pub(crate) fn answered(
@@ -113,53 +131,41 @@ impl HttpMetrics {
 pub(crate) struct GatewayMetrics {
     registry: Registry,
     pub(crate) http: HttpMetrics,
-    unanswered: Family<ServiceLabels, Counter>,
+    /// Requests without a response, by upstream service.
+    pub(crate) unanswered: LabelledCounter,
 }
 
 impl GatewayMetrics {
     pub(crate) fn new() -> Self {
         let mut registry = Registry::with_prefix("apelora");
         let http = HttpMetrics::new(&mut registry);
-        let unanswered = Family::default();
-        registry.register(
-            "gateway_unanswered",
-            "Gateway requests that an upstream service did not answer",
-            unanswered.clone(),
-        );
-        let new = Self { registry, http, unanswered };
-        for service in ["ironic", "apelora"] {
-            drop(new.unanswered.get_or_create(&ServiceLabels { service }));
-        }
-        new
-    }
-
-    /// Counts a request that the given upstream service did not answer.
-    pub(crate) fn unanswered(&self, service: &'static str) {
-        self.unanswered.get_or_create(&ServiceLabels { service }).inc();
+        let help = "Gateway requests that an upstream service did not answer";
+        let unanswered = register(&mut registry, "gateway_unanswered", help);
+        let unanswered = LabelledCounter::new(unanswered, "service", &["ironic", "apelora"]);
+        Self { registry, http, unanswered }
     }
 
     /// Returns all metrics as text.
     pub(crate) fn text(&self) -> String {
-        let mut out = String::new();
-        // Writing to memory cannot fail.
-        let _ = text::encode(&mut out, &self.registry);
-        out
+        encode(&self.registry)
     }
 }
 
 /// The metrics of a server.
+#[derive(Debug)]
 pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) http: HttpMetrics,
-    turned_away: Family<ReasonLabels, Counter>,
-    auth_failures: Family<ReasonLabels, Counter>,
-    undecided: Family<ReasonLabels, Counter>,
-    policy_reads: Family<OutcomeLabels, Counter>,
+    pub(crate) turned_away: LabelledCounter,
+    pub(crate) auth_failures: LabelledCounter,
+    /// Requests whose credentials could not be validated.
+    pub(crate) undecided: LabelledCounter,
+    policy_reads: LabelledCounter,
     policy_in_force: Gauge,
     denials: Family<RouteLabels, Counter>,
-    panics: Counter,
-    refused_machines: Counter,
-    holds_without_flag: Gauge,
+    pub(crate) panics: Counter,
+    pub(crate) refused_machines: Counter,
+    pub(crate) holds_without_flag: Gauge,
     entries: Family<EntryLabels, Gauge>,
     cluster: ClusterGauges,
     /// Serializes scrapes, so that one does not update the gauges while another is encoding them.
@@ -169,76 +175,65 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn new(store: Store) -> Self {
         let mut registry = Registry::with_prefix("apelora");
-        let new = Self {
+        let mut metrics = Self {
             http: HttpMetrics::new(&mut registry),
-            turned_away: Family::default(),
-            auth_failures: Family::default(),
-            undecided: Family::default(),
-            policy_reads: Family::default(),
-            policy_in_force: Gauge::default(),
-            denials: Family::default(),
-            panics: Counter::default(),
-            refused_machines: Counter::default(),
-            holds_without_flag: Gauge::default(),
-            entries: Family::default(),
-            cluster: ClusterGauges::default(),
+            turned_away: LabelledCounter::new(
+                register(&mut registry, "http_turned_away", "Requests rejected because the server was busy"),
+                "why",
+                &["queue_full", "queue_wait"],
+            ),
+            auth_failures: LabelledCounter::new(
+                register(&mut registry, "auth_failures", "Requests without valid credentials"),
+                "why",
+                &["unauthorized", "malformed"],
+            ),
+            undecided: LabelledCounter::new(
+                register(
+                    &mut registry,
+                    "auth_undecided",
+                    "Requests whose sender Keystone could not identify",
+                ),
+                "why",
+                &["keystone_unavailable", "keystone_own_credentials"],
+            ),
+            policy_reads: LabelledCounter::new(
+                register(&mut registry, "policy_reads", "Reloads of changed policy files"),
+                "outcome",
+                &["swapped", "refused"],
+            ),
+            policy_in_force: register(
+                &mut registry,
+                "policy_in_force",
+                "1 while the rules in force are those of the policy files, 0 after the files could not be used",
+            ),
+            denials: register(
+                &mut registry,
+                "denials",
+                "Requests refused by policy or for lack of authority over an entry",
+            ),
+            panics: register(&mut registry, "http_panics", "Requests that failed with an internal error"),
+            refused_machines: register(
+                &mut registry,
+                "machine_accounts_refused",
+                "Refused requests of the accounts in machine_accounts",
+            ),
+            holds_without_flag: register(
+                &mut registry,
+                "maintenance_holds_without_flag",
+                "Nodes with an entry whose maintenance flag is cleared",
+            ),
+            entries: register(
+                &mut registry,
+                "maintenance_entries",
+                "Active maintenance entries by type and scope",
+            ),
+            cluster: ClusterGauges::new(&mut registry),
             scrape: Mutex::new(()),
-            registry: Registry::default(),
+            registry,
         };
-        registry.register(
-            "http_turned_away",
-            "Requests rejected because the server was busy",
-            new.turned_away.clone(),
-        );
-        registry.register("auth_failures", "Requests without valid credentials", new.auth_failures.clone());
-        registry.register(
-            "auth_undecided",
-            "Requests whose sender Keystone could not identify",
-            new.undecided.clone(),
-        );
-        registry.register("policy_reads", "Reloads of changed policy files", new.policy_reads.clone());
-        registry.register(
-            "policy_in_force",
-            "1 while the rules in force are those of the policy files, 0 after the files could not be used",
-            new.policy_in_force.clone(),
-        );
-        new.policy_in_force.set(1);
-        registry.register(
-            "denials",
-            "Requests refused by policy or for lack of authority over an entry",
-            new.denials.clone(),
-        );
-        registry.register("http_panics", "Requests that failed with an internal error", new.panics.clone());
-        registry.register(
-            "machine_accounts_refused",
-            "Refused requests of the accounts in machine_accounts",
-            new.refused_machines.clone(),
-        );
-        registry.register(
-            "maintenance_holds_without_flag",
-            "Nodes with an entry whose maintenance flag is cleared",
-            new.holds_without_flag.clone(),
-        );
-        registry.register(
-            "maintenance_entries",
-            "Active maintenance entries by type and scope",
-            new.entries.clone(),
-        );
-        new.cluster.register(&mut registry);
-        registry.register_collector(Box::new(StoreMetrics(store)));
-        for why in ["queue_full", "queue_wait"] {
-            drop(new.turned_away.get_or_create(&ReasonLabels { why }));
-        }
-        for why in ["keystone_unavailable", "keystone_own_credentials"] {
-            drop(new.undecided.get_or_create(&ReasonLabels { why }));
-        }
-        for outcome in ["swapped", "refused"] {
-            drop(new.policy_reads.get_or_create(&OutcomeLabels { outcome }));
-        }
-        for why in ["unauthorized", "malformed"] {
-            drop(new.auth_failures.get_or_create(&ReasonLabels { why }));
-        }
-        Self { registry, ..new }
+        metrics.policy_in_force.set(1);
+        metrics.registry.register_collector(Box::new(StoreMetrics(store)));
+        metrics
     }
 
     pub(crate) fn answered(
@@ -249,67 +244,33 @@ impl Metrics {
         took: Duration,
     ) {
         self.http.answered(route.clone(), method, status, took);
-        match status {
-            StatusCode::FORBIDDEN => {
-                self.denials.get_or_create(&RouteLabels { route }).inc();
-            }
-            StatusCode::UNAUTHORIZED => {
-                self.auth_failures.get_or_create(&ReasonLabels { why: "unauthorized" }).inc();
-            }
-            _ => {}
+        if status == StatusCode::FORBIDDEN {
+            self.denials.get_or_create(&RouteLabels { route }).inc();
+        } else if status == StatusCode::UNAUTHORIZED {
+            self.auth_failures.inc("unauthorized");
         }
-    }
-
-    pub(crate) fn malformed_credentials(&self) {
-        self.auth_failures.get_or_create(&ReasonLabels { why: "malformed" }).inc();
-    }
-
-    /// Counts a request whose credentials could not be validated.
-    pub(crate) fn undecided(&self, why: &'static str) {
-        self.undecided.get_or_create(&ReasonLabels { why }).inc();
     }
 
     /// Counts a reload of changed policy files. `in_force` says whether the new rules were accepted.
     pub(crate) fn policy_reloaded(&self, in_force: bool) {
-        let outcome = if in_force { "swapped" } else { "refused" };
-        self.policy_reads.get_or_create(&OutcomeLabels { outcome }).inc();
+        self.policy_reads.inc(if in_force { "swapped" } else { "refused" });
         self.policy_in_force.set(i64::from(in_force));
-    }
-
-    pub(crate) fn rejected(&self, why: &'static str) {
-        self.turned_away.get_or_create(&ReasonLabels { why }).inc();
-    }
-
-    /// Counts a refused request of a machine account.
-    pub(crate) fn refused_machine(&self) {
-        self.refused_machines.inc();
-    }
-
-    pub(crate) fn set_holds_without_flag(&self, nodes: u64) {
-        self.holds_without_flag.set(i64::try_from(nodes).unwrap_or(i64::MAX));
-    }
-
-    pub(crate) fn panicked(&self) {
-        self.panics.inc();
     }
 
     /// Returns all metrics as text. If an argument is `None`, its gauges keep their previous values.
     pub(crate) async fn text(
         &self,
         counts: Option<Vec<EntryCount>>,
-        cluster: Option<ClusterMetrics>,
+        cluster: Option<ClusterSnapshot>,
     ) -> String {
         let _alone = self.scrape.lock().await;
         if let Some(counts) = counts {
             self.set_entries(counts);
         }
         if let Some(cluster) = cluster {
-            self.cluster.set(cluster);
+            self.cluster.set(&cluster);
         }
-        let mut out = String::new();
-        // Writing to memory cannot fail.
-        let _ = text::encode(&mut out, &self.registry);
-        out
+        encode(&self.registry)
     }
 
     fn set_entries(&self, counts: Vec<EntryCount>) {
@@ -324,12 +285,6 @@ impl Metrics {
         for EntryCount { entry_type, scope, count } in counts {
             self.entries.get_or_create(&EntryLabels { r#type: entry_type, scope }).set(count);
         }
-    }
-}
-
-impl fmt::Debug for Metrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Metrics")
     }
 }
 
@@ -351,7 +306,7 @@ impl Collector for StoreMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let health = self.0.health();
         let Retries { deadlock, serialization, lock_wait, duplicate, connection } = health.retries;
-        let retries = Family::<ReasonLabels, Counter>::default();
+        let retries = CounterFamily::default();
         for (why, count) in [
             ("deadlock", deadlock),
             ("serialization", serialization),
@@ -359,10 +314,11 @@ impl Collector for StoreMetrics {
             ("duplicate", duplicate),
             ("connection", connection),
         ] {
-            retries.get_or_create(&ReasonLabels { why }).inc_by(count);
+            retries.get_or_create(&[("why", why)]).inc_by(count);
         }
-        let mut family =
-            |name: &str, help: &str, metric: &dyn DynMetric| metric.write(&mut encoder, name, help);
+        let mut family = |name: &str, help: &str, metric: &dyn EncodeMetric| {
+            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+        };
         family("store_retries", "Transactions that were retried", &retries)?;
         family(
             "store_unanswered_commits",
@@ -382,30 +338,10 @@ impl Collector for StoreMetrics {
     }
 }
 
-/// A metric of any type, as a trait object.
-trait DynMetric {
-    fn write(&self, encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str) -> fmt::Result;
-}
-
-impl<M: EncodeMetric> DynMetric for M {
-    fn write(&self, encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str) -> fmt::Result {
-        let metric = encoder.encode_descriptor(name, help, None, self.metric_type())?;
-        self.encode(metric)
-    }
-}
-
 /// Returns the metric label for an HTTP method. Uncommon methods share one label, to bound cardinality.
 fn method_label(method: &Method) -> &'static str {
-    match method.as_str() {
-        "GET" => "GET",
-        "HEAD" => "HEAD",
-        "POST" => "POST",
-        "PUT" => "PUT",
-        "PATCH" => "PATCH",
-        "DELETE" => "DELETE",
-        "OPTIONS" => "OPTIONS",
-        _ => "other",
-    }
+    const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+    METHODS.into_iter().find(|name| *name == method.as_str()).unwrap_or("other")
 }
 
 fn status_label(status: StatusCode) -> &'static str {

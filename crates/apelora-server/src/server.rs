@@ -186,12 +186,12 @@ async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
         let _alone = api.probe.lock().await;
         let store = api.app.store();
         let holds_without_flag = store.holds_without_flag().await.ok();
-        (store.entry_counts().await, api.app.cluster_metrics().await, holds_without_flag)
+        (store.entry_counts().await, api.app.snapshot().await, holds_without_flag)
     };
     let (counts, cluster) = match tokio::time::timeout(READY_WAIT, asked).await {
         Ok((counts, cluster, holds_without_flag)) => {
             if let Some(nodes) = holds_without_flag {
-                api.metrics.set_holds_without_flag(nodes);
+                api.metrics.holds_without_flag.set(i64::try_from(nodes).unwrap_or(i64::MAX));
             }
             if let Err(failure) = &counts {
                 error!(?failure, "the entries could not be counted for the metrics");

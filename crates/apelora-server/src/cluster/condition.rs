@@ -1,7 +1,5 @@
 //! Determines a member's condition from the leader's last report and newer database rows.
 
-use std::time::Duration;
-
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::name::MemberName;
 use apelora_fencing::proof::PowerState;
@@ -48,6 +46,6 @@ pub(super) fn evidence_of_running(snapshot: &ClusterSnapshot, name: &MemberName)
     }
     let read = verdict.power.as_ref()?;
     let power = PowerState::from_redfish(Some(&read.state));
-    let age = snapshot.report_age()?.saturating_add(Duration::from_millis(read.age_ms));
+    let age = snapshot.current_age(read.age_ms)?;
     power.is_running().then(|| format!("its BMC read {} {} ago", power.as_str(), in_words(age)))
 }

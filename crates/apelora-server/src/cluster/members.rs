@@ -1,7 +1,6 @@
 //! Handlers for members: the list, a single member, and the latest decision with its input.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::time::Duration;
 
 use apelora_api::{
     BmcMap, Check, Explanation, Guard, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
@@ -19,8 +18,7 @@ use axum::extract::Path;
 use serde_json::Value;
 
 use super::extract::{AllowedRequest, Json, member_name};
-use super::snapshot::ClusterSnapshot;
-use super::snapshot::secs;
+use super::snapshot::{ClusterSnapshot, secs};
 use super::{condition, fence_records};
 use crate::app::{App, store_error};
 use crate::error::ApiError;
@@ -143,12 +141,7 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
         power: power(snapshot, verdict),
         distrusted: row.distrusted,
         held: row.held,
-        power_locks: snapshot
-            .node(name)
-            .iter()
-            .flat_map(|node| &node.power_locks)
-            .map(|lock| power_lock(snapshot, lock))
-            .collect(),
+        power_locks: snapshot.power_locks(name).iter().map(|lock| power_lock(snapshot, lock)).collect(),
         node_uuid: node_uuid(snapshot, name),
         instances: counts(verdict),
     }
@@ -158,25 +151,24 @@ fn node_uuid(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<String> {
     Some(snapshot.node(name)?.node.as_ref()?.uuid.clone())
 }
 
-fn power_lock(snapshot: &ClusterSnapshot, PlacedEntry { node, entry }: &PlacedEntry) -> PowerLock {
-    let until = entry.until();
+fn power_lock(snapshot: &ClusterSnapshot, lock: &PlacedEntry) -> PowerLock {
+    let PlacedEntry { node, entry } = lock;
     PowerLock {
         entry_uuid: entry.uuid.to_string(),
         node_uuid: node.uuid.clone(),
         reason: entry.reason.clone(),
         asserted_by: entry.asserted_by.clone(),
         asserted_at: iso(entry.asserted_at),
-        until: until.map(iso),
-        overdue: until.is_some_and(|until| snapshot.is_past(until)),
+        until: entry.until().map(iso),
+        overdue: snapshot.is_overdue(lock),
         evacuated: entry.has_evacuated(),
     }
 }
 
 fn check(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<Check> {
     let check = verdict?.check.as_ref()?;
-    let age = snapshot.report_age()?.saturating_add(Duration::from_millis(check.age_ms));
     Some(Check {
-        age_secs: secs(age),
+        age_secs: secs(snapshot.current_age(check.age_ms)?),
         good: check.reason.is_none(),
         reason: check.reason.as_deref().map(Reason::from),
         detail: check.detail.clone(),
@@ -185,8 +177,7 @@ fn check(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<C
 
 fn power(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<Power> {
     let read = verdict?.power.as_ref()?;
-    let age = snapshot.report_age()?.saturating_add(Duration::from_millis(read.age_ms));
-    Some(Power { age_secs: secs(age), state: read.state.as_str().into() })
+    Some(Power { age_secs: secs(snapshot.current_age(read.age_ms)?), state: read.state.as_str().into() })
 }
 
 fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {

@@ -17,5 +17,6 @@ mod routes;
 mod settings;
 mod snapshot;
 
-pub(crate) use metrics::{ClusterGauges, ClusterMetrics};
+pub(crate) use metrics::ClusterGauges;
 pub(crate) use routes::routes;
+pub(crate) use snapshot::ClusterSnapshot;

@@ -11,7 +11,9 @@ use apelora_api::{Leader, LeaderState, OpenEnum};
 use apelora_fencing::name::MemberName;
 use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument};
 use apelora_fencing::time::in_words;
-use apelora_store::{FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow};
+use apelora_store::{
+    FenceRecord, LeaseState, MemberDetails, MemberNode, PlacedEntry, RecordQuery, StatusRow,
+};
 use serde_json::Value;
 use time::PrimitiveDateTime;
 
@@ -27,7 +29,7 @@ const CURRENT: Duration = Duration::from_secs(30);
 type Report = StatusDocument<Value>;
 
 /// The stored state of the cluster, with the leader's last report.
-pub(super) struct ClusterSnapshot {
+pub(crate) struct ClusterSnapshot {
     /// The current time. Only set if a power lock has a planned end.
     now: Option<PrimitiveDateTime>,
     stored: BTreeMap<MemberName, MemberDetails>,
@@ -49,7 +51,7 @@ impl App {
     ///
     /// # Errors
     /// Fails only on a database error.
-    pub(super) async fn snapshot(&self) -> Result<ClusterSnapshot, ApiError> {
+    pub(crate) async fn snapshot(&self) -> Result<ClusterSnapshot, ApiError> {
         let store = self.store();
         let row = store.leader_status().await.map_err(store_error)?;
         let lease = store.lease().await.map_err(store_error)?;
@@ -99,14 +101,19 @@ impl ClusterSnapshot {
         self.report.as_ref()?.pass.as_ref()
     }
 
-    /// Returns the age of the leader's report. Ages stored in the report were measured when it was written.
+    /// Returns the age of the leader's report.
     pub(super) fn report_age(&self) -> Option<Duration> {
         self.row.as_ref().map(|row| row.age)
     }
 
+    /// Converts an age in the leader's report to the age now, by adding the age of the report.
+    pub(super) fn current_age(&self, reported_ms: u64) -> Option<Duration> {
+        Some(self.report_age()?.saturating_add(Duration::from_millis(reported_ms)))
+    }
+
     /// Returns the time since the leader last evaluated the members.
     pub(super) fn pass_age(&self) -> Option<Duration> {
-        Some(self.report_age()?.saturating_add(Duration::from_millis(self.pass()?.age_ms)))
+        self.current_age(self.pass()?.age_ms)
     }
 
     /// Whether the latest pass is recent enough to describe the present.
@@ -143,9 +150,14 @@ impl ClusterSnapshot {
         self.nodes.get(member)
     }
 
-    /// Whether `until`, the expected end of planned work, is in the past.
-    pub(super) fn is_past(&self, until: PrimitiveDateTime) -> bool {
-        self.now.is_some_and(|now| until < now)
+    /// Returns the power locks that keep the member on.
+    pub(super) fn power_locks(&self, member: &MemberName) -> &[PlacedEntry] {
+        self.node(member).map(|node| node.power_locks.as_slice()).unwrap_or_default()
+    }
+
+    /// Whether a power lock is past its planned end.
+    pub(super) fn is_overdue(&self, lock: &PlacedEntry) -> bool {
+        lock.entry.until().zip(self.now).is_some_and(|(until, now)| until < now)
     }
 
     /// Returns the member's power-off in progress.

@@ -260,7 +260,7 @@ impl Services {
     /// Sends a request to Ironic.
     async fn ask_ironic(&self, request: Request<Body>) -> Result<Response<Body>, Refused> {
         self.ironic.send(request).await.map_err(|why| {
-            self.metrics.unanswered("ironic");
+            self.metrics.unanswered.inc("ironic");
             warn!(%why, "Ironic does not answer");
             match why {
                 HttpError::Deadline { sent: true, .. } => failure(
@@ -293,7 +293,7 @@ impl Services {
             Ok(answer) => return Ok(answer),
             Err(why) => (why.to_string(), apelora_unavailable(changes && why.may_have_been_sent())),
         };
-        self.metrics.unanswered("apelora");
+        self.metrics.unanswered.inc("apelora");
         warn!(why, "Apelora does not answer");
         Err(ApeloraUnavailable(refused))
     }
