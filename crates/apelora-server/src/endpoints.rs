@@ -56,8 +56,8 @@ const V1: &str = "/v1";
 const NODES: &str = "/v1/nodes";
 const NODES_DETAIL: &str = "/v1/nodes/detail";
 const NODE: &str = "/v1/nodes/{node_ident}";
-pub(crate) const MAINTENANCE: &str = "/v1/nodes/{node_ident}/maintenance";
-pub(crate) const MAINTENANCE_ENTRY: &str = "/v1/nodes/{node_ident}/maintenance/{entry_uuid}";
+const MAINTENANCE: &str = "/v1/nodes/{node_ident}/maintenance";
+const MAINTENANCE_ENTRY: &str = "/v1/nodes/{node_ident}/maintenance/{entry_uuid}";
 const HISTORY: &str = "/v1/nodes/{node_ident}/history";
 const HISTORY_RECORD: &str = "/v1/nodes/{node_ident}/history/{record_uuid}";
 const STATES: &str = "/v1/nodes/{node_ident}/states";
@@ -233,9 +233,12 @@ pub(crate) fn find(
         Route::Root => Ok(found),
         Route::V1 => found.map(Some).ok_or_else(response::v1_method_not_allowed),
         Route::History(_) | Route::HistoryRecord(..) if version < HISTORY_SINCE => Err(ApiError::no_route()),
-        Route::History(_) | Route::HistoryRecord(..) | Route::States(_) | Route::NodesDetail => {
-            found.map(Some).ok_or_else(|| ApiError::method_not_allowed("GET"))
-        }
+        Route::History(_)
+        | Route::HistoryRecord(..)
+        | Route::States(_)
+        | Route::NodesDetail
+        | Route::Drivers
+        | Route::Driver(_) => found.map(Some).ok_or_else(|| ApiError::method_not_allowed("GET")),
         Route::StateChange(..) => match method.as_str() {
             "PUT" => Ok(found),
             "GET" => Err(ApiError::no_resource()),
@@ -253,9 +256,6 @@ pub(crate) fn find(
             _ if !typed || wanted == "PUT" => Err(ApiError::no_resource()),
             _ => Err(ApiError::method_not_allowed("DELETE, GET")),
         },
-        Route::Drivers | Route::Driver(_) => {
-            found.map(Some).ok_or_else(|| ApiError::method_not_allowed("GET"))
-        }
         // In Ironic, one controller serves both the list and the node. It does not check which method fits which path.
         Route::Nodes | Route::MissingIdent | Route::Node(_) | Route::NodePart(..) | Route::NodeRest(_) => {
             match wanted {

@@ -7,13 +7,13 @@ use axum::Extension;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::header::{
-    ALLOW, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, LINK, LOCATION, RETRY_AFTER,
-    WWW_AUTHENTICATE,
+    ALLOW, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, LINK, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use http_body_util::Full;
 use hyper::ext::ReasonPhrase;
 use serde::Serialize;
+use serde_json::json;
 use tracing::error;
 
 use crate::Microversion;
@@ -145,13 +145,6 @@ pub(crate) struct ResponseContext<'a> {
     pub(crate) request_id: &'a str,
 }
 
-/// Which of the three version headers a response has.
-enum VersionHeaders {
-    None,
-    Range,
-    All,
-}
-
 impl ResponseContext<'_> {
     /// Renders the outcome of a request.
     pub(crate) fn response(&self, outcome: &Result<Success, ApiError>) -> Response<Full<Bytes>> {
@@ -169,7 +162,7 @@ impl ResponseContext<'_> {
         if success.bare {
             return respond(success.status, headers, Bytes::new());
         }
-        self.put_versions(&mut headers, &VersionHeaders::All);
+        self.put_versions(&mut headers, self.version);
         if let Some(location) = success.location.as_deref().and_then(|l| HeaderValue::from_str(l).ok()) {
             headers.insert(LOCATION, location);
         }
@@ -186,52 +179,46 @@ impl ResponseContext<'_> {
         respond(success.status, headers, body)
     }
 
-    fn error(&self, error: &ApiError) -> Response<Full<Bytes>> {
-        let (versions, body) = match error {
-            ApiError::Resource(refusal) => {
-                (VersionHeaders::All, resource_body(error.status(), &refusal.text))
-            }
+    fn error_body(&self, error: &ApiError) -> String {
+        let status = error.status();
+        match error {
+            ApiError::Resource(refusal) => resource_body(status, &refusal.text),
             ApiError::Reserved { uuid, by } => {
                 let text = format!(
                     "Node {uuid} is locked by host {by}, please retry after the current operation is completed."
                 );
-                (VersionHeaders::All, resource_body(error.status(), &text))
+                resource_body(status, &text)
             }
-            ApiError::Router { status, description, .. } => {
-                (VersionHeaders::None, self.router_body(*status, description))
+            ApiError::Router { description, .. } => self.router_body(status, description),
+            ApiError::NotAcceptable => self.router_body(status, ""),
+            ApiError::Version(bad) if self.at_root => resource_body(status, &bad.to_string()),
+            ApiError::Version(bad) => self.router_body(status, &bad.to_string()),
+            // Ironic writes only this format without spaces.
+            ApiError::Authentication { message, .. } => {
+                format!("{{\"error\":{{\"message\":{},\"code\":{}}}}}", text(message), status.as_u16())
             }
-            ApiError::NotAcceptable => (VersionHeaders::None, self.router_body(error.status(), "")),
-            ApiError::Version(bad) => {
-                let body = if self.at_root {
-                    resource_body(error.status(), &bad.to_string())
-                } else {
-                    self.router_body(error.status(), &bad.to_string())
-                };
-                (if bad.includes_range() { VersionHeaders::Range } else { VersionHeaders::None }, body)
+            ApiError::TokenRequired { .. } => {
+                keystone_body(status, "The request you have made requires authentication.")
             }
-            ApiError::Authentication { status, message } => (
-                VersionHeaders::None,
-                format!("{{\"error\":{{\"message\":{},\"code\":{}}}}}", text(message), status.as_u16()),
-            ),
-            ApiError::TokenRequired { .. } => (
-                VersionHeaders::None,
-                keystone_body(error.status(), "The request you have made requires authentication."),
-            ),
-            ApiError::NoDecision { .. } => (
-                VersionHeaders::None,
-                keystone_body(error.status(), "The Keystone service is temporarily unavailable."),
-            ),
-            ApiError::Body { message, .. } => {
-                (VersionHeaders::None, text(&Fault { faultcode: "Client", faultstring: message }))
+            ApiError::NoDecision { .. } => {
+                keystone_body(status, "The Keystone service is temporarily unavailable.")
             }
-        };
+            ApiError::Body { message, .. } => text(&json!({"faultcode": "Client", "faultstring": message})),
+        }
+    }
+
+    fn error(&self, error: &ApiError) -> Response<Full<Bytes>> {
         let mut headers = HeaderMap::new();
-        self.put_versions(&mut headers, &versions);
         match error {
-            ApiError::Resource(Refusal { retry_after: Some(seconds), .. }) => {
-                headers.insert(RETRY_AFTER, HeaderValue::from(*seconds));
+            ApiError::Resource(_) | ApiError::Reserved { .. } => {
+                self.put_versions(&mut headers, self.version)
             }
-            ApiError::NoDecision { retry_after } => {
+            ApiError::Version(bad) if bad.includes_range() => self.put_versions(&mut headers, None),
+            _ => {}
+        }
+        match error {
+            ApiError::Resource(Refusal { retry_after: Some(retry_after), .. })
+            | ApiError::NoDecision { retry_after } => {
                 headers.insert(RETRY_AFTER, HeaderValue::from(*retry_after));
             }
             ApiError::TokenRequired { uri } => {
@@ -252,7 +239,7 @@ impl ResponseContext<'_> {
         let body = if *self.method == Method::HEAD {
             Bytes::from_static(HEAD_ERROR_BODY)
         } else {
-            Bytes::from(body)
+            Bytes::from(self.error_body(error))
         };
         headers.insert(CONTENT_TYPE, JSON);
         headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
@@ -260,21 +247,19 @@ impl ResponseContext<'_> {
         respond(error.status(), headers, body)
     }
 
-    fn put_versions(&self, headers: &mut HeaderMap, versions: &VersionHeaders) {
-        if matches!(versions, VersionHeaders::None) {
-            return;
-        }
-        headers.insert(HeaderName::from_static(MINIMUM_HEADER), version_value(Microversion::MIN));
-        headers.insert(HeaderName::from_static(MAXIMUM_HEADER), version_value(self.max));
-        if let (VersionHeaders::All, Some(version)) = (versions, self.version) {
-            headers.insert(HeaderName::from_static(LEGACY_HEADER), version_value(version));
+    /// Adds the supported version range, and the `negotiated` version if there is one.
+    fn put_versions(&self, headers: &mut HeaderMap, negotiated: Option<Microversion>) {
+        headers.insert(MINIMUM_HEADER, version_value(Microversion::MIN));
+        headers.insert(MAXIMUM_HEADER, version_value(self.max));
+        if let Some(version) = negotiated {
+            headers.insert(LEGACY_HEADER, version_value(version));
         }
     }
 
     fn put_request_id(&self, headers: &mut HeaderMap) {
         if let Ok(id) = HeaderValue::from_str(self.request_id) {
-            headers.insert(HeaderName::from_static("x-openstack-request-id"), id.clone());
-            headers.insert(HeaderName::from_static("openstack-request-id"), id);
+            headers.insert("x-openstack-request-id", id.clone());
+            headers.insert("openstack-request-id", id);
         }
     }
 
@@ -284,7 +269,7 @@ impl ResponseContext<'_> {
         let title = reason(status);
         let code = status.as_u16();
         let page = match self.accept.error_text() {
-            ErrorText::Json => text(&StatusPage { code, title, description }),
+            ErrorText::Json => text(&json!({"code": code, "title": title, "description": description})),
             ErrorText::Html => {
                 let (before, after) = self.explanation(status, "\n");
                 let body = format!("{}<br /><br />\n{}{after}", escape(&before), escape(description));
@@ -297,7 +282,7 @@ impl ResponseContext<'_> {
                 format!("{code} {title}\n\n{before}\n\n {description}{}", after.replace('\n', " "))
             }
         };
-        text(&ErrorMessage { error_message: &page })
+        text(&json!({"error_message": page}))
     }
 
     /// Returns the fixed text that a routing error page has before and after the error's description.
@@ -327,52 +312,13 @@ pub(crate) fn v1_method_not_allowed() -> ApiError {
 /// Renders a resource error: JSON text inside `error_message`.
 pub(crate) fn resource_body(status: StatusCode, faultstring: &str) -> String {
     let faultcode = if status.is_server_error() { "Server" } else { "Client" };
-    let fault = text(&FaultWithDebug { faultcode, faultstring, debuginfo: () });
-    text(&ErrorMessage { error_message: &fault })
+    let fault = text(&json!({"faultcode": faultcode, "faultstring": faultstring, "debuginfo": null}));
+    text(&json!({"error_message": fault}))
 }
 
 /// Keystone's error format. Clients of all OpenStack services expect it for errors about tokens.
 fn keystone_body(status: StatusCode, message: &str) -> String {
-    text(&KeystoneErrorBody {
-        error: KeystoneFault { code: status.as_u16(), title: reason(status), message },
-    })
-}
-
-#[derive(Serialize)]
-struct KeystoneErrorBody<'a> {
-    error: KeystoneFault<'a>,
-}
-
-#[derive(Serialize)]
-struct KeystoneFault<'a> {
-    code: u16,
-    title: &'a str,
-    message: &'a str,
-}
-
-#[derive(Serialize)]
-struct ErrorMessage<'a> {
-    error_message: &'a str,
-}
-
-#[derive(Serialize)]
-struct FaultWithDebug<'a> {
-    faultcode: &'a str,
-    faultstring: &'a str,
-    debuginfo: (),
-}
-
-#[derive(Serialize)]
-struct Fault<'a> {
-    faultcode: &'a str,
-    faultstring: &'a str,
-}
-
-#[derive(Serialize)]
-struct StatusPage<'a> {
-    code: u16,
-    title: &'a str,
-    description: &'a str,
+    text(&json!({"error": {"code": status.as_u16(), "title": reason(status), "message": message}}))
 }
 
 /// Serializes a value that cannot fail to serialize.

@@ -1,6 +1,6 @@
 //! Handlers for hardware types. Source: tests/data/ironic/README.md section 6.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::Call;
 use crate::Microversion;
@@ -49,29 +49,20 @@ pub(super) fn show(call: &Call<'_>) -> Result<Success, ApiError> {
 }
 
 fn document(call: &Call<'_>, driver: &Driver, detail: bool) -> Value {
-    let (base, name) = (call.base, driver.name);
-    let links = |path: String| {
-        json!([
-            {"href": format!("{base}/v1/drivers/{path}"), "rel": "self"},
-            {"href": format!("{base}/drivers/{path}"), "rel": "bookmark"},
-        ])
-    };
-    let mut document = Map::new();
-    document.insert("name".into(), name.into());
-    document.insert("hosts".into(), json!([call.app.host()]));
-    document.insert("links".into(), links(name.to_owned()));
+    let path = format!("drivers/{}", driver.name);
+    let mut document = json!({"name": driver.name, "hosts": [call.app.host()], "links": call.links(&path)});
     if call.cx.version >= PROPERTIES_SINCE {
-        document.insert("properties".into(), links(format!("{name}/properties")));
+        document["properties"] = call.links(&format!("{path}/properties"));
     }
     if call.cx.version >= KIND_SINCE {
-        document.insert("type".into(), "dynamic".into());
+        document["type"] = json!("dynamic");
         if detail {
             for interface in driver.interfaces {
                 let kind = interface.kind;
-                document.insert(format!("default_{kind}_interface"), interface.valid.first().copied().into());
-                document.insert(format!("enabled_{kind}_interfaces"), json!(interface.valid));
+                document[format!("default_{kind}_interface")] = json!(interface.valid.first());
+                document[format!("enabled_{kind}_interfaces")] = json!(interface.valid);
             }
         }
     }
-    Value::Object(document)
+    document
 }

@@ -2,14 +2,14 @@
 
 use apelora_maintenance::json::iso;
 use apelora_store::HistoryColumn;
+use serde_json::{Value, json};
 
 use super::{Call, node_list};
 use crate::Microversion;
 use crate::app::RedactedRecord;
 use crate::args::PAGE_MAX;
 use crate::error::ApiError;
-use crate::node::render::write_text;
-use crate::response::Success;
+use crate::response::{Success, json_text};
 
 const PROJECT_SINCE: Microversion = Microversion::new(113);
 const STATE_SINCE: Microversion = Microversion::new(115);
@@ -32,14 +32,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     })?;
     let ident = call.ident()?;
     let page = call.app.history(call.cx, ident, (column, direction), marker, limit).await?;
-    let mut out = b"{\"history\": [".to_vec();
-    for (i, redacted) in page.records.iter().enumerate() {
-        if i > 0 {
-            out.extend_from_slice(b", ");
-        }
-        write_record(&mut out, call, &page.node_uuid, redacted, detail);
-    }
-    out.push(b']');
+    let records = page.records.iter().map(|record| record_json(call, &page.node_uuid, record, detail));
+    let mut body = json!({});
+    body["history"] = records.collect();
     // Unlike Ironic's `next` link for the history, this link can be followed.
     if let Some(last) = page.records.last().filter(|_| page.records.len() == limit as usize) {
         let link = format!(
@@ -50,11 +45,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
             if detail { "&detail=True" } else { "" },
             last.record().uuid,
         );
-        out.extend_from_slice(b", \"next\": ");
-        write_text(&mut out, &link);
+        body["next"] = link.into();
     }
-    out.push(b'}');
-    Ok(Success::json(out))
+    json_text(&body).map(Success::json)
 }
 
 /// Handles `GET …/history/{record}`.
@@ -62,52 +55,33 @@ pub(super) async fn show(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.query().only(&[])?;
     let page = call.app.history_record(call.cx, call.ident()?, call.tail()).await?;
     let redacted = page.records.first().ok_or_else(ApiError::internal)?;
-    let mut out = Vec::with_capacity(512);
-    write_record(&mut out, call, &page.node_uuid, redacted, true);
-    Ok(Success::json(out))
+    json_text(&record_json(call, &page.node_uuid, redacted, true)).map(Success::json)
 }
 
-fn write_record(
-    out: &mut Vec<u8>,
-    call: &Call<'_>,
-    node_uuid: &str,
-    redacted: &RedactedRecord,
-    detail: bool,
-) {
+/// Converts a record to JSON, with the fields in Ironic's order.
+fn record_json(call: &Call<'_>, node_uuid: &str, redacted: &RedactedRecord, detail: bool) -> Value {
     let record = redacted.record();
-    let version = call.cx.version;
-    let text = |out: &mut Vec<u8>, name: &str, value: Option<&str>| {
-        out.extend_from_slice(format!("\"{name}\": ").as_bytes());
-        match value {
-            Some(value) => write_text(out, value),
-            None => out.extend_from_slice(b"null"),
-        }
-        out.extend_from_slice(b", ");
-    };
-    out.push(b'{');
-    text(out, "uuid", Some(&record.uuid));
-    text(out, "created_at", record.created_at.map(iso).as_deref());
-    text(out, "severity", record.severity.as_deref());
+    let created_at = record.created_at.map(iso);
+    let mut object = json!({"uuid": record.uuid, "created_at": created_at, "severity": record.severity});
     if detail {
-        text(out, "event_type", record.event_type.as_deref());
-        text(out, "event", record.event.as_deref());
-        text(out, "conductor", record.conductor.as_deref());
-        text(out, "user", record.user.as_deref());
-        if version >= PROJECT_SINCE {
-            text(out, "project", record.project.as_deref());
+        object["event_type"] = json!(record.event_type);
+        object["event"] = json!(record.event);
+        object["conductor"] = json!(record.conductor);
+        object["user"] = json!(record.user);
+        if call.cx.version >= PROJECT_SINCE {
+            object["project"] = json!(record.project);
         }
-        if version >= STATE_SINCE {
-            text(out, "state", record.state.as_deref());
-            text(out, "target_provision_state", record.target_provision_state.as_deref());
-            let seconds = record.duration_seconds.map_or_else(|| "null".to_owned(), |s| s.to_string());
-            out.extend_from_slice(format!("\"duration_seconds\": {seconds}, ").as_bytes());
+        if call.cx.version >= STATE_SINCE {
+            object["state"] = json!(record.state);
+            object["target_provision_state"] = json!(record.target_provision_state);
+            object["duration_seconds"] = json!(record.duration_seconds);
         }
     } else {
-        text(out, "event", record.event.as_deref().map(shortened).as_deref());
+        object["event"] = json!(record.event.as_deref().map(shortened));
     }
-    out.extend_from_slice(b"\"links\": [{\"href\": ");
-    write_text(out, &format!("{}/v1/nodes/{node_uuid}/history/{}", call.base, record.uuid));
-    out.extend_from_slice(b", \"rel\": \"self\"}]}");
+    let href = format!("{}/v1/nodes/{node_uuid}/history/{}", call.base, record.uuid);
+    object["links"] = json!([{"href": href, "rel": "self"}]);
+    object
 }
 
 fn shortened(event: &str) -> String {

@@ -13,6 +13,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
+use serde_json::{Value, json};
 
 pub(crate) use maintenance::entry_to_response;
 
@@ -87,6 +88,14 @@ impl Call<'_> {
         }
     }
 
+    /// Returns the two links to a resource, with and without `/v1`.
+    fn links(&self, path: &str) -> Value {
+        json!([
+            {"href": format!("{}/v1/{path}", self.base), "rel": "self"},
+            {"href": format!("{}/{path}", self.base), "rel": "bookmark"},
+        ])
+    }
+
     /// Returns the node ident in the path.
     fn ident(&self) -> Result<&Ident, ApiError> {
         match self.route {
@@ -120,7 +129,7 @@ impl Call<'_> {
     pub(crate) async fn answer(&self, endpoint: Option<&ApiEndpoint>) -> Result<Success, ApiError> {
         let Some(endpoint) = endpoint else { return nodes::refuse(self).await };
         match endpoint.operation {
-            ApiOperation::ShowRoot => Ok(root::root(self)),
+            ApiOperation::ShowRoot => root::root(self),
             ApiOperation::ShowVersion => root::version(self),
             ApiOperation::ListNodes => node_list::list(self).await,
             ApiOperation::ListNodesInDetail => node_list::list_in_detail(self).await,

@@ -20,7 +20,7 @@ use utoipa::openapi::{
 
 use crate::Microversion;
 use crate::authorise::RuleName;
-use crate::endpoints::{self, ApiEndpoint, ENDPOINTS};
+use crate::endpoints::{ApiEndpoint, ApiOperation, ENDPOINTS};
 use crate::microversion::LEGACY_HEADER;
 use schemas::{Error, MaintenanceReason};
 
@@ -116,14 +116,10 @@ fn operation(endpoint: &ApiEndpoint) -> Operation {
         .summary(Some(endpoint.summary))
         .description(Some(description(endpoint.since, endpoint.rule)))
         .parameters(Some(common_parameters(endpoint.template)));
-    for (name, meaning) in arguments(endpoint) {
-        operation = operation.parameter(
-            ParameterBuilder::new()
-                .name(*name)
-                .parameter_in(ParameterIn::Query)
-                .description(Some(*meaning))
-                .schema(Some(schema::ObjectBuilder::new().schema_type(schema::Type::String))),
-        );
+    if endpoint.operation == ApiOperation::ReleaseEntry {
+        let meaning = "Why the release is safe; needed for a power lock that somebody else asserted. At most 4,096 bytes";
+        operation =
+            operation.parameter(string_parameter("note", ParameterIn::Query).description(Some(meaning)));
     }
     let (body, responses) = body_and_responses(endpoint);
     if let Some(body) = body {
@@ -167,19 +163,16 @@ fn description(since: Microversion, rule: Option<RuleName>) -> String {
 
 /// Returns the OpenAPI parameters for the version header and for each placeholder in `template`.
 fn common_parameters(template: &str) -> Vec<Parameter> {
-    let text = || Some(schema::ObjectBuilder::new().schema_type(schema::Type::String));
-    let version = ParameterBuilder::new()
-        .name(LEGACY_HEADER)
-        .parameter_in(ParameterIn::Header)
-        .description(Some("The microversion of the request, `1.N` or `latest`; 1.1 when it is missing"))
-        .schema(text())
-        .build();
+    let version = string_parameter(LEGACY_HEADER, ParameterIn::Header)
+        .description(Some("The microversion of the request, `1.N` or `latest`; 1.1 when it is missing"));
     let names = template.split('{').skip(1).filter_map(|part| part.split('}').next());
-    let in_path = names.map(|name| {
-        let parameter = ParameterBuilder::new().name(name).parameter_in(ParameterIn::Path);
-        parameter.required(Required::True).schema(text()).build()
-    });
-    std::iter::once(version).chain(in_path).collect()
+    let in_path = names.map(|name| string_parameter(name, ParameterIn::Path).required(Required::True));
+    std::iter::once(version).chain(in_path).map(ParameterBuilder::build).collect()
+}
+
+fn string_parameter(name: &str, location: ParameterIn) -> ParameterBuilder {
+    let schema = schema::ObjectBuilder::new().schema_type(schema::Type::String);
+    ParameterBuilder::new().name(name).parameter_in(location).schema(Some(schema))
 }
 
 /// Completes the description of a cluster API operation with the parts that all operations share.
@@ -202,17 +195,6 @@ pub(crate) fn complete(operation: &mut Operation, path: &str, rule: RuleName) {
         }
     }
     add_common_errors(operation);
-}
-
-/// Returns the query arguments to document for an endpoint. Only fully documented endpoints list any.
-fn arguments(endpoint: &ApiEndpoint) -> &'static [(&'static str, &'static str)] {
-    match endpoint.template {
-        endpoints::MAINTENANCE_ENTRY if endpoint.method == "DELETE" => &[(
-            "note",
-            "Why the release is safe; needed for a power lock that somebody else asserted. At most 4,096 bytes",
-        )],
-        _ => &[],
-    }
 }
 
 /// A possible response of an endpoint.
@@ -274,37 +256,34 @@ const LOCKED: ResponseSpec = with_body("409", "Another service holds the node's 
 const ENTRY: &str = "MaintenanceEntry";
 
 /// Returns the schema of the request body and the possible responses.
-fn body_and_responses(endpoint: &ApiEndpoint) -> (Option<&'static str>, &'static [ResponseSpec]) {
-    static LIST: [ResponseSpec; 3] =
-        [with_body("200", "The entries", "MaintenanceEntries"), FORBIDDEN, NO_NODE];
-    static ADD: [ResponseSpec; 6] = [
-        with_body("200", "The caller's own power lock was updated; omitted fields are unchanged", ENTRY),
-        with_body("201", "The entry", ENTRY),
-        BAD,
-        FORBIDDEN,
-        NO_NODE,
-        DUPLICATE,
-    ];
-    static SET: [ResponseSpec; 5] = [without_body("202", "Done"), BAD, FORBIDDEN, NO_NODE, LOCKED];
-    static CLEAR: [ResponseSpec; 5] = [
-        without_body("202", "Done, below 1.116"),
-        without_body("204", "Done, from 1.116 on"),
-        FORBIDDEN,
-        NO_NODE,
-        LOCKED,
-    ];
-    static SHOW: [ResponseSpec; 3] = [with_body("200", "The entry", ENTRY), FORBIDDEN, NO_NODE];
-    static RELEASE: [ResponseSpec; 4] = [without_body("204", "Done"), FORBIDDEN, NO_NODE, LOCKED];
-    static ELSEWHERE: [ResponseSpec; 1] = [without_body("default", "As the Bare Metal API documents it")];
-    match (endpoint.template, endpoint.method) {
-        (endpoints::MAINTENANCE, "GET") => (None, &LIST),
-        (endpoints::MAINTENANCE, "POST") => (Some("NewMaintenanceEntry"), &ADD),
-        (endpoints::MAINTENANCE, "PUT") => (Some("MaintenanceReason"), &SET),
-        (endpoints::MAINTENANCE, _) => (None, &CLEAR),
-        (endpoints::MAINTENANCE_ENTRY, "GET") => (None, &SHOW),
-        (endpoints::MAINTENANCE_ENTRY, _) => (None, &RELEASE),
-        _ => (None, &ELSEWHERE),
-    }
+fn body_and_responses(endpoint: &ApiEndpoint) -> (Option<&'static str>, Vec<ResponseSpec>) {
+    let (body, mut responses) = match endpoint.operation {
+        ApiOperation::ListEntries => (None, vec![with_body("200", "The entries", "MaintenanceEntries")]),
+        ApiOperation::AddEntry => {
+            let updated = with_body(
+                "200",
+                "The caller's own power lock was updated; omitted fields are unchanged",
+                ENTRY,
+            );
+            (Some("NewMaintenanceEntry"), vec![updated, with_body("201", "The entry", ENTRY), BAD, DUPLICATE])
+        }
+        ApiOperation::SetMaintenance => {
+            (Some("MaintenanceReason"), vec![without_body("202", "Done"), BAD, LOCKED])
+        }
+        ApiOperation::ClearMaintenance => (
+            None,
+            vec![
+                without_body("202", "Done, below 1.116"),
+                without_body("204", "Done, from 1.116 on"),
+                LOCKED,
+            ],
+        ),
+        ApiOperation::ShowEntry => (None, vec![with_body("200", "The entry", ENTRY)]),
+        ApiOperation::ReleaseEntry => (None, vec![without_body("204", "Done"), LOCKED]),
+        _ => return (None, vec![without_body("default", "As the Bare Metal API documents it")]),
+    };
+    responses.extend([FORBIDDEN, NO_NODE]);
+    (body, responses)
 }
 
 #[cfg(test)]
