@@ -29,13 +29,13 @@ use crate::listener::ConnectionInfo;
 use crate::machine_accounts::RefusalLog;
 use crate::maintenance_api::Versions;
 use crate::metrics::Metrics;
+use crate::microversion;
 use crate::policy::Policy;
 use crate::public_address::PublicAddress;
-use crate::request::{AuthenticatedRequest, BodyError, Request};
+use crate::request::{AuthenticatedRequest, Request};
 use crate::response::{HandlerOutcome, ResponseContext, Success};
 use crate::simulation::Simulation;
 use crate::ui::OpenPages;
-use crate::{Microversion, microversion};
 
 /// The state that all requests share.
 #[derive(Debug)]
@@ -60,12 +60,8 @@ pub(crate) struct Api {
 /// Request metadata for the response, the log line and the metrics.
 #[derive(Debug, Clone)]
 struct RequestMetadata {
-    id: String,
+    context: ResponseContext,
     began: Instant,
-    method: Method,
-    at_root: bool,
-    accept: Accept,
-    version: Option<Microversion>,
     /// The path template of the route.
     route: Cow<'static, str>,
     caller: Option<String>,
@@ -97,17 +93,17 @@ impl Api {
         }
         let matched =
             extensions.get::<MatchedPath>().map(|path| path.as_str().trim_end_matches('/').to_owned());
-        let mut metadata = RequestMetadata {
-            id: format!("req-{}", self.app.new_id()),
-            began: Instant::now(),
+        let context = ResponseContext {
+            request_id: format!("req-{}", self.app.new_id()),
             method: parts.method.clone(),
             at_root: matches!(parts.uri.path(), "/" | "//"),
             accept: Accept::of(&parts.headers),
             version: None,
-            route: matched.map_or(Cow::Borrowed(NO_ROUTE), Cow::Owned),
-            caller: None,
+            max: self.versions.max,
         };
-        if metadata.method == Method::OPTIONS && !metadata.at_root {
+        let route = matched.map_or(Cow::Borrowed(NO_ROUTE), Cow::Owned);
+        let mut metadata = RequestMetadata { context, began: Instant::now(), route, caller: None };
+        if metadata.context.method == Method::OPTIONS && !metadata.context.at_root {
             return self.finish(&metadata, &Ok(Success::options()));
         }
         let request = match self.receive(&mut metadata, parts, body).await {
@@ -120,13 +116,13 @@ impl Api {
         };
         // The request runs in its own task. It completes even if the client disconnects, and a panic ends only this
         // request.
-        let span = info_span!("request", id = metadata.id);
+        let span = info_span!("request", id = metadata.context.request_id);
         let task = {
             let (api, mut metadata) = (Arc::clone(&self), metadata.clone());
             let began = Instant::now();
             async move {
                 let _in_flight = api.metrics.http.track_request();
-                metadata.version = Some(request.version);
+                metadata.context.version = Some(request.version);
                 let outcome = api.run_with_retries(slot, &mut metadata, &request, &extensions, next);
                 let outcome = if request.request.method.is_safe() {
                     outcome.await
@@ -140,7 +136,7 @@ impl Api {
             Ok(response) => response,
             Err(failure) => {
                 error!(
-                    id = metadata.id,
+                    id = metadata.context.request_id,
                     panicked = failure.is_panic(),
                     "a request failed with an internal error"
                 );
@@ -177,18 +173,12 @@ impl Api {
         metadata.caller = Some(caller.user.clone());
         check_origin(&caller, &parts)?;
         let by = Instant::now() + self.body_timeout;
-        let request = Request::read(parts, body, by).await.map_err(|why| match why {
-            BodyError::Refused(refusal) => refusal,
-            BodyError::Disconnected => {
-                let message = "The request body could not be read.";
-                ApiError::Body { status: StatusCode::BAD_REQUEST, message }
-            }
-        })?;
+        let request = Request::read(parts, body, by).await?;
         let version = microversion::negotiate(&request.headers, self.versions.max).or_else(|refused| {
             self.versions.for_later_ironic(&request, &refused).ok_or(ApiError::Version(refused))
         })?;
         let base = self.address.base(&request.uri, &request.headers);
-        let accept = metadata.accept.clone();
+        let accept = metadata.context.accept.clone();
         Ok(AuthenticatedRequest { caller, request, accept, version, versions: self.versions, base })
     }
 
@@ -198,13 +188,12 @@ impl Api {
     /// concurrency slot.
     async fn run_with_retries(
         &self,
-        slot: OwnedSemaphorePermit,
+        mut slot: OwnedSemaphorePermit,
         metadata: &mut RequestMetadata,
         request: &Arc<AuthenticatedRequest>,
         extensions: &Extensions,
         next: Next,
     ) -> Result<Success, ApiError> {
-        let mut slot = slot;
         for _ in 1..RESERVATION_TRIES {
             match run(metadata, request, extensions, next.clone()).await {
                 Err(ApiError::Reserved { .. }) => {}
@@ -249,24 +238,16 @@ impl Api {
         metadata: &RequestMetadata,
         outcome: &Result<Success, ApiError>,
     ) -> Response<Full<Bytes>> {
-        let context = ResponseContext {
-            method: &metadata.method,
-            at_root: metadata.at_root,
-            accept: &metadata.accept,
-            version: metadata.version,
-            max: self.versions.max,
-            request_id: &metadata.id,
-        };
-        let response = context.response(outcome);
+        let response = metadata.context.response(outcome);
         let status = response.status();
         let took = metadata.began.elapsed();
         if let (StatusCode::FORBIDDEN, Err(refusal), Some(user)) = (status, outcome, &metadata.caller) {
             self.note_refused_machine(user, refusal);
         }
-        self.metrics.answered(metadata.route.clone(), &metadata.method, status, took);
+        self.metrics.answered(metadata.route.clone(), &metadata.context.method, status, took);
         info!(
-            id = metadata.id,
-            method = %metadata.method,
+            id = metadata.context.request_id,
+            method = %metadata.context.method,
             route = &*metadata.route,
             status = status.as_u16(),
             ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
@@ -284,13 +265,7 @@ async fn run(
     extensions: &Extensions,
     next: Next,
 ) -> Result<Success, ApiError> {
-    // The body was read already. Handlers find it in the extension.
-    let mut inner = AxumRequest::new(Body::empty());
-    *inner.method_mut() = metadata.method.clone();
-    *inner.uri_mut() = request.request.uri.clone();
-    *inner.extensions_mut() = extensions.clone();
-    inner.extensions_mut().insert(Arc::clone(request));
-    let mut response = next.run(inner).await;
+    let mut response = next.run(Arc::clone(request).into_http(extensions.clone())).await;
     if let Some(RouteTemplate(template)) = response.extensions_mut().remove() {
         metadata.route = Cow::Borrowed(template);
     }

@@ -19,28 +19,29 @@ impl Args {
     /// Parses a query string or a form.
     pub(crate) fn parse(query: &str) -> Self {
         let mut args = Self::default();
-        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-            args.add(name.into_owned(), Value::String(value.into_owned()));
-        }
+        args.merge_form(query);
         args
+    }
+
+    /// Adds the arguments of a query string or a form.
+    pub(crate) fn merge_form(&mut self, form: &str) {
+        let pairs = form_urlencoded::parse(form.as_bytes()).into_owned();
+        self.merge(pairs.map(|(name, value)| (name, Value::String(value))));
     }
 
     /// Adds arguments. If a name already exists, its value becomes a list.
     pub(crate) fn merge(&mut self, others: impl IntoIterator<Item = (String, Value)>) {
         for (name, value) in others {
-            self.add(name, value);
+            let merged = match self.0.remove(&name) {
+                None => value,
+                Some(Value::Array(mut values)) if values.len() > 1 => {
+                    values.push(value);
+                    Value::Array(values)
+                }
+                Some(first) => Value::Array(vec![first, value]),
+            };
+            self.0.insert(name, merged);
         }
-    }
-
-    fn add(&mut self, name: String, value: Value) {
-        match self.0.remove(&name) {
-            None => self.0.insert(name, value),
-            Some(Value::Array(mut values)) if values.len() > 1 => {
-                values.push(value);
-                self.0.insert(name, Value::Array(values))
-            }
-            Some(first) => self.0.insert(name, Value::Array(vec![first, value])),
-        };
     }
 
     /// Returns an error if the request has an argument that is not in `known`.
@@ -76,13 +77,7 @@ impl Args {
 
     /// Returns a UUID argument in the format of the database.
     pub(crate) fn uuid(&self, name: &str) -> Result<Option<String>, ApiError> {
-        let Some(value) = self.get(name) else { return Ok(None) };
-        match value.as_str() {
-            Some(text) if node_ident::is_uuid_like(text) => {
-                Ok(Some(node_ident::canonical_uuid(text).unwrap_or_else(|| text.to_owned())))
-            }
-            _ => Err(expected("UUID", name, value)),
-        }
+        self.get(name).map(|value| uuid(name, value)).transpose()
     }
 
     /// Returns a boolean argument.
@@ -93,10 +88,7 @@ impl Args {
     /// Returns the page size: at least 1, and silently capped at `max`.
     pub(crate) fn limit(&self, max: u32) -> Result<u32, ApiError> {
         let Some(value) = self.get("limit") else { return Ok(max) };
-        let digits = match value {
-            Value::String(text) => python_format::integer(text),
-            _ => None,
-        };
+        let digits = value.as_str().and_then(python_format::integer);
         let digits = digits.ok_or_else(|| expected("an integer", "limit", value))?;
         if digits.starts_with('-') || digits == "0" {
             return Err(ApiError::bad_request("Limit must be positive"));
@@ -160,28 +152,32 @@ pub(crate) fn boolean(name: &str, value: &Value) -> Result<bool, ApiError> {
         return Ok(*value);
     }
     let text = python_format::display(value);
-    let word = text.trim().to_lowercase();
-    match (TRUE.contains(&word.as_str()), FALSE.contains(&word.as_str())) {
-        (true, _) => Ok(true),
-        (_, true) => Ok(false),
-        _ => {
-            let words: Vec<_> = FALSE.iter().chain(&TRUE).map(|w| python_format::repr_text(w)).collect();
-            Err(ApiError::bad_request(format!(
-                "Invalid {name}: Unrecognized value {}, acceptable values are: {}",
-                python_format::repr_text(&text),
-                in_order(words).join(", ")
-            )))
-        }
-    }
+    parse_bool(&text).ok_or_else(|| {
+        let mut spellings = [FALSE, TRUE].concat();
+        spellings.sort_unstable();
+        ApiError::bad_request(format!(
+            "Invalid {name}: Unrecognized value {}, acceptable values are: {}",
+            python_format::repr_text(&text),
+            python_format::repr_joined(&spellings)
+        ))
+    })
 }
 
-fn in_order(mut words: Vec<String>) -> Vec<String> {
-    words.sort();
-    words
+/// Parses one of Ironic's spellings of a boolean. Case and surrounding spaces are ignored.
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
+    let matches = |spelling: &&str| text.trim().eq_ignore_ascii_case(spelling);
+    if TRUE.iter().any(matches) { Some(true) } else { FALSE.iter().any(matches).then_some(false) }
+}
+
+/// Parses a UUID. The usual spelling is converted to lower case, and other spellings stay as they are.
+pub(crate) fn uuid(name: &str, value: &Value) -> Result<String, ApiError> {
+    let text = value.as_str().filter(|text| node_ident::is_uuid_like(text));
+    let text = text.ok_or_else(|| expected("UUID", name, value))?;
+    Ok(node_ident::canonical_uuid(text).unwrap_or_else(|| text.to_owned()))
 }
 
 /// Refuses text that contains U+0000, which not every database can store.
-fn storable<'a>(name: &str, text: &'a str) -> Result<&'a str, ApiError> {
+pub(crate) fn storable<'a>(name: &str, text: &'a str) -> Result<&'a str, ApiError> {
     if text.contains('\0') {
         return Err(ApiError::bad_request(format!(
             "The {name} must not contain the character U+0000. Remove it"

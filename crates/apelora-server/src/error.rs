@@ -96,9 +96,14 @@ impl ApiError {
         Self::resource(StatusCode::NOT_ACCEPTABLE, text)
     }
 
+    /// Creates an error in the router's format.
+    pub(crate) fn router(status: StatusCode, description: String) -> Self {
+        Self::Router { status, description, allow: None }
+    }
+
     /// 404 from the router.
     pub(crate) fn no_route() -> Self {
-        Self::Router { status: StatusCode::NOT_FOUND, description: String::new(), allow: None }
+        Self::router(StatusCode::NOT_FOUND, String::new())
     }
 
     /// 405 from the router.
@@ -112,20 +117,12 @@ impl ApiError {
 
     /// 503: nothing was changed, and a retry is safe.
     pub(crate) fn unavailable(text: impl Into<String>, retry_after: u16) -> Self {
-        Self::Resource(Refusal {
-            status: StatusCode::SERVICE_UNAVAILABLE,
-            text: text.into(),
-            retry_after: Some(retry_after),
-        })
+        Self::retry_later(StatusCode::SERVICE_UNAVAILABLE, text, retry_after)
     }
 
-    /// Creates a 429 that tells the client to retry after `retry_after` seconds.
-    pub(crate) fn too_many_requests(text: impl Into<String>, retry_after: u16) -> Self {
-        Self::Resource(Refusal {
-            status: StatusCode::TOO_MANY_REQUESTS,
-            text: text.into(),
-            retry_after: Some(retry_after),
-        })
+    /// Creates an error that tells the client to retry after `seconds`.
+    pub(crate) fn retry_later(status: StatusCode, text: impl Into<String>, seconds: u16) -> Self {
+        Self::Resource(Refusal { status, text: text.into(), retry_after: Some(seconds) })
     }
 
     /// Creates the 500 for an internal fault. Only the log has the details.

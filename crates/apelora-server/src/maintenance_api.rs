@@ -90,13 +90,10 @@ impl Versions {
         {
             return Ok(negotiated.max(Microversion::TYPED_MAINTENANCE));
         }
-        Err(ApiError::Router {
-            status: StatusCode::NOT_ACCEPTABLE,
-            description: format!(
-                "Version {asked} of {SERVICE_TYPE} was requested but is not supported by this service. The supported \
-                 version range is: [{VERSION}, {VERSION}]."
-            ),
-            allow: None,
-        })
+        let description = format!(
+            "Version {asked} of {SERVICE_TYPE} was requested but is not supported by this service. The supported \
+             version range is: [{VERSION}, {VERSION}]."
+        );
+        Err(ApiError::router(StatusCode::NOT_ACCEPTABLE, description))
     }
 }

@@ -93,11 +93,8 @@ impl BadVersion {
 /// # Errors
 /// Fails if the requested version is malformed or unsupported. The client then gets a 406.
 pub fn negotiate(headers: &HeaderMap, max: Microversion) -> Result<Microversion, BadVersion> {
-    let asked = match in_shared_header(headers, SERVICE) {
-        Some(version) => version,
-        None => legacy(headers).unwrap_or_default(),
-    };
-    parse(&asked, max)
+    let asked = in_shared_header(headers, SERVICE).or_else(|| legacy(headers));
+    parse(&asked.unwrap_or_default(), max)
 }
 
 /// Whether a trailing `.json` must be stripped from the request's path.
@@ -139,11 +136,8 @@ pub(crate) fn normalized(asked: &str) -> Option<String> {
 }
 
 fn legacy(headers: &HeaderMap) -> Option<String> {
-    headers
-        .get_all(LEGACY_HEADER)
-        .iter()
-        .next_back()
-        .map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned())
+    let value = headers.get_all(LEGACY_HEADER).iter().next_back()?;
+    Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
 }
 
 /// Returns the version that the `OpenStack-API-Version` header requests for `service_type`.

@@ -4,7 +4,6 @@
 //! as a whole, so each request uses one set of rules. An invalid file is fatal at startup. If a reload finds
 //! an invalid file, the current rules stay in force.
 
-use std::fmt;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -48,15 +47,12 @@ impl PolicyFiles {
 
     /// Reads the policy file and the files in the directory, in no particular order.
     fn read(&self) -> Result<Vec<(PathBuf, String)>, String> {
-        let paths =
-            self.paths().map_err(|(path, cause)| format!("cannot read {}: {cause}", path.display()))?;
-        paths
-            .into_iter()
-            .map(|path| match read(&path) {
-                Ok(text) => Ok((path, text)),
-                Err(cause) => Err(format!("cannot read {}: {cause}", path.display())),
-            })
-            .collect()
+        let read_file = |path: PathBuf| match read(&path) {
+            Ok(text) => Ok((path, text)),
+            Err(cause) => Err((path, cause)),
+        };
+        let files = self.paths().and_then(|paths| paths.into_iter().map(read_file).collect());
+        files.map_err(|(path, cause)| format!("cannot read {}: {cause}", path.display()))
     }
 
     /// Returns the policy file first, then the files in the directory.
@@ -88,6 +84,7 @@ fn read(path: &Path) -> io::Result<String> {
 }
 
 /// The current policy rules.
+#[derive(Debug)]
 pub(crate) struct Policy {
     files: PolicyFiles,
     rules: RwLock<Arc<Rules>>,
@@ -165,24 +162,13 @@ impl Policy {
     }
 }
 
-impl fmt::Debug for Policy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Policy").field("files", &self.files).finish_non_exhaustive()
-    }
-}
-
 fn file_versions(files: &PolicyFiles) -> PolicyFileVersions {
-    let paths = match files.paths() {
-        Ok(mut paths) => {
-            paths.sort();
-            paths
-        }
-        // Record an unreadable directory too, so that it is detected as a change.
-        Err((path, _)) => vec![path],
-    };
+    // Record an unreadable directory too, so that it is detected as a change.
+    let mut paths = files.paths().unwrap_or_else(|(path, _)| vec![path]);
+    paths.sort();
     let state = |path: &Path| {
         let metadata = std::fs::metadata(path).ok()?;
         Some((metadata.modified().ok()?, metadata.len(), metadata.ino()))
     };
-    paths.into_iter().map(|path| (state(&path), path)).map(|(state, path)| (path, state)).collect()
+    paths.iter().map(|path| (path.clone(), state(path))).collect()
 }

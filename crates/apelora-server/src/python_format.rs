@@ -30,16 +30,19 @@ pub(crate) fn display(value: &Value) -> String {
     }
 }
 
+/// Quotes strings and joins them with commas, for example `'a', 'b'`.
+pub(crate) fn repr_joined(texts: &[&str]) -> String {
+    texts.iter().map(|text| repr_text(text)).collect::<Vec<_>>().join(", ")
+}
+
 /// Formats a list of strings, for example `['a', 'b']`.
 pub(crate) fn repr_list(texts: &[&str]) -> String {
-    let parts: Vec<_> = texts.iter().map(|t| repr_text(t)).collect();
-    format!("[{}]", parts.join(", "))
+    format!("[{}]", repr_joined(texts))
 }
 
 /// Formats a tuple of strings, for example `('a', 'b')`.
 pub(crate) fn repr_tuple(texts: &[&str]) -> String {
-    let parts: Vec<_> = texts.iter().map(|t| repr_text(t)).collect();
-    format!("({})", parts.join(", "))
+    format!("({})", repr_joined(texts))
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! A request of the Bare Metal API with its complete body.
 
 use std::fmt;
+use std::sync::Arc;
 
+use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, request};
+use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, Uri, request};
 use http_body_util::BodyExt;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Visitor};
 use serde_json::{Map, Value};
@@ -49,6 +51,16 @@ pub(crate) struct AuthenticatedRequest {
 }
 
 impl AuthenticatedRequest {
+    /// Converts this request for the router. Handlers find it, with its body, in the extensions.
+    pub(crate) fn into_http(self: Arc<Self>, extensions: Extensions) -> http::Request<Body> {
+        let mut request = http::Request::new(Body::empty());
+        *request.method_mut() = self.request.method.clone();
+        *request.uri_mut() = self.request.uri.clone();
+        *request.extensions_mut() = extensions;
+        request.extensions_mut().insert(self);
+        request
+    }
+
     /// Builds an internal API request on behalf of the same caller, at the highest microversion.
     ///
     /// # Errors
@@ -69,21 +81,12 @@ impl AuthenticatedRequest {
     }
 }
 
-/// Why a body was not read.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum BodyError {
-    /// The request is refused with the given error.
-    Refused(ApiError),
-    /// The client disconnected, or sent an invalid body.
-    Disconnected,
-}
-
 impl Request {
     /// Reads the body. `by` is the deadline.
     ///
     /// # Errors
-    /// Fails if the body is too large, is nested too deeply or arrives too slowly.
-    pub(crate) async fn read<B>(parts: request::Parts, mut body: B, by: Instant) -> Result<Self, BodyError>
+    /// Fails if the body is too large, is nested too deeply, arrives too slowly or breaks off.
+    pub(crate) async fn read<B>(parts: request::Parts, mut body: B, by: Instant) -> Result<Self, ApiError>
     where
         B: hyper::body::Body<Data = Bytes> + Unpin,
     {
@@ -92,10 +95,14 @@ impl Request {
         let mut received = 0_usize;
         let slow = |_| {
             let message = "The request body did not arrive in time.";
-            BodyError::Refused(ApiError::Body { status: StatusCode::REQUEST_TIMEOUT, message })
+            ApiError::Body { status: StatusCode::REQUEST_TIMEOUT, message }
+        };
+        let unreadable = |_| {
+            let message = "The request body could not be read.";
+            ApiError::Body { status: StatusCode::BAD_REQUEST, message }
         };
         while let Some(frame) = timeout_at(by, body.frame()).await.map_err(slow)? {
-            let Ok(data) = frame.map_err(|_| BodyError::Disconnected)?.into_data() else { continue };
+            let Ok(data) = frame.map_err(unreadable)?.into_data() else { continue };
             received = received.saturating_add(data.len());
             if received > DRAIN_MAX {
                 break;
@@ -106,15 +113,12 @@ impl Request {
         }
         if received > BODY_MAX {
             let message = "Request body is too large. Please contact the service administrator.";
-            return Err(BodyError::Refused(ApiError::Body {
-                status: StatusCode::PAYLOAD_TOO_LARGE,
-                message,
-            }));
+            return Err(ApiError::Body { status: StatusCode::PAYLOAD_TOO_LARGE, message });
         }
         let request = Self { method, uri, headers, body: read.freeze() };
         if request.content_type_is_json() && is_too_deep(&request.body) {
             let message = "Request body JSON is nested too deeply. Please contact the service administrator.";
-            return Err(BodyError::Refused(ApiError::Body { status: StatusCode::BAD_REQUEST, message }));
+            return Err(ApiError::Body { status: StatusCode::BAD_REQUEST, message });
         }
         Ok(request)
     }
@@ -157,10 +161,7 @@ impl Request {
         let is_form = content_type.starts_with("application/x-www-form-urlencoded")
             || (content_type.is_empty() && self.method == Method::POST);
         if is_form && !self.body.is_empty() {
-            let form = String::from_utf8_lossy(&self.body);
-            args.merge(
-                form_urlencoded::parse(form.as_bytes()).map(|(k, v)| (k.into_owned(), Value::from(v))),
-            );
+            args.merge_form(&String::from_utf8_lossy(&self.body));
         }
         args
     }
@@ -274,7 +275,7 @@ mod tests {
         uri: &str,
         content_type: Option<&str>,
         body: &[u8],
-    ) -> Result<Request, BodyError> {
+    ) -> Result<Request, ApiError> {
         let mut builder = http::Request::builder().method(method).uri(uri).header(HOST, "h:1");
         if let Some(content_type) = content_type {
             builder = builder.header(CONTENT_TYPE, content_type);
@@ -293,10 +294,7 @@ mod tests {
             (None, nested(26), None),
             (None, vec![b' '; BODY_MAX + 1], Some(413)),
         ] {
-            let status_of = |unread| match unread {
-                BodyError::Refused(error) => error.status().as_u16(),
-                BodyError::Disconnected => 0,
-            };
+            let status_of = |error: ApiError| error.status().as_u16();
             let outcome = request("POST", "/", content_type, &body).await.map_err(status_of);
             assert_eq!(outcome.err(), status);
         }
@@ -305,7 +303,7 @@ mod tests {
 
     #[tokio::test]
     async fn where_arguments_come_from() {
-        let names = |request: Result<Request, BodyError>| {
+        let names = |request: Result<Request, ApiError>| {
             let args = request.unwrap().arguments().unwrap();
             (args.get("reason").cloned(), args.only(&["reason"]).is_ok())
         };

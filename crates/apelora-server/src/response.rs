@@ -131,21 +131,21 @@ impl IntoResponse for ApiError {
 }
 
 /// The properties of a request that its response depends on.
-#[derive(Debug)]
-pub(crate) struct ResponseContext<'a> {
-    pub(crate) method: &'a Method,
+#[derive(Debug, Clone)]
+pub(crate) struct ResponseContext {
+    pub(crate) method: Method,
     /// Whether the path is `/`.
     pub(crate) at_root: bool,
-    pub(crate) accept: &'a Accept,
+    pub(crate) accept: Accept,
     /// The negotiated version, if negotiation succeeded.
     pub(crate) version: Option<Microversion>,
     /// The highest version that this service supports.
     pub(crate) max: Microversion,
     /// The request id, in the form `req-<uuid>`.
-    pub(crate) request_id: &'a str,
+    pub(crate) request_id: String,
 }
 
-impl ResponseContext<'_> {
+impl ResponseContext {
     /// Renders the outcome of a request.
     pub(crate) fn response(&self, outcome: &Result<Success, ApiError>) -> Response<Full<Bytes>> {
         match outcome {
@@ -236,7 +236,7 @@ impl ResponseContext<'_> {
             }
             _ => {}
         }
-        let body = if *self.method == Method::HEAD {
+        let body = if self.method == Method::HEAD {
             Bytes::from_static(HEAD_ERROR_BODY)
         } else {
             Bytes::from(self.error_body(error))
@@ -257,7 +257,7 @@ impl ResponseContext<'_> {
     }
 
     fn put_request_id(&self, headers: &mut HeaderMap) {
-        if let Ok(id) = HeaderValue::from_str(self.request_id) {
+        if let Ok(id) = HeaderValue::from_str(&self.request_id) {
             headers.insert("x-openstack-request-id", id.clone());
             headers.insert("openstack-request-id", id);
         }
@@ -365,12 +365,12 @@ mod tests {
         headers.insert(http::header::ACCEPT, HeaderValue::from_str(accept).unwrap());
         let accept = Accept::of(&headers);
         let context = ResponseContext {
-            method: &Method::GET,
+            method: Method::GET,
             at_root: false,
-            accept: &accept,
+            accept,
             version: None,
             max: Microversion::new(115),
-            request_id: "req-x",
+            request_id: "req-x".to_owned(),
         };
         match error {
             ApiError::Router { status, description, .. } => context.router_body(*status, description),

@@ -122,9 +122,11 @@ impl Server {
     }
 }
 
-/// Warms up the authenticator in the background, then waits forever.
+/// Logs in to Keystone before the first request, if Keystone is used. Then waits forever.
 async fn prepare(api: &Api) {
-    api.authenticator.prepare().await;
+    if let Some(tokens) = api.authenticator.tokens() {
+        tokens.log_in().await;
+    }
     std::future::pending::<()>().await;
 }
 

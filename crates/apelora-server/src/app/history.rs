@@ -34,7 +34,7 @@ impl App {
         marker: Option<String>,
         limit: u32,
     ) -> Result<HistoryPage, ApiError> {
-        let row = self.find(cx, ident, cx.rule, &[]).await?;
+        let row = self.node(cx, ident, cx.rule, &[]).await?;
         let node = row.facts();
         let query = HistoryQuery { sort, marker, limit };
         let records = self.store.history(&node.uuid, &query).await.map_err(|failure| match failure {
@@ -53,7 +53,7 @@ impl App {
         ident: &Ident,
         uuid: &str,
     ) -> Result<HistoryPage, ApiError> {
-        let row = self.find(cx, ident, cx.rule, &[]).await?;
+        let row = self.node(cx, ident, cx.rule, &[]).await?;
         let node = row.facts();
         // Do not query for a text that is not a UUID: it cannot match, and some databases would reject it.
         let known = crate::node_ident::canonical_uuid(uuid).ok_or_else(|| no_record(uuid))?;

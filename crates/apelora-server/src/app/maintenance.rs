@@ -1,25 +1,15 @@
 //! Changes the maintenance flag and entries, and decides who may see and release them.
 
 use apelora_maintenance::{Authority, Entry, LockedNode, Operation, Plan, Scope, Stamp, plan, registry};
-use apelora_store::{ChangedNode, LockedRow, NodeChange, NodeColumn, NodeKey};
+use apelora_store::{ChangedNode, NodeColumn, NodeKey};
 use uuid::Uuid;
 
 use super::{App, Context, check_access, store_error};
-use crate::Microversion;
 use crate::auth::{Caller, CallerKind};
 use crate::authorise::{self, RuleName};
 use crate::error::ApiError;
 use crate::route::Ident;
 use crate::{machine_accounts, node_ident};
-
-/// The client's request for a new entry.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct NewEntry {
-    pub(crate) entry_type: String,
-    pub(crate) reason: Option<String>,
-    /// Additional type-specific data: a JSON object, serialized as a string.
-    pub(crate) extra: Option<String>,
-}
 
 /// The entries of one node, limited to what the caller may see.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,9 +43,7 @@ impl App {
         caller: &Caller,
         node_uuid: &str,
     ) -> Result<PermittedChanges, ApiError> {
-        let read = self.store.entries(&NodeKey::Uuid(node_uuid.to_owned())).await.map_err(store_error)?;
-        let Some(on) = read else { return Ok(PermittedChanges::default()) };
-        let cx = Context { caller, rule: authorise::ENTRY_GET, version: Microversion::MAX };
+        let Some(on) = self.read_entries(node_uuid).await? else { return Ok(PermittedChanges::default()) };
         let authority = authorise::authority(caller, &on.node);
         let is_operator = authority.scope == Some(Scope::System);
         let may_add = authority.scope.is_some()
@@ -64,8 +52,7 @@ impl App {
         let may_release = |entry: &Entry| {
             // Releasing another person's power lock requires a note.
             let operation = Operation::Release { entry: entry.uuid, note: Some("preview".to_owned()) };
-            let governed_by = release_rule(&operation, cx.rule);
-            plan_operation(cx, &operation, &on, &authority, governed_by, &stamp).is_ok()
+            plan_operation(caller, &operation, &on, authorise::MAINTENANCE_CLEAR, &stamp).is_ok()
         };
         Ok(PermittedChanges {
             add: registry::assertable()
@@ -92,16 +79,16 @@ impl App {
         self.change_entries(cx, ident, cx.rule, &Operation::ReleaseAll).await.map(drop)
     }
 
-    /// Adds an entry (POST …/maintenance). Returns the entry, and whether this request created it.
+    /// Executes an [`Operation::Add`] (POST …/maintenance).
+    ///
+    /// Returns the entry, and whether this request created it.
     pub(crate) async fn add_entry(
         &self,
         cx: Context<'_>,
         ident: &Ident,
-        new: NewEntry,
+        operation: &Operation,
     ) -> Result<(NodeEntries, bool), ApiError> {
-        let NewEntry { entry_type, reason, extra } = new;
-        let operation = Operation::Add { entry_type, reason, extra };
-        let changed = self.change_entries(cx, ident, cx.rule, &operation).await?;
+        let changed = self.change_entries(cx, ident, cx.rule, operation).await?;
         let entry = changed.entry.ok_or_else(ApiError::internal)?;
         let facts = changed.row.facts();
         let reader = authorise::authority(cx.caller, &facts);
@@ -121,7 +108,7 @@ impl App {
     ) -> Result<(), ApiError> {
         let Some(uuid) = entry_uuid(entry) else {
             // Check access to the node first. Otherwise the error would reveal whether an entry exists.
-            self.find(cx, ident, authorise::ENTRY_GET, &[]).await?;
+            self.node(cx, ident, authorise::ENTRY_GET, &[]).await?;
             return Err(no_entry(entry));
         };
         let operation = Operation::Release { entry: uuid, note };
@@ -133,20 +120,13 @@ impl App {
     /// # Errors
     /// Returns the error that [`Self::clear_maintenance`] would return.
     pub(crate) async fn check_release(&self, cx: Context<'_>, ident: &Ident) -> Result<(), ApiError> {
-        let row = self.find(cx, ident, cx.rule, &[]).await?;
-        let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
-        let read = self.store.entries(&NodeKey::Uuid(uuid.to_owned())).await.map_err(store_error)?;
-        let on = read.ok_or_else(|| ApiError::no_node(&ident.text))?;
-        let authority = authorise::authority(cx.caller, &on.node);
-        plan_operation(cx, &Operation::ReleaseAll, &on, &authority, cx.rule, &self.stamp()).map(drop)
+        let on = self.node_with_entries(cx, ident).await?;
+        plan_operation(cx.caller, &Operation::ReleaseAll, &on, cx.rule, &self.stamp()).map(drop)
     }
 
     /// Lists a node's active entries (GET …/maintenance).
     pub(crate) async fn entries(&self, cx: Context<'_>, ident: &Ident) -> Result<NodeEntries, ApiError> {
-        let row = self.find(cx, ident, cx.rule, &[]).await?;
-        let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
-        let read = self.store.entries(&NodeKey::Uuid(uuid.to_owned())).await.map_err(store_error)?;
-        let Some(LockedNode { node, entries }) = read else { return Err(ApiError::no_node(&ident.text)) };
+        let LockedNode { node, entries } = self.node_with_entries(cx, ident).await?;
         check_access(cx, &ident.text, cx.rule.into(), &node)?;
         let reader = authorise::authority(cx.caller, &node);
         Ok(NodeEntries {
@@ -169,6 +149,17 @@ impl App {
         if found.is_empty() { Err(no_entry(entry)) } else { Ok(NodeEntries { node_uuid, entries: found }) }
     }
 
+    /// Reads a node with its entries, after checking visibility and policy. It takes no lock.
+    async fn node_with_entries(&self, cx: Context<'_>, ident: &Ident) -> Result<LockedNode, ApiError> {
+        let row = self.node(cx, ident, cx.rule, &[]).await?;
+        let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
+        self.read_entries(uuid).await?.ok_or_else(|| ApiError::no_node(&ident.text))
+    }
+
+    async fn read_entries(&self, node_uuid: &str) -> Result<Option<LockedNode>, ApiError> {
+        self.store.entries(&NodeKey::Uuid(node_uuid.to_owned())).await.map_err(store_error)
+    }
+
     async fn change_entries(
         &self,
         cx: Context<'_>,
@@ -176,28 +167,19 @@ impl App {
         rule: RuleName,
         operation: &Operation,
     ) -> Result<ChangedNode, ApiError> {
-        let row = self.find(cx, ident, rule, &[]).await?;
+        let row = self.node(cx, ident, rule, &[]).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let stamp = self.stamp();
         let governed_by = release_rule(operation, rule);
-        if cx.caller.kind == CallerKind::Keystone && may_be_blocked(operation) {
-            // Callers who may not release the current entries never take the lock.
-            let read = self.store.entries(&NodeKey::Uuid(uuid.to_owned())).await.map_err(store_error)?;
-            if let Some(on) = read {
-                plan_operation(
-                    cx,
-                    operation,
-                    &on,
-                    &authorise::authority(cx.caller, &on.node),
-                    governed_by,
-                    &stamp,
-                )?;
-            }
+        let plan = |on: &LockedNode| plan_operation(cx.caller, operation, on, governed_by, &stamp);
+        // Callers who may not release the current entries never take the lock.
+        if cx.caller.kind == CallerKind::Keystone
+            && may_be_blocked(operation)
+            && let Some(on) = self.read_entries(uuid).await?
+        {
+            plan(&on)?;
         }
-        self.change(cx, &ident.text, uuid, rule.into(), &stamp, |locked, authority| {
-            plan_change(cx, operation, locked, authority, governed_by, &stamp)
-        })
-        .await
+        self.change(cx, &ident.text, uuid, rule.into(), &stamp, |locked| Ok(plan(&locked.node)?.into())).await
     }
 }
 
@@ -212,30 +194,20 @@ fn release_rule(operation: &Operation, rule: RuleName) -> RuleName {
     }
 }
 
-/// Plans the operation on a locked node and converts the plan to a node change.
-pub(super) fn plan_change(
-    cx: Context<'_>,
-    operation: &Operation,
-    locked: &LockedRow,
-    authority: &Authority,
-    governed_by: RuleName,
-    stamp: &Stamp,
-) -> Result<NodeChange, ApiError> {
-    plan_operation(cx, operation, &locked.node, authority, governed_by, stamp).map(Into::into)
-}
-
 /// Plans the operation, using the policy rules to decide which entries the caller may release.
-fn plan_operation(
-    cx: Context<'_>,
+///
+/// The caller's authority is computed from the given node, so pass the locked row for a real change.
+pub(super) fn plan_operation(
+    caller: &Caller,
     operation: &Operation,
     on: &LockedNode,
-    authority: &Authority,
     governed_by: RuleName,
     stamp: &Stamp,
 ) -> Result<Plan, ApiError> {
-    let mut may_release = |entry: &Entry| authorise::may_release(cx.caller, &on.node, entry, governed_by);
-    let plan = plan(operation, on, authority, &mut may_release, stamp)?;
-    machine_accounts::check(cx.caller, on, &plan)?;
+    let authority = authorise::authority(caller, &on.node);
+    let mut may_release = |entry: &Entry| authorise::may_release(caller, &on.node, entry, governed_by);
+    let plan = plan(operation, on, &authority, &mut may_release, stamp)?;
+    machine_accounts::check(caller, on, &plan)?;
     Ok(plan)
 }
 

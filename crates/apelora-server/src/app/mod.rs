@@ -8,7 +8,7 @@ mod maintenance;
 mod nodes;
 
 use apelora_fencing::status::SettingStatus;
-use apelora_maintenance::{Authority, NodeFacts, Stamp};
+use apelora_maintenance::{NodeFacts, Stamp};
 use apelora_store::{
     ChangeError, ChangedNode, Conflict, LockedRow, NodeChange, NodeColumn, NodeKey, NodeRow, Store,
     StoreError,
@@ -17,7 +17,7 @@ use tracing::error;
 
 pub(crate) use all_entries::EntryWithNode;
 pub(crate) use history::RedactedRecord;
-pub(crate) use maintenance::{NewEntry, NodeEntries, PermittedChanges, RedactedEntry};
+pub(crate) use maintenance::{NodeEntries, PermittedChanges, RedactedEntry};
 
 use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, RuleName};
@@ -33,7 +33,7 @@ pub(crate) const RETRY_AFTER: u16 = 2;
 const FACTS: [NodeColumn; 4] = [NodeColumn::Uuid, NodeColumn::Name, NodeColumn::Owner, NodeColumn::Lessee];
 
 /// The application behind the API.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct App {
     store: Store,
     sources: ClockAndIds,
@@ -63,9 +63,7 @@ impl App {
     /// Returns a read-only `App` with the last known data, if the database has lost quorum.
     pub(crate) async fn last_known(&self) -> Option<Self> {
         let store = self.store.last_known().await.ok()??;
-        let Self { sources, host, settings, .. } = self;
-        let (sources, host, settings) = (sources.clone(), host.clone(), settings.clone());
-        Some(Self { store, sources, host, settings, has_majority: false })
+        Some(Self { store, has_majority: false, ..self.clone() })
     }
 
     /// Whether the database has quorum. Without quorum, it rejects writes and its data may be stale.
@@ -105,7 +103,7 @@ impl App {
     }
 
     /// Reads columns of a node, after checking visibility and policy.
-    async fn find(
+    pub(crate) async fn node(
         &self,
         cx: Context<'_>,
         ident: &Ident,
@@ -138,7 +136,7 @@ impl App {
 
     /// Locks a node's row and applies a change to it.
     ///
-    /// `decide` gets the locked row and the caller's authority, which is computed from that row.
+    /// Policy is checked again on the locked row. Then `decide` computes the change from this row.
     async fn change(
         &self,
         cx: Context<'_>,
@@ -146,15 +144,14 @@ impl App {
         uuid: &str,
         needs: RequiredRules<'_>,
         stamp: &Stamp,
-        mut decide: impl FnMut(&LockedRow, &Authority) -> Result<NodeChange, ApiError> + Send,
+        mut decide: impl FnMut(&LockedRow) -> Result<NodeChange, ApiError> + Send,
     ) -> Result<ChangedNode, ApiError> {
         let key = NodeKey::Uuid(uuid.to_owned());
         let outcome = self
             .store
             .change_node(&key, stamp, |locked| {
-                let facts = &locked.node.node;
-                check_access(cx, ident, needs, facts)?;
-                decide(locked, &authorise::authority(cx.caller, facts))
+                check_access(cx, ident, needs, &locked.node.node)?;
+                decide(locked)
             })
             .await;
         match outcome {

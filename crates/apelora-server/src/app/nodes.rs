@@ -3,7 +3,7 @@
 use apelora_maintenance::{LockedNode, NodeFacts, Operation, plan};
 use apelora_store::{LockedRow, NodeChange, NodeColumn, NodeFilter, NodePatch, NodeQuery, NodeRow};
 
-use super::maintenance::plan_change;
+use super::maintenance::plan_operation;
 use super::{App, Context, change_error, store_error};
 use crate::authorise::{self, RequiredRules, VisibleNodes};
 use crate::error::ApiError;
@@ -13,17 +13,6 @@ use crate::node::rules;
 use crate::route::Ident;
 
 impl App {
-    /// Reads columns of a node that the caller may see.
-    pub(crate) async fn node(
-        &self,
-        cx: Context<'_>,
-        ident: &Ident,
-        needs: impl Into<RequiredRules<'_>>,
-        columns: &[NodeColumn],
-    ) -> Result<NodeRow, ApiError> {
-        self.find(cx, ident, needs, columns).await
-    }
-
     /// Returns a page of the nodes that the caller may see. `asked` is the project that the caller filters by.
     pub(crate) async fn nodes(
         &self,
@@ -54,10 +43,7 @@ impl App {
             )));
         }
         let owner = authorise::owner_at_creation(cx.caller, cx.rule, new.owner.clone())?;
-        let parent = match &new.parent {
-            Some(parent) => Some(self.parent(cx, parent).await?),
-            None => None,
-        };
+        let parent = self.parent(cx, new.parent.as_deref()).await?;
         let uuid = new.uuid().map_or_else(|| self.sources.new_id().to_string(), str::to_owned);
         let fields = new.complete(&uuid, owner, parent)?;
         let stamp = self.stamp();
@@ -84,17 +70,14 @@ impl App {
     ) -> Result<NodeRow, ApiError> {
         let rules = patch.rules(cx.rule);
         let needs = RequiredRules::All(&rules);
-        let row = self.find(cx, ident, needs, NodeColumn::ALL).await?;
+        let row = self.node(cx, ident, needs, NodeColumn::ALL).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
-        let parent = match patch.parent() {
-            Some(parent) => Some(self.parent(cx, parent).await?),
-            None => None,
-        };
+        let parent = self.parent(cx, patch.parent()).await?;
         // Report errors in the patch itself before waiting for the lock.
         patch.apply(&row, &ident.text)?;
         let stamp = self.stamp();
         let changed = self
-            .change(cx, &ident.text, uuid, needs, &stamp, |locked, authority| {
+            .change(cx, &ident.text, uuid, needs, &stamp, |locked| {
                 let mut effect = patch.apply(&locked.row, &ident.text)?;
                 if effect.fields.get(NodeColumn::Owner).is_some() {
                     check_new_owner(cx, locked)?;
@@ -105,7 +88,7 @@ impl App {
                 let mut change = match effect.maintenance {
                     Some(flag) => {
                         let operation = if flag { Operation::SetFlag } else { Operation::ReleaseAll };
-                        plan_change(cx, &operation, locked, authority, cx.rule, &stamp)?
+                        plan_operation(cx.caller, &operation, &locked.node, cx.rule, &stamp)?.into()
                     }
                     None => NodeChange::default(),
                 };
@@ -119,13 +102,13 @@ impl App {
     /// Deletes a node (DELETE /v1/nodes/{ident}).
     pub(crate) async fn delete_node(&self, cx: Context<'_>, ident: &Ident) -> Result<(), ApiError> {
         let needs = RequiredRules::Either(cx.rule, authorise::NODE_DELETE_OWN);
-        let row = self.find(cx, ident, needs, &[]).await?;
+        let row = self.node(cx, ident, needs, &[]).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let stamp = self.stamp();
-        self.change(cx, &ident.text, uuid, needs, &stamp, |locked, authority| {
+        self.change(cx, &ident.text, uuid, needs, &stamp, |locked| {
             rules::check_deletable(&locked.row)?;
-            let change = plan_change(cx, &Operation::DeleteNode, locked, authority, cx.rule, &stamp)?;
-            Ok(NodeChange { fields: NodePatch::new(), remove_node: true, ..change })
+            let plan = plan_operation(cx.caller, &Operation::DeleteNode, &locked.node, cx.rule, &stamp)?;
+            Ok(NodeChange { fields: NodePatch::new(), remove_node: true, ..plan.into() })
         })
         .await
         .map(drop)
@@ -139,12 +122,13 @@ impl App {
         (self.host != conductor).then(|| NodeFilter::Any(Vec::new()))
     }
 
-    /// Returns the uuid of the requested parent node.
-    async fn parent(&self, cx: Context<'_>, ident: &str) -> Result<String, ApiError> {
+    /// Returns the UUID of the parent node, if the request names one.
+    async fn parent(&self, cx: Context<'_>, ident: Option<&str>) -> Result<Option<String>, ApiError> {
+        let Some(ident) = ident else { return Ok(None) };
         let row = self.look_up(ident, cx.version, &super::FACTS).await?;
         let visible =
             |facts: &NodeFacts| authorise::authorise(cx.caller, authorise::NODE_GET, Some(facts)).is_ok();
-        row.map(|row| row.facts()).filter(visible).map(|facts| facts.uuid).ok_or_else(|| {
+        row.map(|row| row.facts()).filter(visible).map(|facts| Some(facts.uuid)).ok_or_else(|| {
             ApiError::bad_request(format!(
                 "Unable to apply the requested parent_node '{ident}'. Requested value was invalid."
             ))

@@ -95,7 +95,8 @@ impl BasicAuth {
         let client = limit.client(parts);
         limit.check(client, &user).map_err(|wait| {
             let text = "Too many wrong passwords for this user. Please retry later";
-            ApiError::too_many_requests(text, u16::try_from(wait.as_secs() + 1).unwrap_or(u16::MAX))
+            let seconds = u16::try_from(wait.as_secs() + 1).unwrap_or(u16::MAX);
+            ApiError::retry_later(StatusCode::TOO_MANY_REQUESTS, text, seconds)
         })?;
         let busy = || ApiError::unavailable("Too many password checks are pending. Please retry", 2);
         let permit = tokio::time::timeout(CHECK_WAIT, self.checks.acquire()).await.map_err(|_| busy())?;

@@ -130,13 +130,6 @@ impl Authenticator {
         }
     }
 
-    /// Warms up before the first request.
-    pub(crate) async fn prepare(&self) {
-        if let Self::Keystone(tokens) = self {
-            tokens.log_in().await;
-        }
-    }
-
     /// Authenticates the sender of a request and attaches the current policy rules. `now` is the time in UTC.
     ///
     /// # Errors

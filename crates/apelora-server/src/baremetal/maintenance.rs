@@ -3,13 +3,13 @@
 //! Source: tests/data/ironic/README.md section 4; docs/maintenance.md, *Entries*.
 
 use apelora_api::{Link, MaintenanceEntries, MaintenanceEntry, OpenEnum};
-use apelora_maintenance::json;
+use apelora_maintenance::{Operation, json};
 use http::StatusCode;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::Call;
 use crate::Microversion;
-use crate::app::{NewEntry, NodeEntries, RedactedEntry};
+use crate::app::{NodeEntries, RedactedEntry};
 use crate::args::{self, Args};
 use crate::error::ApiError;
 use crate::response::{Success, json_text};
@@ -54,16 +54,8 @@ pub(super) async fn show(call: &Call<'_>) -> Result<Success, ApiError> {
 /// Handles `POST …/maintenance`.
 pub(super) async fn add(call: &Call<'_>) -> Result<Success, ApiError> {
     call.request.query().only(&[])?;
-    let new = match call.request.json()? {
-        Value::Object(members) => new_entry(members)?,
-        other => {
-            return Err(ApiError::bad_request(format!(
-                "The request body must be an object with type, reason and extra: {}",
-                crate::python_format::repr(&other)
-            )));
-        }
-    };
-    let (read, is_new) = call.app.add_entry(call.cx, call.ident()?, new).await?;
+    let new = new_entry(call.request.json()?)?;
+    let (read, is_new) = call.app.add_entry(call.cx, call.ident()?, &new).await?;
     let (location, body) = single(call, read)?;
     Ok(if is_new { Success::created(location, body) } else { Success::json(body) })
 }
@@ -78,7 +70,13 @@ pub(super) async fn release(call: &Call<'_>) -> Result<Success, ApiError> {
 }
 
 /// Parses the body of the POST.
-fn new_entry(members: Map<String, Value>) -> Result<NewEntry, ApiError> {
+fn new_entry(body: Value) -> Result<Operation, ApiError> {
+    let Value::Object(members) = body else {
+        return Err(ApiError::bad_request(format!(
+            "The request body must be an object with type, reason and extra: {}",
+            crate::python_format::repr(&body)
+        )));
+    };
     let mut args = Args::default();
     args.merge(members);
     args.only(&["type", "reason", "extra"])?;
@@ -87,7 +85,7 @@ fn new_entry(members: Map<String, Value>) -> Result<NewEntry, ApiError> {
         Some(Value::Object(extra)) => Some(json::to_string(extra).map_err(|_| ApiError::internal())?),
         Some(other) => return Err(args::expected("object", "extra", other)),
     };
-    Ok(NewEntry {
+    Ok(Operation::Add {
         entry_type: args.mandatory_text("type")?.to_owned(),
         reason: args.text("reason")?.map(str::to_owned),
         extra,

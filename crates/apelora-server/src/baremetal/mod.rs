@@ -42,8 +42,7 @@ pub(crate) async fn dispatch(
         Err(NoRoute::NoResource) => return ApiError::no_resource().into_response(),
         Err(NoRoute::BadIdent(ident)) => {
             let description = format!("Expected UUID or name for node: {ident}");
-            return ApiError::Router { status: StatusCode::BAD_REQUEST, description, allow: None }
-                .into_response();
+            return ApiError::router(StatusCode::BAD_REQUEST, description).into_response();
         }
     };
     let outcome = answer(&app, &sent, &route).await;

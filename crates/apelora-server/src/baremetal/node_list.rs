@@ -81,7 +81,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     let names = args.names("fields")?;
     let version = call.cx.version;
     let asked = names.as_deref().map(|names| selected(names, version)).transpose()?;
-    let sort_and_filters = arguments.sort_and_filters(call, &args)?;
+    let query = arguments.query(call, &args)?;
     if detail.is_some() && version < DETAIL_SINCE {
         return Err(ApiError::bad_request("Invalid query parameter ?detail=True received."));
     }
@@ -101,7 +101,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
         None => Some(fields::LISTED.join(",")),
     };
     let next = NextLink { path: "nodes", detail, fields: fields_of_next };
-    page(call, &arguments, sort_and_filters, &selection, &next, args.text("project")?).await
+    page(call, &arguments, query, &selection, &next, args.text("project")?).await
 }
 
 /// Handles `GET /v1/nodes/detail`.
@@ -110,10 +110,9 @@ pub(super) async fn list_in_detail(call: &Call<'_>) -> Result<Success, ApiError>
     let known: Vec<_> = ARGUMENTS.into_iter().filter(|a| !matches!(*a, "detail" | "fields")).collect();
     args.only(&known)?;
     let arguments = ListArguments::read(&args)?;
-    let sort_and_filters = arguments.sort_and_filters(call, &args)?;
+    let query = arguments.query(call, &args)?;
     let next = NextLink { path: "nodes/detail", detail: false, fields: None };
-    page(call, &arguments, sort_and_filters, &Selection::all(call.cx.version), &next, args.text("project")?)
-        .await
+    page(call, &arguments, query, &Selection::all(call.cx.version), &next, args.text("project")?).await
 }
 
 /// Looks up the node fields requested with `fields=`.
@@ -170,8 +169,8 @@ impl ListArguments {
         })
     }
 
-    /// Returns the sort column and the filters.
-    fn sort_and_filters(&self, call: &Call<'_>, args: &Args) -> Result<SortAndFilters, ApiError> {
+    /// Builds the database query, without the columns to read.
+    fn query(&self, call: &Call<'_>, args: &Args) -> Result<NodeQuery, ApiError> {
         let version = call.cx.version;
         let since = |minimum: Microversion| {
             if version < minimum { Err(ApiError::needs_version(minimum)) } else { Ok(()) }
@@ -251,13 +250,9 @@ impl ListArguments {
         filters.extend(self.associated.map(|set| is_set(NodeColumn::InstanceUuid, set)));
         filters.extend(self.maintenance.map(|flag| NodeFilter::Flag(NodeColumn::Maintenance, flag)));
         filters.extend(self.retired.map(|flag| NodeFilter::Flag(NodeColumn::Retired, flag)));
-        Ok(SortAndFilters { sort, filters })
+        let (marker, limit) = (self.marker.clone(), self.limit);
+        Ok(NodeQuery { columns: Vec::new(), filters, sort: (sort, self.direction), marker, limit })
     }
-}
-
-struct SortAndFilters {
-    sort: NodeColumn,
-    filters: Vec<NodeFilter>,
 }
 
 fn is_set(column: NodeColumn, set: bool) -> NodeFilter {
@@ -302,18 +297,12 @@ struct NextLink {
 async fn page(
     call: &Call<'_>,
     arguments: &ListArguments,
-    sort_and_filters: SortAndFilters,
+    query: NodeQuery,
     selection: &Selection,
     next: &NextLink,
     project: Option<&str>,
 ) -> Result<Success, ApiError> {
-    let query = NodeQuery {
-        columns: selection.columns(),
-        filters: sort_and_filters.filters,
-        sort: (sort_and_filters.sort, arguments.direction),
-        marker: arguments.marker.clone(),
-        limit: arguments.limit,
-    };
+    let query = NodeQuery { columns: selection.columns(), ..query };
     let rows = call.app.nodes(call.cx, query, project).await?;
     let render_context = call.render_context();
     let mut out = Vec::with_capacity(64 + rows.len() * 512);

@@ -16,7 +16,7 @@ use crate::route::Route;
 /// Handles `POST /v1/nodes`.
 pub(super) async fn create(call: &Call<'_>) -> Result<Success, ApiError> {
     let body = call.request.json()?;
-    no_arguments(call)?;
+    call.request.form_arguments().only(&[])?;
     let new = creation::parse(&body, call.cx.version)?;
     let row = call.app.create_node(call.cx, &new).await?;
     let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
@@ -118,9 +118,4 @@ fn elsewhere(resource: &str) -> ApiError {
         "This service, Apelora, keeps nodes, their maintenance and their history, and no {resource}: ask the service \
          that provisions the nodes."
     ))
-}
-
-/// Returns an error if the request has query or form arguments.
-fn no_arguments(call: &Call<'_>) -> Result<(), ApiError> {
-    call.request.form_arguments().only(&[])
 }

@@ -18,8 +18,8 @@ use super::extract::{AllowedRequest, Json, member_name};
 use super::snapshot::ClusterSnapshot;
 use super::{condition, members};
 use crate::app::RETRY_AFTER;
-use crate::authorise;
 use crate::error::ApiError;
+use crate::{args, authorise};
 
 /// Maximum length of a reason in characters.
 const REASON_MAX: usize = 4_096;
@@ -216,10 +216,7 @@ fn reason(body: &Map<String, Value>) -> Result<String, ApiError> {
     if text.chars().count() > REASON_MAX {
         return Err(ApiError::bad_request(format!("reason: at most {REASON_MAX} characters are stored")));
     }
-    if text.contains('\0') {
-        return Err(ApiError::bad_request("The reason must not contain the character U+0000. Remove it"));
-    }
-    Ok(text.to_owned())
+    args::storable("reason", text).map(str::to_owned)
 }
 
 /// Creates the 409 for a confirmation that the store refused. The message starts with the reason code, so

@@ -28,12 +28,7 @@ fn write_cell(out: &mut String, text: &str) {
     if guard {
         out.push('\'');
     }
-    for c in text.chars() {
-        if c == '"' {
-            out.push('"');
-        }
-        out.push(c);
-    }
+    out.push_str(&text.replace('"', "\"\""));
     out.push('"');
 }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::routing::{SplitPatch, split};
-use super::{ApeloraUnavailable, Refused, Services, failure, with_json, with_path};
+use super::{GatewayResult, Refused, Services, failure, with_json, with_path};
 use crate::microversion::{LEGACY_HEADER, STANDARD_HEADER};
 use crate::request::Request;
 
@@ -34,14 +34,14 @@ struct ShownNode {
 
 impl Services {
     /// Forwards a node deletion to Ironic, provided that the caller may release all of the node's entries.
-    pub(super) async fn delete_node(&self, request: &Request) -> Result<Response<Body>, Refused> {
+    pub(super) async fn delete_node(&self, request: &Request) -> GatewayResult {
         let node = self.node(request).await?;
         self.check_release(request, &node.shown.uuid).await?;
         self.ask_ironic(with_path(request, &request.uri.to_string())?).await
     }
 
     /// Changes the maintenance flag of a node through Apelora, and its other fields through Ironic.
-    pub(super) async fn change_node(&self, request: &Request) -> Result<Response<Body>, Refused> {
+    pub(super) async fn change_node(&self, request: &Request) -> GatewayResult {
         let patch = split(request.body()).map_err(|text| failure(StatusCode::BAD_REQUEST, &text))?;
         let Some(flag) = patch.flag else {
             let same = with_json(request, Method::PATCH, &request.uri.to_string(), request.body().clone())?;
@@ -57,14 +57,9 @@ impl Services {
     }
 
     /// Sets the node's maintenance flag, then applies the rest of the patch.
-    async fn set(
-        &self,
-        request: &Request,
-        uuid: &str,
-        patch: &SplitPatch,
-    ) -> Result<Response<Body>, Refused> {
+    async fn set(&self, request: &Request, uuid: &str, patch: &SplitPatch) -> GatewayResult {
         match self.ask_apelora(with_json(request, Method::PUT, &maintenance_of(uuid), "{}")?).await {
-            Err(ApeloraUnavailable(_)) => return self.set_by_ironic(request).await,
+            Err(_) => return self.set_by_ironic(request).await,
             Ok(answer) if !answer.status().is_success() => return Err(Box::new(answer)),
             Ok(_) => {}
         }
@@ -78,19 +73,11 @@ impl Services {
     /// Applies the rest of the patch, then clears the node's maintenance flag.
     ///
     /// The order matters, because Ironic allows some changes only while the node is in maintenance.
-    async fn release(
-        &self,
-        request: &Request,
-        uuid: &str,
-        patch: &SplitPatch,
-    ) -> Result<Response<Body>, Refused> {
+    async fn release(&self, request: &Request, uuid: &str, patch: &SplitPatch) -> GatewayResult {
         let release = with_json(request, Method::DELETE, &maintenance_of(uuid), "")?;
         let released = async {
-            match self.ask_apelora(release).await {
-                Ok(answer) if answer.status().is_success() => Ok(answer),
-                Ok(refused) => Err(Box::new(refused)),
-                Err(ApeloraUnavailable(refused)) => Err(refused),
-            }
+            let answer = self.ask_apelora(release).await?;
+            if answer.status().is_success() { Ok(answer) } else { Err(Box::new(answer)) }
         };
         if patch.others.is_empty() {
             released.await?;
@@ -113,11 +100,8 @@ impl Services {
         for header in [LEGACY_HEADER, STANDARD_HEADER] {
             question.headers_mut().remove(header);
         }
-        match self.ask_apelora(question).await {
-            Ok(answer) if answer.status() == StatusCode::NO_CONTENT => Ok(()),
-            Ok(refused) => Err(Box::new(refused)),
-            Err(ApeloraUnavailable(refused)) => Err(refused),
-        }
+        let answer = self.ask_apelora(question).await?;
+        if answer.status() == StatusCode::NO_CONTENT { Ok(()) } else { Err(Box::new(answer)) }
     }
 
     /// Reads the node from Ironic, which finds it by UUID or name.
@@ -134,7 +118,7 @@ impl Services {
     }
 
     /// Sends the patch to Ironic, without the operations on the maintenance flag.
-    async fn change_others(&self, request: &Request, patch: &SplitPatch) -> Result<Response<Body>, Refused> {
+    async fn change_others(&self, request: &Request, patch: &SplitPatch) -> GatewayResult {
         let body = serde_json::to_vec(&patch.others)
             .map_err(|_| failure(StatusCode::BAD_REQUEST, "The request body is not valid JSON."))?;
         self.ask_ironic(with_json(request, Method::PATCH, &request.uri.to_string(), body)?).await
@@ -154,7 +138,7 @@ async fn read(body: Body) -> Result<bytes::Bytes, Refused> {
 
 /// Prefixes the error message in `outcome`, if any, with `done`. That text tells the client what has already
 /// been changed.
-async fn explain(outcome: Result<Response<Body>, Refused>, done: &str) -> Result<Response<Body>, Refused> {
+async fn explain(outcome: GatewayResult, done: &str) -> GatewayResult {
     let refused = match outcome {
         Ok(answer) if answer.status().is_success() => return Ok(answer),
         Ok(answer) => answer,

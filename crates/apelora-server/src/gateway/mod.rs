@@ -28,7 +28,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{ServerLimits, StartError, TlsFiles};
 use crate::metrics::{self, GatewayMetrics};
-use crate::request::{self, BodyError};
+use crate::request;
 use crate::tls::Tls;
 use crate::{app, listener, response};
 use routing::Destination;
@@ -159,9 +159,8 @@ struct Services {
 /// An error response, which ends the handling of a request.
 type Refused = Box<Response<Body>>;
 
-/// Apelora did not answer, or answered 503. Contains the error response for the client.
-#[derive(Debug)]
-struct ApeloraUnavailable(Refused);
+/// The response of a service, or an error response. The client gets either one.
+type GatewayResult = Result<Response<Body>, Refused>;
 
 /// Forwards a request, then logs and counts it.
 async fn pass(State(services): State<Arc<Services>>, mut request: Request<Body>) -> Response<Body> {
@@ -211,19 +210,12 @@ async fn pass(State(services): State<Arc<Services>>, mut request: Request<Body>)
 impl Services {
     /// Reads the body, then handles a request that involves Apelora. `path` is the path to request from
     /// Apelora, or `None` for a DELETE or PATCH of a node.
-    async fn with_body(
-        self: Arc<Self>,
-        request: Request<Body>,
-        path: Option<String>,
-    ) -> Result<Response<Body>, Refused> {
+    async fn with_body(self: Arc<Self>, request: Request<Body>, path: Option<String>) -> GatewayResult {
         let (parts, body) = request.into_parts();
         let by = Instant::now() + self.body_timeout;
-        let request = request::Request::read(parts, body, by).await.map_err(|why| match why {
-            BodyError::Refused(refused) => failure(refused.status(), refused.text().unwrap_or_default()),
-            BodyError::Disconnected => {
-                failure(StatusCode::BAD_REQUEST, "The request body could not be read.")
-            }
-        })?;
+        let request = request::Request::read(parts, body, by)
+            .await
+            .map_err(|error| failure(error.status(), error.text().unwrap_or_default()))?;
         // A separate task completes even if the client disconnects. Otherwise the change might be made in
         // only one of the two services.
         let task = tokio::spawn(async move {
@@ -240,25 +232,24 @@ impl Services {
     }
 
     /// Forwards a maintenance request to Apelora. If Apelora is unavailable, a PUT falls back to Ironic.
-    async fn maintenance(&self, request: &request::Request, path: &str) -> Result<Response<Body>, Refused> {
+    async fn maintenance(&self, request: &request::Request, path: &str) -> GatewayResult {
         let query = request.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         match self.ask_apelora(with_path(request, &format!("{path}{query}"))?).await {
-            Ok(answer) => Ok(answer),
-            Err(ApeloraUnavailable(_)) if request.method == Method::PUT => self.set_by_ironic(request).await,
-            Err(ApeloraUnavailable(refused)) => Err(refused),
+            Err(_) if request.method == Method::PUT => self.set_by_ironic(request).await,
+            result => result,
         }
     }
 
     /// Fallback for when Apelora does not respond: asks Ironic to set the maintenance flag.
     ///
     /// This is safe, because setting the flag can only take the node out of service.
-    async fn set_by_ironic(&self, request: &request::Request) -> Result<Response<Body>, Refused> {
+    async fn set_by_ironic(&self, request: &request::Request) -> GatewayResult {
         warn!(path = request.uri.path(), "Ironic sets maintenance itself, because Apelora does not answer");
         self.ask_ironic(with_path(request, &request.uri.to_string())?).await
     }
 
     /// Sends a request to Ironic.
-    async fn ask_ironic(&self, request: Request<Body>) -> Result<Response<Body>, Refused> {
+    async fn ask_ironic(&self, request: Request<Body>) -> GatewayResult {
         self.ironic.send(request).await.map_err(|why| {
             self.metrics.unanswered.inc("ironic");
             warn!(%why, "Ironic does not answer");
@@ -277,7 +268,10 @@ impl Services {
     }
 
     /// Sends a request to Apelora.
-    async fn ask_apelora(&self, request: Request<Body>) -> Result<Response<Body>, ApeloraUnavailable> {
+    ///
+    /// # Errors
+    /// Fails only if Apelora is unavailable: there is no response, or its status is 5xx.
+    async fn ask_apelora(&self, request: Request<Body>) -> GatewayResult {
         let changes = !request.method().is_safe();
         let (why, refused) = match self.apelora.send(request).await {
             // These answers come from a proxy between gateway and Apelora.
@@ -295,7 +289,7 @@ impl Services {
         };
         self.metrics.unanswered.inc("apelora");
         warn!(why, "Apelora does not answer");
-        Err(ApeloraUnavailable(refused))
+        Err(refused)
     }
 }
 

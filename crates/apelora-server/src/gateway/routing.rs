@@ -6,6 +6,7 @@ use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
+use crate::args::parse_bool;
 use crate::route::decoded;
 
 /// The path segment of the maintenance resource, without and with the `.json` suffix that old clients append.
@@ -116,11 +117,7 @@ fn flag(operation: &Value) -> Option<bool> {
     }
     match &operation["value"] {
         Value::Bool(value) => Some(*value),
-        Value::String(word) => match word.trim().to_ascii_lowercase().as_str() {
-            "1" | "t" | "true" | "on" | "y" | "yes" => Some(true),
-            "0" | "f" | "false" | "off" | "n" | "no" => Some(false),
-            _ => None,
-        },
+        Value::String(text) => parse_bool(text),
         _ => None,
     }
 }

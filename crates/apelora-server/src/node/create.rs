@@ -38,7 +38,7 @@ pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiE
         if body.is_null() {
             return Err(ApiError::bad_request("The request body must be an object that describes the node"));
         }
-        return Err(schema(format!("{} is not of type 'object'", crate::python_format::repr(body))));
+        return Err(schema(jsonpatch::wrong_type(body, &["object"])));
     };
     if !members.contains_key("driver") {
         return Err(schema(jsonpatch::missing("driver")));
@@ -102,10 +102,7 @@ fn is_given(name: &str, value: &Value) -> bool {
 impl NewNode {
     /// Returns the uuid, if the client chose one.
     pub(crate) fn uuid(&self) -> Option<&str> {
-        match self.given.get(NodeColumn::Uuid) {
-            Some(Cell::Text(uuid)) => Some(uuid),
-            _ => None,
-        }
+        rules::text_of(self.given.get(NodeColumn::Uuid))
     }
 
     /// Returns all columns of the new node: the client's values, and defaults for the rest.
@@ -118,10 +115,7 @@ impl NewNode {
         owner: Option<String>,
         parent: Option<String>,
     ) -> Result<NodePatch, ApiError> {
-        let text = |column| match self.given.get(column) {
-            Some(Cell::Text(text)) => text.as_str(),
-            _ => "",
-        };
+        let text = |column| rules::text_of(self.given.get(column)).unwrap_or_default();
         let driver = rules::known_driver(text(NodeColumn::Driver), text(NodeColumn::ConductorGroup))?;
         let mut node = NodePatch::new();
         for field in FIELDS {

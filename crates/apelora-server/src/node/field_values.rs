@@ -19,9 +19,7 @@ pub(crate) fn check(field: &Field, value: &Value) -> Result<(), String> {
     let types: &[&str] = match (field.format, field.limit) {
         (FieldFormat::Text | FieldFormat::Computed, StringConstraint::Required(_)) => &["string"],
         (FieldFormat::Bool | FieldFormat::OptionalBool, _) => &["string", "boolean", "null"],
-        (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, _) => {
-            &["object", "null"]
-        }
+        _ if field.is_object() => &["object", "null"],
         _ => &["string", "null"],
     };
     let of = match value {
@@ -33,8 +31,7 @@ pub(crate) fn check(field: &Field, value: &Value) -> Result<(), String> {
         Value::Object(_) => "object",
     };
     if !types.contains(&of) {
-        let types: Vec<_> = types.iter().map(|t| python_format::repr_text(t)).collect();
-        return Err(format!("{} is not of type {}", python_format::repr(value), types.join(", ")));
+        return Err(jsonpatch::wrong_type(value, types));
     }
     let Value::String(text) = value else { return Ok(()) };
     if matches!(field.limit, StringConstraint::NonEmpty(_)) && text.is_empty() {
@@ -65,10 +62,8 @@ pub(crate) fn cell(field: &Field, value: &Value) -> Result<Cell, ApiError> {
         (FieldFormat::Bool | FieldFormat::OptionalBool, value) => {
             Cell::Bool(args::boolean(field.name, value)?)
         }
-        (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, Value::Null) => {
-            empty_object()
-        }
-        (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, value) => {
+        (_, Value::Null) if field.is_object() => empty_object(),
+        _ if field.is_object() => {
             if jsonpatch::is_too_deep(value) {
                 return Err(ApiError::bad_request(format!("The {} field is nested too deeply", field.name)));
             }
@@ -77,11 +72,8 @@ pub(crate) fn cell(field: &Field, value: &Value) -> Result<Cell, ApiError> {
         (_, Value::Null) if field.name == "conductor_group" => Cell::from(""),
         (_, Value::Null) => Cell::Null,
         (_, Value::String(text)) if field.name == "conductor_group" => Cell::from(text.to_lowercase()),
-        (_, Value::String(text)) if field.limit == StringConstraint::Uuid => {
-            if !node_ident::is_uuid_like(text) {
-                return Err(args::expected("UUID", field.name, value));
-            }
-            Cell::from(node_ident::canonical_uuid(text).unwrap_or_else(|| text.clone()))
+        (_, Value::String(_)) if field.limit == StringConstraint::Uuid => {
+            Cell::from(args::uuid(field.name, value)?)
         }
         (_, Value::String(text)) => Cell::from(text.as_str()),
         (_, other) => return Err(args::expected("string", field.name, other)),

@@ -5,11 +5,11 @@
 
 use serde_json::{Map, Value};
 
-use crate::python_format;
+use crate::python_format::{repr, repr_joined, repr_list, repr_text};
 
 /// The kind of an operation.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum PatchAction {
+enum PatchAction {
     Add,
     Replace,
     Remove,
@@ -18,7 +18,7 @@ pub(crate) enum PatchAction {
 /// An operation of a patch.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PatchOperation {
-    pub(crate) action: PatchAction,
+    action: PatchAction,
     /// The path, as the client wrote it.
     pub(crate) path: String,
     /// `None` if the operation has no `value`.
@@ -37,6 +37,16 @@ impl PatchOperation {
     pub(crate) fn is_whole(&self, field: &str) -> bool {
         self.path.strip_prefix('/') == Some(field)
     }
+
+    /// Whether the operation adds or replaces `field` as a whole.
+    pub(crate) fn sets(&self, field: &str) -> bool {
+        self.action != PatchAction::Remove && self.is_whole(field)
+    }
+
+    /// Whether the operation removes `field` as a whole.
+    pub(crate) fn removes(&self, field: &str) -> bool {
+        self.action == PatchAction::Remove && self.is_whole(field)
+    }
 }
 
 /// Parses the body of a PATCH.
@@ -44,9 +54,7 @@ impl PatchOperation {
 /// # Errors
 /// Fails if `body` is not a valid list of operations. The message matches that of Ironic's schema validation.
 pub(crate) fn parse(body: &Value) -> Result<Vec<PatchOperation>, String> {
-    let Value::Array(items) = body else {
-        return Err(format!("{} is not of type 'array'", python_format::repr(body)));
-    };
+    let items = body.as_array().ok_or_else(|| wrong_type(body, &["array"]))?;
     if items.len() > OPERATIONS_MAX {
         return Err(format!(
             "a list of {} operations is too long: at most {OPERATIONS_MAX} are taken",
@@ -66,9 +74,7 @@ const ACTIONS: [&str; 3] = ["add", "replace", "remove"];
 const MEMBERS: [&str; 3] = ["op", "path", "value"];
 
 fn operation_members(item: &Value) -> Result<&Map<String, Value>, String> {
-    let Value::Object(members) = item else {
-        return Err(format!("{} is not of type 'object'", python_format::repr(item)));
-    };
+    let members = item.as_object().ok_or_else(|| wrong_type(item, &["object"]))?;
     let unknown: Vec<_> = members.keys().map(String::as_str).filter(|k| !MEMBERS.contains(k)).collect();
     if !unknown.is_empty() {
         return Err(unexpected(&unknown));
@@ -87,24 +93,12 @@ fn operation(members: &Map<String, Value>, source: &Value) -> Result<PatchOperat
         Some("add") => PatchAction::Add,
         Some("replace") => PatchAction::Replace,
         Some("remove") => PatchAction::Remove,
-        _ => {
-            return Err(format!(
-                "{} is not one of {}",
-                python_format::repr(op),
-                python_format::repr_list(&ACTIONS)
-            ));
-        }
+        _ => return Err(format!("{} is not one of {}", repr(op), repr_list(&ACTIONS))),
     };
     let path = members.get("path").unwrap_or(&Value::Null);
-    let Some(text) = path.as_str() else {
-        return Err(format!("{} is not of type 'string'", python_format::repr(path)));
-    };
+    let text = path.as_str().ok_or_else(|| wrong_type(path, &["string"]))?;
     if !is_path(text) {
-        return Err(format!(
-            "{} does not match {}",
-            python_format::repr(path),
-            python_format::repr_text(r"^(/[\w-]+)+$")
-        ));
+        return Err(format!("{} does not match {}", repr(path), repr_text(r"^(/[\w-]+)+$")));
     }
     Ok(PatchOperation {
         action,
@@ -122,16 +116,20 @@ fn is_path(text: &str) -> bool {
     })
 }
 
+/// Ironic's schema error for a value that has none of the `expected` types.
+pub(crate) fn wrong_type(value: &Value, expected: &[&str]) -> String {
+    format!("{} is not of type {}", repr(value), repr_joined(expected))
+}
+
 /// Ironic's schema error for unknown fields.
 pub(crate) fn unexpected(names: &[&str]) -> String {
-    let quoted: Vec<_> = names.iter().map(|n| python_format::repr_text(n)).collect();
     let verb = if names.len() == 1 { "was" } else { "were" };
-    format!("Additional properties are not allowed ({} {verb} unexpected)", quoted.join(", "))
+    format!("Additional properties are not allowed ({} {verb} unexpected)", repr_joined(names))
 }
 
 /// Ironic's schema error for a missing field.
 pub(crate) fn missing(name: &str) -> String {
-    format!("{} is a required property", python_format::repr_text(name))
+    format!("{} is a required property", repr_text(name))
 }
 
 /// Maximum nesting depth of stored JSON. Without a limit, each patch could add further levels indefinitely.
@@ -145,7 +143,7 @@ pub(crate) fn apply(document: &mut Map<String, Value>, operations: &[PatchOperat
     let mut root = Value::Object(std::mem::take(document));
     for operation in operations {
         apply_one(&mut root, operation).map_err(|reason| {
-            format!("Couldn't apply patch '{}'. Reason: {reason}", python_format::repr(&operation.source))
+            format!("Couldn't apply patch '{}'. Reason: {reason}", repr(&operation.source))
         })?;
     }
     if let Value::Object(patched) = root {
@@ -198,24 +196,15 @@ fn change_item(
     }
     let at = index(part)?;
     match (action, value) {
-        (PatchAction::Add, Some(value)) if at <= items.len() => {
-            items.insert(at, value);
-            Ok(())
+        (PatchAction::Add, Some(value)) if at <= items.len() => items.insert(at, value),
+        (PatchAction::Add, _) => return Err("can't insert outside of list".to_owned()),
+        (PatchAction::Replace, Some(value)) => {
+            *items.get_mut(at).ok_or("can't replace outside of list")? = value;
         }
-        (PatchAction::Add, _) => Err("can't insert outside of list".to_owned()),
-        (PatchAction::Replace, Some(value)) => match items.get_mut(at) {
-            Some(item) => {
-                *item = value;
-                Ok(())
-            }
-            None => Err("can't replace outside of list".to_owned()),
-        },
-        _ if at < items.len() => {
-            items.remove(at);
-            Ok(())
-        }
-        _ => Err(format!("can't remove a non-existent object '{part}'")),
+        _ if at < items.len() => drop(items.remove(at)),
+        _ => return Err(format!("can't remove a non-existent object '{part}'")),
     }
+    Ok(())
 }
 
 /// Follows one element of the path.
@@ -256,7 +245,7 @@ fn no_container(value: &Value) -> String {
 const SHOWN_MAX: usize = 4_096;
 
 fn shown(value: &Value) -> String {
-    let mut text = python_format::repr(value);
+    let mut text = repr(value);
     if text.len() > SHOWN_MAX {
         text.truncate(text.floor_char_boundary(SHOWN_MAX));
         text.push_str("...");

@@ -4,10 +4,10 @@
 //! the node itself. Source: tests/data/ironic/README.md section 3.6.
 
 use apelora_store::{Cell, NodeColumn, NodePatch, NodeRow};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::fields::{self, FIELDS, Field};
-use super::jsonpatch::{self, PatchAction, PatchOperation};
+use super::jsonpatch::{self, PatchOperation};
 use super::{field_values, rules};
 use crate::Microversion;
 use crate::authorise::RuleName;
@@ -60,23 +60,21 @@ pub(crate) fn parse(
             )));
         }
     }
-    let gives =
-        |field: &Field| operations.iter().any(|o| o.action != PatchAction::Remove && o.is_whole(field.name));
-    if FIELDS.iter().any(|field| field.since > version && gives(field)) {
+    let sets = |field: &str| operations.iter().any(|o| o.sets(field));
+    if FIELDS.iter().any(|field| field.since > version && sets(field.name)) {
         return Err(ApiError::version_too_low());
     }
-    let whole = |name: &str| operations.iter().filter(|o| o.is_whole(name)).collect::<Vec<_>>();
-    if version < REMOVE_CHASSIS_SINCE && whole("chassis_uuid").iter().any(|o| o.action == PatchAction::Remove)
-    {
+    if version < REMOVE_CHASSIS_SINCE && operations.iter().any(|o| o.removes("chassis_uuid")) {
         return Err(ApiError::version_too_low());
     }
     let reset_interfaces = reset_interfaces.unwrap_or(false);
-    if reset_interfaces && !whole("driver").iter().any(|o| o.action != PatchAction::Remove) {
+    if reset_interfaces && !sets("driver") {
         return Err(ApiError::bad_request(
             "The reset_interfaces parameter can only be used when changing the node's driver.",
         ));
     }
-    let description = whole("description").into_iter().find_map(|o| o.value.as_ref()?.as_str());
+    let description =
+        operations.iter().filter(|o| o.is_whole("description")).find_map(|o| o.value.as_ref()?.as_str());
     if description.is_some_and(|d| d.chars().count() > fields::DESCRIPTION_MAX) {
         return Err(ApiError::bad_request(format!(
             "Cannot update node with description exceeding {} characters",
@@ -111,7 +109,7 @@ impl Patch {
     /// Returns 400 or 409 if the patch cannot be applied to the node.
     pub(crate) fn apply(&self, row: &NodeRow, ident: &str) -> Result<PatchChanges, ApiError> {
         rules::check_updatable(row, ident, self.only_frees_instance(), self.version)?;
-        for name in self.operations.iter().filter(|o| o.action != PatchAction::Remove && o.is_whole("name")) {
+        for name in self.operations.iter().filter(|o| o.sets("name")) {
             if let Some(Value::String(name)) = &name.value {
                 field_values::check_name(
                     name,
@@ -149,15 +147,11 @@ impl Patch {
 
     /// Returns the requested parent node, as the client wrote it.
     pub(crate) fn parent(&self) -> Option<&str> {
-        self.operations
-            .iter()
-            .rev()
-            .find(|o| o.action != PatchAction::Remove && o.is_whole("parent_node"))
-            .and_then(|o| o.value.as_ref()?.as_str())
+        self.operations.iter().rev().find(|o| o.sets("parent_node"))?.value.as_ref()?.as_str()
     }
 
     fn only_frees_instance(&self) -> bool {
-        matches!(self.operations.as_slice(), [only] if only.action == PatchAction::Remove && only.is_whole("instance_uuid"))
+        matches!(self.operations.as_slice(), [only] if only.removes("instance_uuid"))
     }
 }
 
@@ -201,11 +195,10 @@ fn document(row: &NodeRow, fields: &[&'static Field]) -> Map<String, Value> {
     let value = |field: &Field| match field.column().map(|column| row.get(column)) {
         Some(Cell::Text(text)) => Value::from(text.as_str()),
         Some(Cell::Bool(value)) => Value::from(*value),
-        Some(Cell::Json(text)) => serde_json::from_str(text)
-            .ok()
-            .filter(Value::is_object)
-            .unwrap_or_else(|| Value::Object(Map::new())),
-        _ if field.is_object() => Value::Object(Map::new()),
+        Some(Cell::Json(text)) => {
+            serde_json::from_str(text).ok().filter(Value::is_object).unwrap_or_else(|| json!({}))
+        }
+        _ if field.is_object() => json!({}),
         _ => Value::Null,
     };
     fields.iter().map(|field| (field.name.to_owned(), value(field))).collect()
@@ -222,7 +215,6 @@ fn is_change(row: &NodeRow, column: NodeColumn, new: &Cell) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
 
     use super::*;
 

@@ -206,7 +206,7 @@ fn write_bool(out: &mut Vec<u8>, value: bool) {
 }
 
 /// Appends the two links to a resource, with and without `/v1`.
-pub(crate) fn write_links(out: &mut Vec<u8>, base: &str, path: &[&str]) {
+fn write_links(out: &mut Vec<u8>, base: &str, path: &[&str]) {
     let path = path.join("/");
     out.extend_from_slice(b"[{\"href\": ");
     write_text(out, &format!("{base}/v1/{path}"));

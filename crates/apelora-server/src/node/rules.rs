@@ -3,7 +3,6 @@
 //! Source: tests/data/ironic/README.md sections 3.6, 3.7.
 
 use apelora_store::{Cell, NodeColumn, NodePatch, NodeRow};
-use http::StatusCode;
 
 use super::drivers::{self, Driver};
 use crate::error::ApiError;
@@ -219,14 +218,11 @@ fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: b
         )));
     }
     let group = match changes.get(NodeColumn::ConductorGroup) {
-        Some(cell) => text_of(Some(cell)).unwrap_or_default().to_owned(),
-        None => row.text(NodeColumn::ConductorGroup).unwrap_or_default().to_owned(),
+        None => row.text(NodeColumn::ConductorGroup),
+        cell => text_of(cell),
     };
-    let name = text_of(changes.get(NodeColumn::Driver))
-        .or(row.text(NodeColumn::Driver))
-        .unwrap_or_default()
-        .to_owned();
-    let driver = known_driver(&name, &group)?;
+    let name = text_of(changes.get(NodeColumn::Driver)).or(row.text(NodeColumn::Driver));
+    let driver = known_driver(name.unwrap_or_default(), group.unwrap_or_default())?;
     let new_driver = changes.get(NodeColumn::Driver).is_some();
     for interface in driver.interfaces {
         let given = changes.get(interface.column);
@@ -279,7 +275,7 @@ pub(crate) fn check_interface(interface: &drivers::Interface, value: &str) -> Re
 
 /// 409 because the node has an instance.
 fn associated(uuid: &str, instance: &str) -> ApiError {
-    ApiError::resource(StatusCode::CONFLICT, format!("Node {uuid} is associated with instance {instance}."))
+    ApiError::conflict(format!("Node {uuid} is associated with instance {instance}."))
 }
 
 fn is_interface(column: NodeColumn) -> bool {
@@ -294,7 +290,7 @@ fn uuid(row: &NodeRow) -> &str {
     row.text(NodeColumn::Uuid).unwrap_or_default()
 }
 
-fn text_of(cell: Option<&Cell>) -> Option<&str> {
+pub(super) fn text_of(cell: Option<&Cell>) -> Option<&str> {
     match cell {
         Some(Cell::Text(text)) => Some(text),
         _ => None,

@@ -136,6 +136,10 @@ impl PageRequest {
         self.call(method, path, body).await
     }
 
+    async fn add_hold(&self, node: &str, hold: &Value) -> Result<Success, ApiError> {
+        self.change(Method::POST, &format!("/v1/nodes/{node}/maintenance"), Some(hold)).await
+    }
+
     async fn release_hold(&self, node: &str, hold: &str, note: &str) -> Result<(), ApiError> {
         let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
         let mut path = format!("/v1/nodes/{node}/maintenance/{}", encoded(hold));
@@ -149,9 +153,8 @@ impl PageRequest {
 async fn change_node(page: &PageRequest, form: &Form) -> FormResult {
     match form.action() {
         Some(FormAction::Add) => {
-            let path = format!("/v1/nodes/{}/maintenance", page.name());
             let new = json!({"type": form.get("type"), "reason": form.get("reason")});
-            page.change(Method::POST, &path, Some(&new)).await?;
+            page.add_hold(page.name(), &new).await?;
         }
         Some(FormAction::Release) => {
             page.release_hold(page.name(), form.get("hold"), form.get("note")).await?;
@@ -170,7 +173,7 @@ async fn hold_chosen(page: &PageRequest, form: &Form) -> FormResult {
     let nodes = page.chosen_nodes();
     let mut refused = Vec::new();
     for node in &nodes {
-        match page.change(Method::POST, &format!("/v1/nodes/{node}/maintenance"), Some(&new)).await {
+        match page.add_hold(node, &new).await {
             Ok(_) => {}
             // The node already has this hold, perhaps from a previous attempt.
             Err(ApiError::Resource(why)) if why.status == StatusCode::CONFLICT => {}
@@ -269,7 +272,7 @@ async fn start_work(page: &PageRequest, form: &Form, address: &str) -> FormResul
         ))
     })?;
     let new = json!({"type": registry::POWER_LOCK, "reason": reason, "extra": extra});
-    let added = page.change(Method::POST, &format!("/v1/nodes/{node}/maintenance"), Some(&new)).await?;
+    let added = page.add_hold(node, &new).await?;
     let entry: MaintenanceEntry = page.read(added)?;
 
     // The worker may have sent a power-off before the lock was set.

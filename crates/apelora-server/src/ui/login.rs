@@ -10,11 +10,11 @@ use std::time::Duration;
 use apelora_keystone::{Credentials, Token};
 use apelora_pages::{Form, LoginForm, Viewer};
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::to_bytes;
 use axum::extract::{Request, State};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{Html, IntoResponse as _, Response};
 use axum::routing::post;
-use http::header::{CONTENT_TYPE, COOKIE, LOCATION, RETRY_AFTER, SET_COOKIE};
+use http::header::{COOKIE, LOCATION, RETRY_AFTER, SET_COOKIE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use tokio::time::timeout;
 
@@ -61,7 +61,7 @@ fn session(headers: &HeaderMap) -> Option<Token> {
 pub(super) fn page(api: &Api, status: StatusCode, problem: &str, next: &str, typed: &Form) -> Response {
     let reader = Viewer::new("", Vec::new(), api.app.now());
     let page = apelora_pages::login(&reader, &LoginForm { problem, next, typed });
-    (status, [(CONTENT_TYPE, "text/html; charset=utf-8")], Body::from(page)).into_response()
+    (status, Html(page)).into_response()
 }
 
 async fn log_in(State(api): State<Arc<Api>>, request: Request) -> Response {

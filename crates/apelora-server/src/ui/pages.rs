@@ -11,13 +11,12 @@ use apelora_pages::{
     Section, ServerChanges, Viewer,
 };
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{FromRequestParts, Request as AxumRequest};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use http::request::Parts;
-use http::{Method, StatusCode};
+use http::{Extensions, Method, StatusCode};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -122,12 +121,8 @@ impl PageRequest {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Success, ApiError> {
-        let request = self.request.derive(method.clone(), path, body)?;
-        let mut inner = AxumRequest::new(Body::empty());
-        *inner.method_mut() = method;
-        *inner.uri_mut() = request.request.uri.clone();
-        inner.extensions_mut().insert(Arc::new(request));
-        let Ok(response) = self.pages.apis.call(inner).await;
+        let request = Arc::new(self.request.derive(method, path, body)?);
+        let Ok(response) = self.pages.apis.call(request.into_http(Extensions::new())).await;
         api::outcome(response)
     }
 

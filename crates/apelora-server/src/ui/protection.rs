@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use apelora_pages::{Form, Viewer};
-use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{Html, IntoResponse, Redirect, Response};
 use http::header::{
     ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, REFERRER_POLICY,
     REFRESH, VARY, X_CONTENT_TYPE_OPTIONS,
@@ -118,7 +117,7 @@ fn replace_error(api: &Api, response: Response, wanted: &RequestedPage) -> Respo
 fn message(api: &Api, status: StatusCode, title: &str, text: &str) -> Response {
     let reader = Viewer::new("", Vec::new(), api.app.now());
     let page = apelora_pages::message(&reader, title, text);
-    (status, [(CONTENT_TYPE, "text/html; charset=utf-8")], Body::from(page)).into_response()
+    (status, Html(page)).into_response()
 }
 
 /// Middleware that redirects browsers from `/` to the web UI. API clients still get the JSON root document.
