@@ -35,7 +35,6 @@ use crate::public_address::PublicAddress;
 use crate::request::{AuthenticatedRequest, Request};
 use crate::response::{HandlerOutcome, ResponseContext, Success};
 use crate::simulation::Simulation;
-use crate::ui::OpenPages;
 
 /// The state that all requests share.
 #[derive(Debug)]
@@ -54,7 +53,6 @@ pub(crate) struct Api {
     /// Limits `/readyz` and `/metrics` to one database query at a time.
     pub(crate) probe: tokio::sync::Mutex<()>,
     pub(crate) refusals: RefusalLog,
-    pub(crate) open_pages: Arc<OpenPages>,
 }
 
 /// Request metadata for the response, the log line and the metrics.

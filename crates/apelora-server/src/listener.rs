@@ -17,10 +17,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 use tracing::{debug, warn};
 
-use crate::config::ServerLimits;
+use crate::config::{ServerLimits, StartError, TlsFiles};
 use crate::connection_slots::{ConnectionSlot, ConnectionSlots};
 use crate::tls::Tls;
 
@@ -33,10 +33,45 @@ const FIRST_REQUEST_LIMIT: Duration = Duration::from_secs(10);
 /// How long the shutdown waits for a connection that has not sent a request yet.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(1);
 
-/// Serves connections until `shutdown` completes, then waits for running requests.
-pub(crate) async fn serve(
-    listener: TcpListener,
+/// A bound address, with the certificate if it serves HTTPS.
+#[derive(Debug)]
+pub(crate) struct Listener {
+    socket: TcpListener,
+    pub(crate) address: SocketAddr,
     tls: Option<Arc<Tls>>,
+}
+
+impl Listener {
+    /// Reads the certificate, if there is one, and binds the address.
+    pub(crate) async fn bind(address: SocketAddr, tls: Option<&TlsFiles>) -> Result<Self, StartError> {
+        let tls = tls.map(Tls::open).transpose().map_err(StartError::Tls)?.map(Arc::new);
+        let listen_error = |cause| StartError::Listen { address, cause };
+        let socket = TcpListener::bind(address).await.map_err(listen_error)?;
+        Ok(Self { address: socket.local_addr().map_err(listen_error)?, socket, tls })
+    }
+
+    /// Returns `https` or `http`.
+    pub(crate) fn scheme(&self) -> &'static str {
+        if self.tls.is_some() { "https" } else { "http" }
+    }
+
+    /// Serves connections until `shutdown` completes, and reloads the certificate when it changes.
+    pub(crate) async fn serve(
+        self,
+        router: Router,
+        limits: &ServerLimits,
+        shutdown: impl Future<Output = ()>,
+    ) {
+        tokio::select! {
+            () = Tls::watch(self.tls.clone(), limits.reload_interval) => {}
+            () = accept_connections(self, router, limits, shutdown) => {}
+        }
+    }
+}
+
+/// Accepts connections until `shutdown` completes, then waits for running requests.
+async fn accept_connections(
+    Listener { socket, tls, .. }: Listener,
     router: Router,
     limits: &ServerLimits,
     shutdown: impl Future<Output = ()>,
@@ -46,7 +81,7 @@ pub(crate) async fn serve(
     let mut connections = JoinSet::new();
     tokio::pin!(shutdown);
     loop {
-        let accepted = async { (slots.free().await, listener.accept().await) };
+        let accepted = async { (slots.free().await, socket.accept().await) };
         tokio::select! {
             () = &mut shutdown => break,
             (permit, accepted) = accepted => match accepted {
@@ -63,7 +98,7 @@ pub(crate) async fn serve(
             Some(_) = connections.join_next() => {}
         }
     }
-    drop(listener);
+    drop(socket);
     stop.send_replace(true);
     let finish = async { while connections.join_next().await.is_some() {} };
     if timeout(limits.stop_timeout, finish).await.is_err() {
@@ -100,20 +135,14 @@ async fn connection(
     // Sends small responses immediately.
     let _ = stream.set_nodelay(true);
     let served = match tls {
-        None => {
-            let stream = WriteDeadline::new(stream, limits.write_timeout);
-            requests(stream, peer.ip(), &slot, router, &limits, stopping).await
-        }
+        None => requests(stream, peer.ip(), &slot, router, &limits, stopping).await,
         Some(tls) => {
             let accepted = tokio::select! {
                 accepted = timeout(first_request_limit(&limits), tls.accept(stream)) => accepted,
                 () = slot.evicted() => return,
             };
             match accepted {
-                Ok(Ok(stream)) => {
-                    let stream = WriteDeadline::new(stream, limits.write_timeout);
-                    requests(stream, peer.ip(), &slot, router, &limits, stopping).await
-                }
+                Ok(Ok(stream)) => requests(stream, peer.ip(), &slot, router, &limits, stopping).await,
                 Ok(Err(error)) => {
                     debug!(%peer, %error, "no TLS connection");
                     return;
@@ -165,7 +194,7 @@ where
         .title_case_headers(true)
         // A client that closes its sending side still gets its response.
         .half_close(true)
-        .serve_connection(TokioIo::new(stream), answer);
+        .serve_connection(TokioIo::new(WriteDeadline::new(stream, limits.write_timeout)), answer);
     tokio::pin!(connection);
     let first_request = async {
         sleep(first_request_limit(limits)).await;
@@ -216,10 +245,7 @@ impl<S> WriteDeadline<S> {
             self.stuck = None;
             return polled;
         }
-        let limit = self.limit;
-        let stuck =
-            self.stuck.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(Instant::now() + limit)));
-        ready!(stuck.as_mut().poll(cx));
+        ready!(self.stuck.get_or_insert_with(|| Box::pin(sleep(self.limit))).as_mut().poll(cx));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }

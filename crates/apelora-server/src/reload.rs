@@ -4,13 +4,9 @@
 //! updated by swapping symlinks.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use tracing::{error, info, warn};
-
-use crate::api::Api;
-use crate::policy::PolicyReload;
+use tracing::{info, warn};
 
 /// Polls files and calls `reload` when they change. Never returns. `setting` identifies the files in the log.
 pub(crate) async fn watch(
@@ -34,34 +30,6 @@ pub(crate) async fn watch(
         if now != version {
             version = now;
             report(setting, reload());
-        }
-    }
-}
-
-/// Checks the policy files for changes, forever.
-pub(crate) async fn watch_policy(api: Arc<Api>, interval: Duration) {
-    if !api.policy.has_files() {
-        return std::future::pending().await;
-    }
-    loop {
-        tokio::time::sleep(interval).await;
-        let blocking_api = Arc::clone(&api);
-        // Reading files and compiling rules would block the async threads.
-        let outcome = tokio::task::spawn_blocking(move || blocking_api.policy.reload_if_changed()).await;
-        match outcome {
-            Ok(PolicyReload::Unchanged) => {}
-            Ok(PolicyReload::Reloaded(warnings)) => {
-                api.metrics.policy_reloaded(true);
-                info!(setting = "policy_file", "read again");
-                for warning in warnings {
-                    warn!(setting = "policy_file", warning);
-                }
-            }
-            Ok(PolicyReload::Invalid(error)) => {
-                api.metrics.policy_reloaded(false);
-                error!(setting = "policy_file", error, "cannot be used, the previous rules stay in force");
-            }
-            Err(failure) => error!(%failure, "the policy files could not be checked"),
         }
     }
 }

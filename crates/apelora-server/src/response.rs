@@ -211,7 +211,7 @@ impl ResponseContext {
         let mut headers = HeaderMap::new();
         match error {
             ApiError::Resource(_) | ApiError::Reserved { .. } => {
-                self.put_versions(&mut headers, self.version)
+                self.put_versions(&mut headers, self.version);
             }
             ApiError::Version(bad) if bad.includes_range() => self.put_versions(&mut headers, None),
             _ => {}

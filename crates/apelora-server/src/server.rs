@@ -14,7 +14,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, SERVER};
-use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 use tracing::{error, info, warn};
 
@@ -23,14 +22,14 @@ use crate::api::{self, Api};
 use crate::app::App;
 use crate::auth::{Authenticator, LoginLimit};
 use crate::config::{ClockAndIds, ServerConfig, StartError};
+use crate::listener::Listener;
 use crate::machine_accounts::RefusalLog;
 use crate::maintenance_api::Versions;
 use crate::metrics::{self, Metrics};
-use crate::policy::Policy;
+use crate::policy::{Policy, PolicyReload};
 use crate::public_address::PublicAddress;
-use crate::tls::Tls;
 use crate::ui::OpenPages;
-use crate::{baremetal, cluster, listener, openapi, reload, ui};
+use crate::{baremetal, cluster, openapi, reload, ui};
 
 /// Database timeout for `/readyz` and `/metrics`.
 const READY_WAIT: Duration = Duration::from_secs(2);
@@ -42,10 +41,8 @@ const NAME: HeaderValue = HeaderValue::from_static("apelora");
 #[derive(Debug)]
 pub struct Server {
     config: ServerConfig,
-    listener: TcpListener,
-    address: SocketAddr,
+    listener: Listener,
     api: Arc<Api>,
-    tls: Option<Arc<Tls>>,
 }
 
 impl Server {
@@ -62,10 +59,7 @@ impl Server {
         for warning in policy.warnings() {
             warn!(warning, "policy_file");
         }
-        let tls = config.tls.as_ref().map(Tls::open).transpose().map_err(StartError::Tls)?.map(Arc::new);
-        let listen_error = |cause| StartError::Listen { address: config.listen, cause };
-        let listener = TcpListener::bind(config.listen).await.map_err(listen_error)?;
-        let address = listener.local_addr().map_err(listen_error)?;
+        let listener = Listener::bind(config.listen, config.tls.as_ref()).await?;
         let api = Arc::new(Api {
             admission: Admission::new(&config.limits),
             metrics: Metrics::new(store.clone()),
@@ -75,8 +69,8 @@ impl Server {
             policy,
             versions: Versions { max: config.max_microversion, typed_maintenance: config.typed_maintenance },
             address: PublicAddress {
-                scheme: if tls.is_some() { "https" } else { "http" },
-                local: address,
+                scheme: listener.scheme(),
+                local: listener.address,
                 fixed: config.public_endpoint.clone(),
                 proxy_headers: config.proxy_headers,
             },
@@ -84,35 +78,35 @@ impl Server {
             body_timeout: config.limits.body_timeout,
             probe: Mutex::new(()),
             refusals: RefusalLog::default(),
-            open_pages: OpenPages::new(),
         });
-        Ok(Self { config, listener, address, api, tls })
+        Ok(Self { config, listener, api })
     }
 
     /// Returns the address that the server listens on.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.listener.address
     }
 
     /// Returns the base URL, for example `http://127.0.0.1:6385`.
     pub fn url(&self) -> String {
-        format!("{}://{}", self.api.address.scheme, self.address)
+        format!("{}://{}", self.listener.scheme(), self.listener.address)
     }
 
     /// Serves requests until `shutdown` completes. Running requests may then finish within `stop_timeout`.
     pub async fn serve(self, shutdown: impl Future<Output = ()>) {
-        let Self { config, listener, address, api, tls } = self;
+        let Self { config, listener, api } = self;
+        let address = listener.address;
         info!(%address, host = config.host, max_microversion = %config.max_microversion, "serving");
-        let router = router(Arc::clone(&api));
+        let open_pages = OpenPages::new();
+        let router = router(Arc::clone(&api), Arc::clone(&open_pages));
         let users = api.authenticator.user_file().map(Path::to_owned).into_iter().collect();
-        let serving = listener::serve(listener, tls.clone(), router, &config.limits, shutdown);
+        let serving = listener.serve(router, &config.limits, shutdown);
         tokio::select! {
             () = serving => {}
             () = reload::watch("http_basic_user_file", users, config.limits.reload_interval, || api.authenticator.reload()) => {}
-            () = Tls::watch(tls, config.limits.reload_interval) => {}
-            () = reload::watch_policy(Arc::clone(&api), config.limits.reload_interval) => {}
+            () = watch_policy(Arc::clone(&api), config.limits.reload_interval) => {}
             () = prepare(&api) => {}
-            () = api.open_pages.watch(&api.app) => {}
+            () = open_pages.watch(&api.app) => {}
         }
         // A request may still be running after its client disconnected.
         if tokio::time::timeout(config.limits.stop_timeout, api.admission.wait_until_idle()).await.is_err() {
@@ -130,16 +124,45 @@ async fn prepare(api: &Api) {
     std::future::pending::<()>().await;
 }
 
+/// Checks the policy files for changes, forever.
+async fn watch_policy(api: Arc<Api>, interval: Duration) {
+    if !api.policy.has_files() {
+        return std::future::pending().await;
+    }
+    loop {
+        tokio::time::sleep(interval).await;
+        let blocking_api = Arc::clone(&api);
+        // Reading files and compiling rules would block the async threads.
+        let outcome = tokio::task::spawn_blocking(move || blocking_api.policy.reload_if_changed()).await;
+        match outcome {
+            Ok(PolicyReload::Unchanged) => {}
+            Ok(PolicyReload::Reloaded(warnings)) => {
+                api.metrics.policy_reloaded(true);
+                info!(setting = "policy_file", "read again");
+                for warning in warnings {
+                    warn!(setting = "policy_file", warning);
+                }
+            }
+            Ok(PolicyReload::Invalid(error)) => {
+                api.metrics.policy_reloaded(false);
+                error!(setting = "policy_file", error, "cannot be used, the previous rules stay in force");
+            }
+            Err(failure) => error!(%failure, "the policy files could not be checked"),
+        }
+    }
+}
+
 /// Builds the router for operational endpoints such as `/healthz`, the cluster API and the web UI.
 ///
 /// All other paths go to the Bare Metal API, which has its own path parser.
-fn router(api: Arc<Api>) -> Router {
+fn router(api: Arc<Api>, open_pages: Arc<OpenPages>) -> Router {
     let (cluster, document) = cluster::routes().split_for_parts();
     let document = openapi::document(document);
     let service = json::to_string(&api.versions.service()).unwrap_or_default();
     let apis = cluster.fallback(baremetal::dispatch).with_state(Arc::clone(&api.app));
-    let pages = ui::routes(&api, apis.clone(), &document);
-    let apis = ui::redirect_browsers(apis.layer(from_fn_with_state(Arc::clone(&api), api::serve)));
+    let pages = ui::routes(&api, open_pages, apis.clone(), &document);
+    let apis =
+        apis.layer(from_fn_with_state(Arc::clone(&api), api::serve)).layer(from_fn(ui::redirect_browsers));
     Router::new()
         .route("/healthz", get(|| async { (StatusCode::OK, "ok\n") }))
         .route("/readyz", get(ready))

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Call;
+use super::call::Call;
 use crate::Microversion;
 use crate::authorise::authorise;
 use crate::error::ApiError;

@@ -4,7 +4,8 @@ use apelora_maintenance::json::iso;
 use apelora_store::HistoryColumn;
 use serde_json::{Value, json};
 
-use super::{Call, node_list};
+use super::call::Call;
+use super::node_list;
 use crate::Microversion;
 use crate::app::RedactedRecord;
 use crate::args::PAGE_MAX;

@@ -7,7 +7,7 @@ use apelora_maintenance::{Operation, json};
 use http::StatusCode;
 use serde_json::Value;
 
-use super::Call;
+use super::call::Call;
 use crate::Microversion;
 use crate::app::{NodeEntries, RedactedEntry};
 use crate::args::{self, Args};

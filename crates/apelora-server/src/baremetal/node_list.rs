@@ -3,7 +3,7 @@
 use apelora_store::{Cell, Direction, NodeColumn, NodeFilter, NodeQuery};
 use http::StatusCode;
 
-use super::Call;
+use super::call::Call;
 use crate::Microversion;
 use crate::args::{Args, PAGE_MAX};
 use crate::error::ApiError;

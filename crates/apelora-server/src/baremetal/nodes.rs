@@ -4,7 +4,8 @@ use apelora_store::NodeColumn;
 use http::{Method, StatusCode};
 use serde_json::Value;
 
-use super::{Call, node_list};
+use super::call::Call;
+use super::node_list;
 use crate::authorise::RuleName;
 use crate::error::ApiError;
 use crate::node::render::{self, RenderContext, Selection};

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Call;
+use super::call::Call;
 use crate::Microversion;
 use crate::error::ApiError;
 use crate::response::{Success, json_text};

@@ -22,15 +22,13 @@ use axum::routing::get;
 use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, VIA};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
-use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use crate::config::{ServerLimits, StartError, TlsFiles};
+use crate::listener::Listener;
 use crate::metrics::{self, GatewayMetrics};
-use crate::request;
-use crate::tls::Tls;
-use crate::{app, listener, response};
+use crate::{app, request, response};
 use routing::Destination;
 use upstream::{Upstream, remove_identity_headers};
 
@@ -81,9 +79,7 @@ pub struct ServiceAddress {
 /// A gateway that is bound to its address but does not accept requests yet.
 #[derive(Debug)]
 pub struct Gateway {
-    listener: TcpListener,
-    address: SocketAddr,
-    tls: Option<Arc<Tls>>,
+    listener: Listener,
     limits: ServerLimits,
     services: Arc<Services>,
 }
@@ -96,10 +92,7 @@ impl Gateway {
     /// do.
     pub async fn bind(config: GatewayConfig) -> Result<Self, StartError> {
         let GatewayConfig { listen, tls, ironic, apelora, trust, limits } = config;
-        let tls = tls.as_ref().map(Tls::open).transpose().map_err(StartError::Tls)?.map(Arc::new);
-        let listen_error = |cause| StartError::Listen { address: listen, cause };
-        let listener = TcpListener::bind(listen).await.map_err(listen_error)?;
-        let address = listener.local_addr().map_err(listen_error)?;
+        let listener = Listener::bind(listen, tls.as_ref()).await?;
         let upstream = |service: ServiceAddress, wait| {
             let limits = ConnectionLimits { connect: CONNECT_WAIT, head: 0, body: 0 };
             let peer = Peer {
@@ -115,21 +108,21 @@ impl Gateway {
             ironic: upstream(ironic, IRONIC_WAIT),
             apelora: upstream(apelora, APELORA_WAIT),
             metrics: GatewayMetrics::new(),
-            scheme: HeaderValue::from_static(if tls.is_some() { "https" } else { "http" }),
+            scheme: HeaderValue::from_static(listener.scheme()),
             body_timeout: limits.body_timeout,
         });
-        Ok(Self { listener, address, tls, limits, services })
+        Ok(Self { listener, limits, services })
     }
 
     /// Returns the address that the gateway listens on.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.listener.address
     }
 
     /// Forwards requests until `shutdown` completes. Running requests may then finish within `stop_timeout`.
     pub async fn serve(self, shutdown: impl Future<Output = ()>) {
-        let Self { listener, address, tls, limits, services } = self;
-        let (ironic, apelora) = (services.ironic.url(), services.apelora.url());
+        let Self { listener, limits, services } = self;
+        let (address, ironic, apelora) = (listener.address, services.ironic.url(), services.apelora.url());
         info!(%address, ironic, apelora, "passing requests on");
         let router = Router::new()
             .route("/healthz", get(|| async { (StatusCode::OK, "ok\n") }))
@@ -137,10 +130,7 @@ impl Gateway {
             .route("/metrics", get(metrics_page))
             .fallback(pass)
             .with_state(services);
-        tokio::select! {
-            () = listener::serve(listener, tls.clone(), router, &limits, shutdown) => {}
-            () = Tls::watch(tls, limits.reload_interval) => {}
-        }
+        listener.serve(router, &limits, shutdown).await;
         info!(%address, "stopped");
     }
 }

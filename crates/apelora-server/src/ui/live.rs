@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http_body_util::channel::{Channel, Sender};
 use tokio::sync::{Mutex, watch};
@@ -18,7 +19,6 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 use crate::api::Api;
 use crate::app::App;
 use crate::auth::check_origin;
-use crate::error::ApiError;
 use crate::listener::ConnectionInfo;
 
 /// How often the database is checked while pages are open.
@@ -98,17 +98,20 @@ impl OpenPages {
 }
 
 /// Handles `/ui/changes`, a stream with one server-sent event per change.
-pub(super) async fn events(State(api): State<Arc<Api>>, request: Request) -> Response {
+pub(super) async fn events(
+    State((api, open_pages)): State<(Arc<Api>, Arc<OpenPages>)>,
+    request: Request,
+) -> Response {
     let (parts, _) = request.into_parts();
     let caller = api.authenticate(&parts).await;
     if let Err(error) = caller.and_then(|caller| check_origin(&caller, &parts)) {
         return error.status().into_response();
     }
     let Some(connection) = parts.extensions.get::<ConnectionInfo>().cloned() else {
-        return ApiError::internal().status().into_response();
+        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
     let (events, body) = Channel::new(1);
-    tokio::spawn(Arc::clone(&api.open_pages).send_events(events, connection));
+    tokio::spawn(open_pages.send_events(events, connection));
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     ([(CONTENT_TYPE, "text/event-stream"), (unbuffered, "no")], Body::new(body)).into_response()
 }

@@ -18,7 +18,7 @@ use http::header::{COOKIE, LOCATION, RETRY_AFTER, SET_COOKIE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use tokio::time::timeout;
 
-use super::START;
+use super::pages::START;
 use crate::api::Api;
 use crate::auth::{TOKEN, TokenAuth};
 

@@ -35,6 +35,9 @@ use crate::request::AuthenticatedRequest;
 use crate::response::Success;
 use crate::simulation::Simulation;
 
+/// The path of the start page.
+pub(super) const START: &str = "/ui/";
+
 /// The API URL for the latest audit rows, some of which the Servers page shows.
 const LATEST: &str = "/apelora/v1/audit?sort_dir=desc&limit=50";
 
@@ -80,7 +83,7 @@ pub(super) fn routes(api: &Api, apis: Router, document: &[u8]) -> Router {
         .route("/ui/audit", get(audit))
         .route("/ui/settings", get(settings))
         .route("/ui/api", get(api_reference))
-        .route("/ui", get(async || Success::see_other(super::START)))
+        .route("/ui", get(async || Success::see_other(START)))
         .route("/ui/{*path}", get(async || ApiError::not_found("This page does not exist.")))
         .layer(from_fn_with_state(pages.clone(), show_errors))
         .with_state(pages)

@@ -13,8 +13,8 @@ use http::header::{
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, StatusCode};
 
-use super::pages::{advice, title};
-use super::{START, login};
+use super::login;
+use super::pages::{START, advice, title};
 use crate::accept_header::Accept;
 use crate::api::Api;
 use crate::auth::has_own_origin;
@@ -121,7 +121,7 @@ fn message(api: &Api, status: StatusCode, title: &str, text: &str) -> Response {
 }
 
 /// Middleware that redirects browsers from `/` to the web UI. API clients still get the JSON root document.
-pub(super) async fn redirect_browsers(request: Request, next: Next) -> Response {
+pub(crate) async fn redirect_browsers(request: Request, next: Next) -> Response {
     let accept = Accept::of(request.headers());
     let wants_html = accept.weight("text", "html") > accept.weight("application", "json");
     if request.uri().path() == "/" && request.method() == Method::GET && wants_html {
